@@ -94,7 +94,7 @@ pub(crate) enum Transport {
     WebSocket,
 }
 
-/// The NATS side of a node. A node without a NATS port has it, too, because it runs the leader tasks of streams.
+/// The NATS side of a node. A node without a NATS port has it, too, because a leader republishes messages, and pushes them into streams.
 pub(crate) struct Port {
     pub hub: Arc<Hub>,
     broker: Arc<Broker>,
@@ -139,7 +139,9 @@ impl Port {
             self.info.lame_duck.cancelled().await;
             self.broker.begin_lame_duck();
             self.info.last_call.cancelled().await;
-            self.jetstream.end_pulls();
+            self.broker
+                .session(wiber_broker::rights::Rights::none())
+                .end_pulls();
         };
         tokio::join!(connect, announce, self.keep_directory());
     }

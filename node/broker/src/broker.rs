@@ -2,8 +2,8 @@
 
 #[cfg(feature = "lab")]
 mod blank;
+pub mod consumers;
 mod flushes;
-mod grants;
 mod groups;
 mod life;
 mod listings;
@@ -52,7 +52,6 @@ use crate::{
 };
 
 pub use self::{
-    grants::{GrantError, Granted, Grants},
     groups::{GroupRefusal, Groups, Joined, Joining},
     life::NotOpened,
     peers::Peer,
@@ -111,7 +110,8 @@ pub struct Broker {
     /// Before log format 3, the coordinators of the consumer groups that have members on this node.
     coordinators: Arc<Coordinators>,
     pull_turns: Turns,
-    routes: RouteCache,
+    consumers: consumers::Consumers,
+    routes: Arc<RouteCache>,
     input: MemoryBudget,
     output: Arc<OutputBudget>,
     max_message_bytes: AtomicUsize,

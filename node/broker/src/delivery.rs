@@ -1,12 +1,17 @@
 //! Serves consumer groups. The replicated state decides who gets which record ([`wiber_state::Consumers`]); these modules
 //! read the records, and commit what clients and nodes do.
+//!
+//! Members, pulls and NATS consumers share their steps: `prospect.rs` waits until a request is worth a commit, and
+//! `load.rs` reads the granted records.
 
-pub(crate) mod burial;
 pub mod compat;
+pub(crate) mod dead_letters;
 mod jobs;
 mod letter;
 mod life;
+mod load;
 pub(crate) mod members;
+pub(crate) mod prospect;
 pub(crate) mod pulls;
 mod receipts;
 pub(crate) mod redrive;

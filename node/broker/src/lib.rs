@@ -1,6 +1,8 @@
 //! A Wiber node without its ports: it replicates the log, and writes, reads and delivers records. Start at [`Broker`].
 //! `ARCHITECTURE.md` describes the path of a message through these modules.
 
+// The future that delivers for a NATS consumer nests more deeply than the default allows.
+#![recursion_limit = "256"]
 #![allow(
     clippy::redundant_closure_for_method_calls,
     reason = "a method of `RaftState` does not fit a closure that takes any lifetime"
@@ -31,10 +33,9 @@ pub mod write;
 pub use wiber_state::{Committed, Key, Kind, StateLimits};
 
 pub use self::{
-    applied::deliveries::Deliveries,
     broker::{
-        Broker, GrantError, Granted, Grants, GroupRefusal, Groups, Joined, Joining, NO_LEADER, NOT_LOADED,
-        NotOpened, Peer, Pending, Route, Start, Unavailable, Write,
+        Broker, GroupRefusal, Groups, Joined, Joining, NO_LEADER, NOT_LOADED, NotOpened, Peer, Pending,
+        Route, Start, Unavailable, Write, consumers,
     },
     cluster::{
         membership::operator::{ChangeError, Operator},

@@ -134,10 +134,6 @@ impl Replica {
         self.own
     }
 
-    pub fn last_entry(&self) -> Option<wiber_protocol::ids::LogId> {
-        self.log.last()
-    }
-
     /// Locks the replicated state for reading. Applying the log waits until the guard is dropped.
     pub fn state(&self) -> RwLockReadGuard<'_, State> {
         self.state.read()
@@ -147,18 +143,9 @@ impl Replica {
         self.timings
     }
 
-    /// Returns a receiver that is notified after each applied entry.
-    pub fn watch_applied(&self) -> watch::Receiver<u64> {
-        self.watermarks.applied()
-    }
-
     /// Returns a receiver that is notified when the topic changes.
     pub fn watch_topic(&self, topic: &str) -> watch::Receiver<u64> {
         self.watermarks.topic(topic)
-    }
-
-    pub fn deliveries(&self) -> &Arc<Deliveries> {
-        &self.deliveries
     }
 
     /// Returns why the cluster refuses a request that needs a newer log format.

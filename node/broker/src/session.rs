@@ -5,6 +5,7 @@
 //! give a port the budgets and counters that all connections share.
 
 mod access;
+mod consumers;
 mod controls;
 mod following;
 mod group;
@@ -21,6 +22,7 @@ use wiber_protocol::upkeep::ClusterLimits;
 
 pub use self::{
     access::AccessError,
+    consumers::SubjectLimit,
     controls::{BackupError, CleanError, Controls},
     following::Following,
     group::{FeedError, GroupError, MemberFeed, MemberNews, Membership, OnSend},

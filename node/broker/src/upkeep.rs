@@ -2,6 +2,7 @@
 
 pub(crate) mod cleaning;
 pub(crate) mod disk_space;
+pub(crate) mod leader_tasks;
 pub(crate) mod log_format;
 pub(crate) mod purge;
 pub(crate) mod retention;

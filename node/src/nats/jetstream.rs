@@ -1,35 +1,32 @@
 //! `JetStream`: streams, consumers and key-value buckets for NATS clients (`docs/nats.md`).
 //!
 //! Every node serves its own clients. It submits their messages and changes to the log (`ingress.rs`, `pipeline.rs`),
-//! answers requests from its own state (`api/`), and delivers messages from its own log (`consumer/`). The leader
-//! also publishes what no client has sent (`duties.rs`, `news.rs`).
+//! answers requests from its own state (`api/`), and delivers messages from its own log (`consumer/`).
 
 mod api;
 mod batches;
 mod consumer;
-mod duties;
 mod ingress;
-mod news;
 mod pipeline;
 mod rights;
 
 use std::{io::Write as _, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
-use tokio::{sync::Notify, time::Instant};
+use tokio::{sync::Semaphore, time::Instant};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
     Broker, Replica, Route, Write,
     jetstream::{
         config, error, headers,
         routes::{self, Routes},
-        schedule, target as publish, times,
+        target as publish, times,
     },
     platform::runtime,
 };
 use wiber_protocol::{pattern::PatternMap, rpc::PublishOutcome, stream_op::StreamOp};
 
-use self::{consumer::Consumers, error::ApiError};
+use self::error::ApiError;
 use super::{Hub, op::Message, standing::Standing};
 
 pub(super) use self::{api::Details, ingress::Ingress, times::time_text};
@@ -43,15 +40,14 @@ pub(super) struct JetStream {
     broker: Arc<Broker>,
     /// The revision of the streams whose subjects the router knows.
     routed: Mutex<u64>,
-    consumers: Consumers,
+    /// A permit for each waiting pull.
+    pull_places: Arc<Semaphore>,
     batches: Mutex<batches::Batches>,
     /// The number of requests that this node has answered, and of the errors among them.
     requests: Mutex<(u64, u64)>,
     pub standing: Standing,
     domain: Option<String>,
     has_streams: CancellationToken,
-    /// Notified after each entry while the state has leader tasks.
-    has_leader_tasks: Notify,
     stop: CancellationToken,
 }
 
@@ -68,19 +64,16 @@ impl JetStream {
             hub,
             broker,
             routed: Mutex::default(),
-            consumers: Consumers::default(),
+            pull_places: Arc::new(Semaphore::new(consumer::MAX_PULLS)),
             batches: Mutex::default(),
             requests: Mutex::default(),
             standing,
             has_streams: CancellationToken::new(),
-            has_leader_tasks: Notify::new(),
             domain: domain.map(str::to_owned),
             stop,
         });
-        runtime::spawn(jetstream.clone().supervise());
+        jetstream.broker.attach_nats(jetstream.clone(), &jetstream.stop);
         jetstream.spawn(|own, replica| async move { own.standing.keep(replica).await });
-        jetstream.spawn(Self::run_leader_tasks);
-        jetstream.spawn(Self::spread_news);
         jetstream.spawn(|own, _| ingress::store_own_messages(own));
         jetstream
     }

@@ -24,7 +24,7 @@ fn mailbox_of(receiver: u64) -> u64 {
 }
 
 #[derive(Default)]
-pub struct Deliveries {
+pub(crate) struct Deliveries {
     pub news: super::news::NewsQueue,
     receivers: Mutex<BTreeMap<u64, mpsc::Sender<Delivery>>>,
     /// The results for other nodes.
@@ -98,7 +98,7 @@ impl Deliveries {
     }
 
     /// Estimates the time that the next log entry will have. `applied_ms` is the time of the last applied one.
-    pub fn clock_ms(&self, applied_ms: u64) -> u64 {
+    pub(crate) fn clock_ms(&self, applied_ms: u64) -> u64 {
         let mut clock = self.clock.lock();
         let known = clock.filter(|(known_ms, _)| *known_ms >= applied_ms);
         let (known_ms, since) = *clock.insert(known.unwrap_or((applied_ms, Instant::now())));

@@ -11,7 +11,7 @@ use wiber_state::News;
 const MAX_BYTES: usize = 32 << 20;
 
 #[derive(Default)]
-pub struct NewsQueue {
+pub(crate) struct NewsQueue {
     /// The waiting entries, and their total size.
     entries: Mutex<(VecDeque<Entry>, usize)>,
     filled: Notify,
@@ -36,7 +36,7 @@ impl NewsQueue {
     }
 
     /// Waits for the news of the next entry, and returns it with the entry's id.
-    pub async fn next(&self) -> (LogId, Vec<News>) {
+    pub(crate) async fn next(&self) -> (LogId, Vec<News>) {
         loop {
             {
                 let (entries, total) = &mut *self.entries.lock();

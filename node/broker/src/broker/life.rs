@@ -19,12 +19,12 @@ use crate::{
         time,
         time::Clocks,
     },
-    delivery::{burial, summaries, watch},
+    delivery::{dead_letters, summaries, watch},
     platform::runtime,
     read::catch_up,
     replica::Replica,
     report::{raft_events, slowness},
-    upkeep::retention,
+    upkeep::{leader_tasks::Scheduler, retention},
 };
 
 /// The error of a node that cannot open its log or its index.
@@ -153,7 +153,14 @@ impl Broker {
         spawn_until(ended, crate::upkeep::cleaning::run(replica()));
         spawn_until(ended, crate::upkeep::timers::run(replica(), self.stamper.clone()));
         spawn_until(ended, summaries::run(replica()));
-        spawn_until(ended, burial::run(replica(), self.stamper.clone()));
+        spawn_until(ended, dead_letters::run(replica(), self.stamper.clone()));
+        let scheduler = Scheduler {
+            replica: replica(),
+            stamper: self.stamper.clone(),
+            routes: self.routes.clone(),
+            counters: self.local.counters.clone(),
+        };
+        spawn_until(ended, scheduler.run());
         spawn_until(
             ended,
             watch::remove_lost(replica(), self.stamper.node().to_owned()),

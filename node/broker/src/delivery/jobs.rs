@@ -1,16 +1,15 @@
 //! Reads the records that a holder has received.
 
+use std::sync::Arc;
+
 use wiber_protocol::{
     line::HandedOut,
     work_op::{Receipt, Verdict, WorkAction},
 };
-use wiber_state::{Committed, Filter, Grant, Key, Query, Start};
+use wiber_state::{Committed, Consumer, Grant, Key, State};
 
-use super::{ReceiptText, Receipts, letter};
+use super::{ReceiptText, Receipts};
 use crate::{read::fetch::FetchError, replica::Replica};
-
-/// Maximum number of records of one read.
-pub(super) const PAGE_RECORDS: usize = 1_024;
 
 /// A delivered record.
 pub struct Job {
@@ -35,63 +34,51 @@ impl Job {
 }
 
 /// Makes the jobs of one group.
-pub(super) struct JobReader<'a> {
-    pub replica: &'a Replica,
-    pub key: &'a Key,
-    pub receipts: Receipts,
+pub(super) struct JobReader {
+    pub replica: Arc<Replica>,
+    pub key: Key,
+    receipts: Receipts,
     /// The group's id.
-    pub consumer: u64,
-    pub ack_timeout_ms: u64,
+    consumer: u64,
 }
 
-impl JobReader<'_> {
+impl JobReader {
+    pub(super) fn new(replica: &Arc<Replica>, key: &Key, consumer: u64) -> Self {
+        Self {
+            replica: replica.clone(),
+            key: key.clone(),
+            receipts: replica.receipts(&key.topic, &key.name),
+            consumer,
+        }
+    }
+
+    /// Returns the group, unless it was deleted.
+    pub(super) fn group<'a>(&self, state: &'a State) -> Option<&'a Consumer> {
+        state
+            .consumers
+            .get(&self.key)
+            .filter(|group| group.id == self.consumer)
+    }
+
     /// Reads the first of `grants`, up to about `max_bytes`, and removes them from the list. Gives back the deleted ones.
-    pub(super) async fn read(&self, grants: &mut &[Grant], max_bytes: usize) -> Result<Vec<Job>, FetchError> {
-        let rising = grants
-            .chunk_by(|a, b| a.offset < b.offset)
-            .next()
-            .unwrap_or_default();
-        let offsets: Vec<_> = rising
-            .iter()
-            .take(PAGE_RECORDS)
-            .map(|grant| grant.offset)
-            .collect();
-        let Some((&first, &last)) = offsets.first().zip(offsets.last()) else {
-            return Ok(Vec::new());
-        };
-        let is_dense = last - first + 1 == offsets.len() as u64;
-        let query = Query {
-            filter: if is_dense {
-                Filter::All
-            } else {
-                Filter::Offsets(&offsets)
-            },
-            end: last + 1,
-            ..Query::new(&self.key.topic, Start::AtLeast(first))
-        };
-        let (page, unread) = self.replica.query(&query, max_bytes).await?;
-        let end = if page.is_empty() {
-            query.end
-        } else {
-            unread.next_offset().min(query.end)
-        };
-        let (mut page, mut jobs, mut restored_bytes) = (page.into_iter().peekable(), Vec::new(), 0);
-        for grant in rising.iter().take_while(|grant| grant.offset < end) {
-            let mut found = page.next_if(|committed| committed.offset == grant.offset);
-            if found.is_none() {
-                if restored_bytes >= max_bytes {
-                    break;
-                }
-                found = self.replica.restore(self.key, grant.offset).await?;
-                restored_bytes += found.as_ref().map_or(0, |committed| committed.record.body.len());
-            }
-            *grants = &grants[1..];
+    pub(super) async fn read(
+        &self,
+        grants: &mut &[Grant],
+        ack_timeout_ms: u64,
+        max_bytes: usize,
+    ) -> Result<Vec<Job>, FetchError> {
+        let offsets: Vec<_> = grants.iter().map(|grant| grant.offset).collect();
+        let loaded = self.replica.load(&self.key, &offsets, max_bytes).await?;
+        let (read, unread) = grants.split_at(loaded.len());
+        *grants = unread;
+        let mut jobs = Vec::with_capacity(read.len());
+        for (grant, found) in read.iter().zip(loaded) {
             match found {
                 Some(committed) => jobs.push(Job {
                     committed,
                     attempt: grant.attempt.try_into().unwrap_or(u32::MAX),
                     receipt: self.receipts.text(self.receipt(grant)),
-                    ack_timeout_ms: self.ack_timeout_ms,
+                    ack_timeout_ms,
                 }),
                 None => self.give_back(grant),
             }
@@ -104,7 +91,7 @@ impl JobReader<'_> {
             receipt: self.receipt(grant),
             verdict: Verdict::Unsent,
         };
-        self.replica.local_members.post(self.key, action);
+        self.replica.local_members.post(&self.key, action);
     }
 
     fn receipt(&self, grant: &Grant) -> Receipt {
@@ -113,30 +100,5 @@ impl JobReader<'_> {
             offset: grant.offset,
             delivery: grant.sequence,
         }
-    }
-}
-
-impl Replica {
-    /// Reads a redriven record from its dead letter.
-    pub async fn restore(&self, key: &Key, offset: u64) -> Result<Option<Committed>, FetchError> {
-        let copy = self
-            .state
-            .read()
-            .consumers
-            .get(key)
-            .and_then(|consumer| consumer.copy_of(offset));
-        let Some(copy) = copy else { return Ok(None) };
-        let letter = self.read_one(&key.dead_topic(), copy).await?;
-        Ok(letter
-            .and_then(|letter| letter::restored(letter, key))
-            .filter(|original| original.offset == offset))
-    }
-
-    pub(super) async fn read_one(&self, topic: &str, offset: u64) -> Result<Option<Committed>, FetchError> {
-        let query = Query {
-            end: offset + 1,
-            ..Query::new(topic, Start::AtLeast(offset))
-        };
-        Ok(self.query(&query, 1).await?.0.pop())
     }
 }

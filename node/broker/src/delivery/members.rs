@@ -14,10 +14,7 @@ use rand::RngExt as _;
 use wiber_protocol::work_op::{Parting, Receipt, Verdict, WorkAction};
 use wiber_state::{Consumer, Grant, Key};
 
-use super::{
-    Job, Receipts,
-    jobs::{JobReader, PAGE_RECORDS},
-};
+use super::{Job, jobs::JobReader, load::PAGE_RECORDS};
 use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
@@ -50,13 +47,9 @@ pub struct Membership {
 
 /// The side of a membership that receives the records.
 pub struct Feed {
-    replica: Arc<Replica>,
-    key: Key,
+    reader: JobReader,
     token: u64,
     local: Arc<LocalMember>,
-    receipts: Receipts,
-    /// The id of the group.
-    id: u64,
     /// The numbers of the last delivery that was read, and of the last reported skip.
     read: u64,
     skips: u64,
@@ -102,12 +95,9 @@ impl Membership {
         let state = self.replica.state.read();
         let group = state.consumers.get(&self.key)?;
         Some(Feed {
-            replica: self.replica.clone(),
-            key: self.key.clone(),
+            reader: JobReader::new(&self.replica, &self.key, group.id),
             token: self.token,
             local: self.local.clone(),
-            receipts: self.replica.receipts(&self.key.topic, &self.key.name),
-            id: group.id,
             read: 0,
             extends: group.holder(self.token)?.extends,
             skips: group.holder(self.token)?.skips_before,
@@ -206,21 +196,14 @@ impl Feed {
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, Sending), FetchError> {
         let looked = self.look(|group, next| (next.to_vec(), group.definition.ack_timeouts_ms[0]));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();
-        let reader = JobReader {
-            replica: &self.replica,
-            key: &self.key,
-            receipts: self.receipts,
-            consumer: self.id,
-            ack_timeout_ms,
-        };
         let mut unread = &grants[..];
-        let mut jobs = reader.read(&mut unread, max_bytes).await?;
+        let mut jobs = self.reader.read(&mut unread, ack_timeout_ms, max_bytes).await?;
         self.read = grants[..grants.len() - unread.len()]
             .last()
             .map_or(self.read, |grant| grant.sequence);
         // During the read, a record may have been acknowledged or have gone to another member.
-        let state = self.replica.state.read();
-        let group = state.consumers.get(&self.key).filter(|group| group.id == self.id);
+        let state = self.reader.replica.state.read();
+        let group = self.reader.group(&state);
         jobs.retain(|job| {
             let Receipt { offset, delivery, .. } = job.receipt.receipt;
             group.is_some_and(|group| group.held_by(self.token, offset) == Some(delivery))
@@ -241,9 +224,8 @@ impl Feed {
 
     /// Looks at the group, and at the member's next unread deliveries.
     fn look<T>(&self, look: impl FnOnce(&Consumer, &[Grant]) -> T) -> Result<T, MembershipEnd> {
-        let state = self.replica.state.read();
-        let group = state.consumers.get(&self.key).filter(|group| group.id == self.id);
-        let group = group.ok_or(MembershipEnd::NoSuchGroup)?;
+        let state = self.reader.replica.state.read();
+        let group = self.reader.group(&state).ok_or(MembershipEnd::NoSuchGroup)?;
         let member = match group.holder(self.token) {
             _ if self.local.is_dismissed.load(Relaxed) => return Err(MembershipEnd::NotLeader),
             Some(member) => member,

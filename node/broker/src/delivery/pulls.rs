@@ -5,7 +5,6 @@
 use std::{
     collections::BTreeMap,
     sync::{Arc, Weak},
-    time::Duration,
 };
 
 use parking_lot::Mutex;
@@ -14,7 +13,7 @@ use tokio::{sync::Semaphore, time::timeout};
 use wiber_protocol::work_op::{Parting, WorkAction};
 use wiber_state::{Key, Wanted};
 
-use super::{Job, jobs::JobReader};
+use super::{Job, jobs::JobReader, prospect::Prospect};
 use crate::{platform::runtime, read::fetch::FetchError, replica::Replica};
 
 /// So many waiting pulls of a group watch its state. The others wait for their turn, so that one new record does not make
@@ -41,15 +40,6 @@ impl Turns {
             turns
         })
     }
-}
-
-/// What this node's state has for a pull.
-pub(crate) enum Prospect {
-    NoSuchGroup,
-    /// A commit would deliver, or would bring the search further.
-    Worthwhile,
-    /// Nothing, at least for this time.
-    Nothing(Duration),
 }
 
 /// The records of a pull. If it is dropped before [`Self::into_jobs`], they lose no attempt.
@@ -98,17 +88,12 @@ impl Pulled {
             .await,
         );
         let (consumer, ack_timeout_ms, grants) = granted().ok_or(FetchError::Incomplete)?;
-        let receipts = replica.receipts(&key.topic, &key.name);
-        let reader = JobReader {
-            replica,
-            key,
-            receipts,
-            consumer,
-            ack_timeout_ms,
-        };
+        let reader = JobReader::new(&self.replica, key, consumer);
         let (mut unread, mut bytes) = (&grants[..], 0);
         while !unread.is_empty() && bytes < MAX_PULL_BYTES {
-            let jobs = reader.read(&mut unread, MAX_PULL_BYTES - bytes).await?;
+            let jobs = reader
+                .read(&mut unread, ack_timeout_ms, MAX_PULL_BYTES - bytes)
+                .await?;
             bytes += jobs
                 .iter()
                 .map(|job| job.committed.record.size_bytes())
@@ -133,31 +118,35 @@ impl Drop for Pulled {
     }
 }
 
+/// What this node's state has for a pull.
+pub(crate) enum PullProspect {
+    NoSuchGroup,
+    /// A commit would deliver, or would bring the search further.
+    Worthwhile,
+    Nothing(Box<Prospect>),
+}
+
 impl Replica {
-    pub(crate) fn prospect(&self, key: &Key) -> Prospect {
+    pub(crate) fn pull_prospect(&self, key: &Key) -> PullProspect {
         let state = self.state.read();
         let Some(group) = state.consumers.get(key) else {
             // The request switches the log format, which converts the group.
             let is_old = state.groups.get(&key.topic, &key.name).is_some();
             return if is_old {
-                Prospect::Worthwhile
+                PullProspect::Worthwhile
             } else {
-                Prospect::NoSuchGroup
+                PullProspect::NoSuchGroup
             };
         };
-        let now_ms = self.deliveries.clock_ms(state.clock_ms);
-        let plan = state.plan(key, group, now_ms, Wanted::records(1, 0));
-        if !plan.offsets.is_empty()
-            || plan.is_unfinished
-            || plan.has_other_effects()
-            || group.has_overdue(now_ms)
-            || group.overlooks_pulls(now_ms)
-            || plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH
+        let prospect = Prospect::of(self, &state, key, group, Wanted::records(1, 0));
+        if prospect.has_work()
+            || prospect.plan.is_unfinished
+            || group.has_overdue(prospect.now_ms)
+            || group.overlooks_pulls(prospect.now_ms)
+            || prospect.plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH
         {
-            return Prospect::Worthwhile;
+            return PullProspect::Worthwhile;
         }
-        Prospect::Nothing(group.due_ms().map_or(Duration::MAX, |due_ms| {
-            Duration::from_millis(due_ms.saturating_sub(now_ms))
-        }))
+        PullProspect::Nothing(prospect.into())
     }
 }

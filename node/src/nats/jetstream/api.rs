@@ -19,7 +19,12 @@ use wiber_broker::{
 };
 
 pub(in crate::nats) use self::usage::Details;
-use super::{JetStream, LEADER_TIMEOUT, consumer::PullRequest, error::ApiError, time_text};
+use super::{
+    JetStream, LEADER_TIMEOUT,
+    consumer::{PullRequest, Waiting},
+    error::ApiError,
+    time_text,
+};
 
 /// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
@@ -90,12 +95,12 @@ impl Call {
             .strip_prefix("CONSUMER.MSG.NEXT.")
             .and_then(|names| names.split_once('.'));
         let Some((stream, name)) = names else { return false };
-        let allowed = self
-            .rights
-            .check_topic(TopicRight::Subscribe, stream)
+        let session = jetstream.broker.session(self.rights.clone());
+        let allowed = session
+            .consumer(stream, name)
             .map_err(|reason| format!("403 {reason}"));
-        let pulled = allowed.and_then(|()| {
-            let Some(consumer) = jetstream.consumer(stream, name) else {
+        let pulled = allowed.and_then(|consumer| {
+            let Some(consumer) = consumer else {
                 return Ok(None);
             };
             let request = PullRequest::parse(&self.body)?;
@@ -108,12 +113,15 @@ impl Call {
             if !is_ready {
                 return Ok(None);
             }
-            jetstream
-                .check_consumer(&self.rights, stream, name)
-                .map_err(|reason| format!("403 {reason}"))?;
-            consumer
-                .pull(&request, &self.reply, self.received, stage == Stage::Current)
-                .map(Some)
+            Waiting::pull(
+                &session,
+                &consumer,
+                &request,
+                &self.reply,
+                self.received,
+                stage == Stage::Current,
+            )
+            .map(Some)
         });
         match pulled {
             Ok(accepted) => accepted.is_some(),

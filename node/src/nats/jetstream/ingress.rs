@@ -106,7 +106,7 @@ impl Ingress {
         } else if let Some(subject) = rest.strip_prefix("ACK.").and_then(AckSubject::parse) {
             self.acknowledge(subject, message, rights);
         } else if let Some(rest) = rest.strip_prefix("FC.") {
-            self.jetstream.resume_flow(rest, rights);
+            super::consumer::resume_flow(rest, &self.jetstream.broker.session(rights.clone()));
         } else {
             return self.store(message, rights);
         }

@@ -11,7 +11,7 @@ use wiber_state::Key;
 
 use super::{GroupRefusal, Groups};
 use crate::{
-    delivery::{Pulled, pulls::Prospect},
+    delivery::{Pulled, prospect::Prospect, pulls::PullProspect},
     replica::Replica,
 };
 
@@ -29,8 +29,8 @@ impl Groups<'_> {
         max: u64,
         give_up: impl Future<Output = ()>,
     ) -> Result<Option<Pulled>, GroupRefusal> {
-        let (mut changed, mut give_up) = (replica.watch_topic(&key.topic), pin!(give_up));
-        if !matches!(replica.prospect(key), Prospect::Worthwhile) {
+        let mut give_up = pin!(give_up);
+        if !matches!(replica.pull_prospect(key), PullProspect::Worthwhile) {
             // An empty answer must not come from a node that is behind.
             replica.await_read_index().await?;
         }
@@ -44,46 +44,33 @@ impl Groups<'_> {
             turn = turns.acquire() => turn,
         };
         loop {
-            changed.mark_unchanged();
-            let time = match self.try_pull(replica, key, max).await? {
+            let changed = replica.watch_topic(&key.topic);
+            let mut prospect = match self.try_pull(replica, key, max).await? {
                 Ok(pulled) => return Ok(Some(pulled)),
-                Err(time) => time.clamp(EMPTY_PAUSE, SEARCH_TIME),
+                Err(prospect) => prospect,
             };
-            // Without pending records, nothing but its own keys and requests concerns a group.
-            let idle = replica
-                .state
-                .read()
-                .consumers
-                .get(key)
-                .filter(|group| group.pending_count() == 0)
-                .map(|group| group.definition.clone());
-            let narrow = idle
-                .filter(|definition| !definition.filters.is_empty())
-                .map(|definition| replica.watch_subjects(key, &definition.filters));
-            let mut narrow = narrow.filter(|_| matches!(changed.has_changed(), Ok(false)));
-            let changed = narrow.as_mut().map_or(&mut changed, |narrow| &mut narrow.changed);
+            prospect.due_in = prospect.due_in.map(|time| time.max(EMPTY_PAUSE));
             tokio::select! {
                 biased;
                 () = &mut give_up => return Ok(None),
-                _ = changed.changed() => {}
-                () = sleep(time) => {}
+                () = prospect.wait(replica, key, changed, SEARCH_TIME) => {}
             }
         }
     }
 
-    /// Returns the records that are there now, or else the time for which there will be none unless the topic changes.
+    /// Returns the records that are there now, or else what to wait for.
     async fn try_pull(
         self,
         replica: &Arc<Replica>,
         key: &Key,
         max: u64,
-    ) -> Result<Result<Pulled, Duration>, GroupRefusal> {
+    ) -> Result<Result<Pulled, Prospect>, GroupRefusal> {
         let until = Instant::now() + SEARCH_TIME;
         while Instant::now() < until {
-            match replica.prospect(key) {
-                Prospect::NoSuchGroup => return Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup)),
-                Prospect::Nothing(time) => return Ok(Err(time)),
-                Prospect::Worthwhile => {}
+            match replica.pull_prospect(key) {
+                PullProspect::NoSuchGroup => return Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup)),
+                PullProspect::Nothing(prospect) => return Ok(Err(*prospect)),
+                PullProspect::Worthwhile => {}
             }
             let mut pulled = Pulled::new(replica, key);
             pulled.may_hold = true;
@@ -102,6 +89,9 @@ impl Groups<'_> {
             }
             sleep(EMPTY_PAUSE).await;
         }
-        Ok(Err(Duration::ZERO))
+        Ok(Err(Prospect {
+            due_in: Some(Duration::ZERO),
+            ..Prospect::default()
+        }))
     }
 }

@@ -4,15 +4,9 @@ use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal, work_op::Wor
 use wiber_state::{MAX_STREAM_SUBJECTS, State};
 
 use crate::{
-    broker::{Broker, GrantError},
+    broker::Broker,
     jetstream::error::{ApiError, fixed},
 };
-
-impl From<GrantError> for ApiError {
-    fn from(error: GrantError) -> Self {
-        Self::unavailable(&error)
-    }
-}
 
 impl Broker {
     /// Returns the error for a message or a change that the log has refused.

@@ -122,6 +122,16 @@ fn start_for_streams() -> Cluster {
 
 /// Sends a request as `user`, and returns the first line of the answer.
 pub(super) async fn request(cluster: &Cluster, user: &str, subject: &str, body: &str) -> String {
+    request_with_inbox(cluster, user, "_INBOX.a", subject, body).await
+}
+
+pub(super) async fn request_with_inbox(
+    cluster: &Cluster,
+    user: &str,
+    inbox: &str,
+    subject: &str,
+    body: &str,
+) -> String {
     let password = cluster.text_of(&format!("certs/user-{user}.password"));
     let connect = json!({"verbose": false, "headers": true, "user": user, "pass": password.trim()});
     // A body that begins like a block of headers is one.
@@ -131,7 +141,7 @@ pub(super) async fn request(cluster: &Cluster, user: &str, subject: &str, body: 
         0
     };
     let request = format!(
-        "CONNECT {connect}\nSUB _INBOX.a 1\nHPUB {subject} _INBOX.a {header_bytes} {}\n{body}\n",
+        "CONNECT {connect}\nSUB {inbox} 1\nHPUB {subject} {inbox} {header_bytes} {}\n{body}\n",
         body.len()
     );
     let mut stream = BufReader::new(with_tls(cluster).await);

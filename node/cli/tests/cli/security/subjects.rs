@@ -7,7 +7,10 @@ use tokio::{
 };
 use wiber_net::tls::Stream;
 
-use super::{Cluster, STRICT, TIMEOUT, nats::request};
+use super::{
+    Cluster, STRICT, TIMEOUT,
+    nats::{request, request_with_inbox},
+};
 
 const LIMITED: &str = "only for the subjects s.a.>";
 const CREATE: &str = r#"{"name":"S","subjects":["s.>"],"allow_direct":true,"allow_rollup_hdrs":true}"#;
@@ -174,4 +177,28 @@ async fn the_nats_port_holds_a_user_to_its_subjects() {
             "{subject}: {answer}"
         );
     }
+}
+
+#[tokio::test]
+async fn a_waiting_pull_ends_when_its_consumer_changes_to_forbidden_subjects() {
+    let cluster = start();
+    let admin = async |subject: &str, body: &str| request(&cluster, "admin", subject, body).await;
+    let define = async |filter: &str| {
+        let body = json!({"stream_name": "S", "config": {"durable_name": "c", "filter_subject": filter}});
+        let answer = admin("$JS.API.CONSUMER.CREATE.S.c", &body.to_string()).await;
+        assert!(answer.contains("ack_floor"), "{answer}");
+    };
+    admin("$JS.API.STREAM.CREATE.S", CREATE).await;
+    define("s.a.>").await;
+    let pull = request_with_inbox(&cluster, "shop", "_INBOX.b", "$JS.API.CONSUMER.MSG.NEXT.S.c", "");
+    let change = async {
+        while !admin("$JS.API.CONSUMER.INFO.S.c", "")
+            .await
+            .contains(r#""num_waiting":1"#)
+        {}
+        define("s.>").await;
+        admin("s.b", "secret").await;
+    };
+    let (answer, ()) = tokio::join!(pull, change);
+    assert!(answer.contains(LIMITED), "{answer}");
 }

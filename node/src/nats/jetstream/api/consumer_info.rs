@@ -28,7 +28,7 @@ impl Api<'_> {
             }
             position
         };
-        let searched = self.jetstream.consumers.searched(stream, name);
+        let searched = self.jetstream.broker.consumers().searched(stream, name);
         let (mut info, definition, newest_below, next) = self.with_consumer(stream, name, |consumer| {
             let info = json!({
                 "stream_name": stream,
@@ -53,7 +53,7 @@ impl Api<'_> {
         let config = ConsumerConfig::stored(&definition);
         let passed = self.replica.state().passed_count(&Key::nats(stream, name));
         info["num_pending"] = json!(passed + self.replica.count_wanted(selector, next).await.0);
-        info["num_waiting"] = json!(self.jetstream.consumers.waiting_pulls(stream, name));
+        info["num_waiting"] = json!(self.jetstream.broker.consumers().waiting_pulls(stream, name));
         if self
             .jetstream
             .hub
@@ -80,7 +80,7 @@ impl Api<'_> {
     }
 
     pub(super) fn consumer_names(&self, stream: &str) -> Result<Vec<Arc<str>>, ApiError> {
-        let mut names = self.jetstream.consumers.local_names(stream);
+        let mut names = self.jetstream.broker.consumers().local_names(stream);
         let state = self.replica.state();
         state.streams.get(stream).ok_or(ApiError::NO_STREAM)?;
         names.extend(

@@ -74,7 +74,7 @@ impl Api<'_> {
         name: &str,
         look: impl FnOnce(&Consumer) -> T,
     ) -> Result<T, ApiError> {
-        if let Some(local) = self.jetstream.consumers.local(stream, name) {
+        if let Some(local) = self.jetstream.broker.consumers().local(stream, name) {
             return local.with_state(look).ok_or(ApiError::NO_CONSUMER);
         }
         let state = self.replica.state();
@@ -191,6 +191,7 @@ impl Api<'_> {
         // A stream keeps messages only for the consumers that all nodes know.
         if config.is_local() && stream_config.retention != Retention::Interest {
             self.jetstream
+                .broker
                 .define_local(&self.replica, (stream, name), definition, start)?;
         } else {
             let op = ConsumerOp::Define {
@@ -212,12 +213,12 @@ impl Api<'_> {
         definition: ConsumerDefinition,
         replaces: u64,
     ) -> Result<(), ApiError> {
-        if let Some(local) = self.jetstream.consumers.local(stream, name) {
+        if let Some(local) = self.jetstream.broker.consumers().local(stream, name) {
             local.change_local(|consumer| consumer.redefine(consumer.revision + 1, definition.into()));
             return Ok(());
         }
         let start = ConsumerStart {
-            offset: self.jetstream.consumers.searched(stream, name),
+            offset: self.jetstream.broker.consumers().searched(stream, name),
             newest_below: 0,
         };
         let op = ConsumerOp::Define {
@@ -273,13 +274,13 @@ impl Api<'_> {
 
     pub(super) async fn delete_consumer(&self, stream: &str, name: &str) -> Answered {
         self.managed_consumer(stream, name)?;
-        if let Some(local) = self.jetstream.consumers.local(stream, name) {
+        if let Some(local) = self.jetstream.broker.consumers().local(stream, name) {
             local.end();
         } else {
             self.change(stream, StreamOp::Consumer(name.to_owned(), ConsumerOp::Delete))
                 .await?;
             // This ends the task of the deleted consumer.
-            self.jetstream.consumer(stream, name);
+            self.jetstream.broker.consumer(stream, name);
         }
         Ok(json!({ "success": true }))
     }

@@ -56,7 +56,7 @@ impl Api<'_> {
         }
         let floor = self.with_consumer(stream, name, |consumer| consumer.ack_floor.1)?;
         let offset = seq.unwrap_or(floor + 1).min(u64::MAX / 2);
-        match self.jetstream.consumers.local(stream, name) {
+        match self.jetstream.broker.consumers().local(stream, name) {
             Some(local) => local.change_local(|consumer| consumer.reset(consumer.revision + 1, offset)),
             None => {
                 _ = self

@@ -136,13 +136,13 @@ impl Api<'_> {
         self.require_subjects(SubjectUse::manage(name, None))?;
         self.stream_config(name)?;
         self.change(name, StreamOp::Delete).await?;
-        self.jetstream.review_consumers(&self.replica).await;
+        self.jetstream.broker.review_consumers(&self.replica).await;
         Ok(json!({ "success": true }))
     }
 
     pub(super) async fn stream_info(&self, name: &str) -> Answered {
         let (config, _) = self.stream_config(name)?;
-        let local_consumers = self.jetstream.consumers.local_names(name).len();
+        let local_consumers = self.jetstream.broker.consumers().local_names(name).len();
         let (mut info, first) = {
             let state = self.replica.state();
             let (stream, topic) = state.stream(name).ok_or(ApiError::NO_STREAM)?;

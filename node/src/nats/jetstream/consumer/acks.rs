@@ -1,7 +1,7 @@
 //! The subjects and the bodies of acknowledgements. Does no I/O.
 
+use wiber_broker::consumers::Grant;
 use wiber_protocol::{line::check_topic, stream_op::Ack, work_op::Receipt};
-use wiber_state::Grant;
 
 use crate::nats::jetstream::times::parse_duration;
 
@@ -38,7 +38,7 @@ impl<'a> AckSubject<'a> {
 }
 
 /// Returns the reply subject of a delivery. Clients read the message's metadata from it. `remaining` is the number of
-/// new messages after this one. The nanoseconds of the time are the [`wiber_state::Consumer::receipt_id`].
+/// new messages after this one. The nanoseconds of the time are the `receipt_id`, which identifies the consumer in a finish.
 pub(super) fn subject(
     (stream, consumer): (&str, &str),
     receipt_id: u64,

@@ -2,11 +2,13 @@
 
 use std::borrow::Cow;
 
-use wiber_protocol::record::Record;
-use wiber_state::Grant;
+use wiber_broker::{
+    consumers::{NatsConsumer, Offer},
+    jetstream::headers,
+};
 
-use super::{Served, acks};
-use crate::nats::{jetstream::headers, op::Message};
+use super::acks;
+use crate::nats::op::Message;
 
 pub(super) struct Outgoing<'a> {
     subject: Cow<'a, str>,
@@ -16,14 +18,13 @@ pub(super) struct Outgoing<'a> {
 }
 
 impl<'a> Outgoing<'a> {
-    pub(super) fn new(
-        served: &Served,
-        receipt_id: u64,
-        record: &'a Record,
-        grant: Grant,
-        remaining: u64,
-        headers_only: bool,
-    ) -> Self {
+    pub(super) fn new(consumer: &NatsConsumer, offer: &Offer<'a>, headers_only: bool) -> Self {
+        let Offer {
+            record,
+            grant,
+            receipt_id,
+            remaining,
+        } = *offer;
         let size: headers::Added<'_> = &[("Nats-Msg-Size", &record.body.len())];
         let mut block = headers::of_record(record, if headers_only { size } else { &[] });
         let header_bytes = block.len();
@@ -36,7 +37,7 @@ impl<'a> Outgoing<'a> {
         Self {
             subject: headers::subject_of(record),
             reply: acks::subject(
-                (&served.key.0, &served.key.1),
+                consumer.names(),
                 receipt_id,
                 grant,
                 record.corrected_us,
@@ -54,9 +55,5 @@ impl<'a> Outgoing<'a> {
             header_bytes: self.header_bytes,
             body: &self.body,
         }
-    }
-
-    pub(super) fn size(&self) -> usize {
-        self.message().size_bytes()
     }
 }

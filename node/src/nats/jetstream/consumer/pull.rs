@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use wiber_broker::SubjectLimit;
 
 use super::PullRequest;
 use crate::nats::{
@@ -77,6 +78,8 @@ pub(super) struct Pull {
     pub flow: Option<Flow>,
     /// The value of [`super::pulls::Pulls::added`] before the request.
     pub serial: u64,
+    /// The subjects to which the client is limited.
+    pub limit: Option<SubjectLimit>,
     _place: Option<OwnedSemaphorePermit>,
 }
 
@@ -104,6 +107,7 @@ impl Pull {
             group: None,
             flow: None,
             serial: 0,
+            limit: None,
             _place: place,
         }
     }

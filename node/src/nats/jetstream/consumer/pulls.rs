@@ -2,24 +2,19 @@
 //!
 //! The requests take turns, one message each.
 
-use std::collections::VecDeque;
+use std::{collections::VecDeque, ops::Range, sync::Arc};
 
 use tokio::time::Instant;
+use wiber_broker::{
+    consumers::{Demand, FirstPull, Wants},
+    jetstream::config::ConsumerConfig,
+};
 
 use super::pull::{Budget, Pull};
 use crate::nats::{op::Message, router::Router};
 
 /// A client with a larger backlog gets no messages until it has read some.
 const MAX_BACKLOG: usize = 4 << 20;
-
-/// How many messages the waiting requests want.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Demand {
-    None,
-    /// Requests wait, but their clients must read first.
-    Congested,
-    Messages(u64),
-}
 
 #[derive(Default)]
 pub(super) struct Pulls {
@@ -28,16 +23,14 @@ pub(super) struct Pulls {
     /// The number of requests that were ever added.
     pub added: u64,
     /// How many of those wait for messages.
-    pub added_patient: u64,
+    added_patient: u64,
+    /// Whether the consumer is deleted.
+    pub is_closed: bool,
 }
 
 impl Pulls {
     pub(super) fn len(&self) -> usize {
         self.waiting.len()
-    }
-
-    pub(super) fn have_byte_limit(&self) -> bool {
-        self.waiting.iter().any(|pull| pull.budget.bytes.is_some())
     }
 
     pub(super) fn add(&mut self, mut pull: Pull) {
@@ -52,13 +45,23 @@ impl Pulls {
         self.waiting.retain(|pull| pull.backlog(router).is_some());
     }
 
+    /// Ends the requests whose clients must not read all that a consumer with `config` delivers.
+    pub(super) fn end_forbidden(&mut self, router: &mut Router, config: &Arc<ConsumerConfig>) {
+        self.waiting.retain_mut(|pull| {
+            let checked = pull.limit.as_mut().map_or(Ok(()), |limit| limit.check(config));
+            checked
+                .map_err(|error| pull.tell(router, &format!("403 {error}"), "", &[]))
+                .is_ok()
+        });
+    }
+
     /// Forgets the subscription of a push consumer.
     pub(super) fn unbind(&mut self) {
         self.waiting.retain(|pull| pull.group.is_none());
     }
 
-    /// Returns how many messages can be sent now, up to `most`.
-    pub(super) fn demand(&mut self, router: &Router, most: u64) -> Demand {
+    /// Returns how many messages can be sent now.
+    pub(super) fn demand(&mut self, router: &Router) -> Demand<'static> {
         let (mut messages, mut is_congested) = (0_u64, false);
         self.waiting.retain(|pull| {
             match pull.backlog(router) {
@@ -69,11 +72,27 @@ impl Pulls {
             }
             true
         });
-        match messages {
-            0 if is_congested => Demand::Congested,
-            0 => Demand::None,
-            _ => Demand::Messages(messages.min(most)),
-        }
+        let Some(first) = self.first().filter(|_| messages > 0) else {
+            return if is_congested {
+                Demand::Congested
+            } else {
+                Demand::None
+            };
+        };
+        let all = || self.waiting.iter();
+        Demand::Messages(Wants {
+            messages,
+            has_byte_limit: all().any(|pull| pull.budget.bytes.is_some()),
+            added: self.added,
+            added_patient: self.added_patient,
+            has_impatient: all().any(|pull| pull.ends_when_empty),
+            only_look: all().all(|pull| pull.is_fresh && pull.ends_when_empty),
+            first: FirstPull {
+                serial: first.serial,
+                messages: first.budget.messages,
+                expires: first.expires,
+            },
+        })
     }
 
     /// Returns how many of `count` messages the requests take. `size` returns the size of the message at a position. If
@@ -98,13 +117,14 @@ impl Pulls {
     }
 
     /// Calls `serve` with only the first `added` requests, as far as they still wait.
-    pub(super) fn with_first(&mut self, added: u64, serve: impl FnOnce(&mut Self)) {
+    pub(super) fn with_first<T>(&mut self, added: u64, serve: impl FnOnce(&mut Self) -> T) -> T {
         let mut later = VecDeque::new();
         if added < self.added {
             (self.waiting, later) = self.waiting.drain(..).partition(|pull| pull.serial < added);
         }
-        serve(self);
+        let served = serve(self);
         self.waiting.append(&mut later);
+        served
     }
 
     /// Sends a message to the request whose turn it is. Returns false if no request takes it.
@@ -146,23 +166,21 @@ impl Pulls {
         false
     }
 
-    /// Returns whether all requests only ask whether there is a message.
-    pub(super) fn only_look(&self) -> bool {
-        self.waiting
-            .iter()
-            .all(|pull| pull.is_fresh && pull.ends_when_empty)
-    }
-
     /// Returns the request whose turn it is.
     pub(super) fn first(&self) -> Option<&Pull> {
         self.waiting.front()
     }
 
-    /// Returns those of the first `added` requests that do not wait.
-    pub(super) fn impatient(&self, added: u64) -> impl Iterator<Item = &Pull> {
-        self.waiting
+    /// Returns the lowest of `serials` whose request does not wait, and may be newer than this node's state.
+    pub(super) fn first_unconfirmed(&self, serials: Range<u64>) -> Option<u64> {
+        let unconfirmed = self
+            .waiting
             .iter()
-            .filter(move |pull| pull.ends_when_empty && pull.serial < added)
+            .filter(|pull| pull.ends_when_empty && !pull.is_confirmed);
+        unconfirmed
+            .map(|pull| pull.serial)
+            .filter(|serial| serials.contains(serial))
+            .min()
     }
 
     /// Ends those of the first `added` requests that do not wait.
@@ -183,9 +201,11 @@ impl Pulls {
             .for_each(|pull| pull.end(router, "409 Server Shutdown"));
     }
 
-    pub(super) fn end_all(&mut self, router: &mut Router, status: &str) {
+    pub(super) fn close(&mut self, router: &mut Router) {
+        self.is_closed = true;
+        self.unbind();
         for pull in self.waiting.drain(..) {
-            pull.tell(router, status, "", &[]);
+            pull.tell(router, "409 Consumer Deleted", "", &[]);
         }
     }
 

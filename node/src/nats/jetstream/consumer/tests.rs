@@ -2,16 +2,20 @@
 
 use std::time::Duration;
 
+use tokio::time::Instant;
+use wiber_broker::{
+    consumers::{Demand, Grant},
+    jetstream::config::{self, ConsumerConfig},
+};
 use wiber_protocol::{pattern::Pattern, stream_op::Ack};
-use wiber_state::Grant;
 
 use super::{
     acks::{self, AckSubject},
-    pulls::Demand,
+    pull::Pull,
+    pulls::Pulls,
     *,
 };
 use crate::nats::{
-    jetstream::config,
     op::Message,
     outbox::Outbox,
     router::{Options, Router},
@@ -84,8 +88,12 @@ impl Case {
             .collect()
     }
 
-    fn demand(&mut self) -> Demand {
-        self.pulls.demand(&self.router, 100)
+    fn demand(&mut self) -> u64 {
+        match self.pulls.demand(&self.router) {
+            Demand::Messages(wants) => wants.messages.min(100),
+            Demand::None => 0,
+            Demand::Congested | Demand::Unbound(_) => panic!("the client is there and reads"),
+        }
     }
 }
 
@@ -95,7 +103,7 @@ fn pulls_take_turns_and_one_without_a_listener_gets_nothing() {
     for (reply, batch) in [("gone", "9"), ("a", "3"), ("b", "1")] {
         case.pull(reply, batch);
     }
-    assert_eq!(case.demand(), Demand::Messages(4));
+    assert_eq!(case.demand(), 4);
     assert_eq!([(); 5].map(|()| case.send(1)), [true, true, true, true, false]);
     assert_eq!(
         case.received(),
@@ -122,7 +130,7 @@ fn a_pull_that_began_after_the_request_gets_none_of_its_messages() {
         );
     });
     assert_eq!(case.received(), ["MSG s 1 0"]);
-    assert_eq!(case.demand(), Demand::Messages(1));
+    assert_eq!(case.demand(), 1);
 }
 
 #[test]
@@ -176,9 +184,9 @@ fn flow_control_pauses_until_the_client_confirms() {
     assert!(case.send(1 << 20) && case.send(1 << 20));
     assert_eq!(case.received()[1], "100 FlowControl Request");
     case.pulls.confirm(&mut case.router, 2);
-    assert_eq!(case.demand(), Demand::None);
+    assert_eq!(case.demand(), 0);
     case.pulls.confirm(&mut case.router, 1);
-    assert_eq!(case.demand(), Demand::Messages(100));
+    assert_eq!(case.demand(), 100);
 }
 
 #[test]

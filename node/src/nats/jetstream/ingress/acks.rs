@@ -83,7 +83,7 @@ impl Ingress {
             Some(StreamOp::Consumer(name, ConsumerOp::Acknowledge(acks))) if name == consumer => {
                 acks.push((offset, ack));
             }
-            _ if jetstream.consumers.local(stream, consumer).is_some() => {
+            _ if jetstream.broker.consumers().local(stream, consumer).is_some() => {
                 return jetstream.answer(reply, 0, &[]);
             }
             _ => {

@@ -122,10 +122,7 @@ async fn record_for(
     key: &Key,
     due_letter: &DueLetter,
 ) -> Result<Record, FetchError> {
-    let original = match replica.read_one(&key.topic, due_letter.offset).await? {
-        None => replica.restore(key, due_letter.offset).await?,
-        stored => stored,
-    };
+    let original = replica.load(key, &[due_letter.offset], 1).await?.pop().flatten();
     Ok(match original {
         Some(original) => dead_letter(stamper, key, &original.record, due_letter),
         None => stamper.work_op(

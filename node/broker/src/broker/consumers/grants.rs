@@ -10,33 +10,41 @@ use std::time::Duration;
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
+    record::Record,
     rpc::{GRANTS_FRAMES, PublishOutcome, Request, Response},
     stream_op::{Ack, ConsumerOp, DeliveryRequest, StreamOp},
 };
 use wiber_state::{
-    Delivery, Grant, Key,
+    Advisory, AdvisoryKind, Delivery, Grant,
     mutant::{self, Mutant},
 };
 
-use super::{Broker, GroupRefusal, NO_LEADER, Route};
+use super::NatsConsumer;
 use crate::{
     applied::deliveries::Mailbox,
-    read::ReadIndexError,
+    broker::{GroupRefusal, NO_LEADER, Route, Unavailable},
+    read::{ReadIndexError, fetch::FetchError},
     replica::{Replica, leader::Leader},
 };
 
 /// A request waits this long for a leader, which covers an election.
-const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why this node cannot deliver now.
 #[derive(Debug, thiserror::Error)]
-pub enum GrantError {
+pub(super) enum DeliveryError {
     #[error("this node does not keep up with the leader")]
     Behind,
     #[error(transparent)]
     Unconfirmed(#[from] ReadIndexError),
-    #[error("{0}, so nothing was stored")]
-    NotStored(&'static str),
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    #[error("cannot read the stream: {0}")]
+    Unreadable(#[from] FetchError),
+    #[error("{NO_LEADER}, so nothing was stored")]
+    NoLeader,
+    #[error("a node's disk is full, so nothing was stored")]
+    DiskFull,
     #[error("the request was not confirmed in time")]
     Unknown,
     #[error("the consumer was deleted")]
@@ -51,7 +59,7 @@ struct Open {
 }
 
 /// The result of a request.
-pub struct Granted {
+pub(in crate::broker) struct Granted {
     pub delivery: Delivery,
     /// The number of pulls that were added before the request. Only these may get the messages: a later pull may have
     /// begun after another client has acknowledged them.
@@ -59,12 +67,8 @@ pub struct Granted {
 }
 
 /// The requests of one consumer's task.
-pub struct Grants<'a> {
-    broker: &'a Broker,
-    replica: &'a Replica,
-    key: &'a Key,
-    /// Takes the offset and the attempts of each message whose last attempt was not acknowledged.
-    on_exhausted: &'a (dyn Fn(u64, u64) + Sync),
+pub(super) struct Grants<'a> {
+    served: &'a NatsConsumer,
     mailbox: Mailbox,
     open: Option<Open>,
     /// If the open request is an advance request, the leader that has it.
@@ -77,18 +81,10 @@ pub struct Grants<'a> {
 }
 
 impl<'a> Grants<'a> {
-    pub fn new(
-        broker: &'a Broker,
-        replica: &'a Replica,
-        key: &'a Key,
-        on_exhausted: &'a (dyn Fn(u64, u64) + Sync),
-    ) -> Self {
+    pub(super) fn new(served: &'a NatsConsumer) -> Self {
         Self {
-            broker,
-            replica,
-            key,
-            on_exhausted,
-            mailbox: replica.deliveries.mailbox(),
+            served,
+            mailbox: served.replica.deliveries.mailbox(),
             open: None,
             advanced_to: None,
             fetched: None,
@@ -98,82 +94,77 @@ impl<'a> Grants<'a> {
     }
 
     /// Returns whether [`Self::settle`] has work.
-    pub fn is_unsettled(&self) -> bool {
+    pub(super) fn is_unsettled(&self) -> bool {
         (self.open.is_some() && !self.has_advance()) || !self.unsent.is_empty()
     }
 
     /// Returns the unsent grants to the consumer, or else waits for the result of the open request.
-    pub async fn settle(&mut self) -> Result<Option<Granted>, GrantError> {
+    pub(super) async fn settle(&mut self) -> Result<Option<Granted>, DeliveryError> {
         if self.unsent.is_empty() {
             return self.await_result().await;
         }
-        let returned = commit(
-            self.broker,
-            Route::Reachable,
-            self.key,
-            ConsumerOp::Acknowledge(self.unsent.clone()),
-        )
-        .await;
+        let op = ConsumerOp::Acknowledge(self.unsent.clone());
+        let returned = self.served.commit(Route::Reachable, op).await;
         // If the result is unknown, a repetition could return an attempt that another node has sent in the meantime.
-        if !matches!(returned, Err(GrantError::NotStored(_))) {
+        if !matches!(returned, Err(DeliveryError::NoLeader | DeliveryError::DiskFull)) {
             self.unsent.clear();
         }
         returned.map(|()| None)
     }
 
     /// Fails if this node is behind. Returns `true` if it has just caught up, so that an earlier plan is outdated.
-    pub async fn catch_up(&mut self, is_behind: bool) -> Result<bool, GrantError> {
+    pub(super) async fn catch_up(&mut self) -> Result<bool, DeliveryError> {
         if mutant::is_broken(Mutant::BehindNodePulls) {
             return Ok(false);
         }
-        if is_behind {
-            return Err(GrantError::Behind);
+        if self.served.port.is_behind() {
+            return Err(DeliveryError::Behind);
         }
         if self.must_catch_up {
-            self.replica.await_read_index().await?;
+            self.served.replica.await_read_index().await?;
         }
         Ok(std::mem::take(&mut self.must_catch_up))
     }
 
     /// Commits `request` for the first `added` pulls, and waits for its result. Sets the request's receiver.
-    pub async fn request(
+    pub(super) async fn request(
         &mut self,
         request: DeliveryRequest,
         added: u64,
-    ) -> Result<Option<Granted>, GrantError> {
-        let (broker, key, receiver) = (self.broker, self.key, self.mailbox.next_receiver());
+    ) -> Result<Option<Granted>, DeliveryError> {
+        let (served, receiver) = (self.served, self.mailbox.next_receiver());
         self.open = Some(Open { receiver, added });
         let op = ConsumerOp::Deliver(DeliveryRequest { receiver, ..request });
         let committed = tokio::select! {
             biased;
             granted = self.receive() => return Ok(Some(granted)),
-            committed = commit(broker, Route::Working, key, op) => committed,
+            committed = served.commit(Route::Working, op) => committed,
         };
         if let Err(error) = committed {
-            self.open = self.open.filter(|_| matches!(error, GrantError::Unknown));
+            self.open = self.open.filter(|_| matches!(error, DeliveryError::Unknown));
             return Err(error);
         }
         self.await_result().await
     }
 
-    pub fn give_back(&mut self, grants: impl IntoIterator<Item = Grant>) {
+    pub(super) fn give_back(&mut self, grants: impl IntoIterator<Item = Grant>) {
         let unsent = grants
             .into_iter()
             .map(|grant| (grant.offset, Ack::Unsent(grant.attempt)));
         self.unsent.extend(unsent);
     }
 
-    /// Acknowledges a sent message in place of its client, see [`Delivery::awaits_sending`].
-    pub fn confirm(&mut self, grant: Grant) {
-        self.unsent.push((grant.offset, Ack::Done));
+    /// Acknowledges sent messages in place of their client, see [`Delivery::awaits_sending`].
+    pub(super) fn confirm(&mut self, grants: impl Iterator<Item = Grant>) {
+        self.unsent.extend(grants.map(|grant| (grant.offset, Ack::Done)));
     }
 
     /// Waits for the next result that this node applies. Returns it if it belongs to the open request. The grants of an
     /// earlier request are given back.
-    pub async fn receive_any(&mut self) -> Option<Granted> {
+    pub(super) async fn receive_any(&mut self) -> Option<Granted> {
         let delivery = self.mailbox.next().await;
         for &(offset, attempts) in &delivery.exhausted {
-            (self.on_exhausted)(offset, attempts);
+            self.served.advise_exhausted(offset, attempts);
         }
         if let Some(Open { added, .. }) = self.open.take_if(|open| open.receiver == delivery.receiver) {
             self.advanced_to = None;
@@ -199,11 +190,11 @@ impl<'a> Grants<'a> {
     }
 
     /// Waits for the result of the open request. Fails if the request is still open after a while.
-    async fn await_result(&mut self) -> Result<Option<Granted>, GrantError> {
+    async fn await_result(&mut self) -> Result<Option<Granted>, DeliveryError> {
         let Some(Open { receiver, .. }) = self.open else {
             return Ok(None);
         };
-        let (replica, patience) = (self.replica, self.patience());
+        let (replica, patience) = (&self.served.replica, self.patience());
         let overdue = async {
             sleep(patience).await;
             if mutant::is_broken(Mutant::BehindNodePulls) {
@@ -234,43 +225,54 @@ impl<'a> Grants<'a> {
     /// Returns how long this node may take to apply a committed request. A message's last attempt must be returned
     /// before it times out.
     fn patience(&self) -> Duration {
-        let timeout_ms = self
-            .replica
-            .state
-            .read()
-            .consumers
-            .get(self.key)
-            .and_then(|consumer| {
-                let definition = &consumer.definition;
-                definition
-                    .max_deliveries
-                    .and(definition.ack_timeouts_ms.iter().copied().min())
-            });
-        let timings = self.replica.timings();
+        let timeout_ms = self.served.with_state(|consumer| {
+            let definition = &consumer.definition;
+            definition
+                .max_deliveries
+                .and(definition.ack_timeouts_ms.iter().copied().min())
+        });
+        let (timeout_ms, timings) = (timeout_ms.flatten(), self.served.replica.timings);
         let half = timeout_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms / 2));
         half.clamp(timings.heartbeat, timings.read_index)
     }
 }
 
-async fn commit(
-    broker: &Broker,
-    route: fn(Instant) -> Route,
-    key: &Key,
-    op: ConsumerOp,
-) -> Result<(), GrantError> {
-    let record = broker
-        .stamper
-        .stream_op(&key.topic, StreamOp::Consumer(key.name.to_string(), op));
-    let committed = broker
-        .groups()
-        .commit(vec![record], route(Instant::now() + LEADER_TIMEOUT))
-        .await;
-    match committed.as_deref() {
-        Ok([PublishOutcome::NoSuchGroup | PublishOutcome::NoSuchTopic]) => Err(GrantError::Deleted),
-        Ok([PublishOutcome::TopicChanged { .. }]) => Ok(()),
-        Ok(_) | Err(GroupRefusal::Unknown) => Err(GrantError::Unknown),
-        Err(GroupRefusal::NoRoom) => Err(GrantError::NotStored("a node's disk is full")),
-        Err(_) => Err(GrantError::NotStored(NO_LEADER)),
+impl NatsConsumer {
+    fn record(&self, op: ConsumerOp) -> Record {
+        let op = StreamOp::Consumer(self.key.name.to_string(), op);
+        self.broker.stamper.stream_op(&self.key.topic, op)
+    }
+
+    pub(super) async fn commit(
+        &self,
+        route: fn(Instant) -> Route,
+        op: ConsumerOp,
+    ) -> Result<(), DeliveryError> {
+        let route = route(Instant::now() + LEADER_TIMEOUT);
+        let committed = self.broker.groups().commit(vec![self.record(op)], route).await;
+        match committed.as_deref() {
+            Ok([PublishOutcome::NoSuchGroup | PublishOutcome::NoSuchTopic]) => Err(DeliveryError::Deleted),
+            Ok([PublishOutcome::TopicChanged { .. }]) => Ok(()),
+            Ok(_) | Err(GroupRefusal::Unknown) => Err(DeliveryError::Unknown),
+            Err(GroupRefusal::NoRoom) => Err(DeliveryError::DiskFull),
+            Err(_) => Err(DeliveryError::NoLeader),
+        }
+    }
+
+    /// Reports a message whose last attempt was not acknowledged. From log format 3 on, the leader does this.
+    fn advise_exhausted(&self, offset: u64, attempt: u64) {
+        let advisory = Advisory {
+            kind: AdvisoryKind::MaxDeliveries,
+            serial: self.id,
+            consumer: self.key.clone(),
+            grant: Grant {
+                offset,
+                attempt,
+                sequence: 0,
+            },
+            reason: String::new(),
+        };
+        self.broker.advise(&*self.port, &advisory);
     }
 }
 

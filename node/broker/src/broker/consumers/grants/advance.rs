@@ -5,31 +5,33 @@ use tokio::{task::unconstrained, time::Instant};
 use wiber_protocol::{
     record::Batch,
     rpc::{ADVANCE_FRAMES, ForwardRequest, Request, Response},
-    stream_op::{ConsumerOp, DeliveryRequest, StreamOp},
+    stream_op::{ConsumerOp, DeliveryRequest},
 };
 
 use super::{Granted, Grants, Open};
 use crate::replica::leader::Leader;
 
 impl Grants<'_> {
-    pub fn has_advance(&self) -> bool {
+    pub(in crate::broker) fn has_advance(&self) -> bool {
         self.advanced_to.is_some()
     }
 
     /// Leaves `request` with the leader, for the first `added` pulls. Returns false if that is not possible. Otherwise the
     /// caller must [`Self::withdraw`] it before another request, and after [`crate::Timings::advance`] at the latest.
-    pub async fn request_in_advance(&mut self, request: DeliveryRequest, added: u64) -> bool {
-        let (replica, leader) = (self.replica, self.replica.leader());
+    pub(in crate::broker) async fn request_in_advance(
+        &mut self,
+        request: DeliveryRequest,
+        added: u64,
+    ) -> bool {
+        let (replica, leader) = (&self.served.replica, self.served.replica.leader());
         // If this node is cut off, it must still return an attempt before that times out.
         if self.must_catch_up || self.patience() < replica.timings.read_index {
             return false;
         }
         let receiver = self.mailbox.next_receiver();
-        let op = ConsumerOp::Deliver(DeliveryRequest { receiver, ..request });
         let record = self
-            .broker
-            .stamper
-            .stream_op(&self.key.topic, StreamOp::Consumer(self.key.name.to_string(), op));
+            .served
+            .record(ConsumerOp::Deliver(DeliveryRequest { receiver, ..request }));
         let may_be_kept = match &leader {
             Leader::Own { term } => replica.advances.keep(
                 &replica.state.read(),
@@ -63,18 +65,18 @@ impl Grants<'_> {
     }
 
     /// Ends the advance request. If the leader may have appended it, returns its result or leaves it to [`Self::settle`].
-    pub async fn withdraw(&mut self) -> Option<Granted> {
+    pub(in crate::broker) async fn withdraw(&mut self) -> Option<Granted> {
         if let Some(granted) = self.receive().now_or_never() {
             return Some(granted);
         }
         let (leader, Open { receiver, .. }) = self.advanced_to.take().zip(self.open)?;
         let is_over = match leader {
-            Leader::Own { .. } => self.replica.advances.withdraw(receiver),
-            _ if self.replica.followed() == leader => {
+            Leader::Own { .. } => self.served.replica.advances.withdraw(receiver),
+            _ if self.served.replica.followed() == leader => {
                 self.ask(&leader, Request::Withdraw { receiver }).await == Some(true)
             }
             // What the former leader has appended is applied by then, or lost.
-            _ => self.replica.await_read_index().await.is_ok(),
+            _ => self.served.replica.await_read_index().await.is_ok(),
         };
         let granted = unconstrained(self.receive()).now_or_never();
         self.open = self.open.filter(|_| !is_over);
@@ -86,10 +88,15 @@ impl Grants<'_> {
             return None;
         };
         match self
+            .served
             .replica
             .links
             .get(member)?
-            .call(request, Some(*id), self.replica.timings.election_timeout_min)
+            .call(
+                request,
+                Some(*id),
+                self.served.replica.timings.election_timeout_min,
+            )
             .await
         {
             Ok(Response::Advance(is_done)) => Some(is_done),

@@ -3,20 +3,24 @@
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
 use bytes::Bytes;
-use tokio::time::{Instant, sleep, timeout};
-use wiber_broker::{
-    Leader, Replica, Route, Write, observe::counters::count_many, platform::pauses::share_thread,
-};
+use tokio::time::{sleep, timeout};
 use wiber_protocol::{pattern::Pattern, rpc::PublishOutcome, stream_op::Fulfilment};
 use wiber_state::{LeaderAction, LeaderTask, LeaderTaskName, Selector};
 
-use super::{
-    JetStream, LEADER_TIMEOUT,
-    error::ApiError,
-    headers,
-    publish::{Draft, Target},
-    schedule,
-    times::duration_text,
+use crate::{
+    jetstream::{
+        advisory,
+        error::ApiError,
+        headers,
+        routes::RouteCache,
+        schedule,
+        target::{Draft, Target},
+        times::duration_text,
+    },
+    observe::counters::{Counters, count_many},
+    platform::pauses::share_thread,
+    replica::{Replica, leader::Leader},
+    write::{PublishResult, Stamper, Submission},
 };
 
 /// One commit fulfils at most this many tasks, and takes no further one once their messages have this size.
@@ -25,40 +29,44 @@ const BYTES_AT_ONCE: usize = 256 << 10;
 /// While the state has tasks, the leader looks at them at least this often. It also pauses this long after a failure.
 const PERIOD: Duration = Duration::from_millis(250);
 
-impl JetStream {
+/// Fulfils the leader tasks while this node leads.
+pub(crate) struct Scheduler {
+    pub replica: Arc<Replica>,
+    pub stamper: Arc<Stamper>,
+    pub routes: Arc<RouteCache>,
+    pub counters: Arc<Counters>,
+}
+
+impl Scheduler {
     /// Runs forever.
-    pub(super) async fn run_leader_tasks(self: Arc<Self>, replica: Arc<Replica>) {
-        let (mut last_error, mut failed) = (None, BTreeSet::new());
+    pub(crate) async fn run(self) {
+        let (mut applied, mut last_error, mut failed) =
+            (self.replica.watermarks.applied(), None, BTreeSet::new());
         loop {
-            let Some(first_us) = replica
-                .state()
-                .streams
-                .tasks
-                .in_order()
-                .next()
-                .map(|(_, task)| task.due_us())
-            else {
-                self.has_leader_tasks.notified().await;
+            applied.mark_unchanged();
+            let first =
+                (self.replica.state.read().streams.tasks.in_order().next()).map(|(_, task)| task.due_us());
+            let Some(first_us) = first else {
+                if applied.changed().await.is_err() {
+                    return;
+                }
+                continue;
+            };
+            let Leader::Own { term } = self.replica.leader() else {
+                sleep(PERIOD).await;
                 continue;
             };
             // The earliest time that it can be now, so that no schedule fires early.
-            let moment = self.broker.stamper().moment();
+            let moment = self.stamper.moment();
             let now_us = if moment.synchronised {
                 moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us)
             } else {
                 i64::MIN
             };
-            if !matches!(replica.leader(), Leader::Own { .. }) {
-                sleep(PERIOD).await;
-            } else if first_us > now_us {
-                drop(
-                    timeout(
-                        PERIOD.min(Duration::from_micros(first_us.abs_diff(now_us))),
-                        self.has_leader_tasks.notified(),
-                    )
-                    .await,
-                );
-            } else if let Err(error) = Box::pin(self.fulfil_due(&replica, now_us, &mut failed)).await {
+            if first_us > now_us {
+                let time = PERIOD.min(Duration::from_micros(first_us.abs_diff(now_us)));
+                drop(timeout(time, applied.changed()).await);
+            } else if let Err(error) = Box::pin(self.fulfil_due(term, now_us, &mut failed)).await {
                 if last_error.as_ref() != Some(&error) {
                     tracing::warn!(target: "nats", "cannot store schedules, markers or advisories, trying again: {}", error.description);
                 }
@@ -69,14 +77,10 @@ impl JetStream {
     }
 
     /// The tasks with the serial numbers in `failed` wait until no other one is due.
-    async fn fulfil_due(
-        &self,
-        replica: &Replica,
-        now_us: i64,
-        failed: &mut BTreeSet<u64>,
-    ) -> Result<(), ApiError> {
+    async fn fulfil_due(&self, term: u64, now_us: i64, failed: &mut BTreeSet<u64>) -> Result<(), ApiError> {
+        let replica = &*self.replica;
         let due: Vec<(LeaderTaskName, LeaderTask)> = {
-            let state = replica.state();
+            let state = replica.state.read();
             let due = state
                 .streams
                 .tasks
@@ -90,19 +94,18 @@ impl JetStream {
         if due.is_empty() {
             failed.clear();
         }
-        let (routes, stamper) = (self.routes(), self.broker.stamper());
-        let (mut write, mut bytes, mut result) = (Write::default(), 0, Ok(()));
+        let (routes, stamper) = (self.routes.current(replica), &*self.stamper);
+        let (mut records, mut rollups, mut bytes, mut result) = (Vec::new(), Vec::new(), 0, Ok(()));
         for ((stream, kind, number), LeaderTask { serial, action }) in due {
             let Some(target) = routes.named(&stream).filter(|_| bytes < BYTES_AT_ONCE) else {
                 continue;
             };
-            match self.draft(replica, target, action, now_us).await {
+            match self.draft(target, action, now_us).await {
                 Ok(Some(mut draft)) => {
                     draft.timing().fulfils = Some(Fulfilment { kind, number, serial });
                     bytes += draft.subject.len() + draft.block.len() + draft.body.len();
-                    write
-                        .records
-                        .push(target.record(draft, stamper, &stamper.moment()));
+                    rollups.extend(draft.rules.rollup.map(|_| stream));
+                    records.push(target.record(draft, stamper, &stamper.moment()));
                 }
                 Ok(None) => {}
                 Err(error) => {
@@ -112,40 +115,41 @@ impl JetStream {
             }
             share_thread().await;
         }
-        if write.records.is_empty() {
+        if records.is_empty() {
             sleep(PERIOD).await;
             return result;
         }
-        let pending = self
-            .broker
-            .submit(write, Route::Working(Instant::now() + LEADER_TIMEOUT))
-            .await;
-        let outcomes = ApiError::unless_committed(pending.result().await.0)?;
+        let (submission, committed) = Submission::new(term, records);
+        replica.publisher.lead(submission).await;
+        let outcomes = ApiError::unless_committed(committed.await.unwrap_or(PublishResult::Unknown))?;
+        if !rollups.is_empty() {
+            replica.await_rollups(&rollups).await;
+        }
         let dropped = outcomes.iter().filter(|outcome| {
             matches!(
                 outcome,
                 PublishOutcome::Stream(_) | PublishOutcome::TooManyTracked
             )
         });
-        count_many(&self.broker.counters().nats_dropped, dropped.count());
+        count_many(&self.counters.nats_dropped, dropped.count());
         result
     }
 
     /// Returns the message for a task, or `None` if its schedule was just deleted.
     async fn draft(
         &self,
-        replica: &Replica,
         target: &Target,
         action: LeaderAction,
         now_us: i64,
     ) -> Result<Option<Draft<'static>>, ApiError> {
+        let replica = &self.replica;
         let mut draft;
         match action {
             LeaderAction::Advisory(advisory) => {
                 draft = Draft::new(
                     advisory.subject(),
                     Vec::new(),
-                    self.advisory_json(&advisory).into(),
+                    advisory::json(&advisory, self.stamper.moment().corrected_us).into(),
                 );
                 target.transform_if_possible(&mut draft);
             }

@@ -1,0 +1,144 @@
+//! The NATS consumers that this node's clients use. Each has a task that delivers its messages (`driver.rs`) to the
+//! [`Receivers`] of the NATS port, and that notices when nobody uses it (`inactivity.rs`).
+//!
+//! A *replicated* consumer is part of the replicated state, and several nodes can serve it at once. A *local* consumer
+//! has the same kind of state in the memory of one node, and writes nothing to the log.
+
+mod driver;
+mod grants;
+mod inactivity;
+mod news;
+mod pace;
+mod port;
+mod review;
+mod served;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use parking_lot::Mutex;
+use tokio_util::sync::CancellationToken;
+use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
+pub use wiber_state::Grant;
+use wiber_state::{Consumer, Key};
+
+pub use self::{
+    port::{Demand, FirstPull, NatsPort, Offer, Receivers, Wants},
+    served::NatsConsumer,
+};
+use super::{Broker, life::spawn_until};
+use crate::{jetstream::error::ApiError, replica::Replica};
+
+/// Maximum number of local consumers. Further ones are refused.
+const MAX_LOCAL: usize = 10_000;
+
+/// The consumers that have a task on this node.
+#[derive(Default)]
+pub struct Consumers {
+    served: Mutex<BTreeMap<Key, Arc<NatsConsumer>>>,
+    /// The port, and the token that ends the tasks.
+    port: Mutex<Option<(Arc<dyn NatsPort>, CancellationToken)>>,
+}
+
+impl Consumers {
+    pub(crate) fn get(&self, stream: &str, name: &str) -> Option<Arc<NatsConsumer>> {
+        self.served.lock().get(&Key::nats(stream, name)).cloned()
+    }
+
+    pub(crate) fn all(&self) -> Vec<Arc<NatsConsumer>> {
+        self.served.lock().values().cloned().collect()
+    }
+
+    pub fn local(&self, stream: &str, name: &str) -> Option<Arc<NatsConsumer>> {
+        self.get(stream, name)
+            .filter(|served| served.is_local && served.exists())
+    }
+
+    fn has_room_for_local(&self) -> bool {
+        let all = self.served.lock();
+        all.len() < MAX_LOCAL || all.values().filter(|served| served.is_local).count() < MAX_LOCAL
+    }
+
+    pub fn local_names(&self, stream: &str) -> Vec<Arc<str>> {
+        let served = self.served.lock();
+        let of_stream = served
+            .range(Key::nats(stream, "")..)
+            .take_while(|(key, _)| *key.topic == *stream);
+        let local = of_stream.filter(|(_, served)| served.is_local);
+        local.map(|(key, _)| key.name.clone()).collect()
+    }
+
+    /// Returns the offset below which this node has found no new message for a consumer.
+    pub fn searched(&self, stream: &str, name: &str) -> u64 {
+        self.get(stream, name)
+            .and_then(|served| served.searched())
+            .unwrap_or(0)
+    }
+
+    /// Counts the pulls that wait on this node.
+    pub fn waiting_pulls(&self, stream: &str, name: &str) -> usize {
+        self.get(stream, name)
+            .map_or(0, |served| served.receivers.count_pulls())
+    }
+}
+
+impl Broker {
+    pub fn consumers(&self) -> &Consumers {
+        &self.consumers
+    }
+
+    /// Returns a consumer, and starts its task if necessary. Ends the task of a deleted one.
+    pub fn consumer(self: &Arc<Self>, stream: &str, name: &str) -> Option<Arc<NatsConsumer>> {
+        match self.consumers.get(stream, name) {
+            Some(served) if served.exists() => return Some(served),
+            Some(deleted) => deleted.end(),
+            None => {}
+        }
+        let replica = self.replica()?;
+        let id = replica.state.read().consumers.nats(stream, name)?.id;
+        self.serve_consumer(&replica, Key::nats(stream, name), id, None)
+    }
+
+    /// Creates a local consumer.
+    pub fn define_local(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        (stream, name): (&str, &str),
+        definition: ConsumerDefinition,
+        start: ConsumerStart,
+    ) -> Result<(), ApiError> {
+        if self.consumer(stream, name).is_some() {
+            return Err(ApiError::OUTDATED);
+        }
+        let id = replica
+            .state
+            .read()
+            .streams
+            .get(stream)
+            .ok_or(ApiError::NO_STREAM)?
+            .id;
+        if !self.consumers.has_room_for_local() {
+            return Err(ApiError::TOO_MANY_CONSUMERS);
+        }
+        let local = Consumer::new(id, self.stamper.moment().corrected_us, definition.into(), start);
+        self.serve_consumer(replica, Key::nats(stream, name), id, Some(local));
+        Ok(())
+    }
+
+    /// Returns `None` while no port is attached.
+    fn serve_consumer(
+        self: &Arc<Self>,
+        replica: &Arc<Replica>,
+        key: Key,
+        id: u64,
+        local: Option<Consumer>,
+    ) -> Option<Arc<NatsConsumer>> {
+        let (port, stop) = self.consumers.port.lock().clone()?;
+        let mut all = self.consumers.served.lock();
+        let served = all.entry(key).or_insert_with_key(|key| {
+            let served = Arc::new(NatsConsumer::new(self, replica, port, key.clone(), id, local));
+            spawn_until(&stop, served.clone().run());
+            served
+        });
+        Some(served.clone())
+    }
+}

@@ -1,0 +1,344 @@
+//! Delivers the messages of one NATS consumer to the pulls that wait on this node.
+//!
+//! Each round plans the next messages from this node's state and reads them. A local consumer then counts and sends
+//! them. For a replicated consumer, the node commits a request for that many messages, and sends those that applying
+//! the request has chosen. They differ from the plan if another node was faster. So every delivery is in the log before
+//! it is sent, and no two nodes send the same attempt. [`Grants`] makes the requests.
+
+mod advance;
+mod sending;
+
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
+
+use tokio::{
+    task::yield_now,
+    time::{Instant, sleep},
+};
+use wiber_protocol::{record::Record, stream_op::DeliveryRequest};
+use wiber_state::{Grant, Selector, Wanted};
+
+use super::{
+    Demand, NatsConsumer, Wants,
+    grants::{DeliveryError, Grants, LEADER_TIMEOUT},
+    pace::Pace,
+};
+use crate::{delivery::prospect::Prospect, jetstream::config::ConsumerConfig};
+
+/// Maximum number of messages in one round.
+const ROUND_MESSAGES: u64 = 1_024;
+/// The pause while the clients read their backlog.
+const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
+/// The pause after a failed round, and between the checks of a push consumer without a subscriber.
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// With more push consumers than this, each checks less often.
+const CHECKS_PER_PAUSE: usize = 1_000;
+/// A node waits this fraction of the heartbeat interval for each node whose turn comes first.
+const TURNS_PER_HEARTBEAT: u32 = 25;
+/// Other streams can free the cluster's room for pending messages, and that wakes nobody here.
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
+
+/// Loaded messages by offset.
+type Records = BTreeMap<u64, Record>;
+
+/// The next round of a consumer, according to this node's state.
+struct Round {
+    /// The pulls that were added before the plan.
+    wants: Wants,
+    prospect: Prospect,
+    revision: u64,
+    /// The grants that the plan would get.
+    grants: Vec<Grant>,
+    /// The number of nodes whose turn comes first, and the number of all nodes that want messages.
+    turns: (usize, usize),
+    /// With the replay policy `original`, the time of the consumer's creation.
+    replays_until_us: Option<i64>,
+    /// Whether this node may request the next messages in advance.
+    may_advance: bool,
+}
+
+impl Round {
+    fn request(&self, count: usize) -> DeliveryRequest {
+        let plan = &self.prospect.plan;
+        DeliveryRequest {
+            revision: self.revision,
+            skip_to: plan.skip_to,
+            // Without room for a message, the request would not go on with the search.
+            count: (count as u64).max((plan.offsets.is_empty() && plan.abandoned.is_empty()).into()),
+            receiver: 0,
+        }
+    }
+}
+
+/// The task that delivers messages.
+struct Driver<'a> {
+    served: &'a NatsConsumer,
+    grants: Grants<'a>,
+    advance: Option<advance::Advance<'a>>,
+    /// Until when no advance request is made, because the last one was refused.
+    refused_until: Instant,
+    /// This node has applied all that was committed when this number of pulls had been added.
+    current_for: u64,
+    /// The remaining messages according to an expensive count, and until when that is used.
+    counted: Option<(u64, Instant)>,
+    has_waited_turn: bool,
+    /// Whether a read has failed, so that the next request waits for its messages.
+    reads_first: bool,
+    pace: Pace,
+    /// A revision of the consumer, and the offset below which it has no new message.
+    searched: (u64, u64),
+    /// [`Wants::added_patient`] at the last search, if that found nothing.
+    idle_for: Option<u64>,
+}
+
+impl NatsConsumer {
+    /// Runs until the consumer is deleted.
+    pub(super) async fn deliver(&self) {
+        let mut driver = Driver {
+            served: self,
+            grants: Grants::new(self),
+            advance: None,
+            refused_until: Instant::now(),
+            current_for: 0,
+            counted: None,
+            has_waited_turn: false,
+            reads_first: false,
+            pace: Pace::default(),
+            searched: (0, 0),
+            idle_for: None,
+        };
+        let mut last_error = String::new();
+        loop {
+            let stepped = driver.step().await.map_err(|error| error.to_string());
+            self.is_failing.store(stepped.is_err(), Relaxed);
+            let Err(error) = stepped else { continue };
+            if !self.exists() {
+                return;
+            }
+            if !self.is_local {
+                self.receivers.fail();
+            }
+            if error != last_error {
+                let (stream, name) = self.names();
+                tracing::warn!(target: "nats", "cannot deliver for the consumer {name} of {stream}, trying again: {error}");
+            }
+            last_error = error;
+            sleep(RETRY_PAUSE).await;
+        }
+    }
+
+    /// Loads messages. Leaves out the deleted ones.
+    async fn load(&self, mut offsets: Vec<u64>) -> Result<Records, DeliveryError> {
+        offsets.sort_unstable();
+        let (mut records, mut unread) = (Records::new(), &offsets[..]);
+        while !unread.is_empty() {
+            let page = self.replica.load(&self.key, unread, usize::MAX).await?;
+            unread = &unread[page.len()..];
+            records.extend(
+                page.into_iter()
+                    .flatten()
+                    .map(|found| (found.offset, found.record)),
+            );
+        }
+        Ok(records)
+    }
+}
+
+impl Driver<'_> {
+    /// Does one round, or waits until one may be possible.
+    async fn step(&mut self) -> Result<(), DeliveryError> {
+        self.advance.take_if(|_| !self.grants.has_advance());
+        if self.grants.is_unsettled() {
+            let granted = self.grants.settle().await?;
+            return self.send(granted, Records::new()).await;
+        }
+        let served = self.served;
+        let changed = served.replica.watch_topic(&served.key.topic);
+        let (config, revision) = served.config_and_revision().ok_or(DeliveryError::Deleted)?;
+        let mut wants = match served.receivers.demand(served, &config) {
+            Demand::Messages(wants) => wants,
+            _ if self.advance.is_some() => return self.withdraw().await,
+            Demand::Congested => return self.wait(sleep(CONGESTION_PAUSE)).await,
+            Demand::Unbound(subscribed) => {
+                self.wait(subscribed).await?;
+                // Most subscriptions are for other subjects, and there may be thousands each second.
+                let config = served.config().ok_or(DeliveryError::Deleted)?;
+                let is_unbound = matches!(served.receivers.demand(served, &config), Demand::Unbound(_));
+                let (pushing, _) = served.replica.state.read().consumers.pushing().size_hint();
+                let pause = RETRY_PAUSE * u32::try_from(1 + pushing / CHECKS_PER_PAUSE).unwrap_or(1);
+                return self.wait(sleep(pause * u32::from(is_unbound))).await;
+            }
+            Demand::None => return self.wait(std::future::pending()).await,
+        };
+        wants.messages = wants.messages.min(ROUND_MESSAGES);
+        let round = self
+            .plan(wants, &config, revision)
+            .ok_or(DeliveryError::Deleted)?;
+        let (has_work, advance_lasts) = (round.prospect.has_work(), self.advance_lasts(&round));
+        if self.advance.is_some() && (has_work || advance_lasts.is_zero()) {
+            return self.withdraw().await;
+        }
+        if has_work {
+            return self.carry_out(round).await;
+        }
+        self.has_waited_turn = false;
+        if round.prospect.plan.is_unfinished {
+            yield_now().await;
+        } else if wants.has_impatient {
+            if !served.receivers.end_empty(wants.added, self.current_for) {
+                Box::pin(served.broker.current(Instant::now() + LEADER_TIMEOUT)).await?;
+                self.current_for = wants.added;
+            }
+        } else if !self.ask_in_advance(&round).await {
+            let longest = LONGEST_WAIT.min(advance_lasts);
+            self.wait(
+                round
+                    .prospect
+                    .wait(&served.replica, &served.key, changed, longest),
+            )
+            .await?;
+        }
+        Ok(())
+    }
+
+    async fn withdraw(&mut self) -> Result<(), DeliveryError> {
+        let granted = Box::pin(self.grants.withdraw()).await;
+        self.send(granted, Records::new()).await
+    }
+
+    /// Waits for `event`, for a new pull, or for the late result of a request.
+    async fn wait(&mut self, event: impl Future<Output = ()>) -> Result<(), DeliveryError> {
+        tokio::select! {
+            biased;
+            late = self.grants.receive_any() => return self.send(late, Records::new()).await,
+            () = self.served.has_demand.notified() => {}
+            () = event => {}
+        }
+        Ok(())
+    }
+
+    /// `config` is that of the consumer's `revision`. Returns `None` if the consumer is deleted.
+    fn plan(&mut self, wants: Wants, config: &ConsumerConfig, revision: u64) -> Option<Round> {
+        let (served, key) = (self.served, &self.served.key);
+        let (pause, node) = (config.pause_left(served.now_us()), served.broker.stamper.node());
+        let mut own = served.own.lock();
+        let mut searched = own.searched;
+        let round = served.look(&own, |consumer, state| {
+            let mut prospect = Prospect {
+                due_in: pause,
+                ..Prospect::default()
+            };
+            // A pause may have begun since the configuration was read.
+            prospect.plan.is_unfinished = consumer.revision != revision;
+            if pause.is_none() && !prospect.plan.is_unfinished {
+                let mut known = if self.searched.0 == revision {
+                    self.searched.1
+                } else {
+                    own.searched(consumer)
+                };
+                let filters = &consumer.definition.filters;
+                if !filters.is_empty()
+                    && consumer.pending_count() == 0
+                    && let Some(topic) = state.topics.get(&key.topic)
+                {
+                    known = Selector::of(&key.topic, filters).leap(topic, known.max(consumer.next));
+                }
+                prospect = Prospect::of(
+                    &served.replica,
+                    state,
+                    key,
+                    consumer,
+                    Wanted::records(wants.messages, known),
+                );
+                let plan = &prospect.plan;
+                self.searched = (revision, plan.skip_to);
+                // A later filter can want the messages that arrive while a request waits in vain.
+                let idle_for =
+                    (plan.offsets.is_empty() && !plan.is_unfinished).then_some(wants.added_patient);
+                let stays_idle = idle_for.is_some() && idle_for == self.idle_for;
+                self.idle_for = idle_for;
+                if !wants.only_look && !stays_idle {
+                    searched = (consumer.resets, plan.skip_to);
+                }
+            }
+            let grants =
+                (consumer.delivered.0 + 1..)
+                    .zip(&prospect.plan.offsets)
+                    .map(|(sequence, &offset)| Grant {
+                        offset,
+                        attempt: consumer.attempts(offset) + 1,
+                        sequence,
+                    });
+            let turns = (consumer.turns.ahead_of(node), consumer.turns.count_with(node));
+            Round {
+                wants,
+                revision: consumer.revision,
+                grants: grants.collect(),
+                turns,
+                may_advance: prospect.plan.is_at_end && turns.0 == 0 && served.may_advance(consumer),
+                replays_until_us: config.replays().then_some(consumer.created_us),
+                prospect,
+            }
+        });
+        own.searched = searched;
+        round
+    }
+
+    async fn carry_out(&mut self, mut round: Round) -> Result<(), DeliveryError> {
+        let (served, wants, (ahead, nodes)) = (self.served, round.wants, round.turns);
+        if !served.is_local && self.grants.catch_up().await? {
+            return Ok(());
+        }
+        // With enough messages for everybody, no node needs to wait.
+        if nodes > 1 && ((round.grants.len() as u64) < wants.messages || round.prospect.plan.is_at_end) {
+            if ahead > 0 && !std::mem::replace(&mut self.has_waited_turn, true) {
+                let turn = served.replica.timings.heartbeat / TURNS_PER_HEARTBEAT;
+                sleep(turn * u32::try_from(ahead).unwrap_or(1)).await;
+                return Ok(());
+            }
+            round.grants.truncate(round.grants.len().div_ceil(nodes));
+        }
+        self.has_waited_turn = false;
+        let offsets = round.grants.iter().map(|grant| grant.offset).collect();
+        let needs_sizes = served.is_local || wants.has_byte_limit;
+        // Unless the messages decide how many are requested, or may be unreadable, they are read during the commit.
+        if !(needs_sizes || round.replays_until_us.is_some() || self.reads_first) {
+            let request = round.request(round.grants.len());
+            let (granted, records) =
+                tokio::join!(biased; self.grants.request(request, wants.added), served.load(offsets));
+            self.reads_first = records.is_err();
+            // `send` reads what is missing, and reports the error.
+            return self.send(granted?, records.unwrap_or_default()).await;
+        }
+        let records = served.load(offsets).await?;
+        self.reads_first = false;
+        round.grants.retain(|grant| records.contains_key(&grant.offset));
+        if let Some(created_us) = round.replays_until_us {
+            let times = round
+                .grants
+                .iter()
+                .map(|grant| records[&grant.offset].corrected_us);
+            match self.pace.take(times, created_us, Instant::now()) {
+                Ok(count) => round.grants.truncate(count),
+                Err(pause) => return self.wait(sleep(pause)).await,
+            }
+        }
+        let ends = round.grants.iter().map(|grant| grant.offset + 1);
+        let next = ends.fold(round.prospect.plan.skip_to, u64::max);
+        let remaining = if needs_sizes {
+            self.remaining(next, round.grants.len()).await?
+        } else {
+            0
+        };
+        let offers = sending::planned(&round.grants, &records, remaining);
+        if served.is_local {
+            served.send_local(&round, offers);
+            return Ok(());
+        }
+        let count = served.receivers.fit(served, wants.added, &offers);
+        if count == 0 && !round.prospect.plan.has_other_effects() {
+            return Ok(());
+        }
+        let granted = self.grants.request(round.request(count), wants.added).await?;
+        self.send(granted, records).await
+    }
+}

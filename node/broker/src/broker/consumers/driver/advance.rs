@@ -1,0 +1,105 @@
+//! Decides when a consumer that has run dry asks for its next messages in advance, which saves them a commit.
+//!
+//! The request is made for the pull whose turn it is, and withdrawn as soon as that pull ends or its client leaves.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wiber_protocol::stream_op::{AckPolicy, DeliveryRequest};
+use wiber_state::Consumer;
+
+use super::{Driver, NatsConsumer, ROUND_MESSAGES, Round};
+
+/// A consumer asks in advance for this long after its last delivery. So an idle one costs nothing.
+const ACTIVE_US: i64 = 1_500_000;
+/// A request is withdrawn this long before its pull expires.
+const MARGIN: Duration = Duration::from_millis(20);
+
+/// What an advance request was made for.
+pub(super) struct Advance<'a> {
+    served: &'a NatsConsumer,
+    serial: u64,
+    revision: u64,
+    until: Instant,
+}
+
+impl Drop for Advance<'_> {
+    fn drop(&mut self) {
+        self.served.receivers.watch(self.served, None);
+    }
+}
+
+impl NatsConsumer {
+    /// A node that fails before it sends a message spends an attempt. That must not be the last one.
+    pub(super) fn may_advance(&self, consumer: &Consumer) -> bool {
+        let definition = &consumer.definition;
+        !self.is_local
+            && !definition.is_push
+            && definition.ack_policy == AckPolicy::Explicit
+            && definition
+                .max_deliveries
+                .is_none_or(|max| max > 1 && consumer.pending_count() == 0)
+            && consumer
+                .delivered_us
+                .is_some_and(|us| (self.now_us() - us).abs() < ACTIVE_US)
+    }
+}
+
+impl Driver<'_> {
+    /// Returns how long the advance request stays right. Without one, that is forever.
+    pub(super) fn advance_lasts(&self, round: &Round) -> Duration {
+        let Some(advance) = &self.advance else {
+            return Duration::MAX;
+        };
+        if round.may_advance
+            && (round.wants.first.serial, round.revision) == (advance.serial, advance.revision)
+        {
+            advance.until.saturating_duration_since(Instant::now())
+        } else {
+            Duration::ZERO
+        }
+    }
+
+    /// Makes an advance request if that is worthwhile. Returns whether it has asked the leader.
+    pub(super) async fn ask_in_advance(&mut self, round: &Round) -> bool {
+        let (served, now) = (self.served, Instant::now());
+        if !round.may_advance || self.advance.is_some() || self.refused_until > now || served.port.is_behind()
+        {
+            return false;
+        }
+        let (pull, latest) = (round.wants.first, now + served.replica.timings.advance());
+        let end = pull
+            .expires
+            .map_or(latest, |expires| latest.min(expires - MARGIN));
+        let is_new_here = |consumer: &Consumer| !consumer.turns.knows(served.broker.stamper.node());
+        let (count, until) = if end > now && !round.wants.has_byte_limit {
+            (
+                pull.messages
+                    .min(if round.turns.1 > 1 { 1 } else { ROUND_MESSAGES }),
+                end,
+            )
+        } else if served.with_state(is_new_here) == Some(true) {
+            // This only claims a turn. Otherwise another node's advance requests would get every message.
+            (0, latest)
+        } else {
+            return false;
+        };
+        served.receivers.watch(served, Some(pull.serial));
+        let advance = Advance {
+            served,
+            serial: pull.serial,
+            revision: round.revision,
+            until,
+        };
+        let request = DeliveryRequest {
+            count,
+            ..round.request(0)
+        };
+        if Box::pin(self.grants.request_in_advance(request, round.wants.added)).await {
+            self.advance = Some(advance);
+        } else {
+            self.refused_until = latest;
+        }
+        true
+    }
+}

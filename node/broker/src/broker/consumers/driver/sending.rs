@@ -1,0 +1,143 @@
+//! Sends the messages of a round to the waiting pulls, each with the number of those that remain.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wiber_state::{
+    Delivery, Grant, Selector,
+    mutant::{self, Mutant},
+};
+
+use super::{DeliveryError, Driver, NatsConsumer, Records, Round};
+use crate::{
+    broker::consumers::{Offer, grants::Granted},
+    observe::counters::count_many,
+};
+
+/// A count of the remaining messages that took several steps is used for this long.
+const COUNT_LIFETIME: Duration = Duration::from_secs(1);
+
+/// Returns the messages of `grants` that no request has committed. `remaining` messages follow them.
+pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64) -> Vec<Offer<'a>> {
+    let offer = |(at, grant): (usize, &Grant)| Offer {
+        record: &records[&grant.offset],
+        grant: *grant,
+        receipt_id: 0,
+        remaining: remaining + (grants.len() - at - 1) as u64,
+    };
+    grants.iter().enumerate().map(offer).collect()
+}
+
+impl NatsConsumer {
+    /// Sends the messages of a local consumer and counts the deliveries, unless the consumer has changed since the plan.
+    pub(super) fn send_local(&self, round: &Round, mut offers: Vec<Offer<'_>>) {
+        let mut own = self.own.lock();
+        let Some(consumer) = own
+            .local
+            .as_mut()
+            .filter(|consumer| consumer.revision == round.revision)
+        else {
+            return;
+        };
+        // The plan has also numbered the messages that were deleted since.
+        for (sequence, offer) in (consumer.delivered.0 + 1..).zip(&mut offers) {
+            offer.grant.sequence = sequence;
+        }
+        let now_us = self.now_us();
+        for offer in &offers[..self.send(round.wants.added, &offers)] {
+            consumer.grant(offer.grant.offset, 0);
+            consumer.delivered_us = Some(now_us);
+        }
+    }
+
+    fn send(&self, added: u64, offers: &[Offer<'_>]) -> usize {
+        let sent = self.receivers.send(self, added, offers);
+        count_many(&self.broker.counters().nats_deliveries, sent);
+        sent
+    }
+}
+
+impl Driver<'_> {
+    /// Sends the messages of a committed request, and gives back those that no pull takes. `records` are those that were
+    /// already read.
+    pub(super) async fn send(
+        &mut self,
+        granted: Option<Granted>,
+        mut records: Records,
+    ) -> Result<(), DeliveryError> {
+        let Some(Granted { delivery, added }) = granted.filter(|granted| !granted.delivery.grants.is_empty())
+        else {
+            return Ok(());
+        };
+        // The request is later in the log than all that was committed before these pulls.
+        self.current_for = self.current_for.max(added);
+        let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
+        let mut remaining = match self.prepare(&delivery, new, &mut records).await {
+            Ok(remaining) => remaining + new as u64,
+            Err(error) => {
+                self.grants.give_back(delivery.grants);
+                return Err(error);
+            }
+        };
+        let mut offers = Vec::with_capacity(delivery.grants.len());
+        for grant in delivery.grants {
+            remaining -= u64::from(grant.attempt == 1);
+            match records.get(&grant.offset) {
+                Some(record) => offers.push(Offer {
+                    record,
+                    grant,
+                    receipt_id: delivery.receipt_id,
+                    remaining,
+                }),
+                None => self.grants.give_back([grant]),
+            }
+        }
+        let added = if mutant::is_broken(Mutant::GrantToLaterPull) {
+            u64::MAX
+        } else {
+            added
+        };
+        let (sent, unsent) = offers.split_at(self.served.send(added, &offers));
+        if delivery.awaits_sending {
+            self.grants.confirm(sent.iter().map(|offer| offer.grant));
+        }
+        self.grants.give_back(unsent.iter().map(|offer| offer.grant));
+        Ok(())
+    }
+
+    /// Adds the missing records of a delivery with `new` first attempts, and counts the messages after it.
+    async fn prepare(
+        &mut self,
+        delivery: &Delivery,
+        new: usize,
+        records: &mut Records,
+    ) -> Result<u64, DeliveryError> {
+        let offsets = delivery.grants.iter().map(|grant| grant.offset);
+        let unread = offsets.filter(|offset| !records.contains_key(offset)).collect();
+        records.extend(self.served.load(unread).await?);
+        self.remaining(delivery.next, new).await
+    }
+
+    /// Counts the new messages from the offset `from` on. The last count was `taken` messages earlier.
+    pub(super) async fn remaining(&mut self, from: u64, taken: usize) -> Result<u64, DeliveryError> {
+        let (served, replica) = (self.served, &self.served.replica);
+        let selection = served.with_state(|consumer| (consumer.definition.clone(), consumer.newest_below));
+        let (definition, newest_below) = selection.ok_or(DeliveryError::Deleted)?;
+        let selector = Selector {
+            newest_below,
+            ..Selector::of(&served.key.topic, &definition.filters)
+        };
+        // Clients take 0 for the end of the stream. So the old count is used only while a message is known to remain.
+        if let Some((left, until)) = &mut self.counted
+            && *left > taken as u64
+            && Instant::now() < *until
+            && replica.has_wanted_nearby(selector, from)
+        {
+            *left -= taken as u64;
+            return Ok(*left);
+        }
+        let (remaining, was_expensive) = replica.count_wanted(selector, from).await;
+        self.counted = was_expensive.then(|| (remaining, Instant::now() + COUNT_LIFETIME));
+        Ok(remaining)
+    }
+}

@@ -1,0 +1,66 @@
+//! Sends advisories and republished messages to the subscribers of core NATS.
+//!
+//! Every node learns of them by applying the log. Only the leader that wrote an entry sends its news, so that it arrives in
+//! the log's order and at most once.
+
+use wiber_protocol::record::Record;
+use wiber_state::{Advisory, News};
+
+use super::{Broker, NatsPort};
+use crate::{
+    jetstream::{advisory, headers},
+    platform::pauses::share_thread,
+    replica::{Replica, leader::Leader},
+};
+
+impl Broker {
+    /// Runs forever.
+    pub(super) async fn spread_news(&self, replica: &Replica, port: &dyn NatsPort) {
+        // A restarted leader can continue its term, and applies entries again whose news it has sent.
+        let replayed = replica.log.last().map_or(0, |last| last.index);
+        loop {
+            let (entry, all) = replica.deliveries.news.next().await;
+            let is_own = entry.index > replayed && replica.leader() == Leader::Own { term: entry.term };
+            for news in all.iter().filter(|_| is_own) {
+                match news {
+                    News::Advisory(advisory) => self.advise(port, advisory),
+                    News::Stored {
+                        record,
+                        offset,
+                        previous,
+                    } => self.republish(port, record, *offset, *previous),
+                }
+                share_thread().await;
+            }
+        }
+    }
+
+    /// Sends an advisory to its subscribers. A stream gets it as a leader task instead.
+    pub(super) fn advise(&self, port: &dyn NatsPort, advisory: &Advisory) {
+        let body = advisory::json(advisory, self.stamper.moment().corrected_us);
+        port.advise(&advisory.subject(), body.as_bytes());
+    }
+
+    fn republish(&self, port: &dyn NatsPort, record: &Record, offset: u64, previous: u64) {
+        let routes = self.routes();
+        let Some(target) = routes.named(&record.topic) else {
+            return;
+        };
+        let subject = target
+            .republish
+            .as_ref()
+            .and_then(|transform| transform.apply(&headers::subject_of(record)));
+        let Some(subject) = subject.filter(|subject| target.check_size(subject, 0, 0).is_ok()) else {
+            return;
+        };
+        let mut body = headers::with_place(record, offset, &[("Nats-Last-Sequence", &previous)]);
+        let mut header_bytes = body.len();
+        if target.config.republishes_headers_only() {
+            body = headers::with(body, &[("Nats-Msg-Size", &record.body.len())]);
+            header_bytes = body.len();
+        } else {
+            body.extend_from_slice(&record.body);
+        }
+        port.republish(&subject, header_bytes, &body);
+    }
+}

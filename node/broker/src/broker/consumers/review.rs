@@ -1,0 +1,83 @@
+//! Keeps this node's tasks in step with the log: consumers come and go, streams change, and the node begins or ends to lead.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio_util::sync::CancellationToken;
+
+use super::{Broker, NatsPort, spawn_until};
+use crate::{
+    platform::pauses::share_thread,
+    replica::{Replica, leader::Leader},
+};
+
+/// A review visits every consumer with a task. So after one, the next waits this long for each of them.
+const REVIEW_PAUSE: Duration = Duration::from_micros(20);
+
+/// Forgets the port and the consumers when it is dropped. They refer back to the [`Broker`], so they would keep it alive.
+struct Attached(Arc<Broker>);
+
+impl Drop for Attached {
+    fn drop(&mut self) {
+        self.0.consumers.port.lock().take();
+        self.0.consumers.served.lock().clear();
+    }
+}
+
+impl Broker {
+    /// Lets NATS consumers deliver through `port`, and sends it advisories and republished messages, until `stop` is
+    /// cancelled.
+    pub fn attach_nats(self: &Arc<Self>, port: Arc<dyn NatsPort>, stop: &CancellationToken) {
+        *self.consumers.port.lock() = Some((port.clone(), stop.clone()));
+        let attached = Attached(self.clone());
+        spawn_until(stop, async move {
+            let broker = &attached.0;
+            let replica = broker.loaded().await;
+            tokio::join!(biased; broker.review_at_changes(&replica, &*port), broker.spread_news(&replica, &*port));
+        });
+    }
+
+    /// Ends the tasks of deleted consumers, and starts those of push consumers, which wait for a subscriber.
+    pub async fn review_consumers(self: &Arc<Self>, replica: &Replica) {
+        for served in self.consumers.all() {
+            match served.with_state(|consumer| consumer.revision) {
+                None => served.end(),
+                Some(revision) if served.reviewed.swap(revision, Relaxed) != revision => served.note_change(),
+                Some(_) => {}
+            }
+            share_thread().await;
+        }
+        let pushing: Vec<_> = replica.state.read().consumers.pushing().cloned().collect();
+        for key in pushing {
+            self.consumer(&key.topic, &key.name);
+            share_thread().await;
+        }
+    }
+
+    async fn review_at_changes(self: &Arc<Self>, replica: &Replica, port: &dyn NatsPort) {
+        let (mut applied, mut reviewed) = (replica.watermarks.applied(), [0; 2]);
+        loop {
+            let (revisions, has_push) = {
+                let state = replica.state.read();
+                (
+                    [state.streams.streams_revision, state.streams.consumers_revision],
+                    state.consumers.pushing().next().is_some(),
+                )
+            };
+            if has_push {
+                port.set_leading(matches!(replica.followed(), Leader::Own { .. }));
+            }
+            if std::mem::replace(&mut reviewed, revisions) != revisions {
+                port.streams_changed();
+                self.review_consumers(replica).await;
+                let tasks = u32::try_from(self.consumers.served.lock().len()).unwrap_or(u32::MAX);
+                tokio::time::sleep(REVIEW_PAUSE * tasks).await;
+            }
+            if applied.changed().await.is_err() {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,223 @@
+//! A NATS consumer that has a task on this node.
+
+use std::{
+    any::Any,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use tokio_util::sync::CancellationToken;
+use wiber_state::{
+    Consumer, Key, State,
+    mutant::{self, Mutant},
+};
+
+use super::{Broker, NatsPort, Receivers};
+use crate::{jetstream::config::ConsumerConfig, replica::Replica};
+
+/// A NATS consumer on this node. A port gets it from [`crate::Session::consumer`].
+pub struct NatsConsumer {
+    pub(super) broker: Arc<Broker>,
+    pub(super) replica: Arc<Replica>,
+    pub(super) port: Arc<dyn NatsPort>,
+    pub(crate) receivers: Box<dyn Receivers>,
+    pub(super) key: Key,
+    /// The id of a replicated consumer, or the id of a local consumer's stream.
+    pub(super) id: u64,
+    pub(super) is_local: bool,
+    /// Locked before the replicated state and before the receivers.
+    pub(super) own: Mutex<Own>,
+    /// Whether the last attempt to deliver has failed.
+    pub(super) is_failing: AtomicBool,
+    /// The consumer's revision at the last review.
+    pub(super) reviewed: AtomicU64,
+    pub(super) has_demand: Arc<Notify>,
+    pub(super) pulled: Notify,
+    pub(super) redefined: Notify,
+    ended: CancellationToken,
+}
+
+/// What only this node knows of a consumer.
+pub(super) struct Own {
+    /// The state of a local consumer.
+    pub local: Option<Consumer>,
+    /// The consumer's configuration and its revision.
+    config: (Arc<ConsumerConfig>, u64),
+    /// A number of [`Consumer::resets`], and the offset below which a waiting pull has found no new message since then. A
+    /// wider filter does not bring back what was passed.
+    pub searched: (u64, u64),
+}
+
+impl Own {
+    pub(super) fn searched(&self, consumer: &Consumer) -> u64 {
+        if self.searched.0 == consumer.resets {
+            self.searched.1
+        } else {
+            0
+        }
+    }
+}
+
+impl NatsConsumer {
+    pub(super) fn new(
+        broker: &Arc<Broker>,
+        replica: &Arc<Replica>,
+        port: Arc<dyn NatsPort>,
+        key: Key,
+        id: u64,
+        local: Option<Consumer>,
+    ) -> Self {
+        Self {
+            broker: broker.clone(),
+            replica: replica.clone(),
+            receivers: port.clone().receivers(),
+            port,
+            key,
+            id,
+            is_local: local.is_some(),
+            own: Mutex::new(Own {
+                local,
+                config: (Arc::default(), 0),
+                searched: (0, 0),
+            }),
+            is_failing: AtomicBool::new(false),
+            reviewed: AtomicU64::new(0),
+            has_demand: Arc::default(),
+            pulled: Notify::new(),
+            redefined: Notify::new(),
+            ended: CancellationToken::new(),
+        }
+    }
+
+    /// Returns the names of the stream and of the consumer.
+    pub fn names(&self) -> (&str, &str) {
+        (&self.key.topic, &self.key.name)
+    }
+
+    pub fn is_local(&self) -> bool {
+        self.is_local
+    }
+
+    /// Returns what [`NatsPort::receivers`] has made for this consumer, if it has this type.
+    pub fn receivers<T: Receivers>(&self) -> Option<&T> {
+        (&*self.receivers as &dyn Any).downcast_ref()
+    }
+
+    /// Returns the current configuration, or `None` if the consumer is deleted.
+    pub fn config(&self) -> Option<Arc<ConsumerConfig>> {
+        Some(self.config_and_revision()?.0)
+    }
+
+    /// Notes a new pull.
+    pub fn note_pull(&self) {
+        self.pulled.notify_one();
+        self.has_demand.notify_one();
+    }
+
+    /// Returns the signal that makes the task ask its receivers for their demand again.
+    pub fn demand_signal(&self) -> &Arc<Notify> {
+        &self.has_demand
+    }
+
+    /// Returns whether this is a replicated consumer whose stream has unread messages on this node.
+    pub fn has_unread(&self) -> bool {
+        let is_behind = |consumer: &Consumer, state: &State| {
+            consumer.next <= state.topics.high_watermark(&self.key.topic)
+        };
+        !self.is_local && self.look(&self.own.lock(), is_behind) == Some(true)
+    }
+
+    /// Returns the number of deliveries and the last delivered offset for a heartbeat, unless the clients may have missed
+    /// something. `is_current` says whether this node had all committed entries a moment ago. The messages of a replicated
+    /// consumer may go to other nodes, so only a local one must be able to deliver.
+    pub fn heartbeat(&self, is_current: bool) -> Option<(u64, u64)> {
+        let is_informed = self.replica.has_working_leader()
+            && (is_current || mutant::is_broken(Mutant::HeartbeatsWhileBehind))
+            && !(self.is_local && self.is_failing.load(Relaxed));
+        self.with_state(|consumer| consumer.delivered)
+            .filter(|_| is_informed)
+    }
+
+    pub(super) async fn run(self: Arc<Self>) {
+        tokio::select! {
+            biased;
+            () = self.ended.cancelled() => {}
+            () = self.receivers.run(&self) => {}
+            () = self.watch_use() => {}
+            () = Box::pin(self.deliver()) => {}
+        }
+        self.end();
+    }
+
+    /// Ends the task, and tells the waiting clients. This deletes a local consumer.
+    pub fn end(self: &Arc<Self>) {
+        self.ended.cancel();
+        let mut all = self.broker.consumers.served.lock();
+        if all.get(&self.key).is_some_and(|known| Arc::ptr_eq(known, self)) {
+            all.remove(&self.key);
+        }
+        drop(all);
+        self.receivers.close();
+    }
+
+    pub fn change_local(&self, change: impl FnOnce(&mut Consumer)) {
+        if let Some(local) = &mut self.own.lock().local {
+            change(local);
+        }
+        self.note_change();
+    }
+
+    pub(super) fn note_change(&self) {
+        self.has_demand.notify_one();
+        self.redefined.notify_one();
+    }
+
+    pub(super) fn exists(&self) -> bool {
+        self.with_state(|_| ()).is_some()
+    }
+
+    pub(super) fn searched(&self) -> Option<u64> {
+        let own = self.own.lock();
+        self.look(&own, |consumer, _| own.searched(consumer))
+    }
+
+    /// Looks at the consumer's state. Returns `None` if the consumer is deleted.
+    pub fn with_state<T>(&self, look: impl FnOnce(&Consumer) -> T) -> Option<T> {
+        self.look(&self.own.lock(), |consumer, _| look(consumer))
+    }
+
+    pub(super) fn look<T>(&self, own: &Own, look: impl FnOnce(&Consumer, &State) -> T) -> Option<T> {
+        let state = self.replica.state.read();
+        let stream = state
+            .streams
+            .get(&self.key.topic)
+            .filter(|_| !self.ended.is_cancelled())?;
+        let consumer = match &own.local {
+            Some(local) => Some(local).filter(|_| stream.id == self.id),
+            None => state
+                .consumers
+                .get(&self.key)
+                .filter(|consumer| consumer.id == self.id),
+        };
+        consumer.map(|consumer| look(consumer, &state))
+    }
+
+    pub(super) fn config_and_revision(&self) -> Option<(Arc<ConsumerConfig>, u64)> {
+        let mut own = self.own.lock();
+        let (revision, definition) = self.look(&own, |consumer, _| {
+            (consumer.revision, consumer.definition.clone())
+        })?;
+        if revision != own.config.1 {
+            own.config = (Arc::new(ConsumerConfig::stored(&definition)), revision);
+        }
+        Some(own.config.clone())
+    }
+
+    pub(super) fn now_us(&self) -> i64 {
+        self.broker.stamper.moment().corrected_us
+    }
+}

@@ -1,0 +1,70 @@
+//! Finds out whether a consumer has something to deliver, and waits until it may have.
+//!
+//! Pulls and NATS consumers commit a request only if this node's state promises a result, so waiting writes nothing. The
+//! promise is the plan that `apply` would make. So every rule of [`wiber_state::State::plan`] holds here without a copy.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::{sync::watch, time::timeout};
+use wiber_protocol::stream_op::ConsumerDefinition;
+use wiber_state::{Consumer, Key, Plan, State, Wanted};
+
+use crate::replica::Replica;
+
+/// What a request for records would get, according to this node's state.
+#[derive(Default)]
+pub(crate) struct Prospect {
+    pub plan: Plan,
+    /// The replicated clock that the plan assumes.
+    pub now_ms: u64,
+    /// The time after which the plan can change without a log entry.
+    pub due_in: Option<Duration>,
+    /// The consumer's definition, if it has filters and nothing left to do.
+    pub idle: Option<Arc<ConsumerDefinition>>,
+}
+
+impl Prospect {
+    pub(crate) fn of(
+        replica: &Replica,
+        state: &State,
+        key: &Key,
+        consumer: &Consumer,
+        wanted: Wanted,
+    ) -> Self {
+        let now_ms = replica.deliveries.clock_ms(state.clock_ms);
+        let plan = state.plan(key, consumer, now_ms, wanted);
+        let is_idle =
+            plan.is_at_end && consumer.pending_count() == 0 && !consumer.definition.filters.is_empty();
+        let time_until = |due_ms: u64| Duration::from_millis(due_ms.saturating_sub(now_ms));
+        Self {
+            plan,
+            now_ms,
+            due_in: consumer.due_ms().map(time_until),
+            idle: is_idle.then(|| consumer.definition.clone()),
+        }
+    }
+
+    /// Returns whether a request would deliver a record, or change the consumer in another way.
+    pub(crate) fn has_work(&self) -> bool {
+        !self.plan.offsets.is_empty() || self.plan.has_other_effects()
+    }
+
+    /// Waits until the consumer may have work, for `longest` at most. `changed` must watch the topic since before the plan.
+    pub(crate) async fn wait(
+        &self,
+        replica: &Replica,
+        key: &Key,
+        mut changed: watch::Receiver<u64>,
+        longest: Duration,
+    ) {
+        // Without pending records, nothing but its own keys and requests concerns a consumer.
+        let narrow = (self.idle.as_ref()).map(|definition| replica.watch_subjects(key, &definition.filters));
+        if let Some(narrow) = &narrow
+            && matches!(changed.has_changed(), Ok(false))
+        {
+            changed = narrow.changed.clone();
+        }
+        // A change and the timeout have the same consequence: the caller plans again.
+        drop(timeout(self.due_in.unwrap_or(longest).min(longest), changed.changed()).await);
+    }
+}

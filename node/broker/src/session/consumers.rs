@@ -1,0 +1,97 @@
+//! A user's access to the messages of NATS consumers, whoever has created them.
+
+use std::sync::Arc;
+
+use super::Session;
+use crate::{
+    broker::consumers::NatsConsumer,
+    jetstream::{config::ConsumerConfig, target::Target},
+    rights::{Forbidden, Rights, SubjectUse, TopicRight},
+};
+
+/// The rights of a user who may read only some subjects of a stream. A consumer's filters can change while a pull of that
+/// user waits, so the pull carries these rights.
+pub struct SubjectLimit {
+    rights: Rights,
+    stream: Arc<Target>,
+    /// The last configuration that has passed the check.
+    allowed: Option<Arc<ConsumerConfig>>,
+}
+
+impl SubjectLimit {
+    /// Fails unless the user may read all that a consumer with `config` delivers.
+    pub fn check(&mut self, config: &Arc<ConsumerConfig>) -> Result<(), Forbidden> {
+        if self
+            .allowed
+            .as_ref()
+            .is_some_and(|allowed| Arc::ptr_eq(allowed, config))
+        {
+            return Ok(());
+        }
+        let check = |subject| {
+            let used = SubjectUse::read(&self.stream.name, subject);
+            self.rights.check_in_stream(used, &self.stream.subjects)
+        };
+        let mut subjects = config.subjects();
+        check(subjects.next())?;
+        subjects.try_for_each(|subject| check(Some(subject)))?;
+        self.allowed = Some(config.clone());
+        Ok(())
+    }
+}
+
+impl Session {
+    /// Returns `None` if the user cannot be limited to some subjects of `stream`.
+    pub fn subject_limit(&self, stream: &str) -> Option<SubjectLimit> {
+        if !self.rights.depends_on_streams(SubjectUse::read(stream, None)) {
+            return None;
+        }
+        Some(SubjectLimit {
+            rights: self.rights.clone(),
+            stream: self.broker.routes().named(stream)?.clone(),
+            allowed: None,
+        })
+    }
+
+    /// Returns a consumer in order to receive its messages, or `None` if this node does not know it.
+    pub fn consumer(&self, stream: &str, name: &str) -> Result<Option<Arc<NatsConsumer>>, Forbidden> {
+        self.rights.check_topic(TopicRight::Subscribe, stream)?;
+        let Some(consumer) = self.broker.consumer(stream, name) else {
+            return Ok(None);
+        };
+        self.check_consumer_subjects(stream, name)?;
+        Ok(Some(consumer))
+    }
+
+    /// Fails unless the user may read all that a consumer delivers.
+    pub fn check_consumer(&self, stream: &str, name: &str) -> Result<(), Forbidden> {
+        self.rights.check_topic(TopicRight::Subscribe, stream)?;
+        self.check_consumer_subjects(stream, name)
+    }
+
+    /// A consumer that this node does not know could deliver any subject.
+    fn check_consumer_subjects(&self, stream: &str, name: &str) -> Result<(), Forbidden> {
+        if !self.rights.depends_on_streams(SubjectUse::read(stream, None)) {
+            return Ok(());
+        }
+        let Some(replica) = self.broker.replica() else {
+            return Ok(());
+        };
+        let local = self.broker.consumers().local(stream, name);
+        let local = local.and_then(|local| local.with_state(|consumer| consumer.definition.clone()));
+        let state = replica.state.read();
+        let definition = local.or_else(|| Some(state.consumers.nats(stream, name)?.definition.clone()));
+        let filters = definition
+            .as_ref()
+            .map_or(&[][..], |definition| &definition.filters);
+        self.rights.check_filters(stream, filters, &state.streams)
+    }
+
+    /// Ends the waiting pulls of all NATS consumers before the node stops, so that their clients ask again.
+    pub fn end_pulls(&self) {
+        for consumer in self.broker.consumers().all() {
+            consumer.receivers.shut_down();
+            consumer.demand_signal().notify_one();
+        }
+    }
+}

@@ -1,0 +1,240 @@
+//! Connects the waiting pulls of one consumer with the router, the clock and the broker's task.
+
+use std::{sync::Arc, time::Duration};
+
+use futures_util::future::BoxFuture;
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, timeout_at},
+};
+use wiber_broker::{
+    Session,
+    consumers::{Demand, NatsConsumer, Offer, Receivers},
+    jetstream::config::ConsumerConfig,
+};
+
+use super::{PullRequest, outgoing::Outgoing, pull::Pull, pulls::Pulls};
+use crate::nats::{
+    jetstream::JetStream,
+    router::{Router, Watch},
+};
+
+/// The receivers of one consumer.
+pub(in crate::nats) struct Waiting {
+    jetstream: Arc<JetStream>,
+    /// Locked before the router.
+    inner: Mutex<Inner>,
+    has_timers: Notify,
+}
+
+#[derive(Default)]
+struct Inner {
+    pulls: Pulls,
+    /// The configuration at the last demand.
+    config: Arc<ConsumerConfig>,
+    /// When the timers are looked at next.
+    tick_at: Option<Instant>,
+    watch: Option<Watch>,
+}
+
+impl Waiting {
+    pub(super) fn new(jetstream: Arc<JetStream>) -> Self {
+        Self {
+            jetstream,
+            inner: Mutex::default(),
+            has_timers: Notify::new(),
+        }
+    }
+
+    fn of(consumer: &NatsConsumer) -> &Self {
+        consumer.receivers().expect("this port makes all receivers")
+    }
+
+    fn with<T>(&self, change: impl FnOnce(&mut Inner, &mut Router) -> T) -> T {
+        change(&mut self.inner.lock(), &mut self.jetstream.hub.router.lock())
+    }
+
+    /// Adds a request for messages. `is_current` means that a read index has followed it. Fails with the status for the client.
+    pub(in crate::nats) fn pull(
+        session: &Session,
+        consumer: &NatsConsumer,
+        request: &PullRequest,
+        reply: &str,
+        received: Instant,
+        is_current: bool,
+    ) -> Result<(), String> {
+        let (own, config) = (
+            Self::of(consumer),
+            consumer.config().ok_or("409 Consumer Deleted")?,
+        );
+        request.check(&config)?;
+        let limit = session.subject_limit(consumer.names().0);
+        let mut inner = own.inner.lock();
+        if inner.pulls.is_closed {
+            return Err("409 Consumer Deleted".to_owned());
+        }
+        let is_full = |pulls: &Pulls| pulls.len() as u64 >= config.max_waiting.unsigned_abs();
+        if is_full(&inner.pulls) {
+            inner.pulls.forget_abandoned(&own.jetstream.hub.router.lock());
+        }
+        let place = own.jetstream.pull_places.clone().try_acquire_owned().ok();
+        let place = place
+            .filter(|_| !is_full(&inner.pulls))
+            .ok_or("409 Exceeded MaxWaiting")?;
+        let mut pull = Pull::new(request, reply, received, Some(place));
+        (pull.is_confirmed, pull.limit) = (is_current, limit);
+        own.add(consumer, &mut inner, pull);
+        Ok(())
+    }
+
+    /// Handles the confirmation of flow control with this number.
+    pub(super) fn confirm(consumer: &NatsConsumer, number: u64) {
+        Self::of(consumer).with(|inner, router| inner.pulls.confirm(router, number));
+        consumer.demand_signal().notify_one();
+    }
+
+    fn add(&self, consumer: &NatsConsumer, inner: &mut Inner, pull: Pull) {
+        if pull
+            .due()
+            .is_some_and(|due| inner.tick_at.is_none_or(|tick_at| due < tick_at))
+        {
+            self.has_timers.notify_one();
+        }
+        inner.pulls.add(pull);
+        consumer.note_pull();
+    }
+
+    /// Ends the expired pulls and sends heartbeats. Returns when to call it again.
+    fn tick(&self, consumer: &NatsConsumer) -> Option<Instant> {
+        let delivered = consumer.heartbeat(self.jetstream.standing.is_current());
+        self.with(|inner, router| {
+            let before = inner.pulls.len();
+            inner.tick_at = inner.pulls.tick(router, Instant::now(), delivered);
+            if inner.config.is_push() && inner.pulls.len() < before {
+                // The consumer must wait for the next subscriber.
+                consumer.demand_signal().notify_one();
+            }
+            inner.tick_at
+        })
+    }
+}
+
+impl Receivers for Waiting {
+    fn run<'a>(&'a self, consumer: &'a NatsConsumer) -> BoxFuture<'a, ()> {
+        Box::pin(async move {
+            loop {
+                let tick_at = self
+                    .tick(consumer)
+                    .unwrap_or_else(|| Instant::now() + Duration::from_hours(24));
+                drop(timeout_at(tick_at, self.has_timers.notified()).await);
+            }
+        })
+    }
+
+    fn demand(&self, consumer: &NatsConsumer, config: &Arc<ConsumerConfig>) -> Demand<'_> {
+        let (subscribed, is_shared) = (self.jetstream.hub.subscribed.notified(), !consumer.is_local());
+        self.with(|inner, router| {
+            if !Arc::ptr_eq(&inner.config, config) {
+                inner.config = config.clone();
+                // The subject of a push consumer may have changed.
+                inner.pulls.unbind();
+            }
+            inner.pulls.end_forbidden(router, config);
+            let demand = inner.pulls.demand(router);
+            if !config.is_push() || inner.pulls.len() > 0 {
+                return demand;
+            }
+            if router
+                .backlog_of_push(&config.deliver_subject, &config.deliver_group, is_shared)
+                .is_none()
+            {
+                return Demand::Unbound(subscribed);
+            }
+            let (stream, name) = consumer.names();
+            let pull = Pull::of_push(
+                config,
+                is_shared,
+                format!("$JS.FC.{stream}.{name}."),
+                Instant::now(),
+            );
+            self.add(consumer, inner, pull);
+            inner.pulls.demand(router)
+        })
+    }
+
+    fn fit(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize {
+        self.with(|Inner { pulls, config, .. }, router| {
+            let size = |at| {
+                Outgoing::new(consumer, &offers[at], config.headers_only)
+                    .message()
+                    .size_bytes()
+            };
+            pulls.with_first(added, |pulls| pulls.fit(router, offers.len(), size))
+        })
+    }
+
+    fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize {
+        let now = Instant::now();
+        self.with(|Inner { pulls, config, .. }, router| {
+            pulls.with_first(added, |pulls| {
+                let messages = offers
+                    .iter()
+                    .map(|offer| Outgoing::new(consumer, offer, config.headers_only));
+                messages
+                    .take_while(|outgoing| pulls.send(router, &outgoing.message(), now))
+                    .count()
+            })
+        })
+    }
+
+    fn end_empty(&self, added: u64, current_for: u64) -> bool {
+        self.with(|inner, router| {
+            let unsure = inner.pulls.first_unconfirmed(current_for..added);
+            inner
+                .pulls
+                .end_impatient(router, unsure.unwrap_or(added), "404 No Messages");
+            unsure.is_none()
+        })
+    }
+
+    fn fail(&self) {
+        self.with(|inner, router| inner.pulls.end_impatient(router, u64::MAX, "503"));
+    }
+
+    fn watch(&self, consumer: &NatsConsumer, serial: Option<u64>) {
+        self.with(|inner, router| {
+            if let Some(old) = inner.watch.take() {
+                router.unwatch(&old);
+            }
+            let pull = inner.pulls.first().filter(|pull| Some(pull.serial) == serial);
+            inner.watch = pull.map(|pull| router.watch(&pull.reply, consumer.demand_signal().clone()));
+        });
+    }
+
+    fn count_pulls(&self) -> usize {
+        self.with(|inner, router| {
+            if inner.config.is_push() {
+                return 0;
+            }
+            inner.pulls.forget_abandoned(router);
+            inner.pulls.len()
+        })
+    }
+
+    fn forget_abandoned(&self) -> bool {
+        self.with(|inner, router| {
+            let was_waiting = inner.pulls.len() > 0;
+            inner.pulls.forget_abandoned(router);
+            was_waiting
+        })
+    }
+
+    fn close(&self) {
+        self.with(|inner, router| inner.pulls.close(router));
+    }
+
+    fn shut_down(&self) {
+        self.with(|inner, router| inner.pulls.shut_down(router));
+    }
+}
