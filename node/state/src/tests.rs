@@ -4,7 +4,7 @@ mod settings;
 mod sweeps;
 
 use proptest::prelude::*;
-use wiber_protocol::record::Record;
+use wiber_protocol::{record::Record, upkeep::ClusterLimits};
 
 use super::*;
 
