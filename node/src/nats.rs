@@ -26,10 +26,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    Broker,
     budget::output::OutputBudget,
     observe::counters::{count, uncount},
     platform::runtime,
+    streams::NatsNode,
 };
 use wiber_net::{
     accept::{Accepted, Acceptor, AtLimit},
@@ -97,7 +97,7 @@ pub(crate) enum Transport {
 /// The NATS side of a node. A node without a NATS port has it, too, because a leader republishes messages, and pushes them into streams.
 pub(crate) struct Port {
     pub hub: Arc<Hub>,
-    broker: Arc<Broker>,
+    node: NatsNode,
     info: Info,
     jetstream: Arc<JetStream>,
     tails: console::Tails,
@@ -106,19 +106,19 @@ pub(crate) struct Port {
 
 impl Port {
     /// Starts the tasks of `JetStream`, which run until `stop` is cancelled.
-    pub(crate) fn start(broker: Arc<Broker>, info: Info, stop: CancellationToken) -> Arc<Self> {
-        let hub = Hub::new(broker.output().clone(), info.configured.clone());
+    pub(crate) fn start(node: NatsNode, info: Info, stop: CancellationToken) -> Arc<Self> {
+        let hub = Hub::new(node.session.output().clone(), info.configured.clone());
         let standing = Standing::new(hub.directory.subscribe());
         let jetstream = JetStream::start(
             hub.clone(),
-            broker.clone(),
+            node.clone(),
             standing,
             info.fields["domain"].as_str(),
-            stop.clone(),
+            &stop,
         );
         Arc::new(Self {
             hub,
-            broker,
+            node,
             info,
             jetstream,
             stop,
@@ -132,16 +132,14 @@ impl Port {
             if !self.info.is_configured {
                 self.jetstream.await_streams().await;
             }
-            mesh::connect_all(self.hub.clone(), self.broker.clone()).await;
+            mesh::connect_all(self.hub.clone(), self.node.clone()).await;
         };
         let announce = async {
-            self.broker.show_nats(self.info.own.address.clone());
+            self.node.show_address(self.info.own.address.clone());
             self.info.lame_duck.cancelled().await;
-            self.broker.begin_lame_duck();
+            self.node.begin_lame_duck();
             self.info.last_call.cancelled().await;
-            self.broker
-                .session(wiber_broker::rights::Rights::none())
-                .end_pulls();
+            self.node.end_pulls();
         };
         tokio::join!(connect, announce, self.keep_directory());
     }
@@ -154,7 +152,7 @@ impl Port {
         {
             let (port, gate) = (self.clone(), gate.clone());
             runtime::spawn(async move {
-                let open = &port.broker.counters().nats_connections_open;
+                let open = &port.node.session.counters().nats_connections_open;
                 count(open);
                 let serve = async {
                     match transport {
@@ -165,7 +163,7 @@ impl Port {
                 tokio::select! {
                     biased;
                     () = port.stop.cancelled() => {}
-                    () = port.broker.await_end_of_service() => {}
+                    () = port.node.session.await_end_of_service() => {}
                     served = serve => if let Err(error) = served {
                         tracing::debug!(target: "nats", "cannot serve {peer}: {error}");
                     },

@@ -62,7 +62,7 @@ pub(crate) async fn run(
     let reloader = Reloader::start(settings, broker.clone())?;
     runtime::spawn(free_space::watch(log_dir, broker.clone()));
     let gate = |limit| Gate::new(access.clone(), broker.clone(), limit);
-    let port = nats::Port::start(broker.clone(), nats, ended.clone());
+    let port = nats::Port::start(broker.nats_node(), nats, ended.clone());
     let hub = port.hub.clone();
     // The ports for clients share one limit, and so do the two HTTP ports.
     let listeners = [

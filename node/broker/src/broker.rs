@@ -41,7 +41,10 @@ use crate::{
     budget::{input::MemoryBudget, output::OutputBudget},
     cluster::{membership::operator::Operator, peer::server::Server},
     delivery::{compat::Coordinators, pulls::Turns},
-    jetstream::routes::{RouteCache, Routes},
+    jetstream::{
+        batches::Batches,
+        routes::{RouteCache, Routes},
+    },
     observe::{counters::Counters, trace::Trace},
     platform::machine::Machine,
     read::ReadIndexError,
@@ -112,6 +115,7 @@ pub struct Broker {
     pull_turns: Turns,
     consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
+    pub(crate) atomic_batches: Mutex<Batches>,
     input: MemoryBudget,
     output: Arc<OutputBudget>,
     max_message_bytes: AtomicUsize,
@@ -170,7 +174,7 @@ impl Broker {
     }
 
     /// Returns the streams that this node knows. The caller must hold no lock of the state.
-    pub fn routes(&self) -> Arc<Routes> {
+    pub(crate) fn routes(&self) -> Arc<Routes> {
         let replica = self.replica();
         replica.map_or_else(Arc::default, |replica| self.routes.current(&replica))
     }

@@ -181,12 +181,6 @@ impl Rights {
         }
     }
 
-    /// Returns whether the client may have answers sent to the NATS subject `reply`. Otherwise a request could make its
-    /// responder publish where the requester must not.
-    pub fn may_direct_to(&self, reply: &str) -> bool {
-        self.may_publish(reply) || (reply.starts_with("_INBOX.") && self.may_subscribe(reply))
-    }
-
     /// Fails if `right` is missing for a topic that `pattern` matches.
     pub fn check_topic(&self, right: TopicRight, pattern: &str) -> Result<(), Forbidden> {
         let Self::Of(user) = self else {

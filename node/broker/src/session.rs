@@ -12,7 +12,7 @@ mod group;
 mod listing;
 mod reading;
 mod report;
-mod streams;
+pub mod streams;
 mod writing;
 
 use std::sync::Arc;

@@ -12,7 +12,7 @@ use axum::{
 };
 use futures_util::future::BoxFuture;
 use serde::de::DeserializeOwned;
-use wiber_broker::{Report, rights::Rights};
+use wiber_broker::{Report, Session};
 use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, NodeClients};
 
 use super::{
@@ -27,8 +27,8 @@ pub(crate) type Refusal = (StatusCode, String);
 /// What the other ports do for these routes.
 pub(crate) trait Ports: Send + Sync {
     fn clients(&self, report: &Report) -> NodeClients;
-    fn tail(&self, tail: NatsTail, rights: &Rights) -> Result<NatsMessages, Refusal>;
-    fn request(&self, request: NatsRequest, rights: Rights) -> BoxFuture<'_, Result<NatsMessage, Refusal>>;
+    fn tail(&self, tail: NatsTail, session: &Session) -> Result<NatsMessages, Refusal>;
+    fn request(&self, request: NatsRequest, session: Session) -> BoxFuture<'_, Result<NatsMessage, Refusal>>;
 }
 
 type Shared = State<Arc<dyn Ports>>;
@@ -52,19 +52,22 @@ async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -> Result<T,
 async fn tail(
     _: Monitor,
     ports: Shared,
-    Extension(rights): Extension<Rights>,
+    Extension(session): Extension<Session>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<NatsMessages>, Refusal> {
-    ports.tail(read(&headers, body).await?, &rights).map(Json)
+    ports.tail(read(&headers, body).await?, &session).map(Json)
 }
 
 async fn request(
     _: Operate,
     ports: Shared,
-    Extension(rights): Extension<Rights>,
+    Extension(session): Extension<Session>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<NatsMessage>, Refusal> {
-    ports.request(read(&headers, body).await?, rights).await.map(Json)
+    ports
+        .request(read(&headers, body).await?, session)
+        .await
+        .map(Json)
 }

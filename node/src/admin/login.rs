@@ -28,12 +28,9 @@ pub(super) async fn check(State(caller): State<Caller>, mut request: Request, ne
     let mut response = if is_probe(&request) {
         next.run(request).await
     } else {
-        match caller.rights(sent.map_or(Login::None, Login::Password)).await {
-            Ok(rights) => {
-                request
-                    .extensions_mut()
-                    .insert(caller.session_with(rights.clone()));
-                request.extensions_mut().insert(rights);
+        match caller.session(sent.map_or(Login::None, Login::Password)).await {
+            Ok(session) => {
+                request.extensions_mut().insert(session);
                 next.run(request).await
             }
             Err(reason) => refuse(StatusCode::UNAUTHORIZED, reason),

@@ -10,7 +10,11 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep_until, timeout},
 };
-use wiber_broker::{Broker, jetstream::config::is_subject, rights::Rights};
+use wiber_broker::{
+    Session,
+    jetstream::config::is_subject,
+    streams::{Allowed, AllowedPattern, Denied},
+};
 use wiber_net::tls::Credentials;
 use wiber_protocol::pattern::Pattern;
 
@@ -20,7 +24,7 @@ use super::{
     jetstream::Ingress,
     op::{self, Limits, Message, Op, Violation},
     outbox::Outbox,
-    router::{Options, TooMany},
+    router::{Options, Router, TooMany},
 };
 use crate::{
     security::{Caller, Login},
@@ -42,16 +46,16 @@ pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Call
         port,
         ..
     } = greeted;
-    let (broker, jetstream) = (&port.broker, &port.jetstream);
-    let mut session = Session {
+    let (node, jetstream) = (&port.node.session, &port.jetstream);
+    let mut reader = Reader {
         client,
         outbox,
         listens,
         caller,
-        rights: None,
+        has_logged_in: false,
         options: Options::default(),
         unanswered_pings: 0,
-        ingress: Ingress::new(jetstream.clone(), client.id),
+        ingress: Ingress::new(jetstream.clone(), node),
     };
     // The rest of the chunk that is being written.
     let mut chunk = bytes::Bytes::new();
@@ -65,7 +69,7 @@ pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Call
         never = greeted.inform() => never,
         // An error line would make some clients give up instead of connecting to another node.
         () = jetstream.standing.await_refusal() => true,
-        ended = session.read(&mut input, broker) => {
+        ended = reader.read(&mut input, node) => {
             if let Err(violation) = ended {
                 outbox.push(&format!("-ERR '{violation}'\r\n"));
             }
@@ -73,7 +77,7 @@ pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Call
         }
     };
     client.hub.router.lock().remove(client.id);
-    session.ingress.submit().await;
+    reader.ingress.submit().await;
     if !is_open {
         return;
     }
@@ -100,22 +104,22 @@ async fn write(outbox: &Outbox, chunk: &mut bytes::Bytes, output: &mut Output) -
     }
 }
 
-struct Session<'a> {
+struct Reader<'a> {
     client: &'a Registered<'a>,
     outbox: &'a Outbox,
     listens: &'a Notify,
     caller: Caller,
-    /// `None` before the first operation.
-    rights: Option<Rights>,
+    /// Until the first operation, `ingress` has a session without any right.
+    has_logged_in: bool,
     options: Options,
     unanswered_pings: u32,
     ingress: Ingress,
 }
 
-impl Session<'_> {
+impl Reader<'_> {
     /// Handles operations until the client closes the connection or violates the protocol.
-    async fn read(&mut self, input: &mut Input, broker: &Broker) -> Result<(), Violation> {
-        let limits = Limits::of_clients(broker.max_message_bytes());
+    async fn read(&mut self, input: &mut Input, node: &Session) -> Result<(), Violation> {
+        let limits = Limits::of_clients(node.max_message_bytes());
         let (mut received, mut read_bytes) = (BytesMut::new(), IDLE_READ_BYTES);
         let mut ping_at = Instant::now() + PING_INTERVAL;
         let (mut large_input, mut turn_bytes) = (None, 0);
@@ -129,13 +133,17 @@ impl Session<'_> {
                     plain = subject;
                     message.subject = &plain;
                 }
-                let rights = match (op, &self.rights) {
-                    (Op::Connect(json), _) => Box::pin(self.connect(json)).await?,
-                    (_, Some(rights)) => rights.clone(),
-                    (_, None) => Box::pin(self.log_in(Login::None)).await?,
-                };
-                if let Some(message) = self.handle(op, &rights)? {
-                    self.publish(&message, &rights).await;
+                match op {
+                    Op::Connect(json) => Box::pin(self.connect(json)).await?,
+                    _ if !self.has_logged_in => Box::pin(self.log_in(Login::None)).await?,
+                    _ => {}
+                }
+                if let Op::Pub(message) = op {
+                    if let Some(message) = self.allow(message)? {
+                        self.publish(&message).await;
+                    }
+                } else {
+                    self.handle(op)?;
                 }
                 received.advance(len);
                 if large_input.take().is_some() {
@@ -155,7 +163,7 @@ impl Session<'_> {
             } else if received.len() >= READ_BYTES && large_input.is_none() {
                 // A stranger must not use up the permits.
                 Box::pin(self.log_in(Login::None)).await?;
-                let permit = broker.input().for_large_input().await;
+                let permit = node.input().for_large_input().await;
                 large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
             }
             received.reserve(read_bytes);
@@ -182,24 +190,9 @@ impl Session<'_> {
         }
     }
 
-    /// Handles an operation, but returns an allowed message for the caller to publish.
-    fn handle<'a>(&mut self, op: Op<'a>, rights: &Rights) -> Result<Option<Message<'a>>, Violation> {
-        let allowed = if let Op::Pub(message) = &op {
-            self.check_publish(message, rights)
-        } else {
-            Ok(())
-        };
-        // Most messages get no answer, and need no lock here.
-        if let Op::Pub(message) = op
-            && allowed.is_ok()
-            && !(self.options.verbose || self.options.pedantic)
-            && (self.options.headers || message.header_bytes == 0)
-            && is_subject(message.subject)
-        {
-            return Ok(Some(message));
-        }
-        let mut router = self.client.hub.router.lock();
-        let id = self.client.id;
+    /// Handles an operation other than a message.
+    fn handle(&mut self, op: Op<'_>) -> Result<(), Violation> {
+        let (mut router, id) = (self.client.hub.router.lock(), self.client.id);
         let answer = match op {
             Op::Ping | Op::Pong => {
                 self.unanswered_pings = 0;
@@ -210,9 +203,9 @@ impl Session<'_> {
                     }
                 }
                 router.limit_backlog(self.outbox);
-                return Ok(None);
+                return Ok(());
             }
-            Op::Sub { subject, queue, sid } => pattern_for(subject, rights).and_then(|pattern| {
+            Op::Sub { subject, queue, sid } => self.pattern_for(subject).and_then(|pattern| {
                 let subscribed = router.subscribe(id, pattern, queue, sid);
                 self.client.hub.subscribed.notify_waiters();
                 subscribed.map_err(|TooMany| "maximum subscriptions exceeded".to_owned())
@@ -221,48 +214,59 @@ impl Session<'_> {
                 router.unsubscribe(id, sid, max);
                 Ok(())
             }
-            Op::Pub(message) if message.header_bytes > 0 && !self.options.headers => {
+            Op::Connect(_) => Ok(()),
+            Op::Pub(_) | Op::Queue(_) | Op::To(_) | Op::Weight { .. } | Op::Node(_) => {
                 return Err(Violation::Unknown);
             }
-            Op::Pub(Message { subject, .. })
-                if self.options.pedantic && subject.split('.').any(|part| matches!(part, "" | "*" | ">")) =>
-            {
-                // As in `nats-server`, the message still goes on.
-                self.outbox.push("-ERR 'Invalid Publish Subject'\r\n");
-                allowed
-            }
-            Op::Connect(_) | Op::Pub(_) => allowed,
-            Op::Queue(_) | Op::To(_) | Op::Weight { .. } | Op::Node(_) => return Err(Violation::Unknown),
         };
-        match &answer {
-            Ok(()) if self.options.verbose => self.outbox.push("+OK\r\n"),
-            Ok(()) => {}
-            Err(text) => self.outbox.push(&format!("-ERR '{text}'\r\n")),
+        self.confirm(&router, answer.err());
+        Ok(())
+    }
+
+    /// Answers an operation with its refusal, or with `+OK` if the client wants that.
+    fn confirm(&self, router: &Router, refusal: Option<String>) {
+        match refusal {
+            Some(text) => self.outbox.push(&format!("-ERR '{text}'\r\n")),
+            None if self.options.verbose => self.outbox.push("+OK\r\n"),
+            None => {}
         }
         router.limit_backlog(self.outbox);
-        Ok(match (op, answer) {
-            (Op::Pub(message), Ok(())) if is_subject(message.subject) => Some(message),
-            (Op::Pub(message), Ok(()))
-                if self.options.no_responders && self.options.headers && is_subject(message.reply) =>
-            {
-                router.tell_no_responders(id, &message);
-                None
+    }
+
+    /// Checks and confirms a message. Returns it if it must be published.
+    fn allow<'a>(&self, message: Message<'a>) -> Result<Option<Allowed<'a>>, Violation> {
+        let (Message { subject, reply, .. }, options) = (message, self.options);
+        if message.header_bytes > 0 && !options.headers {
+            return Err(Violation::Unknown);
+        }
+        let (allowed, is_valid) = (self.ingress.session().allow_message(message), is_subject(subject));
+        // Most messages get no answer, and need no lock here.
+        if allowed.is_err() || !is_valid || options.verbose || options.pedantic {
+            let mut router = self.client.hub.router.lock();
+            if options.pedantic && subject.split('.').any(|part| matches!(part, "" | "*" | ">")) {
+                // As in `nats-server`, the message still goes on.
+                self.outbox.push("-ERR 'Invalid Publish Subject'\r\n");
             }
-            _ => None,
-        })
+            let refusal = allowed.err().map(|denied| match denied {
+                Denied::Subject => format!("Permissions Violation for Publish to \"{subject}\""),
+                Denied::Reply => format!("Permissions Violation for Publish with Reply of \"{reply}\""),
+            });
+            self.confirm(&router, refusal);
+            if allowed.is_ok() && !is_valid && options.no_responders && options.headers && is_subject(reply) {
+                router.tell_no_responders(self.client.id, &message);
+            }
+        }
+        Ok(allowed.ok().filter(|_| is_valid))
     }
 
     /// Passes a message to its subscribers and to `JetStream`.
-    async fn publish(&mut self, message: &Message<'_>, rights: &Rights) {
+    async fn publish(&mut self, message: &Allowed<'_>) {
         let (router, id, options) = (&self.client.hub.router, self.client.id, self.options);
-        // A user needs no right for the subjects of `JetStream` itself, but then must not reach their subscribers.
-        let may_publish = !Ingress::owns(message.subject) || rights.may_publish(message.subject);
-        let has_subscribers = may_publish && router.lock().publish(id, options, message);
-        let is_unanswered =
-            !self.ingress.take(message, rights) && !has_subscribers && !message.reply.is_empty();
+        let has_subscribers = router.lock().publish(id, options, message);
+        let is_unanswered = !self.ingress.take(message) && !has_subscribers && !message.reply.is_empty();
         if is_unanswered {
             Box::pin(self.ingress.catch_up()).await;
-            if !self.ingress.take(message, rights) && options.no_responders && options.headers {
+            if !self.ingress.take(message) && options.no_responders && options.headers {
                 router.lock().tell_no_responders(id, message);
             }
         }
@@ -271,8 +275,8 @@ impl Session<'_> {
         }
     }
 
-    /// Handles a `CONNECT`, and returns the client's rights.
-    async fn connect(&mut self, json: &str) -> Result<Rights, Violation> {
+    /// Handles a `CONNECT`.
+    async fn connect(&mut self, json: &str) -> Result<(), Violation> {
         let fields: Option<Map<String, Value>> =
             serde_json::from_str(json).map_err(|_| Violation::Unknown)?;
         let mut fields = fields.unwrap_or_default();
@@ -288,13 +292,13 @@ impl Session<'_> {
             (_, _, Some(token)) => Login::Token(token.to_owned()),
             _ => Login::None,
         };
-        let rights = self.log_in(login).await?;
+        self.log_in(login).await?;
         let mut labels: Vec<_> = ["name", "lang", "version"]
             .into_iter()
             .filter_map(|name| Some((name, text(name)?.to_owned())))
             .collect();
-        if let Rights::Of(user) = &rights {
-            labels.push(("authorized_user", user.name.clone()));
+        if let Some(user) = self.ingress.session().user() {
+            labels.push(("authorized_user", user.to_owned()));
         }
         self.options = serde_json::from_value(fields.into()).map_err(|_| Violation::Unknown)?;
         let mut router = self.client.hub.router.lock();
@@ -302,43 +306,30 @@ impl Session<'_> {
         if let Some(Some(profile)) = router.profile(self.client.id) {
             profile.labels = labels;
         }
-        Ok(rights)
+        Ok(())
     }
 
-    /// Returns the client's rights. Only the first call logs the client in.
-    async fn log_in(&mut self, login: Login) -> Result<Rights, Violation> {
-        if let Some(rights) = &self.rights {
-            return Ok(rights.clone());
-        }
-        let rights = self
-            .caller
-            .rights(login)
-            .await
-            .map_err(|_| Violation::Unauthorized)?;
-        Ok(self.rights.insert(rights).clone())
-    }
-
-    fn check_publish(&self, message: &Message<'_>, rights: &Rights) -> Result<(), String> {
-        let Message { subject, reply, .. } = *message;
-
-        if !rights.may_publish(subject) && !Ingress::owns(subject) {
-            return Err(format!("Permissions Violation for Publish to \"{subject}\""));
-        }
-        if !reply.is_empty() && self.ingress.jetstream.check_destination(rights, reply).is_err() {
-            return Err(format!(
-                "Permissions Violation for Publish with Reply of \"{reply}\""
-            ));
+    /// Opens the client's session. Only the first call does something.
+    async fn log_in(&mut self, login: Login) -> Result<(), Violation> {
+        if !self.has_logged_in {
+            let session = self
+                .caller
+                .session(login)
+                .await
+                .map_err(|_| Violation::Unauthorized)?;
+            self.ingress = Ingress::new(self.ingress.jetstream.clone(), &session);
+            self.has_logged_in = true;
         }
         Ok(())
     }
-}
 
-/// Returns the pattern of a `SUB`, or the text of the refusal.
-fn pattern_for(subject: &str, rights: &Rights) -> Result<Pattern, String> {
-    let pattern = Pattern::new(subject).ok().filter(|_| is_subject(subject));
-    let pattern = pattern.ok_or("Invalid Subject")?;
-    if !rights.may_subscribe(subject) {
-        return Err(format!("Permissions Violation for Subscription to \"{subject}\""));
+    /// Returns the pattern of a `SUB`, or the text of the refusal.
+    fn pattern_for(&self, subject: &str) -> Result<AllowedPattern, String> {
+        let pattern = Pattern::new(subject).ok().filter(|_| is_subject(subject));
+        let allowed = self
+            .ingress
+            .session()
+            .allow_subscription(pattern.ok_or("Invalid Subject")?);
+        allowed.map_err(|_| format!("Permissions Violation for Subscription to \"{subject}\""))
     }
-    Ok(pattern)
 }

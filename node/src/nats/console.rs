@@ -6,7 +6,12 @@ use axum::http::StatusCode;
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::time::{Instant, sleep, timeout};
-use wiber_broker::{jetstream::config::is_subject, platform::runtime, rights::Rights};
+use wiber_broker::{
+    Report, Session,
+    jetstream::config::is_subject,
+    platform::runtime,
+    streams::{AllowedPattern, Inbox},
+};
 use wiber_protocol::{
     clients::{
         ConnectedClient, MAX_LISTED_CLIENTS, MAX_LISTED_SUBSCRIPTIONS, NatsMessage, NatsMessages,
@@ -84,7 +89,7 @@ fn take_message(output: &mut &[u8], text_bytes: usize) -> Option<NatsMessage> {
 }
 
 impl Listener {
-    fn new(hub: &Arc<Hub>, pattern: Pattern, queue: &str, most: u64) -> Result<Self, Refusal> {
+    fn new(hub: &Arc<Hub>, pattern: AllowedPattern, queue: &str, most: u64) -> Result<Self, Refusal> {
         let (id, outbox) = hub.router.lock().add_client();
         let listener = Self {
             hub: hub.clone(),
@@ -136,8 +141,8 @@ impl Drop for Listener {
 }
 
 impl Port {
-    /// Returns the number of clients, and the busiest ones.
-    pub(crate) fn connected(&self) -> (usize, Vec<ConnectedClient>) {
+    /// Returns the number of clients, and the busiest ones. The report proves the right to see them.
+    pub(crate) fn connected(&self, _: &Report) -> (usize, Vec<ConnectedClient>) {
         let router = self.hub.router.lock();
         let mut all: Vec<_> = router.clients().collect();
         all.sort_by_key(|client| Reverse((client.backlog, client.traffic.in_msgs + client.traffic.out_msgs)));
@@ -171,14 +176,16 @@ impl Port {
     }
 
     /// Returns the messages since the session's last request.
-    pub(crate) fn tail(self: &Arc<Self>, tail: NatsTail, rights: &Rights) -> Result<NatsMessages, Refusal> {
-        let subjects = pattern(&tail.pattern)?;
-        if !rights.may_subscribe(&tail.pattern) {
-            return Err((
+    pub(crate) fn tail(self: &Arc<Self>, tail: NatsTail, session: &Session) -> Result<NatsMessages, Refusal> {
+        let refusal = |_| {
+            (
                 StatusCode::FORBIDDEN,
-                format!("the user may not subscribe to {subjects}"),
-            ));
-        }
+                format!("the user may not subscribe to {}", tail.pattern),
+            )
+        };
+        let subjects = session
+            .allow_subscription(pattern(&tail.pattern)?)
+            .map_err(refusal)?;
         let (mut tails, key) = (self.tails.0.lock(), (tail.session, tail.pattern));
         let taken = if let Some(listener) = tails.get_mut(&key) {
             listener.take()
@@ -218,37 +225,35 @@ impl Port {
     pub(crate) async fn request(
         &self,
         NatsRequest { subject, text }: NatsRequest,
-        rights: Rights,
+        session: Session,
     ) -> Result<NatsMessage, Refusal> {
-        if !pattern(&subject)?.is_literal() || text.len() > self.broker.max_message_bytes() {
+        if !pattern(&subject)?.is_literal() || text.len() > session.max_message_bytes() {
             return Err((
                 StatusCode::UNPROCESSABLE_ENTITY,
                 "the subject has a wildcard, or the text exceeds `limits.max_message`".to_owned(),
             ));
         }
-        let may_publish = rights.may_publish(&subject);
-        if !may_publish && !Ingress::owns(&subject) {
-            return Err((
-                StatusCode::FORBIDDEN,
-                format!("the user may not publish to {subject}"),
-            ));
-        }
-        let reply = format!("_INBOX.{:032x}", runtime::rng().random::<u128>());
-        let listener = Listener::new(&self.hub, pattern(&reply)?, "", 1)?;
         let message = Message {
             subject: &subject,
-            reply: &reply,
+            reply: "",
             header_bytes: 0,
             body: text.as_bytes(),
         };
-        let mut ingress = Ingress::new(self.jetstream.clone(), listener.id);
-        let has_subscribers = may_publish
-            && self
-                .hub
-                .router
-                .lock()
-                .publish(listener.id, Options::default(), &message);
-        if !ingress.take(&message, &rights) && !has_subscribers {
+        let refusal = |_| {
+            (
+                StatusCode::FORBIDDEN,
+                format!("the user may not publish to {subject}"),
+            )
+        };
+        let inbox = Inbox::random();
+        let message = session
+            .allow_message(message)
+            .map_err(refusal)?
+            .replying_to(&inbox);
+        let listener = Listener::new(&self.hub, inbox.subscription(), "", 1)?;
+        let mut ingress = Ingress::new(self.jetstream.clone(), &session);
+        let has_subscribers = (self.hub.router.lock()).publish(listener.id, Options::default(), &message);
+        if !ingress.take(&message) && !has_subscribers {
             return Err((StatusCode::NOT_FOUND, format!("nobody subscribes to {subject}")));
         }
         let replied = async {

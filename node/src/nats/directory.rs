@@ -35,12 +35,12 @@ impl Presence {
 impl Port {
     /// Keeps this node's presence and its directory up to date, until the engine stops.
     pub(super) async fn keep_directory(&self) {
-        let (replica, hub, lame_duck) = (self.broker.loaded().await, &self.hub, &self.info.lame_duck);
+        let (node, hub, lame_duck) = (&self.node, &self.hub, &self.info.lame_duck);
         let (mut presences, mut fitness) = (
             hub.presences.subscribe(),
             self.jetstream.standing.is_fit.subscribe(),
         );
-        let mut members = replica.other_members();
+        let (own_id, mut members) = node.members().await;
         loop {
             let is_leaving = lame_duck.is_cancelled();
             let own = Presence {
@@ -65,16 +65,14 @@ impl Port {
             });
             let known: Directory = known.collect();
             // Before the cluster has formed, `cluster.yaml` is all that is known.
-            if !replica.voters().is_empty() {
+            if !node.voters().is_empty() {
                 hub.directory
                     .send_if_modified(|old| std::mem::replace(old, known) != *old);
             }
             {
                 let mut router = hub.router.lock();
                 router.set_presence(&json!(own).to_string());
-                let seniors = told
-                    .range(..replica.own())
-                    .filter(|(_, presence)| presence.is_fit);
+                let seniors = told.range(..own_id).filter(|(_, presence)| presence.is_fit);
                 router.seniors = seniors.map(|(id, _)| *id).collect();
             }
             hub.subscribed.notify_waiters();
@@ -83,7 +81,7 @@ impl Port {
                 () = lame_duck.cancelled(), if !is_leaving => {}
                 _ = presences.changed() => {}
                 _ = fitness.changed() => {}
-                changed = replica.await_other_members(&members) => match changed {
+                changed = node.await_other_members(&members) => match changed {
                     Some(changed) => members = changed,
                     None => return,
                 },

@@ -8,6 +8,7 @@ use tokio::{
     sync::Notify,
 };
 use tokio_util::sync::CancellationToken;
+use wiber_broker::Unavailable;
 use wiber_net::ports::Ports;
 use wiber_protocol::{
     config::{ConfigFile, NodeEntry},
@@ -93,7 +94,7 @@ impl Port {
     /// Returns what `INFO` tells all clients now.
     pub(super) fn fields(&self) -> Value {
         let mut fields = self.info.fields.clone();
-        fields["max_payload"] = json!(self.broker.max_message_bytes());
+        fields["max_payload"] = json!(self.node.session.max_message_bytes());
         fields
     }
 
@@ -115,7 +116,10 @@ impl Port {
         demands: &Demands,
         transport: Transport,
     ) -> io::Result<Option<Greeted<'_>>> {
-        let out_of_service = self.broker.replica().and_then(|replica| replica.out_of_service());
+        let out_of_service = match self.node.session.check_serving() {
+            Err(Unavailable::OutOfService(reason)) => Some(reason),
+            _ => None,
+        };
         if let Some(reason) = out_of_service.as_deref().or(self.jetstream.standing.refusal()) {
             socket
                 .write_all(format!("-ERR '{reason}'\r\n").as_bytes())
@@ -124,7 +128,7 @@ impl Port {
         }
         let (id, outbox) = self.hub.router.lock().add_client();
         let client = Registered { hub: &self.hub, id };
-        let (is_websocket, start_us) = (transport == Transport::WebSocket, self.jetstream.now_us());
+        let (is_websocket, start_us) = (transport == Transport::WebSocket, self.node.session.now_us());
         if let Some(profile) = self.hub.router.lock().profile(id) {
             *profile = Some(Box::new(Profile {
                 address,

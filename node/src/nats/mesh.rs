@@ -18,11 +18,11 @@ use tokio::{
 };
 use tokio_util::task::AbortOnDropHandle;
 use wiber_broker::{
-    Broker,
     platform::{
         runtime,
         transport::{Connection, FramesIn, FramesOut},
     },
+    streams::NatsNode,
 };
 use wiber_protocol::{ids::RaftId, membership::Member, pattern::Pattern};
 
@@ -42,16 +42,16 @@ const EXTENDED: &[u8] = b"+";
 const REPLACED: &str = "the other node has opened a newer connection";
 
 /// Keeps a connection to every other member, until the engine stops.
-pub(crate) async fn connect_all(hub: Arc<Hub>, broker: Arc<Broker>) {
-    let (replica, mut members) = (broker.loaded().await, Vec::new());
+pub(crate) async fn connect_all(hub: Arc<Hub>, node: NatsNode) {
+    let mut members = Vec::new();
     let mut tasks: Vec<((RaftId, Member), AbortOnDropHandle<()>)> = Vec::new();
-    while let Some(changed) = replica.await_other_members(&members).await {
+    while let Some(changed) = node.await_other_members(&members).await {
         tasks.retain(|(member, _)| changed.contains(member));
         for key in changed.iter().filter(|member| !members.contains(member)) {
-            let (hub, broker, (id, member)) = (hub.clone(), broker.clone(), key.clone());
+            let (hub, node, (id, member)) = (hub.clone(), node.clone(), key.clone());
             let task = runtime::spawn(async move {
                 loop {
-                    if let Err(error) = connect(&hub, &broker, id, &member).await {
+                    if let Err(error) = connect(&hub, &node, id, &member).await {
                         tracing::debug!(target: "nats", "no connection to {}: {error:#}", member.name);
                     }
                     sleep(RETRY_PAUSE).await;
@@ -73,15 +73,15 @@ impl Drop for Closing<'_> {
 }
 
 /// Sends to one member until the connection ends. Does nothing unless the member is reachable and knows these frames.
-async fn connect(hub: &Hub, broker: &Broker, id: RaftId, member: &Member) -> anyhow::Result<()> {
+async fn connect(hub: &Hub, node: &NatsNode, id: RaftId, member: &Member) -> anyhow::Result<()> {
     let Some(Connection {
         mut frames_in,
         frames_out,
-    }) = broker.connect_side(id, member).await?
+    }) = node.connect(id, member).await?
     else {
         return Ok(());
     };
-    let silence = broker.timings().silence;
+    let silence = node.timings().silence;
     // The first answer says that the member has accepted the connection.
     let is_extended = next_frame(&mut frames_in, silence).await?.starts_with(EXTENDED);
     let outbox = hub.router.lock().open_to(id, is_extended);
@@ -173,10 +173,7 @@ fn handle(node: &Registered<'_>, sender: RaftId, op: Op<'_>, next: &mut Envelope
     let mut router = node.hub.router.lock();
     ensure!(router.has(node.id), REPLACED);
     match op {
-        // The limit on subscriptions applies only to clients.
-        Op::Sub { subject, queue, sid } => {
-            _ = router.subscribe(node.id, Pattern::new(subject)?, queue, sid);
-        }
+        Op::Sub { subject, queue, sid } => router.subscribe_node(node.id, Pattern::new(subject)?, queue, sid),
         Op::Unsub { sid, max } => {
             router.unsubscribe(node.id, sid, max);
             node.hub.subscribed.notify_waiters();

@@ -7,20 +7,17 @@ use std::{
 };
 
 use axum::{
-    Json, Router,
+    Extension, Json, Router,
     extract::{Query, State},
     http::{StatusCode, header},
     response::{IntoResponse, Response},
     routing::get,
 };
 use serde_json::{Value, json};
-use tokio::{sync::Semaphore, time::timeout};
-use wiber_broker::platform::runtime;
+use tokio::sync::Semaphore;
+use wiber_broker::{Report, jetstream::times::time_text, platform::runtime};
 
-use super::{
-    Port, Transport,
-    jetstream::{Details, time_text},
-};
+use super::{Port, Transport, jetstream::Details};
 
 /// Maximum number of connections on a page of `/connz`, and of the listed subjects of each.
 const PAGE: usize = 1_024;
@@ -34,11 +31,13 @@ struct Monitor {
 }
 
 type Shared = State<Arc<Monitor>>;
+/// A request has this only if its user has the right `monitor`.
+type Allowed = Extension<Report>;
 type Options = Query<BTreeMap<String, String>>;
 
 pub(crate) fn router(port: Arc<Port>, max_connections: usize) -> Router {
     let monitor = Monitor {
-        start_us: port.jetstream.now_us(),
+        start_us: port.node.session.now_us(),
         port,
         max_connections,
         turn: Semaphore::new(1),
@@ -81,7 +80,7 @@ fn unavailable(reason: &str) -> Response {
 impl Monitor {
     /// Adds the fields that every document has.
     fn document(&self, fields: Value) -> Value {
-        let now = time_text(Some(self.port.jetstream.now_us()));
+        let now = time_text(Some(self.port.node.session.now_us()));
         merged(
             fields,
             json!({ "server_id": self.port.info.fields["server_id"], "now": now }),
@@ -90,7 +89,7 @@ impl Monitor {
 
     /// Returns the fields for something that began at `start_us`.
     fn age(&self, start_us: i64) -> Value {
-        let seconds = (self.port.jetstream.now_us() - start_us).max(0) / 1_000_000;
+        let seconds = (self.port.node.session.now_us() - start_us).max(0) / 1_000_000;
         let parts = [
             (seconds / 86_400, 'd'),
             (seconds / 3_600 % 24, 'h'),
@@ -108,7 +107,7 @@ impl Monitor {
 /// Helm's probes ask with `js-enabled-only` whether the process lives, with `js-server-only` whether it takes clients, and
 /// without an option whether it can store messages.
 async fn healthz(State(monitor): Shared, options: Options) -> Response {
-    let (port, source) = (&monitor.port, monitor.port.broker.status());
+    let port = &monitor.port;
     let fault = if is_set(&options, "js-enabled-only") || is_set(&options, "js-enabled") {
         None
     } else if port.info.is_configured && port.info.own.address.is_none() && port.info.own.websocket.is_none()
@@ -117,13 +116,13 @@ async fn healthz(State(monitor): Shared, options: Options) -> Response {
     } else if let Some(reason) = port.jetstream.standing.refusal() {
         Some(reason.to_owned())
     } else if is_set(&options, "js-server-only") && !port.info.lame_duck.is_cancelled() {
-        port.broker.serving().err().map(|error| error.to_string())
+        port.node
+            .session
+            .check_serving()
+            .err()
+            .map(|error| error.to_string())
     } else {
-        let ready = timeout(source.ready_timeout(), source.ready()).await;
-        ready.map_or_else(
-            |_| Some("the node did not answer in time".to_owned()),
-            Result::err,
-        )
+        port.node.session.why_not_ready().await
     };
     fault.map_or_else(
         || Json(json!({ "status": "ok" })).into_response(),
@@ -131,9 +130,12 @@ async fn healthz(State(monitor): Shared, options: Options) -> Response {
     )
 }
 
-async fn varz(State(monitor): Shared) -> Json<Value> {
+async fn varz(State(monitor): Shared, report: Allowed) -> Json<Value> {
     let port = &monitor.port;
-    let (usage, urls) = (port.jetstream.usage(), port.connect_urls(Transport::Tcp));
+    let (usage, urls) = (
+        port.jetstream.usage(report.session()),
+        port.connect_urls(Transport::Tcp),
+    );
     let memory = wiber_telemetry::metrics::resident_bytes();
     let router = port.hub.router.lock();
     let (traffic, total) = router.totals();
@@ -145,7 +147,7 @@ async fn varz(State(monitor): Shared) -> Json<Value> {
         "routes": router.node_count(),
         "remotes": router.node_count(),
         "leafnodes": 0,
-        "slow_consumers": port.broker.counters().nats_slow_consumers.load(Relaxed),
+        "slow_consumers": report.counters().nats_slow_consumers.load(Relaxed),
         "mem": memory.unwrap_or(0),
         "connect_urls": urls,
         "cluster": { "name": "wiber" },
@@ -155,7 +157,11 @@ async fn varz(State(monitor): Shared) -> Json<Value> {
     Json(monitor.document(parts.into_iter().fold(port.fields(), merged)))
 }
 
-async fn connz(State(monitor): Shared, options: Options) -> Result<Json<Value>, (StatusCode, String)> {
+async fn connz(
+    State(monitor): Shared,
+    _: Allowed,
+    options: Options,
+) -> Result<Json<Value>, (StatusCode, String)> {
     let invalid = |text: String| (StatusCode::BAD_REQUEST, text + "\n");
     let number = |name: &str| {
         options
@@ -236,7 +242,7 @@ async fn connz(State(monitor): Shared, options: Options) -> Result<Json<Value>, 
     Ok(Json(monitor.document(page)))
 }
 
-async fn jsz(State(monitor): Shared, options: Options) -> Response {
+async fn jsz(State(monitor): Shared, report: Allowed, options: Options) -> Response {
     let (jetstream, _turn) = (&monitor.port.jetstream, monitor.turn.acquire().await);
     let account = options.get("acc").filter(|name| !name.is_empty());
     let details = match () {
@@ -245,9 +251,10 @@ async fn jsz(State(monitor): Shared, options: Options) -> Response {
         () if is_set(&options, "streams") => Some(Details::Streams),
         () => (account.is_some() || is_set(&options, "accounts")).then_some(Details::Account),
     };
-    let mut document = monitor.document(jetstream.usage());
+    let mut document = monitor.document(jetstream.usage(report.session()));
     if let Some(details) = details {
-        match Box::pin(jetstream.account_details(details, is_set(&options, "config"))).await {
+        match Box::pin(jetstream.account_details(report.session(), details, is_set(&options, "config"))).await
+        {
             Ok(account) => document["account_details"] = vec![account].into(),
             Err(reason) => return unavailable(&reason),
         }

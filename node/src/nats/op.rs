@@ -1,5 +1,7 @@
 //! Parses and writes the operations of the NATS client protocol. Does no I/O.
 
+pub(super) use wiber_broker::streams::Message;
+
 /// Maximum length of a client's control line without its line end, in bytes.
 const MAX_LINE_BYTES: usize = 4_096;
 
@@ -36,16 +38,6 @@ pub(super) enum Op<'a> {
     },
     /// Between nodes only: the sender's [`super::directory::Presence`] as JSON.
     Node(&'a str),
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) struct Message<'a> {
-    pub subject: &'a str,
-    /// The subject for replies. Empty without one.
-    pub reply: &'a str,
-    /// The length of the block of headers at the start of `body`.
-    pub header_bytes: usize,
-    pub body: &'a [u8],
 }
 
 /// An error that ends the connection. Clients compare the texts with those of `nats-server`.
@@ -166,41 +158,25 @@ fn number<T: std::str::FromStr>(field: &str) -> Result<T, Violation> {
     field.parse().map_err(|_| Violation::Unknown)
 }
 
-impl Message<'_> {
-    /// Returns the size that counts for the `max_bytes` of a pull.
-    pub(super) fn size_bytes(&self) -> usize {
-        self.subject.len() + self.reply.len() + self.body.len()
+/// Writes the control line. With a `sid` it delivers the message to a client, without one to another node.
+pub(super) fn write_line(message: &Message<'_>, sid: Option<&str>, out: &mut Vec<u8>) {
+    if message.header_bytes > 0 {
+        out.push(b'H');
     }
-
-    /// Returns the message for a client that does not understand headers.
-    pub(super) fn without_headers(self) -> Self {
-        Self {
-            header_bytes: 0,
-            body: &self.body[self.header_bytes..],
-            ..self
-        }
-    }
-
-    /// Writes the control line. With a `sid` it delivers the message to a client, without one to another node.
-    pub(super) fn write_line(&self, sid: Option<&str>, out: &mut Vec<u8>) {
-        if self.header_bytes > 0 {
-            out.push(b'H');
-        }
-        let verb = if sid.is_some() { "MSG" } else { "PUB" };
-        for field in [verb, self.subject, sid.unwrap_or_default(), self.reply] {
-            if !field.is_empty() {
-                out.extend_from_slice(field.as_bytes());
-                out.push(b' ');
-            }
-        }
-        let mut digits = itoa::Buffer::new();
-        if self.header_bytes > 0 {
-            out.extend_from_slice(digits.format(self.header_bytes).as_bytes());
+    let verb = if sid.is_some() { "MSG" } else { "PUB" };
+    for field in [verb, message.subject, sid.unwrap_or_default(), message.reply] {
+        if !field.is_empty() {
+            out.extend_from_slice(field.as_bytes());
             out.push(b' ');
         }
-        out.extend_from_slice(digits.format(self.body.len()).as_bytes());
-        out.extend_from_slice(b"\r\n");
     }
+    let mut digits = itoa::Buffer::new();
+    if message.header_bytes > 0 {
+        out.extend_from_slice(digits.format(message.header_bytes).as_bytes());
+        out.push(b' ');
+    }
+    out.extend_from_slice(digits.format(message.body.len()).as_bytes());
+    out.extend_from_slice(b"\r\n");
 }
 
 #[cfg(test)]
@@ -261,7 +237,7 @@ mod tests {
             let body = [&headers, payload.as_bytes()].concat();
             let message = Message { subject: &subject, reply: &reply, header_bytes: headers.len(), body: &body };
             let mut bytes = Vec::new();
-            message.write_line(None, &mut bytes);
+            write_line(&message, None, &mut bytes);
             bytes.extend([&body[..], b"\r\n"].concat());
             for len in 0..bytes.len() {
                 prop_assert_eq!(parse(&bytes[..len], Limits::OF_NODES), Ok(None));

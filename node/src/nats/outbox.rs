@@ -11,7 +11,7 @@ use wiber_broker::{
     observe::counters::{Counters, count},
 };
 
-use super::op::Message;
+use super::op::{Message, write_line};
 
 /// Small writes are collected into chunks of about this size.
 const CHUNK_BYTES: usize = 32 << 10;
@@ -121,13 +121,13 @@ impl Outbox {
         self.change(|queue| queue.open.extend_from_slice(text.as_bytes()));
     }
 
-    /// Adds a message, see [`Message::write_line`]. `shared` is a copy that ends with the message's body.
+    /// Adds a message, see [`write_line`]. `shared` is a copy that ends with the message's body.
     pub(super) fn push_message(&self, message: &Message<'_>, sid: Option<&str>, shared: Option<&Bytes>) {
         self.change(|queue| {
             queue
                 .open
                 .reserve(LINE_BYTES + if shared.is_some() { 0 } else { message.size_bytes() });
-            message.write_line(sid, &mut queue.open);
+            write_line(message, sid, &mut queue.open);
             queue.open_messages += 1;
             if let Some(shared) = shared {
                 queue.end_chunk(&self.memory);

@@ -42,7 +42,7 @@ impl Pipes {
             ..Info::default()
         };
         Arc::new(Self {
-            port: Port::start(broker.clone(), info, stop),
+            port: Port::start(broker.nats_node(), info, stop),
             gate: Gate::new(Access::default(), broker, usize::MAX),
         })
     }
@@ -62,7 +62,7 @@ impl Pipes {
             let caller = self.gate.caller(address.ip());
             tokio::select! {
                 biased;
-                () = port.broker.await_end_of_service() => {}
+                () = port.node.session.await_end_of_service() => {}
                 () = client::serve((input, output), caller, &greeted) => {}
             }
         })

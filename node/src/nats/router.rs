@@ -17,7 +17,7 @@ use std::{
 };
 
 use tokio::sync::Notify;
-use wiber_broker::{budget::output::OutputBudget, observe::counters::Counters};
+use wiber_broker::{budget::output::OutputBudget, observe::counters::Counters, streams::AllowedPattern};
 use wiber_protocol::{
     ids::RaftId,
     pattern::{Pattern, PatternMap},
@@ -243,8 +243,26 @@ impl Router {
         }
     }
 
-    /// Adds a subscription. Does nothing if the connection already has one with this `sid`.
+    /// Adds a client's subscription. Does nothing if the connection already has one with this `sid`.
     pub(super) fn subscribe(
+        &mut self,
+        id: ConnectionId,
+        allowed: AllowedPattern,
+        queue: &str,
+        sid: &str,
+    ) -> Result<(), TooMany> {
+        self.add_subscription(id, allowed.into(), queue, sid)
+    }
+
+    /// Adds a subscription of another node, which has checked the rights of its clients.
+    pub(super) fn subscribe_node(&mut self, id: ConnectionId, pattern: Pattern, queue: &str, sid: &str) {
+        if let Some(Party::Node(_)) = self.connections.get(&id).map(|known| &known.party) {
+            // The limit on subscriptions applies only to clients.
+            _ = self.add_subscription(id, pattern, queue, sid);
+        }
+    }
+
+    fn add_subscription(
         &mut self,
         id: ConnectionId,
         pattern: Pattern,

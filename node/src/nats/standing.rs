@@ -4,16 +4,17 @@
 //! nothing. So while clients are connected, the node regularly asks the leader for a read index and waits until it has
 //! applied that entry. If no leader answers, no other node is known to be better, and the clients stay.
 
-use std::sync::Arc;
-
 use parking_lot::Mutex;
 use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep},
 };
-use wiber_broker::{Replica, read::standing::Finding};
+use wiber_broker::{
+    mutant::{self, Mutant},
+    read::standing::Finding,
+    streams::NatsNode,
+};
 use wiber_protocol::membership::Member;
-use wiber_state::mutant::{self, Mutant};
 
 use super::directory::Directory;
 
@@ -72,15 +73,15 @@ impl Standing {
     }
 
     /// Runs forever.
-    pub(super) async fn keep(&self, replica: Arc<Replica>) {
-        let timings = replica.timings();
+    pub(super) async fn keep(&self, node: &NatsNode) {
+        let timings = node.timings();
         let valid = timings.read_index * READ_INDEX_TIMEOUTS;
         loop {
             if self.refusal.receiver_count() == 0 && !self.is_behind() {
                 self.has_client.notified().await;
             }
             let began = Instant::now();
-            let finding = replica.check_standing().await;
+            let finding = node.check_standing().await;
             let is_fit = matches!(finding, Finding::Current);
             self.is_fit
                 .send_if_modified(|old| std::mem::replace(old, is_fit) != is_fit);
@@ -98,7 +99,7 @@ impl Standing {
                     let has_lasted = known.behind_since.get_or_insert_with(Instant::now).elapsed() >= valid;
                     drop(known);
                     let must_leave = has_lasted
-                        && self.is_served_elsewhere(&replica, &leader)
+                        && self.is_served_elsewhere(node, &leader)
                         && !mutant::is_broken(Mutant::HeartbeatsWhileBehind);
                     (must_leave.then_some(reason), timings.heartbeat)
                 }
@@ -125,8 +126,8 @@ impl Standing {
     }
 
     /// Returns whether the leader, or a node of any majority without this node, has a NATS port.
-    fn is_served_elsewhere(&self, replica: &Replica, leader: &Member) -> bool {
-        let voters = replica.voters();
+    fn is_served_elsewhere(&self, node: &NatsNode, leader: &Member) -> bool {
+        let voters = node.voters();
         let has_port = |name: &String| {
             self.others
                 .borrow()

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use wiber_broker::{Report, rights::Rights};
+use wiber_broker::{Report, Session};
 use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, NodeClients};
 
 use crate::{
@@ -23,7 +23,7 @@ pub(super) fn routes(line: Arc<Clients>, nats: Arc<nats::Port>) -> axum::Router 
 
 impl Ports for ClientPorts {
     fn clients(&self, report: &Report) -> NodeClients {
-        let (line, nats) = (self.line.connected(), self.nats.connected());
+        let (line, nats) = (self.line.connected(), self.nats.connected(report));
         NodeClients {
             node: report.node().to_owned(),
             at_ms: report.session().now_us() / 1_000,
@@ -32,11 +32,11 @@ impl Ports for ClientPorts {
         }
     }
 
-    fn tail(&self, tail: NatsTail, rights: &Rights) -> Result<NatsMessages, Refusal> {
-        self.nats.tail(tail, rights)
+    fn tail(&self, tail: NatsTail, session: &Session) -> Result<NatsMessages, Refusal> {
+        self.nats.tail(tail, session)
     }
 
-    fn request(&self, request: NatsRequest, rights: Rights) -> BoxFuture<'_, Result<NatsMessage, Refusal>> {
-        Box::pin(self.nats.request(request, rights))
+    fn request(&self, request: NatsRequest, session: Session) -> BoxFuture<'_, Result<NatsMessage, Refusal>> {
+        Box::pin(self.nats.request(request, session))
     }
 }

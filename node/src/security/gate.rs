@@ -87,7 +87,7 @@ pub(crate) struct Demands {
 
 impl Caller {
     /// Returns the caller's rights, or the text of the refusal.
-    pub(crate) async fn rights(&self, login: Login) -> Result<Rights, &'static str> {
+    async fn rights(&self, login: Login) -> Result<Rights, &'static str> {
         let rules = self.gate.access.rules();
         let ground = match (&rules.users, self.refusal(&rules)) {
             (_, Some(NEEDS_TLS)) => Err(NEEDS_TLS),
@@ -119,10 +119,6 @@ impl Caller {
     /// Opens the caller's session, or returns the text of the refusal.
     pub(crate) async fn session(&self, login: Login) -> Result<Session, &'static str> {
         Ok(self.gate.broker.session(self.rights(login).await?))
-    }
-
-    pub(crate) fn session_with(&self, rights: Rights) -> Session {
-        self.gate.broker.session(rights)
     }
 
     /// Returns why the caller is refused without a password. `None` if it needs none.

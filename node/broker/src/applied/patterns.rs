@@ -35,7 +35,7 @@ pub(crate) struct Patterns {
 }
 
 /// A reader's place in [`Patterns`], until it is dropped.
-pub struct PatternWatch {
+pub(crate) struct PatternWatch {
     all: Arc<Mutex<Patterns>>,
     id: u64,
     patterns: Vec<(Scope, String)>,

@@ -157,6 +157,7 @@ impl Broker {
             stamper: Arc::new(stamper),
             coordinators: Arc::default(),
             consumers: super::consumers::Consumers::default(),
+            atomic_batches: parking_lot::Mutex::default(),
             routes: Arc::default(),
             pull_turns: crate::delivery::pulls::Turns::default(),
             configured,

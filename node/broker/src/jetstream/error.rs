@@ -74,7 +74,7 @@ impl ApiError {
     }
 
     /// Returns the outcomes of a submission, or why it has none.
-    pub fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
+    pub(crate) fn unless_committed(result: PublishResult) -> Result<Vec<PublishOutcome>, Self> {
         match result {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
             PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(Self::unavailable(

@@ -11,7 +11,7 @@ use crate::replica::Replica;
 
 /// The streams by subject and by name.
 #[derive(Default)]
-pub struct Routes {
+pub(crate) struct Routes {
     /// The [`Streams::streams_revision`] that the routes show.
     pub revision: u64,
     by_subject: PatternMap<Option<Arc<Target>>>,
@@ -45,26 +45,26 @@ impl Routes {
         routes
     }
 
-    pub fn storing(&self, subject: &str) -> Option<&Arc<Target>> {
+    pub(crate) fn storing(&self, subject: &str) -> Option<&Arc<Target>> {
         self.by_subject.matching(subject).flatten().next()
     }
 
-    pub fn named(&self, stream: &str) -> Option<&Arc<Target>> {
+    pub(crate) fn named(&self, stream: &str) -> Option<&Arc<Target>> {
         self.by_name.get(stream).map(|(_, target)| target)
     }
 
-    pub fn all(&self) -> impl Iterator<Item = &Arc<Target>> {
+    pub(crate) fn all(&self) -> impl Iterator<Item = &Arc<Target>> {
         self.by_name.values().map(|(_, target)| target)
     }
 }
 
 /// Keeps the routes until a stream changes.
 #[derive(Default)]
-pub struct RouteCache(Mutex<Arc<Routes>>);
+pub(crate) struct RouteCache(Mutex<Arc<Routes>>);
 
 impl RouteCache {
     /// The caller must hold no lock of the state.
-    pub fn current(&self, replica: &Replica) -> Arc<Routes> {
+    pub(crate) fn current(&self, replica: &Replica) -> Arc<Routes> {
         let (mut routes, state) = (self.0.lock(), replica.state());
         if state.streams.streams_revision != routes.revision {
             *routes = Arc::new(routes.updated(&state.streams));

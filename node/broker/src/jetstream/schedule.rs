@@ -57,7 +57,7 @@ impl Schedule {
 }
 
 /// Sets when a checked message is first due, if it is a schedule.
-pub fn begin(draft: &mut Draft<'_>, now_us: i64) {
+pub(crate) fn begin(draft: &mut Draft<'_>, now_us: i64) {
     if draft.rules.rollup.is_some()
         && draft.header("Nats-Schedule").is_some()
         && let Ok(schedule) = Schedule::of(draft)
@@ -72,7 +72,7 @@ pub fn begin(draft: &mut Draft<'_>, now_us: i64) {
 
 impl Target {
     /// Checks the headers that begin or end a schedule.
-    pub fn read_schedule(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
+    pub(crate) fn read_schedule(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
         let is_enabled = || {
             require(
                 self.config.allow_msg_schedules,
@@ -149,7 +149,7 @@ impl Target {
 }
 
 /// Returns the message of a `schedule` that was due at `due_us`. It has the body and the other headers of `content`.
-pub fn fire(
+pub(crate) fn fire(
     schedule: &Draft<'_>,
     content: &Record,
     due_us: i64,

@@ -28,7 +28,7 @@ use super::{
 const MAX_SUBJECT_BYTES: usize = 2_048;
 
 /// A message on its way into a stream.
-pub struct Draft<'a> {
+pub(crate) struct Draft<'a> {
     pub subject: Cow<'a, str>,
     pub block: Cow<'a, [u8]>,
     pub body: Bytes,
@@ -38,7 +38,11 @@ pub struct Draft<'a> {
 }
 
 impl<'a> Draft<'a> {
-    pub fn new(subject: impl Into<Cow<'a, str>>, block: impl Into<Cow<'a, [u8]>>, body: Bytes) -> Self {
+    pub(crate) fn new(
+        subject: impl Into<Cow<'a, str>>,
+        block: impl Into<Cow<'a, [u8]>>,
+        body: Bytes,
+    ) -> Self {
         Self {
             subject: subject.into(),
             block: block.into(),
@@ -49,26 +53,26 @@ impl<'a> Draft<'a> {
         }
     }
 
-    pub fn header(&self, name: &str) -> Option<String> {
+    pub(crate) fn header(&self, name: &str) -> Option<String> {
         headers::value(&self.block, name).map(|value| String::from_utf8_lossy(value).into_owned())
     }
 
-    pub fn add_header(&mut self, name: &str, value: &str) {
+    pub(crate) fn add_header(&mut self, name: &str, value: &str) {
         self.block = headers::with(self.block.to_vec(), &[(name, &value)]).into();
     }
 
-    pub fn timing(&mut self) -> &mut Timing {
+    pub(crate) fn timing(&mut self) -> &mut Timing {
         self.rules.timing.get_or_insert_default()
     }
 }
 
 /// Returns whether a block has headers that ask the server for something, other than an id.
-pub fn has_requests(block: &[u8]) -> bool {
+pub(crate) fn has_requests(block: &[u8]) -> bool {
     headers::fields(block).any(|(name, _)| name.starts_with(b"Nats-") && name != b"Nats-Msg-Id")
 }
 
 /// Parses a time to live. Returns whole seconds, and 0 for `never`.
-pub fn parse_ttl(text: &str) -> Option<u64> {
+pub(crate) fn parse_ttl(text: &str) -> Option<u64> {
     let seconds = parse_duration(text)
         .map(|time| time.as_secs())
         .or_else(|| text.parse().ok());
@@ -78,7 +82,7 @@ pub fn parse_ttl(text: &str) -> Option<u64> {
 }
 
 /// What the publishers of a stream need to know about it.
-pub struct Target {
+pub(crate) struct Target {
     pub name: Arc<str>,
     pub config: StreamConfig,
     pub subjects: Vec<Pattern>,
@@ -89,7 +93,7 @@ pub struct Target {
 }
 
 impl Target {
-    pub fn new(name: Arc<str>, config: StreamConfig, subjects: Vec<Pattern>) -> Self {
+    pub(crate) fn new(name: Arc<str>, config: StreamConfig, subjects: Vec<Pattern>) -> Self {
         Self {
             quoted_name: json!(*name).to_string(),
             transform: config.transform(),
@@ -101,8 +105,12 @@ impl Target {
     }
 
     /// Checks a client's message, and reads the requests in its headers. Its conditions are checked when it is applied.
-    pub fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
+    pub(crate) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
         self.allow(rights, TopicRight::Publish)?;
+        // The right `a.*` matches the text `a.>`, which stands for more subjects in an expectation.
+        if draft.subject.ends_with('>') {
+            self.allow_subjects(rights, SubjectUse::publish(&self.name, Some(&draft.subject)))?;
+        }
         self.transform(&mut draft);
         self.check_size(
             &draft.subject,
@@ -135,7 +143,7 @@ impl Target {
 
     /// Checks the messages of a batch. Expectations and rollups refer to the stream before the batch, so no earlier message
     /// of the batch may concern them.
-    pub fn check_batch<'a>(
+    pub(crate) fn check_batch<'a>(
         &self,
         drafts: Vec<Draft<'a>>,
         rights: &Rights,
@@ -173,7 +181,7 @@ impl Target {
     }
 
     /// Applies the subject transform. Also removes a status, which a consumer's client would take for the end of its pull.
-    pub fn transform(&self, draft: &mut Draft<'_>) {
+    pub(crate) fn transform(&self, draft: &mut Draft<'_>) {
         if draft.block.starts_with(b"NATS/1.0 ")
             && let Some(end) = draft.block.iter().position(|byte| *byte == b'\r')
         {
@@ -189,7 +197,7 @@ impl Target {
     }
 
     /// Applies the subject transform to a message that cannot be refused, unless the result is no storable subject.
-    pub fn transform_if_possible(&self, draft: &mut Draft<'_>) {
+    pub(crate) fn transform_if_possible(&self, draft: &mut Draft<'_>) {
         let subject = draft.subject.clone();
         self.transform(draft);
         if self.check_size(&draft.subject, 0, 0).is_err() {
@@ -198,7 +206,7 @@ impl Target {
     }
 
     /// Returns whether publishers can give a message of the stream this subject.
-    pub fn has_subject(&self, subject: &str) -> bool {
+    pub(crate) fn has_subject(&self, subject: &str) -> bool {
         self.subjects.iter().any(|own| own.matches(subject))
             || self
                 .transform
@@ -206,7 +214,7 @@ impl Target {
                 .is_some_and(|transform| transform.results().matches(subject))
     }
 
-    pub fn check_size(&self, subject: &str, block_bytes: usize, bytes: usize) -> Result<(), ApiError> {
+    pub(crate) fn check_size(&self, subject: &str, block_bytes: usize, bytes: usize) -> Result<(), ApiError> {
         let fits = usize::try_from(self.config.max_msg_size)
             .ok()
             .is_none_or(|max| bytes <= max);
@@ -223,7 +231,7 @@ impl Target {
         )
     }
 
-    pub fn read_ttl(&self, draft: &mut Draft<'_>) -> Result<(), ApiError> {
+    pub(crate) fn read_ttl(&self, draft: &mut Draft<'_>) -> Result<(), ApiError> {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
             require(
@@ -281,10 +289,14 @@ impl Target {
         draft.expect = last;
         draft.rules.expect_id =
             headers::value(&draft.block, "Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned());
+        if draft.rules.expect_id.is_some() {
+            // A refusal reveals the id of the newest message, whatever its subject.
+            self.allow_subjects(rights, SubjectUse::publish(&self.name, Some(">")))?;
+        }
         Ok(())
     }
 
-    pub fn record(&self, mut draft: Draft<'_>, stamper: &Stamper, moment: &Moment) -> Record {
+    pub(crate) fn record(&self, mut draft: Draft<'_>, stamper: &Stamper, moment: &Moment) -> Record {
         super::schedule::begin(&mut draft, moment.corrected_us);
         let (headers, header_block) = headers::for_record(&draft.block);
         let id = headers::value(&draft.block, "Nats-Msg-Id").map(record_id);
@@ -334,11 +346,11 @@ impl Target {
         Ok(rollup)
     }
 
-    pub fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
+    pub(crate) fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
         rights.check_topic(right, &self.name).map_err(ApiError::from)
     }
 
-    pub fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
+    pub(crate) fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
         rights
             .check_in_stream(used, &self.subjects)
             .map_err(ApiError::from)

@@ -9,7 +9,7 @@ use super::config::pattern;
 /// Maximum number of parts of a destination. Each can repeat a part of the subject.
 const MAX_PARTS: usize = 32;
 
-pub struct Transform {
+pub(crate) struct Transform {
     source: Pattern,
     parts: Vec<Part>,
 }
@@ -41,7 +41,7 @@ enum Cut {
 
 impl Transform {
     /// An empty `source` stands for all subjects. Fails with the reason.
-    pub fn new(source: &str, destination: &str) -> Result<Self, String> {
+    pub(crate) fn new(source: &str, destination: &str) -> Result<Self, String> {
         let source = pattern(if source.is_empty() { ">" } else { source }).ok_or("invalid subject")?;
         let positions = |wanted| {
             source
@@ -77,7 +77,7 @@ impl Transform {
     }
 
     /// Returns a pattern that covers every result.
-    pub fn results(&self) -> Pattern {
+    pub(crate) fn results(&self) -> Pattern {
         let mut parts = Vec::new();
         for part in &self.parts {
             match part {
@@ -93,7 +93,7 @@ impl Transform {
     }
 
     /// Returns `None` if the source does not match `subject`.
-    pub fn apply(&self, subject: &str) -> Option<String> {
+    pub(crate) fn apply(&self, subject: &str) -> Option<String> {
         let words: Vec<_> = self
             .source
             .matches(subject)

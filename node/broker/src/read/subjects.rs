@@ -18,8 +18,7 @@ const STEP: usize = 4_096;
 
 impl Replica {
     /// Calls `visit` with each key that the selector's filters match. Returns the number of steps.
-    #[expect(clippy::missing_panics_doc, reason = "the pattern is a valid constant")]
-    pub async fn visit_subjects(
+    pub(crate) async fn visit_subjects(
         &self,
         selector: Selector<'_>,
         mut visit: impl FnMut(&Arc<str>, &Versions),
@@ -64,7 +63,7 @@ impl Replica {
     }
 
     /// Watches for new messages with these subjects, and for requests that change the stream or this consumer.
-    pub fn watch_subjects(&self, consumer: &Key, filters: &[Pattern]) -> PatternWatch {
+    pub(crate) fn watch_subjects(&self, consumer: &Key, filters: &[Pattern]) -> PatternWatch {
         let subjects = filters
             .iter()
             .map(|filter| (Scope::Subjects(consumer.topic.clone()), filter.to_string()));
@@ -79,7 +78,7 @@ impl Replica {
     }
 
     /// Counts the wanted messages from the offset `from` on. Also returns whether that took several steps.
-    pub async fn count_wanted(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
+    pub(crate) async fn count_wanted(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
         let (mut count, is_complete) = self.in_topic(selector.stream, |topic| {
             let stored = topic.count(from..u64::MAX);
             if selector.wants_all_from(from) {
@@ -115,7 +114,7 @@ impl Replica {
     }
 
     /// Returns whether one step finds a wanted message from the offset `from` on.
-    pub fn has_wanted_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
+    pub(crate) fn has_wanted_nearby(&self, selector: Selector<'_>, from: u64) -> bool {
         self.in_topic(selector.stream, |topic| {
             selector
                 .scan(topic, from)
@@ -125,7 +124,7 @@ impl Replica {
     }
 
     /// Returns the offset of the newest wanted message.
-    pub async fn last_wanted(&self, selector: Selector<'_>) -> Option<u64> {
+    pub(crate) async fn last_wanted(&self, selector: Selector<'_>) -> Option<u64> {
         if selector.filters.is_empty() {
             return self.in_topic(selector.stream, |topic| topic.previous_stored(u64::MAX));
         }
@@ -138,7 +137,7 @@ impl Replica {
     }
 
     /// Returns the offset of the first wanted message from the offset `from` on.
-    pub async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
+    pub(crate) async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
         loop {
             let (offset, size) = self.in_topic(selector.stream, |topic| {
                 let mut visited = selector.scan(topic, selector.leap(topic, from)).enumerate();
@@ -155,7 +154,7 @@ impl Replica {
     }
 
     /// Reads the records with these offsets. Leaves out those that are deleted.
-    pub async fn read_offsets(
+    pub(crate) async fn read_offsets(
         &self,
         stream: &str,
         mut offsets: Vec<u64>,
@@ -178,7 +177,7 @@ impl Replica {
         Ok(records)
     }
 
-    pub async fn read_offset(&self, stream: &str, offset: u64) -> Result<Option<Record>, FetchError> {
+    pub(crate) async fn read_offset(&self, stream: &str, offset: u64) -> Result<Option<Record>, FetchError> {
         Ok(self.read_offsets(stream, vec![offset]).await?.remove(&offset))
     }
 

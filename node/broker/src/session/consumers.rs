@@ -86,12 +86,4 @@ impl Session {
             .map_or(&[][..], |definition| &definition.filters);
         self.rights.check_filters(stream, filters, &state.streams)
     }
-
-    /// Ends the waiting pulls of all NATS consumers before the node stops, so that their clients ask again.
-    pub fn end_pulls(&self) {
-        for consumer in self.broker.consumers().all() {
-            consumer.receivers.shut_down();
-            consumer.demand_signal().notify_one();
-        }
-    }
 }

@@ -1,3 +1,174 @@
-//! What a user does with NATS streams.
+//! What a user does with NATS subjects, streams and consumers. `docs/nats.md` has the table of rights.
+//!
+//! [`Session::streams`] confirms that this node is current. [`Streams`] then opens a stream for the right that the user
+//! has, and each method of the stream checks what more it needs. A [`Publisher`] collects messages and acknowledgements.
 
+mod changes;
+mod consumers;
+mod gets;
+mod info;
+mod messages;
+mod node;
+mod publisher;
 mod refusals;
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::Instant;
+use wiber_protocol::{pattern::Pattern, rpc::PublishOutcome, stream_op::StreamOp};
+
+pub use self::{
+    changes::{ManagedStream, PurgeRequest},
+    consumers::{Action, ManagedConsumer},
+    gets::{GetRequest, Progress},
+    info::{ConsumerInfo, StreamInfo, Totals},
+    messages::{Allowed, AllowedPattern, Denied, Inbox, Message},
+    node::NatsNode,
+    publisher::{Answer, Batch, Publisher, Submitted},
+};
+use super::Session;
+use crate::{
+    broker::{Route, Unavailable, Write},
+    jetstream::{config::StreamConfig, error::ApiError},
+    replica::Replica,
+    rights::{Forbidden, SubjectUse, TopicRight},
+};
+
+/// A message or a request waits this long for a leader. That covers an election, and ends before most clients give up.
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// A user's view of the streams, on a node that has caught up with the leader.
+pub struct Streams {
+    session: Session,
+    replica: Arc<Replica>,
+    /// The node has applied everything that was committed before this time.
+    as_of: Instant,
+}
+
+/// The name of a stream that listings show to the user. The stream need not exist.
+#[derive(Clone, Copy)]
+pub struct Stream<'a> {
+    session: &'a Session,
+    replica: &'a Arc<Replica>,
+    name: &'a str,
+}
+
+impl Session {
+    /// Waits until this node has applied everything that was committed before the call. Waits for a leader until
+    /// `deadline`, but tries at least once.
+    pub async fn streams(&self, deadline: Instant) -> Result<Streams, Unavailable> {
+        Ok(Streams {
+            as_of: Instant::now(),
+            replica: self.broker.current(deadline).await?,
+            session: self.clone(),
+        })
+    }
+
+    /// Returns the name of the leader that this node knows.
+    pub fn leader_name(&self) -> Option<String> {
+        self.broker.replica()?.leader_name()
+    }
+}
+
+impl Streams {
+    /// Returns whether this view is current enough for a request that arrived at this time.
+    pub fn is_current_at(&self, arrival: Instant) -> bool {
+        self.as_of > arrival
+    }
+
+    /// Lists the streams that the user may see. With `subjects`, lists only those that store some of them.
+    pub fn names(&self, subjects: Option<&Pattern>) -> Vec<Arc<str>> {
+        let state = self.replica.state();
+        let listed = state.streams.iter().filter(|(name, stream)| {
+            let mut stored = stream.definition.subjects.iter();
+            self.session.rights.lists(name)
+                && subjects.is_none_or(|wanted| stored.any(|own| own.overlaps(wanted)))
+        });
+        listed.map(|(name, _)| name.clone()).collect()
+    }
+
+    /// Opens a stream that listings show to the user.
+    pub fn visible<'a>(&'a self, name: &'a str) -> Result<Stream<'a>, Forbidden> {
+        if self.session.rights.lists(name) {
+            Ok(self.unchecked(name))
+        } else {
+            self.readable(name)
+        }
+    }
+
+    /// Opens a stream for which the user has the right `subscribe`.
+    pub fn readable<'a>(&'a self, name: &'a str) -> Result<Stream<'a>, Forbidden> {
+        let stream = self.unchecked(name);
+        stream.require(TopicRight::Subscribe).map(|()| stream)
+    }
+
+    /// Opens a stream for which the user has the right `manage`.
+    pub fn managed<'a>(&'a self, name: &'a str) -> Result<ManagedStream<'a>, Forbidden> {
+        let stream = self.unchecked(name);
+        stream.require(TopicRight::Manage).map(|()| ManagedStream(stream))
+    }
+
+    fn unchecked<'a>(&'a self, name: &'a str) -> Stream<'a> {
+        Stream {
+            session: &self.session,
+            replica: &self.replica,
+            name,
+        }
+    }
+}
+
+impl Stream<'_> {
+    pub fn name(&self) -> &str {
+        self.name
+    }
+
+    fn require(&self, right: TopicRight) -> Result<(), Forbidden> {
+        self.session.rights.check_topic(right, self.name)
+    }
+
+    /// Fails unless the user has the right for the stream, and is not limited to other subjects of it.
+    fn require_subjects(&self, used: SubjectUse<'_>) -> Result<(), Forbidden> {
+        self.require(used.right)?;
+        self.session
+            .rights
+            .check_subjects(used, &self.replica.state().streams)
+    }
+
+    /// `None` stands for all subjects.
+    fn require_read(&self, subjects: Option<&str>) -> Result<(), Forbidden> {
+        self.require_subjects(SubjectUse::read(self.name, subjects))
+    }
+
+    fn require_manage(&self, subjects: Option<&str>) -> Result<(), Forbidden> {
+        self.require_subjects(SubjectUse::manage(self.name, subjects))
+    }
+
+    /// Returns the stream's configuration and its revision.
+    fn config(&self) -> Result<(StreamConfig, u64), ApiError> {
+        let state = self.replica.state();
+        let (stream, topic) = state.stream(self.name).ok_or(ApiError::NO_STREAM)?;
+        let settings = topic.settings().cloned().unwrap_or_default();
+        let config = StreamConfig::stored(&stream.definition).with_settings(&settings);
+        Ok((config, stream.revision))
+    }
+
+    /// Commits a change, and waits until this node has applied it. Returns the number of deleted messages.
+    async fn change(&self, op: StreamOp) -> Result<u64, ApiError> {
+        let broker = &self.session.broker;
+        let records = vec![broker.stamper().stream_op(self.name, op)];
+        let write = Write {
+            records,
+            ..Write::default()
+        };
+        let pending = broker
+            .submit(write, Route::Working(Instant::now() + LEADER_TIMEOUT))
+            .await;
+        let removed = match ApiError::unless_committed(pending.result().await.0)?[..] {
+            [PublishOutcome::TopicChanged { removed }] => removed,
+            [PublishOutcome::Sweeping { .. }] | [] | [_, _, ..] => return Err(ApiError::UNKNOWN_RESULT),
+            [refusal] => return Err(broker.refusal(self.name, refusal)),
+        };
+        broker.current(Instant::now() + LEADER_TIMEOUT).await?;
+        Ok(removed)
+    }
+}

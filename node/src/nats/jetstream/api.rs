@@ -1,29 +1,24 @@
 //! Answers the requests to `$JS.API.…`. This node has caught up with the leader before, so every answer is current.
 
-mod consumer_info;
 mod consumers;
-mod control;
 mod gets;
-mod messages;
 mod streams;
 mod usage;
-
-use std::sync::Arc;
 
 use serde_json::{Value, json};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use wiber_broker::{
-    Replica,
+    Session, Unavailable,
+    jetstream::{error::ApiError, times::time_text},
     platform::runtime,
-    rights::{Rights, SubjectUse, TopicRight},
+    streams::{LEADER_TIMEOUT, Streams},
 };
 
+use self::gets::NotSent;
 pub(in crate::nats) use self::usage::Details;
 use super::{
-    JetStream, LEADER_TIMEOUT,
+    JetStream,
     consumer::{PullRequest, Waiting},
-    error::ApiError,
-    time_text,
 };
 
 /// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
@@ -42,17 +37,16 @@ pub(super) struct Call {
     name: String,
     reply: String,
     body: Vec<u8>,
-    rights: Rights,
     pub received: Instant,
-    pub memory: Option<OwnedSemaphorePermit>,
+    memory: Option<OwnedSemaphorePermit>,
 }
 
 /// A request that is being answered.
 struct Api<'a> {
-    jetstream: &'a Arc<JetStream>,
-    replica: Arc<Replica>,
+    jetstream: &'a JetStream,
+    session: &'a Session,
+    streams: &'a Streams,
     body: &'a [u8],
-    rights: &'a Rights,
 }
 
 /// How far a call has come.
@@ -66,19 +60,20 @@ pub(super) enum Stage {
 }
 
 impl Call {
-    pub(super) fn new(name: &str, reply: &str, body: &[u8], rights: &Rights) -> Self {
+    pub(super) fn new(name: &str, reply: &str, body: &[u8]) -> Self {
         Self {
             name: name.to_owned(),
             reply: reply.to_owned(),
             body: body[..body.len().min(MAX_REQUEST_BYTES)].to_vec(),
-            rights: rights.clone(),
             received: Instant::now(),
             memory: None,
         }
     }
 
-    pub(super) fn size_bytes(&self) -> usize {
-        self.name.len() + self.reply.len() + self.body.len()
+    /// Waits until the memory budget of all clients has space for the call.
+    pub(super) async fn reserve(&mut self, session: &Session) {
+        let bytes = self.name.len() + self.reply.len() + self.body.len();
+        self.memory = session.input().for_publishes(bytes).await;
     }
 
     /// Returns whether the call changes a stream, so that the client's later messages must wait for it.
@@ -89,13 +84,12 @@ impl Call {
     }
 
     /// Handles the call if it is a pull for a known consumer that need not wait for a later stage. Returns whether it did.
-    pub(super) fn pull(&self, jetstream: &Arc<JetStream>, stage: Stage) -> bool {
+    pub(super) fn pull(&self, jetstream: &JetStream, session: &Session, stage: Stage) -> bool {
         let names = self
             .name
             .strip_prefix("CONSUMER.MSG.NEXT.")
             .and_then(|names| names.split_once('.'));
         let Some((stream, name)) = names else { return false };
-        let session = jetstream.broker.session(self.rights.clone());
         let allowed = session
             .consumer(stream, name)
             .map_err(|reason| format!("403 {reason}"));
@@ -114,7 +108,7 @@ impl Call {
                 return Ok(None);
             }
             Waiting::pull(
-                &session,
+                session,
                 &consumer,
                 &request,
                 &self.reply,
@@ -132,38 +126,42 @@ impl Call {
         }
     }
 
-    /// Answers the call. `replica` is current, or else says why no leader has confirmed that.
-    pub(super) async fn answer(&self, jetstream: &Arc<JetStream>, replica: Result<Arc<Replica>, ApiError>) {
-        let api = replica.map(|replica| Api {
+    /// Answers the call, or says why this node is not current.
+    pub(super) async fn answer(
+        &self,
+        jetstream: &JetStream,
+        session: &Session,
+        streams: Result<&Streams, &Unavailable>,
+    ) {
+        // The answer may go to a stream that was just created.
+        jetstream.update_routes();
+        let api = streams.map(|streams| Api {
             jetstream,
-            replica,
+            session,
+            streams,
             body: &self.body,
-            rights: &self.rights,
         });
+        let stage = if api.is_ok() {
+            Stage::Current
+        } else {
+            Stage::Arrived
+        };
         let parts: Vec<&str> = self.name.split('.').collect();
         let no_responders = || jetstream.answer_no_responders(&self.reply, &format!("$JS.API.{}", self.name));
         match (&parts[..], api) {
-            (["CONSUMER", "MSG", "NEXT", ..], api)
-                if self.pull(
-                    jetstream,
-                    if api.is_ok() {
-                        Stage::Current
-                    } else {
-                        Stage::Arrived
-                    },
-                ) => {}
+            (["CONSUMER", "MSG", "NEXT", ..], _) if self.pull(jetstream, session, stage) => {}
             (["DIRECT", "GET", stream, subject @ ..], Ok(api)) => {
                 match api.direct_get(stream, &subject.join("."), &self.reply).await {
                     Ok(()) => {}
-                    Err(Some(status)) => jetstream.answer_status(&self.reply, &status),
-                    Err(None) => no_responders(),
+                    Err(NotSent::Status(status)) => jetstream.answer_status(&self.reply, &status),
+                    Err(NotSent::NoResponders) => no_responders(),
                 }
             }
             (["CONSUMER", "MSG", "NEXT", ..] | ["DIRECT", "GET", ..], _) => no_responders(),
             (parts, api) => {
                 let answered = match api {
                     Ok(api) => Box::pin(api.dispatch_until_current(parts)).await,
-                    Err(error) => Err(error),
+                    Err(reason) => Err(ApiError::unavailable(reason)),
                 };
                 jetstream.count_request(answered.is_err());
                 let kind = kind(parts);
@@ -218,7 +216,9 @@ impl Api<'_> {
     async fn dispatch_until_current(&self, parts: &[&str]) -> Answered {
         for _ in 1..ATTEMPTS {
             match self.dispatch(parts).await {
-                Err(error) if error == ApiError::OUTDATED => self.catch_up().await?,
+                Err(error) if error == ApiError::OUTDATED => {
+                    drop(self.session.streams(Instant::now() + LEADER_TIMEOUT).await?)
+                }
                 answered => return answered,
             }
         }
@@ -242,10 +242,7 @@ impl Api<'_> {
             ["CONSUMER", "CREATE", stream, name, ref filter @ ..] => {
                 self.create_consumer(stream, name, &filter.join(".")).await
             }
-            ["CONSUMER", "INFO", stream, name] => {
-                self.visible(stream)?;
-                self.consumer_info(stream, name).await
-            }
+            ["CONSUMER", "INFO", stream, name] => self.consumer_info(stream, name).await,
             ["CONSUMER", "DELETE", stream, name] => self.delete_consumer(stream, name).await,
             ["CONSUMER", "PAUSE", stream, name] => self.pause(stream, name).await,
             ["CONSUMER", "RESET", stream, name] => self.reset(stream, name).await,
@@ -259,48 +256,16 @@ impl Api<'_> {
         }
     }
 
-    /// Waits until this node has applied the changes that are committed now.
-    async fn catch_up(&self) -> Result<(), ApiError> {
-        self.jetstream
-            .current_replica(Instant::now() + LEADER_TIMEOUT)
-            .await
-            .map(drop)
-    }
-
-    /// Commits a change, and waits until this node has applied it. Returns the number of deleted messages.
-    async fn change(&self, stream: &str, op: wiber_protocol::stream_op::StreamOp) -> Result<u64, ApiError> {
-        let removed = self.jetstream.commit(stream, op).await?;
-        self.catch_up().await.map(|()| removed)
-    }
-
-    fn require(&self, right: TopicRight, stream: &str) -> Result<(), ApiError> {
-        self.rights
-            .check_topic(right, stream)
-            .map_err(|error| ApiError::new(403, 10003, error.to_string()))
-    }
-
-    /// Fails if the client's rights limit it to other subjects of the stream.
-    fn require_subjects(&self, used: SubjectUse<'_>) -> Result<(), ApiError> {
-        let checked = self.rights.check_subjects(used, &self.replica.state().streams);
-        checked.map_err(|error| ApiError::new(403, 10003, error.to_string()))
-    }
-
-    /// Fails unless listings show the stream to this client.
-    fn visible(&self, stream: &str) -> Result<(), ApiError> {
-        if self.rights.lists(stream) {
-            Ok(())
-        } else {
-            self.require(TopicRight::Subscribe, stream)
-        }
-    }
-
     fn now(&self) -> String {
-        time_text(Some(self.jetstream.now_us()))
+        time_text(Some(self.session.now_us()))
     }
+}
 
-    /// Returns the field `cluster` of a stream or a consumer.
-    fn cluster(&self) -> Value {
-        json!({ "name": "wiber", "leader": self.replica.leader_name().unwrap_or_default() })
+/// Returns `None` for a stream or a consumer that was deleted during a listing.
+fn unless_deleted<T>(found: Result<T, ApiError>) -> Result<Option<T>, ApiError> {
+    match found {
+        Err(error) if error.code == 404 => Ok(None),
+        found => found.map(Some),
     }
 }
 

@@ -1,7 +1,6 @@
 //! The clients' side of the consumers: pulls and push subscriptions, their timers and status messages, and the form of
 //! a delivery. The broker decides what is delivered, and calls this side through [`NatsPort`] and [`Receivers`].
 
-pub(super) mod acks;
 mod outgoing;
 mod pull;
 mod pulls;
@@ -47,7 +46,7 @@ impl NatsPort for JetStream {
     }
 
     fn streams_changed(&self) {
-        self.routes();
+        self.update_routes();
     }
 
     fn set_leading(&self, leads: bool) {

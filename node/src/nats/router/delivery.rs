@@ -4,7 +4,9 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use rand::{RngExt as _, seq::IteratorRandom as _};
-use wiber_broker::{jetstream::config::is_subject, observe::counters::count, platform::runtime};
+use wiber_broker::{
+    jetstream::config::is_subject, observe::counters::count, platform::runtime, streams::Allowed,
+};
 use wiber_protocol::{ids::RaftId, record::MAX_BODY_BYTES};
 
 use super::{COPY_WORK_BYTES, ConnectionId, Key, OBSERVER, Options, Party, Router, Subscribers};
@@ -45,8 +47,11 @@ impl Router {
         &mut self,
         from: ConnectionId,
         options: Options,
-        message: &Message<'_>,
+        message: &Allowed<'_>,
     ) -> bool {
+        if !message.is_public() {
+            return false;
+        }
         count(&self.counters.nats_messages);
         if let Some(client) = self.connections.get_mut(&from) {
             client.traffic.in_msgs += 1;
@@ -243,7 +248,11 @@ impl Router {
             let understood = if options.headers {
                 *message
             } else {
-                message.without_headers()
+                Message {
+                    header_bytes: 0,
+                    body: message.payload(),
+                    ..*message
+                }
             };
             outbox.push_message(&understood, Some(sid), shared);
             subscription.delivered += 1;

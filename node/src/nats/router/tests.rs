@@ -1,5 +1,7 @@
 //! Tests who receives a message, and what limits the outboxes.
 
+use wiber_broker::{Broker, Session, rights::Rights, streams::Allowed};
+
 use super::*;
 use crate::nats::op::Message;
 
@@ -15,18 +17,20 @@ const OPTIONS: Options = Options {
 fn subscribe(router: &mut Router, id: ConnectionId, subject: &str, queue: &str, sid: &str) {
     assert!(
         router
-            .subscribe(id, Pattern::new(subject).unwrap(), queue, sid)
+            .add_subscription(id, Pattern::new(subject).unwrap(), queue, sid)
             .is_ok()
     );
 }
 
-fn message<'a>(subject: &'a str, body: &'a [u8]) -> Message<'a> {
-    Message {
+fn message<'a>(subject: &'a str, body: &'a [u8]) -> Allowed<'a> {
+    thread_local!(static SESSION: Session = Broker::blank().session(Rights::All));
+    let message = Message {
         subject,
         reply: "",
         header_bytes: 0,
         body,
-    }
+    };
+    SESSION.with(|session| session.allow_message(message).unwrap())
 }
 
 fn sent(outbox: &Outbox) -> String {

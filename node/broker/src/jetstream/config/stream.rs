@@ -124,12 +124,12 @@ pub struct StreamConfig {
 }
 
 impl StreamConfig {
-    pub fn stored(definition: &StreamDefinition) -> Self {
+    pub(crate) fn stored(definition: &StreamDefinition) -> Self {
         super::stored(&definition.config)
     }
 
     /// Returns the configuration with the current settings of its topic, which Wiber's own clients can change too.
-    pub fn with_settings(self, settings: &TopicSettings) -> Self {
+    pub(crate) fn with_settings(self, settings: &TopicSettings) -> Self {
         let number = |limit: Option<u64>| limit.map_or(-1, |limit| i64::try_from(limit).unwrap_or(i64::MAX));
         let max_age = match settings.max_age_ms {
             same if same == millis(self.max_age) => self.max_age,
@@ -157,23 +157,23 @@ impl StreamConfig {
         shown
     }
 
-    pub fn marker_seconds(&self) -> Option<u64> {
+    pub(crate) fn marker_seconds(&self) -> Option<u64> {
         limit(self.subject_delete_marker_ttl / SECOND)
     }
 
-    pub fn transform(&self) -> Option<Transform> {
+    pub(crate) fn transform(&self) -> Option<Transform> {
         self.subject_transform
             .as_ref()
             .and_then(|of| Transform::new(&of.src, &of.dest).ok())
     }
 
-    pub fn republisher(&self) -> Option<Transform> {
+    pub(crate) fn republisher(&self) -> Option<Transform> {
         self.republish
             .as_ref()
             .and_then(|of| Transform::new(&of.src, &of.dest).ok())
     }
 
-    pub fn republishes_headers_only(&self) -> bool {
+    pub(crate) fn republishes_headers_only(&self) -> bool {
         self.republish
             .as_ref()
             .is_some_and(|republish| republish.headers_only)
@@ -205,7 +205,7 @@ impl StreamConfig {
 
     /// Returns the change that gives the stream this configuration in place of the revision `replaces`. A new stream with
     /// `max_age` switches the log to format 3 if that `is_open`.
-    pub fn define(&self, replaces: u64, is_open: bool) -> StreamOp {
+    pub(crate) fn define(&self, replaces: u64, is_open: bool) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];
         StreamOp::Define {
             definition: StreamDefinition {

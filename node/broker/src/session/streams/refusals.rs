@@ -5,12 +5,13 @@ use wiber_state::{MAX_STREAM_SUBJECTS, State};
 
 use crate::{
     broker::Broker,
+    broker::Unavailable,
     jetstream::error::{ApiError, fixed},
 };
 
 impl Broker {
     /// Returns the error for a message or a change that the log has refused.
-    pub fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
+    pub(super) fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
         let replica = self.replica();
         match outcome {
             PublishOutcome::NoSuchTopic => ApiError::NO_STREAM,
@@ -102,5 +103,11 @@ fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -
         StreamRefusal::MaxMessages => fixed(503, 10077, "maximum messages exceeded"),
         StreamRefusal::MaxBytes => fixed(503, 10077, "maximum bytes exceeded"),
         StreamRefusal::MaxMessagesOfSubject => fixed(503, 10077, "maximum messages per subject exceeded"),
+    }
+}
+
+impl From<Unavailable> for ApiError {
+    fn from(error: Unavailable) -> Self {
+        Self::unavailable(&error)
     }
 }

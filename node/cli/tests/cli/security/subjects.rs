@@ -17,15 +17,17 @@ const CREATE: &str = r#"{"name":"S","subjects":["s.>"],"allow_direct":true,"allo
 
 /// Starts a node on which `shop` is limited to the subjects `s.a.>` of the stream `S`, and `billing` has only its topic.
 fn start() -> Cluster {
+    start_with(r#""S", "s.a.>", "other", "dead.>", "_INBOX.>""#)
+}
+
+/// `of_shop` are the patterns of all rights of `shop`.
+fn start_with(of_shop: &str) -> Cluster {
     let mut cluster = Cluster::of(1);
     cluster.open_nats_ports();
     cluster.secure(STRICT);
     let all =
         |patterns: &str| format!("publish: [{patterns}], subscribe: [{patterns}], manage: [{patterns}]");
-    cluster.edit_config(
-        r#"publish: ["orders.*"]"#,
-        &all(r#""S", "s.a.>", "other", "dead.>", "_INBOX.>""#),
-    );
+    cluster.edit_config(r#"publish: ["orders.*"]"#, &all(of_shop));
     cluster.edit_config(r#"subscribe: ["orders.*"]"#, &all(r#""S", "_INBOX.>""#));
     cluster.start_node(0);
     cluster.wait_until_ready();
@@ -201,4 +203,34 @@ async fn a_waiting_pull_ends_when_its_consumer_changes_to_forbidden_subjects() {
     };
     let (answer, ()) = tokio::join!(pull, change);
     assert!(answer.contains(LIMITED), "{answer}");
+}
+
+#[tokio::test]
+async fn a_limited_publisher_learns_nothing_about_the_messages_of_other_subjects() {
+    let cluster = start_with(r#""S", "s.*", "_INBOX.>""#);
+    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE).await;
+    let header = |line: &str| format!("NATS/1.0\r\n{line}\r\n\r\n");
+    request(&cluster, "admin", "s.b.1", &header("Nats-Msg-Id: theirs")).await;
+    let mut answers = Vec::new();
+    for (subject, line) in [
+        // The right `s.*` matches the text `s.>`, which as a pattern also has `s.b.1`.
+        ("s.>", "Nats-Expected-Last-Subject-Sequence: 0"),
+        ("s.a", "Nats-Expected-Last-Msg-Id: guess"),
+    ] {
+        answers.push(request(&cluster, "shop", subject, &header(line)).await);
+    }
+    assert!(
+        answers
+            .iter()
+            .all(|answer| answer.contains("only for the subjects s.*")),
+        "{answers:#?}"
+    );
+    let own = request(
+        &cluster,
+        "shop",
+        "s.a",
+        &header("Nats-Expected-Last-Subject-Sequence: 0"),
+    )
+    .await;
+    assert!(own.contains(r#""seq":2"#), "{own}");
 }

@@ -1,29 +1,17 @@
-//! Creates, changes and deletes consumers.
+//! Parses and answers the requests for consumers.
 
-use rand::distr::{Alphanumeric, SampleString as _};
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use wiber_broker::{
-    platform::runtime,
-    rights::{SubjectUse, TopicRight},
-};
-use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerOp, ConsumerStart, StreamOp};
-use wiber_state::{Consumer, Selector};
-
-use super::{Answered, Api};
-use crate::nats::jetstream::{
-    config::{self, ConsumerConfig, DeliverPolicy, Retention},
-    error::{ApiError, require},
+    jetstream::{
+        config::{self, ConsumerConfig},
+        error::{ApiError, require},
+        times::{Time, time_text},
+    },
+    streams::Action,
 };
 
-#[derive(Clone, Copy, Default, PartialEq, Eq, Deserialize)]
-#[serde(rename_all = "lowercase")]
-enum Action {
-    #[default]
-    Either,
-    Create,
-    Update,
-}
+use super::{Answered, Api, page, page_size, unless_deleted};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -32,6 +20,24 @@ struct CreateRequest {
     stream_name: String,
     config: ConsumerConfig,
     action: Action,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct PauseRequest {
+    pause_until: Option<Time>,
+}
+
+#[derive(Deserialize)]
+#[serde(deny_unknown_fields)]
+struct ResetRequest {
+    seq: Option<u64>,
+}
+
+#[derive(Default, Deserialize)]
+#[serde(default, deny_unknown_fields)]
+struct ListRequest {
+    offset: usize,
 }
 
 impl CreateRequest {
@@ -67,221 +73,96 @@ impl CreateRequest {
 }
 
 impl Api<'_> {
-    /// Looks at a consumer, which is local or replicated.
-    pub(super) fn with_consumer<T>(
-        &self,
-        stream: &str,
-        name: &str,
-        look: impl FnOnce(&Consumer) -> T,
-    ) -> Result<T, ApiError> {
-        if let Some(local) = self.jetstream.broker.consumers().local(stream, name) {
-            return local.with_state(look).ok_or(ApiError::NO_CONSUMER);
-        }
-        let state = self.replica.state();
-        state.streams.get(stream).ok_or(ApiError::NO_STREAM)?;
-        state
-            .consumers
-            .nats(stream, name)
-            .map(look)
-            .ok_or(ApiError::NO_CONSUMER)
-    }
-
-    pub(super) fn require_consumer(&self, stream: &str, name: &str) -> Result<(), ApiError> {
-        let checked = self.jetstream.check_consumer(self.rights, stream, name);
-        checked.map_err(|error| ApiError::new(403, 10003, error.to_string()))
-    }
-
-    /// Fails unless the client may manage all subjects of a durable consumer.
-    pub(super) fn require_durable(&self, stream: &str, config: &ConsumerConfig) -> Result<(), ApiError> {
-        self.require(TopicRight::Manage, stream)?;
-        let mut subjects = config.subjects();
-        self.require_subjects(SubjectUse::manage(stream, subjects.next()))?;
-        subjects.try_for_each(|subject| self.require_subjects(SubjectUse::manage(stream, Some(subject))))
-    }
-
-    /// Returns the configuration and the revision of a consumer, if the client may delete, pause or reset it.
-    pub(super) fn managed_consumer(
-        &self,
-        stream: &str,
-        name: &str,
-    ) -> Result<(ConsumerConfig, u64), ApiError> {
-        self.visible(stream)?;
-        let (config, revision) = self.with_consumer(stream, name, |consumer| {
-            (ConsumerConfig::stored(&consumer.definition), consumer.revision)
-        })?;
-        // Clients delete their own temporary consumers when they unsubscribe.
-        if config.durable_name.is_empty() {
-            self.require_consumer(stream, name)?;
-        } else {
-            self.require_durable(stream, &config)?;
-        }
-        Ok((config, revision))
-    }
-
     pub(super) async fn create_consumer(&self, stream: &str, name: &str, filter: &str) -> Answered {
-        self.require(TopicRight::Subscribe, stream)?;
-        let CreateRequest {
-            config,
-            action,
-            pedantic,
-            ..
-        } = CreateRequest::parse(self.body, stream, name, filter)?;
-        let (stream_config, stream_revision) = self.stream_config(stream)?;
-        let mut config = config.complete(&stream_config, pedantic)?;
-        if config.is_push() {
-            self.jetstream
-                .check_destination(self.rights, &config.deliver_subject)
-                .map_err(|error| ApiError::new(403, 10003, error.to_string()))?;
-        }
-        let name = &match config.name.as_str() {
-            "" => Alphanumeric.sample_string(&mut runtime::rng(), 8),
-            name => name.to_owned(),
-        };
-        let old = self
-            .with_consumer(stream, name, |old| {
-                (ConsumerConfig::stored(&old.definition), old.revision)
-            })
-            .ok();
-        // Only a request to pause changes the pause.
-        if let Some((old, _)) = &old {
-            config.pause_until.clone_from(&old.pause_until);
-        }
-        let definition = config.definition(self.jetstream.now_us());
-        let checked = (self.rights).check_filters(stream, &definition.filters, &self.replica.state().streams);
-        checked.map_err(|error| ApiError::new(403, 10003, error.to_string()))?;
-        if old.is_some() {
-            self.require_consumer(stream, name)?;
-        }
-        match &old {
-            Some((old, _)) if *old == config => return self.consumer_info(stream, name).await,
-            Some((old, _)) => {
-                require(action != Action::Create, (400, 10148), "consumer already exists")?;
-                let is_bound = self
-                    .jetstream
-                    .hub
-                    .router
-                    .lock()
-                    .is_bound(&old.deliver_subject, &old.deliver_group);
-                config.check_update(old, is_bound)?;
-                // A short `inactive_threshold` would delete the consumer, another filter would skip messages, and other rules could reorder or drop them.
-                let may_lose = config.durable_name != old.durable_name
-                    || config.inactive_time() != old.inactive_time()
-                    || config.subjects().ne(old.subjects())
-                    || config.rules().ok() != old.rules().ok();
-                if may_lose && !old.durable_name.is_empty() {
-                    self.require_durable(stream, old)?;
-                }
-            }
-            None => require(action != Action::Update, (400, 10149), "consumer does not exist")?,
-        }
-        config.check_work_queue(&stream_config)?;
-        let is_shared = stream_config.retention == Retention::WorkQueue
-            && old.is_none()
-            && self.replica.state().consumers.count_in(stream) > 0;
-        require(
-            !is_shared || config.subjects().next().is_some(),
-            (400, 10099),
-            "multiple non-filtered consumers not allowed on workqueue stream",
-        )?;
-        if let Some((_, revision)) = old {
-            self.redefine(stream, name, definition, revision).await?;
-            return self.consumer_info(stream, name).await;
-        }
-        let start = self.start(stream, &config, &definition).await?;
-        // A stream keeps messages only for the consumers that all nodes know.
-        if config.is_local() && stream_config.retention != Retention::Interest {
-            self.jetstream
-                .broker
-                .define_local(&self.replica, (stream, name), definition, start)?;
-        } else {
-            let op = ConsumerOp::Define {
-                definition,
-                start,
-                replaces: 0,
-                stream_revision,
-            };
-            self.change(stream, StreamOp::Consumer(name.clone(), op)).await?;
-        }
-        self.consumer_info(stream, name).await
-    }
-
-    /// Replaces the revision `replaces` of a consumer.
-    pub(super) async fn redefine(
-        &self,
-        stream: &str,
-        name: &str,
-        definition: ConsumerDefinition,
-        replaces: u64,
-    ) -> Result<(), ApiError> {
-        if let Some(local) = self.jetstream.broker.consumers().local(stream, name) {
-            local.change_local(|consumer| consumer.redefine(consumer.revision + 1, definition.into()));
-            return Ok(());
-        }
-        let start = ConsumerStart {
-            offset: self.jetstream.broker.consumers().searched(stream, name),
-            newest_below: 0,
-        };
-        let op = ConsumerOp::Define {
-            definition,
-            start,
-            replaces,
-            stream_revision: self.stream_config(stream)?.1,
-        };
-        self.change(stream, StreamOp::Consumer(name.to_owned(), op))
-            .await
-            .map(drop)
-    }
-
-    async fn start(
-        &self,
-        stream: &str,
-        config: &ConsumerConfig,
-        definition: &ConsumerDefinition,
-    ) -> Result<ConsumerStart, ApiError> {
-        let (first, end) = {
-            let state = self.replica.state();
-            let (_, topic) = state.stream(stream).ok_or(ApiError::NO_STREAM)?;
-            (
-                topic.next_stored(0).unwrap_or(topic.high_watermark + 1),
-                topic.high_watermark + 1,
-            )
-        };
-        let selector = Selector::of(stream, &definition.filters);
-        let (mut offset, mut newest_below) = (end, 0);
-        match config.deliver_policy {
-            DeliverPolicy::All => offset = first,
-            DeliverPolicy::New => {}
-            DeliverPolicy::Last => offset = self.replica.last_wanted(selector).await.unwrap_or(end).min(end),
-            DeliverPolicy::ByStartSequence => offset = config.opt_start_seq.min(u64::MAX / 2).max(first),
-            DeliverPolicy::ByStartTime => {
-                offset = self
-                    .replica
-                    .first_stored_since(stream, config.start_us().unwrap_or(0))
-                    .await?;
-                let wanted = self.replica.next_wanted(selector, offset).await;
-                offset = wanted.unwrap_or(offset);
-            }
-            DeliverPolicy::LastPerSubject => {
-                newest_below = end;
-                let searched = self.replica.visit_subjects(selector, |_, versions| {
-                    offset = offset.min(versions.within(0..end).next_back().unwrap_or(end));
-                });
-                searched.await;
-            }
-        }
-        Ok(ConsumerStart { offset, newest_below })
+        let opened = self.streams.readable(stream)?;
+        let request = CreateRequest::parse(self.body, stream, name, filter)?;
+        let is_bound = |config: &ConsumerConfig| self.is_bound(config);
+        let defined = opened.define_consumer(request.config, request.action, request.pedantic, is_bound);
+        self.consumer_info(stream, &defined.await?).await
     }
 
     pub(super) async fn delete_consumer(&self, stream: &str, name: &str) -> Answered {
-        self.managed_consumer(stream, name)?;
-        if let Some(local) = self.jetstream.broker.consumers().local(stream, name) {
-            local.end();
-        } else {
-            self.change(stream, StreamOp::Consumer(name.to_owned(), ConsumerOp::Delete))
-                .await?;
-            // This ends the task of the deleted consumer.
-            self.jetstream.broker.consumer(stream, name);
-        }
+        self.streams
+            .visible(stream)?
+            .managed_consumer(name)?
+            .delete()
+            .await?;
         Ok(json!({ "success": true }))
+    }
+
+    pub(super) async fn pause(&self, stream: &str, name: &str) -> Answered {
+        let PauseRequest { pause_until } = config::parse(self.body)?;
+        let consumer = self.streams.visible(stream)?.managed_consumer(name)?;
+        let config = consumer.pause(pause_until).await?;
+        let until = (config.pause_until.clone()).map_or_else(|| time_text(None), String::from);
+        let mut answer = json!({ "paused": false, "pause_until": until });
+        self.describe_pause(&config, &mut answer);
+        Ok(answer)
+    }
+
+    pub(super) async fn reset(&self, stream: &str, name: &str) -> Answered {
+        let consumer = self.streams.visible(stream)?.managed_consumer(name)?;
+        let ResetRequest { seq } = config::parse(self.body)?;
+        let offset = consumer.reset(seq).await?;
+        let mut info = self.consumer_info(stream, name).await?;
+        info["reset_seq"] = json!(offset);
+        Ok(info)
+    }
+
+    pub(super) async fn consumer_info(&self, stream: &str, name: &str) -> Answered {
+        let info = self.streams.visible(stream)?.consumer_info(name).await?;
+        let [delivered, ack_floor] =
+            [info.delivered, info.ack_floor].map(|((deliveries, offset), time_us)| {
+                let mut position = json!({ "consumer_seq": deliveries, "stream_seq": offset });
+                if time_us.is_some() {
+                    position["last_active"] = json!(time_text(time_us));
+                }
+                position
+            });
+        let mut answer = json!({
+            "stream_name": stream,
+            "name": name,
+            "created": time_text(Some(info.created_us)),
+            "config": info.config.shown(),
+            "delivered": delivered,
+            "ack_floor": ack_floor,
+            "num_ack_pending": info.unacknowledged,
+            "num_redelivered": info.redelivered,
+            "num_pending": info.undelivered,
+            "num_waiting": info.waiting_pulls,
+            "cluster": self.jetstream.cluster(),
+            "ts": self.now(),
+        });
+        if self.is_bound(&info.config) {
+            answer["push_bound"] = json!(true);
+        }
+        self.describe_pause(&info.config, &mut answer);
+        Ok(answer)
+    }
+
+    fn is_bound(&self, config: &ConsumerConfig) -> bool {
+        let router = self.jetstream.hub.router.lock();
+        router.is_bound(&config.deliver_subject, &config.deliver_group)
+    }
+
+    fn describe_pause(&self, config: &ConsumerConfig, answer: &mut Value) {
+        if let Some(left) = config.pause_left(self.session.now_us()) {
+            answer["paused"] = json!(true);
+            answer["pause_remaining"] = json!(i64::try_from(left.as_nanos()).unwrap_or(i64::MAX));
+        }
+    }
+
+    pub(super) async fn list_consumers(&self, stream: &str, is_full: bool) -> Answered {
+        let opened = self.streams.visible(stream)?;
+        let ListRequest { offset } = config::parse(self.body)?;
+        let (names, mut items) = (opened.consumer_names()?, Vec::new());
+        for name in names.iter().skip(offset).take(page_size(is_full)) {
+            items.extend(if is_full {
+                unless_deleted(self.consumer_info(stream, name).await)?
+            } else {
+                Some(json!(**name))
+            });
+        }
+        Ok(page(names.len(), offset, is_full, "consumers", &items))
     }
 }

@@ -3,11 +3,10 @@
 use std::borrow::Cow;
 
 use wiber_broker::{
-    consumers::{NatsConsumer, Offer},
+    consumers::{Grant, NatsConsumer, Offer},
     jetstream::headers,
 };
 
-use super::acks;
 use crate::nats::op::Message;
 
 pub(super) struct Outgoing<'a> {
@@ -36,7 +35,7 @@ impl<'a> Outgoing<'a> {
         };
         Self {
             subject: headers::subject_of(record),
-            reply: acks::subject(
+            reply: ack_subject(
                 consumer.names(),
                 receipt_id,
                 grant,
@@ -56,4 +55,33 @@ impl<'a> Outgoing<'a> {
             body: &self.body,
         }
     }
+}
+
+/// Returns the reply subject of a delivery. Clients read the message's metadata from it. `remaining` is the number of
+/// new messages after this one. The nanoseconds of the time are the `receipt_id`, which identifies the consumer in a finish.
+pub(super) fn ack_subject(
+    (stream, consumer): (&str, &str),
+    receipt_id: u64,
+    grant: Grant,
+    time_us: i64,
+    remaining: u64,
+) -> String {
+    let Grant {
+        offset,
+        attempt,
+        sequence,
+    } = grant;
+
+    let (mut subject, mut digits) = (
+        String::with_capacity(64 + stream.len() + consumer.len()),
+        itoa::Buffer::new(),
+    );
+    subject.extend(["$JS.ACK.", stream, ".", consumer, "."]);
+    for number in [attempt, offset, sequence] {
+        subject.extend([digits.format(number), "."]);
+    }
+    subject.push_str(digits.format(time_us));
+    // Three digits, with leading zeros.
+    subject.extend([&digits.format(1_000 + receipt_id)[1..], "."]);
+    subject + digits.format(remaining)
 }

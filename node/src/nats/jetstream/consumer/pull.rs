@@ -3,17 +3,16 @@
 use std::time::Duration;
 
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
-use wiber_broker::SubjectLimit;
-
-use super::PullRequest;
-use crate::nats::{
+use wiber_broker::{
+    SubjectLimit,
     jetstream::{
         config::ConsumerConfig,
         headers::{self, Added},
     },
-    op::Message,
-    router::Router,
 };
+
+use super::PullRequest;
+use crate::nats::{op::Message, router::Router};
 
 /// A pull ends this much before its client stops listening, so that no message arrives too late.
 const EARLY: Duration = Duration::from_millis(5);

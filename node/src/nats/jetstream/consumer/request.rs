@@ -3,8 +3,7 @@
 use std::time::Duration;
 
 use serde::Deserialize;
-
-use crate::nats::jetstream::{
+use wiber_broker::jetstream::{
     config::{self, ConsumerConfig},
     times::duration_text,
 };

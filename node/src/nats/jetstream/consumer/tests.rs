@@ -5,16 +5,14 @@ use std::time::Duration;
 use tokio::time::Instant;
 use wiber_broker::{
     consumers::{Demand, Grant},
-    jetstream::config::{self, ConsumerConfig},
+    jetstream::{
+        acks::{self, AckSubject},
+        config::{self, ConsumerConfig},
+    },
 };
 use wiber_protocol::{pattern::Pattern, stream_op::Ack};
 
-use super::{
-    acks::{self, AckSubject},
-    pull::Pull,
-    pulls::Pulls,
-    *,
-};
+use super::{outgoing::ack_subject, pull::Pull, pulls::Pulls, *};
 use crate::nats::{
     op::Message,
     outbox::Outbox,
@@ -196,7 +194,7 @@ fn an_acknowledgement_names_the_delivered_message() {
         attempt: 2,
         sequence: 9,
     };
-    let subject = acks::subject(("S", "c"), 0, grant, 1, 0);
+    let subject = ack_subject(("S", "c"), 0, grant, 1, 0);
     let parsed = AckSubject::parse(subject.strip_prefix("$JS.ACK.").unwrap()).unwrap();
     assert_eq!(
         (parsed.stream, parsed.consumer, parsed.receipt.offset),

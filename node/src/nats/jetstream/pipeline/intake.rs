@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use tokio::sync::{mpsc, oneshot};
 
-use super::{Answer, QUEUED_STEPS, Step};
+use super::{QUEUED_STEPS, Step};
 
 pub(super) struct Intake {
     steps: mpsc::Receiver<Step>,
@@ -15,7 +15,7 @@ pub(super) struct Intake {
 }
 
 fn can_wait(step: &Step) -> bool {
-    matches!(step, Step::Batch(batch) if batch.replies.is_empty() && batch.answers.iter().all(|(.., answer)| matches!(answer, Answer::Acknowledged(_))))
+    matches!(step, Step::Batch(batch) if batch.can_wait())
 }
 
 impl Intake {

@@ -8,9 +8,8 @@ use wiber_protocol::line::MAX_BATCH_RECORDS;
 
 use super::{
     error::{ApiError, require},
-    publish::{Draft, Target},
+    target::{Draft, Target},
 };
-use crate::nats::router::ConnectionId;
 
 /// A batch is dropped when it gets no message for this long.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -20,10 +19,11 @@ const MAX_BYTES: usize = 4 << 20;
 const MAX_TOTAL_BYTES: usize = 128 << 20;
 
 #[derive(Default)]
-pub(super) struct Batches {
+pub(crate) struct Batches {
     /// By connection, and then by stream and id.
-    open: BTreeMap<ConnectionId, BTreeMap<(Arc<str>, String), Open>>,
+    open: BTreeMap<u64, BTreeMap<(Arc<str>, String), Open>>,
     bytes: usize,
+    last_owner: u64,
 }
 
 struct Open {
@@ -33,10 +33,16 @@ struct Open {
 }
 
 impl Batches {
+    /// Returns the number by which a further connection names its batches.
+    pub(crate) fn new_owner(&mut self) -> u64 {
+        self.last_owner += 1;
+        self.last_owner
+    }
+
     /// Adds a message to the batch `id`. Returns the batch if this is its commit. After an error, the batch is gone.
-    pub(super) fn add(
+    pub(crate) fn add(
         &mut self,
-        client: ConnectionId,
+        client: u64,
         target: &Target,
         id: &str,
         draft: &Draft<'_>,
@@ -53,7 +59,7 @@ impl Batches {
             .ok_or(ApiError::new(400, 10175, "atomic publish sequence is missing"))?;
         let (commit, now) = (draft.header("Nats-Batch-Commit"), Instant::now());
         let clients = if self.bytes >= MAX_TOTAL_BYTES {
-            0..=ConnectionId::MAX
+            0..=u64::MAX
         } else {
             client..=client
         };
@@ -124,7 +130,7 @@ impl Batches {
         Ok(None)
     }
 
-    pub(super) fn forget(&mut self, client: ConnectionId) {
+    pub(crate) fn forget(&mut self, client: u64) {
         self.bytes -= self
             .open
             .remove(&client)

@@ -1,0 +1,136 @@
+//! The rights for NATS subjects. Core messages bypass the log, so the port's router takes the proofs made here.
+
+use std::ops::Deref;
+
+use rand::RngExt as _;
+use wiber_protocol::pattern::Pattern;
+
+use crate::{
+    platform::runtime,
+    rights::{Forbidden, Rights, TopicRight},
+    session::Session,
+};
+
+/// A NATS message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Message<'a> {
+    pub subject: &'a str,
+    /// The subject for replies. Empty without one.
+    pub reply: &'a str,
+    /// The length of the block of headers at the start of `body`.
+    pub header_bytes: usize,
+    pub body: &'a [u8],
+}
+
+/// A message that its user may send.
+#[derive(Clone, Copy)]
+pub struct Allowed<'a> {
+    message: Message<'a>,
+    is_public: bool,
+}
+
+/// The part of a message for which its user lacks the right.
+#[derive(Clone, Copy, Debug)]
+pub enum Denied {
+    Subject,
+    Reply,
+}
+
+/// Subjects to which a user may subscribe.
+pub struct AllowedPattern(Pattern);
+
+/// A new reply subject that nobody can guess. Using it needs no right.
+pub struct Inbox(Pattern);
+
+impl<'a> Message<'a> {
+    /// Returns the size that counts for the `max_bytes` of a pull.
+    pub fn size_bytes(&self) -> usize {
+        self.subject.len() + self.reply.len() + self.body.len()
+    }
+
+    /// Returns the body after the headers.
+    #[inline]
+    pub fn payload(&self) -> &'a [u8] {
+        &self.body[self.header_bytes..]
+    }
+}
+
+impl<'a> Allowed<'a> {
+    /// Returns whether subscribers and streams may get the message. A user needs no right for the subjects of `JetStream`
+    /// itself, but then must not reach their subscribers.
+    pub fn is_public(&self) -> bool {
+        self.is_public
+    }
+
+    #[must_use]
+    pub fn replying_to(mut self, inbox: &'a Inbox) -> Self {
+        self.message.reply = inbox.0.as_str();
+        self
+    }
+}
+
+impl<'a> Deref for Allowed<'a> {
+    type Target = Message<'a>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.message
+    }
+}
+
+impl From<AllowedPattern> for Pattern {
+    fn from(allowed: AllowedPattern) -> Self {
+        allowed.0
+    }
+}
+
+impl Inbox {
+    #[expect(clippy::missing_panics_doc, reason = "the subject has no wildcard")]
+    pub fn random() -> Self {
+        let subject = format!("_INBOX.{:032x}", runtime::rng().random::<u128>());
+        Self(Pattern::new(&subject).expect("a subject without a wildcard"))
+    }
+
+    pub fn subscription(&self) -> AllowedPattern {
+        AllowedPattern(self.0.clone())
+    }
+}
+
+impl Session {
+    /// Checks the subject and the reply subject of a message. The rights for its stream are checked when it is taken.
+    #[inline]
+    pub fn allow_message<'a>(&self, message: Message<'a>) -> Result<Allowed<'a>, Denied> {
+        let is_public = self.rights.may_publish(message.subject);
+        let mut of_jetstream = ["$JS.API.", "$JS.ACK.", "$JS.FC."].iter();
+        if !is_public && !of_jetstream.any(|start| message.subject.starts_with(start)) {
+            return Err(Denied::Subject);
+        }
+        if !message.reply.is_empty() && self.check_destination(message.reply).is_err() {
+            return Err(Denied::Reply);
+        }
+        Ok(Allowed { message, is_public })
+    }
+
+    /// Fails unless the user may read everything that `pattern` matches.
+    pub fn allow_subscription(&self, pattern: Pattern) -> Result<AllowedPattern, Forbidden> {
+        self.rights.check_topic(TopicRight::Subscribe, pattern.as_str())?;
+        Ok(AllowedPattern(pattern))
+    }
+
+    /// Fails if the user must not have answers or deliveries sent to `subject`. Otherwise a request could make its
+    /// responder publish where the requester must not.
+    #[inline]
+    pub(super) fn check_destination(&self, subject: &str) -> Result<(), Forbidden> {
+        let rights = &self.rights;
+        let is_inbox = || {
+            subject.starts_with("_INBOX.") && (rights.may_publish(subject) || rights.may_subscribe(subject))
+        };
+        if matches!(rights, Rights::All) || is_inbox() {
+            return Ok(());
+        }
+        rights.check_topic(TopicRight::Publish, subject)?;
+        let routes = self.broker.routes();
+        routes.storing(subject).map_or(Ok(()), |stream| {
+            rights.check_topic(TopicRight::Publish, &stream.name)
+        })
+    }
+}

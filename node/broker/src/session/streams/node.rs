@@ -1,0 +1,110 @@
+//! What the NATS port does for no user: it connects to the other nodes, and stores the node's own messages.
+//!
+//! Only the [`Broker`] makes a [`NatsNode`], so a port with nothing but sessions can do none of this.
+
+use std::{io, sync::Arc};
+
+use tokio_util::sync::CancellationToken;
+use wiber_protocol::{ids::RaftId, membership::Member, pattern::PatternMap};
+
+use super::{Message, Publisher};
+use crate::{
+    broker::{Broker, consumers::NatsPort},
+    platform::transport::Connection,
+    read::standing::Finding,
+    rights::Rights,
+    session::Session,
+    timings::Timings,
+};
+
+/// The NATS port's part in the cluster.
+#[derive(Clone)]
+pub struct NatsNode {
+    /// A session without any right.
+    pub session: Session,
+    broker: Arc<Broker>,
+}
+
+impl Broker {
+    pub fn nats_node(self: &Arc<Self>) -> NatsNode {
+        NatsNode {
+            session: self.session(Rights::none()),
+            broker: self.clone(),
+        }
+    }
+}
+
+impl NatsNode {
+    pub fn timings(&self) -> &'static Timings {
+        self.broker.timings()
+    }
+
+    /// Puts the address of the port into the node's status.
+    pub fn show_address(&self, address: Option<String>) {
+        self.broker.show_nats(address);
+    }
+
+    /// Notes that the node is about to stop. It is not ready from now on.
+    pub fn begin_lame_duck(&self) {
+        self.broker.begin_lame_duck();
+    }
+
+    /// Starts the broker's tasks that deliver through `port`. They run until `stop` is cancelled.
+    pub fn attach(&self, port: Arc<dyn NatsPort>, stop: &CancellationToken) {
+        self.broker.attach_nats(port, stop);
+    }
+
+    /// Ends the waiting pulls of all NATS consumers before the node stops, so that their clients ask again.
+    pub fn end_pulls(&self) {
+        for consumer in self.broker.consumers().all() {
+            consumer.receivers.shut_down();
+            consumer.demand_signal().notify_one();
+        }
+    }
+
+    /// Returns the id of this node, and all other voters and learners. Waits until the node has opened its log.
+    pub async fn members(&self) -> (RaftId, Vec<(RaftId, Member)>) {
+        let replica = self.broker.loaded().await;
+        (replica.own(), replica.other_members())
+    }
+
+    /// Waits until the other members differ from `known`. Returns `None` when the node stops.
+    pub async fn await_other_members(&self, known: &[(RaftId, Member)]) -> Option<Vec<(RaftId, Member)>> {
+        self.broker.loaded().await.await_other_members(known).await
+    }
+
+    /// Returns the names of the voters, and for each whether it is this node.
+    pub fn voters(&self) -> Vec<(String, bool)> {
+        self.broker
+            .replica()
+            .map_or_else(Vec::new, |replica| replica.voters())
+    }
+
+    /// Opens a connection for NATS messages. Returns `None` unless the member is reachable and knows such connections.
+    pub async fn connect(&self, id: RaftId, member: &Member) -> io::Result<Option<Connection>> {
+        self.broker.connect_side(id, member).await
+    }
+
+    /// Finds out whether this node keeps up with the leader.
+    pub async fn check_standing(&self) -> Finding {
+        self.broker.loaded().await.check_standing().await
+    }
+
+    /// Returns the subjects of all streams if they have changed since `revision`, and updates that.
+    pub fn changed_subjects(&self, revision: &mut u64) -> Option<PatternMap<()>> {
+        let routes = self.broker.routes();
+        (std::mem::replace(revision, routes.revision) != routes.revision).then(|| {
+            let mut stored = PatternMap::default();
+            for subject in routes.all().flat_map(|target| &target.subjects) {
+                stored.change(subject, |()| true);
+            }
+            stored
+        })
+    }
+
+    /// Adds an answer, a delivery or a republished message to the stream of the subject `to`. The session that chose
+    /// this destination has checked its user's rights for it.
+    pub fn store(&self, publisher: &mut Publisher, to: &str, message: &Message<'_>) {
+        publisher.copy(to, message);
+    }
+}

@@ -1,0 +1,200 @@
+//! Turns one connection's messages for streams, and its acknowledgements, into batches of records.
+
+mod acks;
+mod batch;
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use wiber_protocol::record::Record;
+
+use self::batch::Request;
+pub use self::batch::{Answer, Batch, Submitted};
+use super::{Allowed, Message};
+use crate::{
+    clock::Moment,
+    jetstream::{
+        acks::AckSubject,
+        error::{ApiError, require},
+        headers,
+        routes::Routes,
+        target::{Draft, Target},
+    },
+    observe::counters::count,
+    rights::TopicRight,
+    session::Session,
+    write::weight,
+};
+
+/// A batch is full when it reaches this number of messages or bytes.
+const BATCH_MESSAGES: usize = 512;
+const BATCH_BYTES: usize = 256 << 10;
+
+/// The header that makes a message the result of a job, and acknowledges that job in the same commit.
+const FINISH_HEADER: &str = "Wiber-Ack";
+
+/// Copies small bodies into shared blocks of memory, which saves an allocation for each.
+#[derive(Default)]
+struct Bodies(BytesMut);
+
+impl Bodies {
+    const BLOCK_BYTES: usize = 32 << 10;
+
+    fn copy(&mut self, body: &[u8]) -> Bytes {
+        if body.len() > Self::BLOCK_BYTES / 4 {
+            return Bytes::copy_from_slice(body);
+        }
+        if self.0.capacity() < body.len() {
+            self.0 = BytesMut::with_capacity(Self::BLOCK_BYTES);
+        }
+        self.0.extend_from_slice(body);
+        self.0.split().freeze()
+    }
+}
+
+/// Collects the records of one connection. The methods call `answer` with the reply subject if they can answer at once.
+pub struct Publisher {
+    session: Session,
+    /// Identifies the connection's open atomic batches.
+    id: u64,
+    /// The routes and the time for the messages of `batch`.
+    current: Option<(Arc<Routes>, Option<Moment>)>,
+    batch: Batch,
+    bodies: Bodies,
+    /// The number of messages in `batch`. Several acknowledgements share a record.
+    messages: usize,
+}
+
+impl Session {
+    pub fn stream_publisher(&self) -> Publisher {
+        Publisher {
+            session: self.clone(),
+            id: self.broker.atomic_batches.lock().new_owner(),
+            current: None,
+            batch: Batch::default(),
+            bodies: Bodies::default(),
+            messages: 0,
+        }
+    }
+}
+
+impl Publisher {
+    pub fn session(&self) -> &Session {
+        &self.session
+    }
+
+    /// Takes a message if a stream stores its subject.
+    pub fn publish(&mut self, message: &Allowed<'_>, answer: impl FnOnce(&str, Answer<'_>)) -> bool {
+        let Some((target, moment)) = self.target(message.subject).filter(|_| message.is_public()) else {
+            return false;
+        };
+        let reply = if target.config.no_ack { "" } else { message.reply };
+        match self.add_records(&target, &moment, message) {
+            Ok(Some(request)) => self.batch.answer_last(reply, request),
+            Ok(None) => answer(reply, Answer::Accepted),
+            Err(error) => answer(reply, Answer::Stored(&target.quoted_name, Err(error))),
+        }
+        true
+    }
+
+    pub fn is_full(&self) -> bool {
+        self.messages >= BATCH_MESSAGES || self.batch.bytes >= BATCH_BYTES
+    }
+
+    /// Returns the collected records, if there are any. Waits until the memory budget of all clients has space for them.
+    pub async fn take_batch(&mut self) -> Option<Batch> {
+        (self.current, self.messages) = (None, 0);
+        let mut batch = Some(std::mem::take(&mut self.batch)).filter(|batch| !batch.records.is_empty())?;
+        batch.memory = self.session.broker.input().for_publishes(batch.bytes).await;
+        Some(batch)
+    }
+
+    /// Returns the stream of a subject, and the time for its message.
+    fn target(&mut self, subject: &str) -> Option<(Arc<Target>, Moment)> {
+        let broker = &self.session.broker;
+        let (routes, moment) = self.current.get_or_insert_with(|| (broker.routes(), None));
+        let target = routes.storing(subject)?.clone();
+        Some((target, *moment.get_or_insert_with(|| broker.stamper().moment())))
+    }
+
+    /// Adds the records for a message. Returns `None` if it waits for the commit of its atomic batch.
+    fn add_records(
+        &mut self,
+        target: &Arc<Target>,
+        moment: &Moment,
+        message: &Message<'_>,
+    ) -> Result<Option<Request>, ApiError> {
+        let (block, body) = message.body.split_at(message.header_bytes);
+        let finish = headers::take(block, FINISH_HEADER);
+        let block = finish.as_ref().map_or(block, |(_, rest)| rest);
+        let draft = Draft::new(message.subject, block, self.bodies.copy(body));
+        let Session { broker, rights, .. } = &self.session;
+        let Some(id) = draft.header("Nats-Batch-Id") else {
+            let ack = finish
+                .as_ref()
+                .map(|(subject, _)| self.finish_record(subject))
+                .transpose()?;
+            let record = target.record(target.check(draft, rights)?, broker.stamper(), moment);
+            let request = if ack.is_some() {
+                Request::Finish
+            } else {
+                Request::Store
+            };
+            ack.into_iter()
+                .chain([record])
+                .for_each(|record| self.add(record));
+            return Ok(Some(request(target.clone())));
+        };
+        target.allow(rights, TopicRight::Publish)?;
+        target.check_size(message.subject, 0, message.body.len())?;
+        let text = "atomic publish unsupported header used: Wiber-Ack";
+        require(finish.is_none(), (400, 10177), text)?;
+        let Some(drafts) = broker.atomic_batches.lock().add(self.id, target, &id, &draft)? else {
+            return Ok(None);
+        };
+        let count = drafts.len();
+        for (number, draft) in (1..).zip(target.check_batch(drafts, rights)?) {
+            let mut record = target.record(draft, self.session.broker.stamper(), moment);
+            record.extras.get_or_insert_default().with_next = number < count;
+            self.add(record);
+        }
+        Ok(Some(Request::Commit(target.clone(), id.into(), count)))
+    }
+
+    fn add(&mut self, record: Record) {
+        self.batch.bytes += record.size_bytes();
+        self.messages += weight(&record);
+        self.batch.records.push(record);
+    }
+
+    /// Stores a message that the node itself has sent to the subject `to`. Its headers were meant for another stream, so only
+    /// its id and its time to live count.
+    pub(super) fn copy(&mut self, to: &str, message: &Message<'_>) {
+        let Some((target, moment)) = self.target(to) else {
+            return;
+        };
+        let (block, body) = message.body.split_at(message.header_bytes);
+        let mut draft = Draft::new(message.subject, block, self.bodies.copy(body));
+        // A delivery keeps its subject. If that is one of this stream, the message goes in a circle, or around the rights to it.
+        let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
+        let is_foreign = source
+            .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));
+        if source.is_none() {
+            target.transform(&mut draft);
+        }
+        let has_valid_ttl = !target.config.allow_msg_ttl || target.read_ttl(&mut draft).is_ok();
+        let size = target.check_size(&draft.subject, block.len(), message.body.len());
+        if is_foreign && has_valid_ttl && size.is_ok() {
+            self.add(target.record(draft, self.session.broker.stamper(), &moment));
+            self.batch.answer_last("", Request::Store(target));
+        } else {
+            count(&self.session.counters().nats_dropped);
+        }
+    }
+}
+
+impl Drop for Publisher {
+    fn drop(&mut self) {
+        self.session.broker.atomic_batches.lock().forget(self.id);
+    }
+}

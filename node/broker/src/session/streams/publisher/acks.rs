@@ -1,0 +1,115 @@
+//! Turns a client's acknowledgements into records.
+
+use wiber_protocol::{
+    record::Record,
+    stream_op::{ConsumerOp, StreamOp},
+    work::stored_error,
+};
+use wiber_state::Key;
+
+use super::{Answer, Message, Publisher, Request};
+use crate::{
+    jetstream::{
+        acks::{self, AckSubject},
+        error::ApiError,
+    },
+    rights::Forbidden,
+};
+
+impl Publisher {
+    /// Returns the acknowledgement of a finish. `subject` is the reply subject of the delivery.
+    pub(super) fn finish_record(&self, subject: &[u8]) -> Result<Record, ApiError> {
+        let rest = str::from_utf8(subject)
+            .ok()
+            .and_then(|subject| subject.strip_prefix("$JS.ACK."));
+        let text = "the header Wiber-Ack must be the reply subject of a delivery";
+        let delivery = rest
+            .and_then(AckSubject::parse)
+            .filter(AckSubject::has_valid_names);
+        let delivery = delivery.ok_or(ApiError::new(400, 10003, text))?;
+        self.session.check_consumer(delivery.stream, delivery.consumer)?;
+        let key = Key::nats(delivery.stream, delivery.consumer);
+        Ok(self.session.broker.stamper().finish(&key, delivery.receipt))
+    }
+
+    /// Takes a `message` to the reply subject of a `delivery`.
+    pub fn acknowledge(
+        &mut self,
+        delivery: AckSubject<'_>,
+        message: &Message<'_>,
+        answer: impl FnOnce(&str, Answer<'_>),
+    ) -> Result<(), Forbidden> {
+        self.session.check_consumer(delivery.stream, delivery.consumer)?;
+        match self.add_acknowledgement(delivery, message) {
+            Some(at_once) => answer(message.reply, at_once),
+            None => {
+                let subject = if message.reply.is_empty() {
+                    ""
+                } else {
+                    message.subject
+                };
+                self.batch
+                    .answer_last(message.reply, Request::Acknowledge(subject.into()));
+                self.messages += 1;
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the answer if the acknowledgement needs no record.
+    fn add_acknowledgement<'a>(
+        &mut self,
+        delivery: AckSubject<'_>,
+        message: &Message<'a>,
+    ) -> Option<Answer<'a>> {
+        let (
+            AckSubject {
+                stream,
+                consumer,
+                receipt,
+            },
+            broker,
+        ) = (delivery, &self.session.broker);
+        let Some(ack) = acks::parse(message.payload()) else {
+            return Some(Answer::UnknownAcknowledgement);
+        };
+        let reason = message
+            .payload()
+            .strip_prefix(b"+TERM")
+            .unwrap_or_default()
+            .trim_ascii();
+        let last =
+            (self.batch.records.last_mut()).filter(|record| *record.topic == *stream && reason.is_empty());
+        if let Some(StreamOp::Consumer(name, ConsumerOp::Acknowledge(acks))) =
+            last.and_then(|record| record.extras.as_mut()?.stream_op.as_deref_mut())
+            && name == consumer
+        {
+            acks.push((receipt.offset, ack));
+            return None;
+        }
+        if broker.consumers().local(stream, consumer).is_some() {
+            return Some(Answer::Accepted);
+        }
+        let Some(replica) = broker
+            .replica()
+            .filter(|replica| replica.state().streams.get(stream).is_some())
+        else {
+            return Some(Answer::NoConsumer(message.subject));
+        };
+        let op = if reason.is_empty() || replica.state().log_format() < 3 {
+            ConsumerOp::Acknowledge(vec![(receipt.offset, ack)])
+        } else {
+            let reason = stored_error(&String::from_utf8_lossy(reason)).to_owned();
+            ConsumerOp::Terminate {
+                offset: receipt.offset,
+                reason,
+            }
+        };
+        let record = broker
+            .stamper()
+            .stream_op(stream, StreamOp::Consumer(consumer.to_owned(), op));
+        self.batch.bytes += size_of_val(&record) + record.size_bytes();
+        self.batch.records.push(record);
+        None
+    }
+}

@@ -1,0 +1,190 @@
+//! Submits a publisher's records, and turns their outcomes into answers.
+
+use std::{ops::Range, sync::Arc};
+
+use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkOutcome};
+
+use crate::{
+    broker::{Broker, Pending, Route, Write},
+    jetstream::{error::ApiError, target::Target},
+    observe::counters::{count, count_many},
+    session::Session,
+    write::PublishResult,
+};
+
+/// The answer to a message or an acknowledgement.
+pub enum Answer<'a> {
+    /// An acknowledgement counts, or a message waits for the commit of its atomic batch.
+    Accepted,
+    /// The stream's name in JSON. Then the message's sequence and whether it is a duplicate, or why it was not stored.
+    Stored(&'a str, Result<(u64, bool), ApiError>),
+    /// An atomic batch is stored. `last` is the sequence of its last message.
+    Committed {
+        stream: &'a str,
+        id: &'a str,
+        size: usize,
+        last: u64,
+    },
+    /// The subject of an acknowledgement names no consumer.
+    NoConsumer(&'a str),
+    UnknownAcknowledgement,
+}
+
+/// What the client asked for with a record.
+pub(super) enum Request {
+    Store(Arc<Target>),
+    /// The record before this one is the acknowledgement of a finish.
+    Finish(Arc<Target>),
+    /// The record is the last one of an atomic batch, which has this id and this size.
+    Commit(Arc<Target>, Box<str>, usize),
+    /// The subject of the acknowledgement, if it wants an answer.
+    Acknowledge(Box<str>),
+}
+
+/// Checked records that are submitted together.
+#[derive(Default)]
+pub struct Batch {
+    pub(super) records: Vec<Record>,
+    /// The approximate memory use.
+    pub(super) bytes: usize,
+    pub(super) memory: Option<OwnedSemaphorePermit>,
+    /// The position of each answered record, and the place of its reply subject in `replies`.
+    requests: Vec<(usize, Range<usize>, Request)>,
+    replies: String,
+}
+
+/// A batch that waits for its result. If it is dropped, records that are still in a queue are not stored.
+pub struct Submitted {
+    broker: Arc<Broker>,
+    batch: Batch,
+    pending: Pending,
+}
+
+impl Batch {
+    /// Answers the last record to the subject `reply` when its outcome is known.
+    pub(super) fn answer_last(&mut self, reply: &str, request: Request) {
+        let place = self.replies.len()..self.replies.len() + reply.len();
+        self.replies.push_str(reply);
+        self.requests.push((self.records.len() - 1, place, request));
+        self.bytes += reply.len() + size_of::<(usize, Range<usize>, Request)>();
+    }
+
+    /// Returns whether the batch has only acknowledgements that want no answer.
+    pub fn can_wait(&self) -> bool {
+        let mut requests = self.requests.iter();
+        self.replies.is_empty() && requests.all(|(.., request)| matches!(request, Request::Acknowledge(_)))
+    }
+
+    /// Queues the records for the leader, and waits for one until `until`. Calls that follow each other keep their order.
+    pub async fn submit(mut self, session: &Session, until: Instant) -> Submitted {
+        let write = Write {
+            records: std::mem::take(&mut self.records),
+            memory: self.memory.take(),
+            is_followed: false,
+            is_patient: true,
+        };
+        let broker = session.broker.clone();
+        Submitted {
+            pending: broker.submit(write, Route::Working(until)).await,
+            broker,
+            batch: self,
+        }
+    }
+}
+
+impl Submitted {
+    /// Waits for the result, and calls `answer` with the reply subject of each request.
+    pub async fn answer(self, mut answer: impl FnMut(&str, Answer<'_>)) {
+        let Self {
+            broker,
+            batch,
+            pending,
+        } = self;
+        let (result, _) = pending.result().await;
+        // Silence makes the client time out and retry under its id. An error would say that nothing was stored.
+        if result == PublishResult::Unknown {
+            return;
+        }
+        let committed = ApiError::unless_committed(result);
+        for (at, reply, request) in &batch.requests {
+            let outcomes = committed.as_ref().map(|all| &all[..=*at]).map_err(Clone::clone);
+            let result = match (request, outcomes) {
+                (Request::Acknowledge(_), Ok([.., PublishOutcome::TopicChanged { .. }])) => Answer::Accepted,
+                (Request::Acknowledge(subject), Ok(_)) => Answer::NoConsumer(subject),
+                // Some clients take any other answer as a confirmation.
+                (Request::Acknowledge(_), Err(_)) => continue,
+                (Request::Store(target), outcomes) => {
+                    let stored = outcomes.and_then(|all| store_result(&broker, target, all[*at]));
+                    Answer::Stored(&target.quoted_name, stored)
+                }
+                (Request::Finish(target), outcomes) => {
+                    let stored =
+                        outcomes.and_then(|all| finish_result(&broker, target, all[at - 1], all[*at]));
+                    Answer::Stored(&target.quoted_name, stored.map(|offset| (offset, false)))
+                }
+                (Request::Commit(target, id, size), outcomes) => {
+                    match outcomes.and_then(|all| batch_result(&broker, target, &all[at + 1 - size..])) {
+                        Ok(last) => Answer::Committed {
+                            stream: &target.name,
+                            id,
+                            size: *size,
+                            last,
+                        },
+                        Err(error) => Answer::Stored(&target.quoted_name, Err(error)),
+                    }
+                }
+            };
+            answer(&batch.replies[reply.clone()], result);
+        }
+    }
+}
+
+/// Returns the sequence of a message, and whether it is a duplicate.
+fn store_result(broker: &Broker, target: &Target, outcome: PublishOutcome) -> Result<(u64, bool), ApiError> {
+    match outcome {
+        PublishOutcome::Published { offset, .. } => {
+            count(&broker.counters().publishes);
+            Ok((offset, false))
+        }
+        PublishOutcome::Duplicate { offset } => {
+            count(&broker.counters().duplicates);
+            Ok((offset, true))
+        }
+        refusal => Err(broker.refusal(&target.name, refusal)),
+    }
+}
+
+/// Returns the sequence of the message of a finish. A repeat gets the first answer.
+fn finish_result(
+    broker: &Broker,
+    target: &Target,
+    of_ack: PublishOutcome,
+    of_message: PublishOutcome,
+) -> Result<u64, ApiError> {
+    match (of_ack, of_message) {
+        (PublishOutcome::Work(WorkOutcome::Repeated), PublishOutcome::Duplicate { offset }) => Ok(offset),
+        (_, PublishOutcome::Duplicate { .. }) => Err(ApiError::ALREADY_STORED),
+        (_, outcome @ PublishOutcome::Published { .. }) | (PublishOutcome::BatchRefused, outcome) => {
+            Ok(store_result(broker, target, outcome)?.0)
+        }
+        (refusal, _) => Err(broker.refusal(&target.name, refusal)),
+    }
+}
+
+/// Returns the sequence of the last message of an atomic batch.
+fn batch_result(broker: &Broker, target: &Target, outcomes: &[PublishOutcome]) -> Result<u64, ApiError> {
+    if let Some(PublishOutcome::Published { offset, .. }) = outcomes.last() {
+        count_many(&broker.counters().publishes, outcomes.len());
+        return Ok(*offset);
+    }
+    let cause = outcomes
+        .iter()
+        .find(|outcome| **outcome != PublishOutcome::BatchRefused);
+    Err(match cause.copied().unwrap_or(PublishOutcome::BatchRefused) {
+        PublishOutcome::Duplicate { .. } | PublishOutcome::Conflict => {
+            ApiError::new(400, 10201, "atomic publish batch contains duplicate message id")
+        }
+        refusal => broker.refusal(&target.name, refusal),
+    })
+}
