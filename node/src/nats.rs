@@ -14,7 +14,6 @@ mod op;
 mod outbox;
 mod pipes;
 mod router;
-mod standing;
 mod websocket;
 
 use std::{collections::BTreeMap, io, sync::Arc};
@@ -42,7 +41,6 @@ use self::{
     directory::{Directory, Presence},
     jetstream::JetStream,
     router::{ConnectionId, Router},
-    standing::Standing,
 };
 use crate::security::Gate;
 
@@ -108,14 +106,7 @@ impl Port {
     /// Starts the tasks of `JetStream`, which run until `stop` is cancelled.
     pub(crate) fn start(node: NatsNode, info: Info, stop: CancellationToken) -> Arc<Self> {
         let hub = Hub::new(node.session.output().clone(), info.configured.clone());
-        let standing = Standing::new(hub.directory.subscribe());
-        let jetstream = JetStream::start(
-            hub.clone(),
-            node.clone(),
-            standing,
-            info.fields["domain"].as_str(),
-            &stop,
-        );
+        let jetstream = JetStream::start(hub.clone(), node.clone(), info.fields["domain"].as_str(), &stop);
         Arc::new(Self {
             hub,
             node,

@@ -30,7 +30,7 @@ mod timings;
 mod upkeep;
 pub mod write;
 
-pub use wiber_state::{Committed, Key, Kind, StateLimits, mutant};
+pub use wiber_state::{Committed, Key, Kind, StateLimits};
 
 pub use self::{
     broker::{

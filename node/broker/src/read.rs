@@ -8,7 +8,7 @@ pub(crate) mod live;
 pub mod own_writes;
 mod read_index;
 pub mod render;
-pub mod standing;
+pub(crate) mod standing;
 pub mod start;
 mod subjects;
 mod sweeps;

@@ -68,7 +68,7 @@ pub(super) async fn serve((mut input, mut output): (Input, Output), caller: Call
         _ = write(outbox, &mut chunk, &mut output) => false,
         never = greeted.inform() => never,
         // An error line would make some clients give up instead of connecting to another node.
-        () = jetstream.standing.await_refusal() => true,
+        () = port.node.standing.await_refusal() => true,
         ended = reader.read(&mut input, node) => {
             if let Err(violation) = ended {
                 outbox.push(&format!("-ERR '{violation}'\r\n"));

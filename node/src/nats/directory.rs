@@ -36,15 +36,12 @@ impl Port {
     /// Keeps this node's presence and its directory up to date, until the engine stops.
     pub(super) async fn keep_directory(&self) {
         let (node, hub, lame_duck) = (&self.node, &self.hub, &self.info.lame_duck);
-        let (mut presences, mut fitness) = (
-            hub.presences.subscribe(),
-            self.jetstream.standing.is_fit.subscribe(),
-        );
+        let (mut presences, mut fitness) = (hub.presences.subscribe(), node.standing.watch_unfit());
         let (own_id, mut members) = node.members().await;
         loop {
             let is_leaving = lame_duck.is_cancelled();
             let own = Presence {
-                is_fit: *fitness.borrow_and_update(),
+                is_fit: !*fitness.borrow_and_update(),
                 ..if is_leaving {
                     Presence::default()
                 } else {
@@ -65,7 +62,7 @@ impl Port {
             });
             let known: Directory = known.collect();
             // Before the cluster has formed, `cluster.yaml` is all that is known.
-            if !node.voters().is_empty() {
+            if node.has_voters() {
                 hub.directory
                     .send_if_modified(|old| std::mem::replace(old, known) != *old);
             }

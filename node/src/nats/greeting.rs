@@ -120,7 +120,7 @@ impl Port {
             Err(Unavailable::OutOfService(reason)) => Some(reason),
             _ => None,
         };
-        if let Some(reason) = out_of_service.as_deref().or(self.jetstream.standing.refusal()) {
+        if let Some(reason) = out_of_service.as_deref().or(self.node.standing.refusal()) {
             socket
                 .write_all(format!("-ERR '{reason}'\r\n").as_bytes())
                 .await?;

@@ -21,7 +21,7 @@ use wiber_broker::{
 };
 
 pub(super) use self::{api::Details, ingress::Ingress};
-use super::{Hub, standing::Standing};
+use super::Hub;
 
 /// What all `JetStream` clients of a node share.
 pub(super) struct JetStream {
@@ -33,7 +33,6 @@ pub(super) struct JetStream {
     pull_places: Arc<Semaphore>,
     /// The number of requests that this node has answered, and of the errors among them.
     requests: Mutex<(u64, u64)>,
-    pub standing: Standing,
     domain: Option<String>,
     has_streams: CancellationToken,
 }
@@ -43,7 +42,6 @@ impl JetStream {
     pub(super) fn start(
         hub: Arc<Hub>,
         node: NatsNode,
-        standing: Standing,
         domain: Option<&str>,
         stop: &CancellationToken,
     ) -> Arc<Self> {
@@ -53,14 +51,20 @@ impl JetStream {
             routed: Mutex::default(),
             pull_places: Arc::new(Semaphore::new(consumer::MAX_PULLS)),
             requests: Mutex::default(),
-            standing,
             has_streams: CancellationToken::new(),
             domain: domain.map(str::to_owned),
         });
         jetstream.node.attach(jetstream.clone(), stop);
         let own = jetstream.clone();
         let tasks = async move {
-            tokio::join!(biased; own.standing.keep(&own.node), ingress::store_own_messages(own.clone()))
+            let has_port = |name: &str| {
+                own.hub
+                    .directory
+                    .borrow()
+                    .get(name)
+                    .is_some_and(|other| other.address.is_some())
+            };
+            tokio::join!(biased; own.node.keep_standing(has_port), ingress::store_own_messages(own.clone()))
         };
         runtime::spawn(stop.clone().run_until_cancelled_owned(tasks));
         jetstream

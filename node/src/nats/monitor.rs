@@ -113,7 +113,7 @@ async fn healthz(State(monitor): Shared, options: Options) -> Response {
     } else if port.info.is_configured && port.info.own.address.is_none() && port.info.own.websocket.is_none()
     {
         Some("another program has this node's NATS port".to_owned())
-    } else if let Some(reason) = port.jetstream.standing.refusal() {
+    } else if let Some(reason) = port.node.standing.refusal() {
         Some(reason.to_owned())
     } else if is_set(&options, "js-server-only") && !port.info.lame_duck.is_cancelled() {
         port.node

@@ -8,7 +8,7 @@ use crate::replica::{Replica, leader::Leader};
 const DISK_FULL: &str = "the disk is full, so this node does not get the newest messages";
 
 /// The result of one check.
-pub enum Finding {
+pub(crate) enum Finding {
     /// This node has applied everything that was committed when the check began.
     Current,
     /// The leader works, but this node cannot follow it, for this reason.
@@ -18,7 +18,7 @@ pub enum Finding {
 
 impl Replica {
     /// Asks the leader for a read index, and waits a moment until this node has applied that entry.
-    pub async fn check_standing(&self) -> Finding {
+    pub(crate) async fn check_standing(&self) -> Finding {
         if self.out_of_service().is_some() {
             return Finding::Undecided;
         }

@@ -11,6 +11,7 @@ mod messages;
 mod node;
 mod publisher;
 mod refusals;
+mod standing;
 
 use std::{sync::Arc, time::Duration};
 
@@ -25,6 +26,7 @@ pub use self::{
     messages::{Allowed, AllowedPattern, Denied, Inbox, Message},
     node::NatsNode,
     publisher::{Answer, Batch, Publisher, Submitted},
+    standing::Standing,
 };
 use super::Session;
 use crate::{

@@ -5,6 +5,8 @@ mod gets;
 mod streams;
 mod usage;
 
+use std::sync::Arc;
+
 use serde_json::{Value, json};
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use wiber_broker::{
@@ -101,7 +103,7 @@ impl Call {
             // The end of a pull with `no_wait` says that there are no more messages. If there are some, their commit confirms it.
             let is_ready = match stage {
                 Stage::Arrived => !request.no_wait,
-                Stage::InTurn => jetstream.standing.is_current() && consumer.has_unread(),
+                Stage::InTurn => jetstream.node.standing.is_current() && consumer.has_unread(),
                 Stage::Current => true,
             };
             if !is_ready {
@@ -269,11 +271,21 @@ fn unless_deleted<T>(found: Result<T, ApiError>) -> Result<Option<T>, ApiError> 
     }
 }
 
-/// Returns the fields of a page of a listing. `key` names the field of the `items`.
-fn page(total: usize, offset: usize, is_full: bool, key: &str, items: &[Value]) -> Value {
-    json!({ "total": total, "offset": offset.min(total), "limit": page_size(is_full), key: items })
-}
-
-fn page_size(is_full: bool) -> usize {
-    if is_full { INFOS_PER_PAGE } else { NAMES_PER_PAGE }
+/// Returns a page of a listing in the field `key`: the names, or their descriptions if the listing `is_full`.
+async fn page<'a, F: Future<Output = Answered>>(
+    key: &str,
+    names: &'a [Arc<str>],
+    offset: usize,
+    is_full: bool,
+    describe: impl Fn(&'a str) -> F,
+) -> Answered {
+    let (limit, mut items) = (if is_full { INFOS_PER_PAGE } else { NAMES_PER_PAGE }, Vec::new());
+    for name in names.iter().skip(offset).take(limit) {
+        items.extend(if is_full {
+            unless_deleted(describe(name).await)?
+        } else {
+            Some(json!(**name))
+        });
+    }
+    Ok(json!({ "total": names.len(), "offset": offset.min(names.len()), "limit": limit, key: items }))
 }

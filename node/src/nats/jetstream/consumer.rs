@@ -29,7 +29,7 @@ impl NatsPort for JetStream {
     }
 
     fn is_behind(&self) -> bool {
-        self.standing.is_behind()
+        self.node.standing.is_behind()
     }
 
     fn advise(&self, subject: &str, body: &[u8]) {

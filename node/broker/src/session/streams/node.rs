@@ -7,11 +7,10 @@ use std::{io, sync::Arc};
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{ids::RaftId, membership::Member, pattern::PatternMap};
 
-use super::{Message, Publisher};
+use super::{Message, Publisher, Standing};
 use crate::{
     broker::{Broker, consumers::NatsPort},
     platform::transport::Connection,
-    read::standing::Finding,
     rights::Rights,
     session::Session,
     timings::Timings,
@@ -22,6 +21,7 @@ use crate::{
 pub struct NatsNode {
     /// A session without any right.
     pub session: Session,
+    pub standing: Arc<Standing>,
     broker: Arc<Broker>,
 }
 
@@ -29,6 +29,7 @@ impl Broker {
     pub fn nats_node(self: &Arc<Self>) -> NatsNode {
         NatsNode {
             session: self.session(Rights::none()),
+            standing: Arc::default(),
             broker: self.clone(),
         }
     }
@@ -73,11 +74,11 @@ impl NatsNode {
         self.broker.loaded().await.await_other_members(known).await
     }
 
-    /// Returns the names of the voters, and for each whether it is this node.
-    pub fn voters(&self) -> Vec<(String, bool)> {
+    /// Returns whether the cluster has formed.
+    pub fn has_voters(&self) -> bool {
         self.broker
             .replica()
-            .map_or_else(Vec::new, |replica| replica.voters())
+            .is_some_and(|replica| !replica.voters().is_empty())
     }
 
     /// Opens a connection for NATS messages. Returns `None` unless the member is reachable and knows such connections.
@@ -85,9 +86,9 @@ impl NatsNode {
         self.broker.connect_side(id, member).await
     }
 
-    /// Finds out whether this node keeps up with the leader.
-    pub async fn check_standing(&self) -> Finding {
-        self.broker.loaded().await.check_standing().await
+    /// Keeps [`Self::standing`] up to date, forever. `has_port` says whether the member of a name serves NATS clients.
+    pub async fn keep_standing(&self, has_port: impl Fn(&str) -> bool) {
+        self.standing.keep(&*self.broker.loaded().await, has_port).await;
     }
 
     /// Returns the subjects of all streams if they have changed since `revision`, and updates that.

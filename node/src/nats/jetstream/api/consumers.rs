@@ -11,7 +11,7 @@ use wiber_broker::{
     streams::Action,
 };
 
-use super::{Answered, Api, page, page_size, unless_deleted};
+use super::{Answered, Api, page};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -155,14 +155,10 @@ impl Api<'_> {
     pub(super) async fn list_consumers(&self, stream: &str, is_full: bool) -> Answered {
         let opened = self.streams.visible(stream)?;
         let ListRequest { offset } = config::parse(self.body)?;
-        let (names, mut items) = (opened.consumer_names()?, Vec::new());
-        for name in names.iter().skip(offset).take(page_size(is_full)) {
-            items.extend(if is_full {
-                unless_deleted(self.consumer_info(stream, name).await)?
-            } else {
-                Some(json!(**name))
-            });
-        }
-        Ok(page(names.len(), offset, is_full, "consumers", &items))
+        let names = opened.consumer_names()?;
+        page("consumers", &names, offset, is_full, |name| {
+            self.consumer_info(stream, name)
+        })
+        .await
     }
 }

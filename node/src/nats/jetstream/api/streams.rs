@@ -7,7 +7,7 @@ use wiber_broker::{
     streams::{PurgeRequest, StreamInfo},
 };
 
-use super::{Answered, Api, page, page_size, unless_deleted};
+use super::{Answered, Api, page};
 
 /// Maximum number of subjects, and of sequences that are searched for gaps, in one description.
 const DETAILS: usize = 100_000;
@@ -149,14 +149,6 @@ impl Api<'_> {
             None if !subject.is_empty() => Vec::new(),
             wanted => self.streams.names(wanted.as_ref()),
         };
-        let mut items = Vec::new();
-        for name in names.iter().skip(offset).take(page_size(is_full)) {
-            items.extend(if is_full {
-                unless_deleted(self.stream_info(name).await)?
-            } else {
-                Some(json!(**name))
-            });
-        }
-        Ok(page(names.len(), offset, is_full, "streams", &items))
+        page("streams", &names, offset, is_full, |name| self.stream_info(name)).await
     }
 }

@@ -107,7 +107,7 @@ impl Waiting {
 
     /// Ends the expired pulls and sends heartbeats. Returns when to call it again.
     fn tick(&self, consumer: &NatsConsumer) -> Option<Instant> {
-        let delivered = consumer.heartbeat(self.jetstream.standing.is_current());
+        let delivered = consumer.heartbeat(self.jetstream.node.standing.is_current());
         self.with(|inner, router| {
             let before = inner.pulls.len();
             inner.tick_at = inner.pulls.tick(router, Instant::now(), delivered);

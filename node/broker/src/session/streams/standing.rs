@@ -9,16 +9,11 @@ use tokio::{
     sync::{Notify, watch},
     time::{Instant, sleep},
 };
-use wiber_broker::{
-    mutant::{self, Mutant},
-    read::standing::Finding,
-    streams::NatsNode,
-};
-use wiber_protocol::membership::Member;
+use wiber_state::mutant::{self, Mutant};
 
-use super::directory::Directory;
+use crate::{read::standing::Finding, replica::Replica};
 
-/// A successful check is valid for this multiple of [`wiber_broker::Timings::read_index`]. A node that fails every
+/// A successful check is valid for this multiple of [`crate::Timings::read_index`]. A node that fails every
 /// check for as long sends its clients away.
 const READ_INDEX_TIMEOUTS: u32 = 2;
 
@@ -30,10 +25,11 @@ struct Known {
     behind_since: Option<Instant>,
 }
 
-pub(super) struct Standing {
-    others: watch::Receiver<Directory>,
-    /// Whether the last check, if any, has found this node current.
-    pub is_fit: watch::Sender<bool>,
+/// Whether this node is current enough for its NATS clients.
+#[derive(Default)]
+pub struct Standing {
+    /// Whether the last check has not found this node current.
+    is_unfit: watch::Sender<bool>,
     known: Mutex<Known>,
     /// Why this node refuses NATS clients. Each connected client holds a receiver.
     refusal: watch::Sender<Option<&'static str>>,
@@ -41,50 +37,44 @@ pub(super) struct Standing {
 }
 
 impl Standing {
-    pub(super) fn new(others: watch::Receiver<Directory>) -> Self {
-        Self {
-            is_fit: watch::Sender::new(true),
-            others,
-            known: Mutex::default(),
-            refusal: watch::Sender::new(None),
-            has_client: Notify::new(),
-        }
-    }
-
     /// Returns whether this node had all committed entries a moment ago.
-    pub(super) fn is_current(&self) -> bool {
+    pub fn is_current(&self) -> bool {
         self.known.lock().current_until > Some(Instant::now())
     }
 
-    pub(super) fn is_behind(&self) -> bool {
+    pub fn is_behind(&self) -> bool {
         self.known.lock().behind_since.is_some()
     }
 
-    pub(super) fn refusal(&self) -> Option<&'static str> {
+    pub fn refusal(&self) -> Option<&'static str> {
         *self.refusal.borrow()
     }
 
     /// Waits until the clients must leave. The checks run only while somebody waits here, or this node is behind.
-    pub(super) async fn await_refusal(&self) {
+    pub async fn await_refusal(&self) {
         let mut refusal = self.refusal.subscribe();
         self.has_client.notify_one();
         // The wait cannot fail, because the sender lives as long as `self`.
         drop(refusal.wait_for(Option::is_some).await);
     }
 
-    /// Runs forever.
-    pub(super) async fn keep(&self, node: &NatsNode) {
-        let timings = node.timings();
+    /// Follows whether the last check has not found this node current.
+    pub fn watch_unfit(&self) -> watch::Receiver<bool> {
+        self.is_unfit.subscribe()
+    }
+
+    pub(super) async fn keep(&self, replica: &Replica, has_port: impl Fn(&str) -> bool) {
+        let timings = replica.timings;
         let valid = timings.read_index * READ_INDEX_TIMEOUTS;
         loop {
             if self.refusal.receiver_count() == 0 && !self.is_behind() {
                 self.has_client.notified().await;
             }
             let began = Instant::now();
-            let finding = node.check_standing().await;
-            let is_fit = matches!(finding, Finding::Current);
-            self.is_fit
-                .send_if_modified(|old| std::mem::replace(old, is_fit) != is_fit);
+            let finding = replica.check_standing().await;
+            let is_unfit = !matches!(finding, Finding::Current);
+            self.is_unfit
+                .send_if_modified(|old| std::mem::replace(old, is_unfit) != is_unfit);
             let (refusal, pause) = match finding {
                 Finding::Current => {
                     *self.known.lock() = Known {
@@ -99,7 +89,7 @@ impl Standing {
                     let has_lasted = known.behind_since.get_or_insert_with(Instant::now).elapsed() >= valid;
                     drop(known);
                     let must_leave = has_lasted
-                        && self.is_served_elsewhere(node, &leader)
+                        && is_served_elsewhere(replica, &leader.name, &has_port)
                         && !mutant::is_broken(Mutant::HeartbeatsWhileBehind);
                     (must_leave.then_some(reason), timings.heartbeat)
                 }
@@ -124,17 +114,11 @@ impl Standing {
         }
         self.refusal.send_replace(refusal);
     }
+}
 
-    /// Returns whether the leader, or a node of any majority without this node, has a NATS port.
-    fn is_served_elsewhere(&self, node: &NatsNode, leader: &Member) -> bool {
-        let voters = node.voters();
-        let has_port = |name: &String| {
-            self.others
-                .borrow()
-                .get(name)
-                .is_some_and(|other| other.address.is_some())
-        };
-        let without_port = voters.iter().filter(|(name, is_own)| !is_own && !has_port(name));
-        has_port(&leader.name) || without_port.count() <= voters.len() / 2
-    }
+/// Returns whether the leader, or a node of any majority without this node, has a NATS port.
+fn is_served_elsewhere(replica: &Replica, leader: &str, has_port: impl Fn(&str) -> bool) -> bool {
+    let voters = replica.voters();
+    let without_port = voters.iter().filter(|(name, is_own)| !is_own && !has_port(name));
+    has_port(leader) || without_port.count() <= voters.len() / 2
 }
