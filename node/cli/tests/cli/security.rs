@@ -4,6 +4,7 @@ mod certificates;
 mod clients;
 mod nats;
 mod reload;
+mod reports;
 mod subjects;
 mod table;
 

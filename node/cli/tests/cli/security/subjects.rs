@@ -34,24 +34,24 @@ fn start_with(of_shop: &str) -> Cluster {
     cluster
 }
 
-struct Client(BufReader<Stream>);
+pub(super) struct Client(BufReader<Stream>);
 
 impl Client {
-    async fn of(cluster: &Cluster, user: &str) -> Self {
+    pub(super) async fn of(cluster: &Cluster, user: &str) -> Self {
         let connector = cluster.stranger().login(cluster.credentials(user));
         let opened = connector.open_and_log_in("127.0.0.1", cluster.port(0)).await;
         Self(BufReader::new(opened.expect("a login")))
     }
 
     /// Returns the next line, which is empty at the end of the connection.
-    async fn line(&mut self) -> String {
+    pub(super) async fn line(&mut self) -> String {
         let mut line = String::new();
         let read = timeout(TIMEOUT, self.0.read_line(&mut line)).await;
         // A closed connection may end without the notice of TLS.
         read.expect("a line in time").map_or(String::new(), |_| line)
     }
 
-    async fn ask(&mut self, lines: &str) -> String {
+    pub(super) async fn ask(&mut self, lines: &str) -> String {
         let sent = self.0.write_all(format!("{lines}\n").as_bytes()).await;
         sent.and(self.0.flush().await).expect("an open connection");
         self.line().await
