@@ -9,6 +9,7 @@ pub(crate) mod parts;
 pub(crate) mod sheet;
 pub mod stale;
 pub(crate) mod trend;
+pub(crate) mod values;
 
 use leptos::{prelude::*, text_prop::TextProp};
 

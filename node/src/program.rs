@@ -25,7 +25,10 @@ use wiber_net::{
     open_files,
     ports::{Ports, unreachable_warning},
 };
-use wiber_protocol::config::{ClusterConfig, ConfigFile, NodeEntry, NodeSpec};
+use wiber_protocol::{
+    config::{ClusterConfig, ConfigFile, NodeEntry, NodeSpec},
+    upkeep::{PIN_VARIABLE, parse_pin},
+};
 use wiber_storage::{LogOptions, Stamp};
 use wiber_time::clock_sync::Own;
 
@@ -120,6 +123,7 @@ fn prepare(
     file: ConfigFile,
     own_entry: NodeEntry,
 ) -> anyhow::Result<Prepared> {
+    let pinned_log_format = parse_pin(std::env::var_os(PIN_VARIABLE))?;
     let access = Access::default();
     access.load(&file, &args.config, &own_entry)?;
     let machine = machine(args, &access);
@@ -191,6 +195,7 @@ fn prepare(
         index_dir: folder.index_dir(),
         state_limits: wiber_broker::StateLimits::default(),
         first_log_format: args.first_log_format,
+        pinned_log_format,
         lamport,
         clock: Arc::new(ClusterClock::new(clock, own).with_faults(false_clock, args.allow_faults)),
         run_seed: rng.next_u64(),

@@ -10,6 +10,7 @@ use crate::{
     reach::announce_tokens,
 };
 
+use wiber_protocol::upkeep::{PIN_VARIABLE, parse_pin};
 use wiber_telemetry::log::LogFormat;
 
 /// The exit code when the gateway cannot start because of invalid arguments, an invalid configuration or a port that is
@@ -37,6 +38,11 @@ pub fn main(commit: &'static str) -> anyhow::Result<ExitCode> {
             }
             Err(help) => help.exit(),
         };
+    // The nodes inherit the variable. With a wrong value, none of them would start.
+    if let Err(error) = parse_pin(std::env::var_os(PIN_VARIABLE)) {
+        eprintln!("wiber-gateway: {error}");
+        return Ok(ExitCode::from(STARTUP_ERROR));
+    }
     let _log = crate::logging::install(args.log_format)?;
     match args.tokens.run(&args.data_root, &args.reach, args.port) {
         Ok(None) => {}

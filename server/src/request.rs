@@ -5,6 +5,7 @@ mod error;
 mod error_kind;
 mod extract;
 mod params;
+pub(crate) mod settings;
 
 use std::{path::PathBuf, sync::Arc};
 

@@ -10,6 +10,7 @@ use crate::{
     rest,
     role::may,
     ui::parts::{Operation, paragraph, section, setting_ms, text_if},
+    ui::values::further,
 };
 
 fn rules(config: &GroupConfig) -> String {
@@ -27,6 +28,9 @@ fn rules(config: &GroupConfig) -> String {
             .as_ref()
             .map(|keys| format!(" It reads only the keys “{keys}”."))
             .unwrap_or_default(),
+        further(&config.settings().chosen())
+            .flat_map(|(label, value)| [" ", label, ": ", &value, "."].map(str::to_owned))
+            .collect(),
     ]
     .concat()
 }

@@ -9,13 +9,15 @@ use wiber_protocol::line::RecordDetails;
 
 use super::{
     controls::{fact, text},
-    manage::exact_span,
     place::Place,
     state::Topic,
 };
 use crate::{
     group, pages,
-    ui::glossary::{Word, explained},
+    ui::{
+        glossary::{Word, explained},
+        values::exact_span,
+    },
 };
 
 pub(super) fn facts(topic: Topic, record: &RecordDetails) -> AnyView {

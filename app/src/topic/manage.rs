@@ -2,16 +2,14 @@
 
 mod confirm;
 mod plan;
-mod values;
 
 use leptos::prelude::*;
 use wiber_api::{
     role::UserRole,
     words::{counted, grouped, list},
 };
-use wiber_protocol::topic_op::{Discard, TopicSettings};
+use wiber_protocol::{settings::TopicPolicy, topic_op::Discard};
 
-use self::values::exact_size;
 use super::{
     controls::{button, fact, is_empty, note, only_if, text},
     state::Topic,
@@ -19,12 +17,10 @@ use super::{
 use crate::{
     reactive::{derived, memo},
     role::may,
+    ui::values::{exact_size, exact_span, further},
 };
 
-pub(super) use self::{
-    confirm::dialog,
-    values::{exact_span, parse_span},
-};
+pub(super) use self::confirm::dialog;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Change {
@@ -34,7 +30,7 @@ pub(super) enum Change {
 }
 
 pub(super) fn overview(topic: Topic) -> AnyView {
-    let settings = memo(move || topic.details.get()?.settings);
+    let settings = memo(move || topic.details.get()?.policy);
     let retention = memo(move || topic.details.get()?.retention);
     let is_missing = derived(move || topic.details.read().is_none());
     let facts = move || {
@@ -95,7 +91,7 @@ fn section(title: &'static str, hidden: Signal<bool>, content: AnyView) -> AnyVi
     .into_any()
 }
 
-fn in_words(settings: Option<TopicSettings>, retention: Option<&str>) -> Vec<(&'static str, String)> {
+fn in_words(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'static str, String)> {
     let Some(settings) = settings else {
         return vec![(
             "keep",
@@ -116,7 +112,7 @@ fn in_words(settings: Option<TopicSettings>, retention: Option<&str>) -> Vec<(&'
         Discard::New => "refuse new messages",
     };
     let mut facts = vec![
-        ("description", settings.description),
+        ("description", settings.description.clone()),
         (
             "keep until",
             match retention {
@@ -149,6 +145,7 @@ fn in_words(settings: Option<TopicSettings>, retention: Option<&str>) -> Vec<(&'
         ),
         ("when full", only_if(!limits.is_empty(), when_full)),
     ];
+    facts.extend(further(&settings.chosen()));
     facts.retain(|(_, value)| !value.is_empty());
     facts
 }

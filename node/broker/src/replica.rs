@@ -153,9 +153,9 @@ impl Replica {
         self.log_format.refusal(format)
     }
 
-    /// Returns whether the log stays in an older format until something needs the newest one.
+    /// Returns whether the log stays in a format before 3 until something needs that one.
     pub fn keeps_older_format(&self) -> bool {
-        self.log_format.current() < wiber_protocol::upkeep::NEWEST_LOG_FORMAT && !self.log_format.is_new()
+        self.log_format.current() < 3 && !self.log_format.is_new()
     }
 
     /// Returns whether the log has this format, or every member is known to read it.

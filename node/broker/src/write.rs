@@ -25,7 +25,7 @@ use wiber_protocol::{
     record::{Batch, Record},
     rpc::PublishOutcome,
     stream_op::{ConsumerOp, StreamOp},
-    topic_op::TopicOp,
+    topic_op::TopicAction,
     work_op::WorkAction,
 };
 use wiber_state::Command;
@@ -133,7 +133,7 @@ impl Submission {
     /// Returns whether all records are changes that may delete records. These are accepted on a full disk.
     fn may_free_space(&self) -> bool {
         self.records.iter().all(|record| match Command::of(record) {
-            Command::Topic(op) => !matches!(op, TopicOp::Create { .. } | TopicOp::Cancel { .. }),
+            Command::Topic(op) => !matches!(op, TopicAction::Create { .. } | TopicAction::Cancel { .. }),
             Command::Stream(op) => op.may_free_space(),
             _ => false,
         })
@@ -218,10 +218,11 @@ impl PendingBatch {
             .all(|(_, submission)| submission.reply.is_closed())
     }
 
-    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock.
-    fn encode(&mut self, clock_ms: u64) -> Bytes {
+    /// Encodes the records and removes them from this batch. `clock_ms` is the time of the replicated clock, and `format` the
+    /// applied log format, which every member reads. A batch that crosses a switch keeps the older encoding.
+    fn encode(&mut self, clock_ms: u64, format: u32) -> Bytes {
         let records = std::mem::take(&mut self.records);
-        Batch { clock_ms, records }.encode()
+        Batch { clock_ms, records }.encode_for(format)
     }
 
     /// Sends the same result to all submitters.
@@ -373,7 +374,7 @@ mod tests {
         assert_eq!(batch.records, [false, false].map(record));
         let [first, last] = [1, 2].map(|offset| PublishOutcome::Duplicate { offset });
         batch.finish_each(vec![first, last], PublishResult::Committed);
-        let refused = PublishOutcome::NeedsFormat2;
+        let refused = PublishOutcome::NeedsFormat(2);
         assert_eq!(
             result.try_recv(),
             Ok(PublishResult::Committed(vec![first, refused, refused, last]))
@@ -394,7 +395,7 @@ mod tests {
             batch.add(submission);
             results.push(result);
         }
-        let bytes = batch.encode(0).len();
+        let bytes = batch.encode(0, 1).len();
         assert!((BATCH_BYTES..2 * BATCH_BYTES).contains(&bytes), "{bytes}");
     }
 }

@@ -35,6 +35,7 @@ mod request;
 mod restore;
 mod runtime;
 mod screen;
+mod settings;
 mod status;
 mod sub;
 mod switch_format;

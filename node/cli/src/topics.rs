@@ -4,7 +4,6 @@ mod action;
 pub(crate) mod cancel;
 mod change;
 mod delayed;
-mod settings;
 mod show;
 
 use anyhow::bail;

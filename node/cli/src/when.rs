@@ -8,6 +8,8 @@ use wiber_protocol::{line::parse_seconds, quantity};
 const NO_TIME: &str = "expected a time such as '2026-11-27 14:38:30' (year first; local, or with Z or +01:00), 14:38, \
                        yesterday, Unix seconds or milliseconds, or a time span before now such as 10m";
 
+pub(crate) const NO_SPAN: &str = "expected a time span with its unit, such as 500ms, 30s, 1h30m or 7d";
+
 const NO_DUE_TIME: &str = "expected a time such as '2026-11-27 14:38' (year first; local, or with Z or +01:00), 14:38, \
                            'tomorrow 9:00' or Unix seconds; for a time span, use --delay";
 /// September 2001. A smaller number, as in `--at 9`, was not meant as a Unix time.
@@ -33,7 +35,7 @@ pub(crate) fn time_span(text: &str) -> Result<Duration, &'static str> {
 /// not mean ten seconds.
 pub(crate) fn span_ms(text: &str) -> Result<u64, &'static str> {
     let ms = quantity::time_span(text).and_then(|span| span.as_nanos().div_ceil(1_000_000).try_into().ok());
-    ms.ok_or("expected a time span with its unit, such as 500ms, 30s, 1h30m or 7d")
+    ms.ok_or(NO_SPAN)
 }
 
 /// Parses the time of a delivery. Returns microseconds since the Unix epoch.

@@ -85,7 +85,8 @@ pub use wiber_protocol::{
         SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
     record::Delay,
-    topic_op::{Discard, Setting, TopicOp, TopicSettings},
+    settings::{GroupPolicy, TopicChanges, TopicPolicy},
+    topic_op::{Discard, Setting, TopicAction, TopicOp, TopicSettings},
     work::{DelayedRecord, GroupChanges, GroupConfig, Letters, OnExhausted, Order, Settled},
 };
 #[cfg(feature = "tls")]

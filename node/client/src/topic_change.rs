@@ -8,7 +8,7 @@ use tokio::time::Instant;
 use wiber_protocol::line::{Command, Reply, TopicCommand};
 
 use crate::{
-    Client, DEFAULT_PUBLISH_DEADLINE, Inner, Setting, TopicOp, TopicSettings,
+    Client, DEFAULT_PUBLISH_DEADLINE, Inner, Setting, TopicAction, TopicOp, TopicSettings,
     attempts::{GaveUp, Outcome, Repeat},
     link::Answer,
     refusal::explained,
@@ -18,17 +18,17 @@ use crate::{
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicChange {
     topic: String,
-    op: TopicOp,
+    op: TopicAction,
     id: Option<String>,
     deadline: Duration,
 }
 
 impl TopicChange {
-    /// Creates a change that gets a new id each time it is passed to the client.
-    pub fn new(topic: impl Into<String>, op: TopicOp) -> Self {
+    /// Creates a change that gets a new id each time it is passed to the client. `op` is a [`TopicOp`] or a [`TopicAction`].
+    pub fn new(topic: impl Into<String>, op: impl Into<TopicAction>) -> Self {
         Self {
             topic: topic.into(),
-            op,
+            op: op.into(),
             id: None,
             deadline: DEFAULT_PUBLISH_DEADLINE,
         }

@@ -5,7 +5,7 @@
 //!
 //! ```text
 //!  0  magic            8 bytes "WIBERBAK"
-//!  8  version u32      1, or 2 for a log in format 3, so that older programs refuse it
+//!  8  version u32      the log format minus 1, but at least 1, so that older programs refuse it
 //! 12  snapshot_len u32 0 if retention has not deleted anything
 //! 16  cluster u128     the cluster that the backup was made of
 //! 32  made_at_us i64   by the node's clock, since the Unix epoch
@@ -36,7 +36,7 @@ use wiber_state::Snapshot;
 use wiber_storage::MAX_ENTRY_BYTES;
 
 const MAGIC: &[u8; 8] = b"WIBERBAK";
-const VERSION: u32 = 2;
+const VERSION: u32 = wiber_protocol::upkeep::NEWEST_LOG_FORMAT - 1;
 const HEADER_BYTES: usize = 64;
 const END_MAGIC: u32 = u32::from_le_bytes(*b"WEND");
 const END_BYTES: usize = 16;
@@ -97,7 +97,7 @@ impl Encoder {
             .to_le_bytes();
         let mut out = BytesMut::with_capacity(HEADER_BYTES + snapshot.len());
         out.put_slice(MAGIC);
-        out.put_u32_le(if log_format >= 3 { VERSION } else { 1 });
+        out.put_u32_le(log_format.max(2) - 1);
         out.put_slice(&snapshot_len[..4]);
         out.put_u128_le(cluster_id.0);
         out.put_i64_le(made_at_us);

@@ -2,9 +2,14 @@
 
 use wiber_protocol::{
     entry::{Entry, EntryKind},
-    upkeep::Upkeep,
+    upkeep::{NEWEST_LOG_FORMAT, Upkeep},
 };
-use wiber_storage::Log;
+use wiber_storage::{Log, NEWEST_VERSION};
+
+const _: () = assert!(
+    NEWEST_VERSION == NEWEST_LOG_FORMAT,
+    "set `NEWEST_VERSION` in node/storage/src/format.rs to the newest log format"
+);
 
 /// Raises the version of the log's files if `entry` needs a newer format. If that fails, the append of the entry fails with
 /// the same error.

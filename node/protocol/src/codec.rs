@@ -126,6 +126,14 @@ impl Reader {
         }
     }
 
+    /// Reads a byte that is a position in `all`, such as the variants of an enum without fields.
+    pub fn variant<T: Copy>(&mut self, what: &'static str, all: &[T]) -> Result<T, DecodeError> {
+        let tag = self.u8(what)?;
+        all.get(usize::from(tag))
+            .copied()
+            .ok_or(DecodeError::unknown(what, tag))
+    }
+
     /// Reads an unsigned LEB128 integer of at most 64 bits.
     #[inline]
     pub fn varint(&mut self, what: &'static str) -> Result<u64, DecodeError> {

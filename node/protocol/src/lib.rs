@@ -29,6 +29,7 @@ pub mod quantity;
 pub mod record;
 pub mod reorder;
 pub mod rpc;
+pub mod settings;
 pub mod status;
 pub mod stream_op;
 pub mod text;

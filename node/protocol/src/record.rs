@@ -33,7 +33,6 @@ pub use self::skim::{Head, Skimmed};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
-    stream_op::StreamOp,
 };
 
 const VERSION: u8 = 1;
@@ -121,14 +120,7 @@ impl Record {
 
     /// Returns the oldest log format that can store the record.
     pub fn log_format(&self) -> u32 {
-        let Some(extras) = &self.extras else { return 1 };
-        let has_rules = extras.stream_op.as_deref().is_some_and(StreamOp::needs_format_3);
-        let has_long_key = extras.key.as_ref().is_some_and(|key| key.len() > MAX_KEY_BYTES);
-        if has_rules || has_long_key || extras.timing().is_some() || extras.work_op.is_some() {
-            3
-        } else {
-            2
-        }
+        self.extras.as_deref().map_or(1, Extras::log_format)
     }
 
     /// Returns false if the record only changes a consumer group or a topic. Such a record has no offset, and readers
@@ -152,7 +144,13 @@ pub struct Batch {
 }
 
 impl Batch {
+    /// Encodes each record in its oldest log format.
     pub fn encode(&self) -> Bytes {
+        self.encode_for(0)
+    }
+
+    /// Encodes the records for a log that has at least this format.
+    pub fn encode_for(&self, format: u32) -> Bytes {
         let mut names = Names::default();
         let mut size = 64;
         let mut refs = Vec::with_capacity(self.records.len());
@@ -175,7 +173,7 @@ impl Batch {
         put_varint(&mut out, self.records.len() as u64);
         let mut extras = BytesMut::new();
         for (record, (topic, node)) in self.records.iter().zip(refs) {
-            put_record(&mut out, record, topic, node, &mut extras);
+            put_record(&mut out, record, topic, node, &mut extras, format);
         }
         out.freeze()
     }

@@ -22,9 +22,9 @@ use bytes::{BufMut, Bytes, BytesMut};
 
 pub use body::{
     AppendReply, AppendRequest, EntriesReply, FormedCluster, ForwardReply, ForwardRequest, Hello,
-    HistoryReply, HistoryRequest, JoinReply, JoinRequest, LogMark, MAX_LOG_MARKS, ProbeReply, ProbeRequest,
-    PublishOutcome, ReadIndexReply, Request, Response, SnapshotChunk, TransferReply, TransferRequest,
-    VoteReply, VoteRequest,
+    HistoryReply, HistoryRequest, JoinReply, JoinRequest, LogMark, MAX_LOG_MARKS, MaxFormat, ProbeReply,
+    ProbeRequest, PublishOutcome, ReadIndexReply, Request, Response, SnapshotChunk, TransferReply,
+    TransferRequest, VoteReply, VoteRequest,
 };
 
 use crate::{

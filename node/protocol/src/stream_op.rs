@@ -14,7 +14,12 @@ use bytes::Bytes;
 #[doc(hidden)]
 pub use self::timing::LeaderTaskKind as DutyKind;
 pub use self::timing::{Fulfilment, LeaderTaskKind, Life, Timing};
-use crate::{pattern::Pattern, topic_op::TopicSettings};
+use crate::{
+    pattern::Pattern,
+    settings::GroupPolicy,
+    topic_op::TopicSettings,
+    work::{OnExhausted, Order},
+};
 
 /// What a stream has in addition to the settings of its topic.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -63,15 +68,17 @@ pub enum AckPolicy {
     Explicit,
 }
 
-/// The settings of a consumer.
+/// The definition of a group or a NATS consumer.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ConsumerDefinition {
-    /// The subjects to deliver. An empty list stands for all subjects.
+    /// What groups and NATS consumers have in common. In a NATS consumer, `max_deliveries` is 0 for no limit.
+    pub settings: GroupPolicy,
+    /// The subjects to deliver, or the parsed `keys` of a group. An empty list stands for all subjects.
     pub filters: Vec<Pattern>,
     pub ack_policy: AckPolicy,
-    /// The acknowledgement timeout of each delivery attempt. The last one also applies to all later attempts.
-    pub ack_timeouts_ms: Vec<u64>,
-    pub max_deliveries: Option<u64>,
+    /// The acknowledgement timeouts of the second and further delivery attempts, if they differ from the first. The last
+    /// one repeats.
+    pub later_timeouts_ms: Vec<u64>,
     /// No new message is delivered while this many are not acknowledged.
     pub max_pending: u64,
     /// The consumer is deleted when nobody has used it for this long.
@@ -83,17 +90,11 @@ pub struct ConsumerDefinition {
     pub config: String,
 }
 
-/// The settings of a consumer that need log format 3, unless all have their defaults.
+/// The parts of a definition that need log format 3, unless all have their defaults.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct WorkRules {
-    /// Whether at most one record of a key is pending.
-    pub by_key: bool,
     /// Whether an exhausted or rejected record is copied to the dead-letter topic.
     pub has_dead_letters: bool,
-    /// Whether a dead letter keeps its key locked.
-    pub holds: bool,
-    /// The delay after each nack that names none. The last one repeats.
-    pub backoff_ms: Vec<u64>,
     /// The consumer is paused for this long after its definition, and counts as used meanwhile.
     pub pause_ms: u64,
     /// The percentage of acknowledgements that cause an advisory.
@@ -245,15 +246,46 @@ impl StreamDefinition {
     }
 }
 
+impl ConsumerDefinition {
+    /// Returns the acknowledgement timeout of each delivery attempt. The last one also applies to all later attempts.
+    pub fn ack_timeouts_ms(&self) -> impl Iterator<Item = u64> {
+        std::iter::once(self.settings.ack_timeout_ms).chain(self.later_timeouts_ms.iter().copied())
+    }
+
+    pub fn max_deliveries(&self) -> Option<u64> {
+        Some(self.settings.max_deliveries).filter(|max| *max > 0)
+    }
+
+    /// Returns whether at most one record of a key is pending.
+    pub fn by_key(&self) -> bool {
+        self.settings.order == Order::Key
+    }
+
+    /// Returns whether a dead letter keeps its key locked.
+    pub fn holds(&self) -> bool {
+        self.settings.on_exhausted == OnExhausted::Hold
+    }
+
+    fn log_format(&self) -> u32 {
+        let has_rules = self.rules != WorkRules::default()
+            || self.by_key()
+            || self.holds()
+            || !self.settings.backoff_ms.is_empty();
+        self.settings
+            .chosen()
+            .log_format()
+            .max(if has_rules { 3 } else { 2 })
+    }
+}
+
 impl StreamOp {
-    pub(crate) fn needs_format_3(&self) -> bool {
+    /// Returns the oldest log format that can store the change.
+    pub(crate) fn log_format(&self) -> u32 {
         match self {
-            Self::Define { definition, .. } => definition.rules != StreamRules::default(),
-            Self::Consumer(_, ConsumerOp::Define { definition, .. }) => {
-                definition.rules != WorkRules::default()
-            }
-            Self::Tick | Self::Consumer(_, ConsumerOp::Terminate { .. } | ConsumerOp::Reset { .. }) => true,
-            _ => false,
+            Self::Define { definition, .. } if definition.rules != StreamRules::default() => 3,
+            Self::Consumer(_, ConsumerOp::Define { definition, .. }) => definition.log_format(),
+            Self::Tick | Self::Consumer(_, ConsumerOp::Terminate { .. } | ConsumerOp::Reset { .. }) => 3,
+            _ => 2,
         }
     }
 

@@ -5,6 +5,7 @@
 //! upkeep = step: u8 · by step:
 //!          limits, format 3
 //!                          topics: varint · tracked_records: varint · delayed_records: varint
+//!          later format    format: u8 · limits
 //!          expire, cut     last_index: varint
 //!          erase           nothing
 //!          chunk           first_index: varint · last_index: varint · count: varint · { place }* · batch
@@ -12,10 +13,12 @@
 //! ```
 //! In the batch of a chunk, each record has its final Lamport time.
 
+use std::ffi::OsString;
+
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::{
-    codec::{DecodeError, Reader, put_varint},
+    codec::{DecodeError, Reader, put_varint, put_varints},
     entry::{Entry, EntryKind},
     record::{Batch, Origin, Record, Skimmed},
 };
@@ -26,9 +29,27 @@ const CHUNK: u8 = 2;
 const CUT: u8 = 3;
 const FORMAT_3: u8 = 4;
 const ERASE: u8 = 5;
+const LATER_FORMAT: u8 = 6;
 
 /// The log format of new clusters.
-pub const NEWEST_LOG_FORMAT: u32 = 3;
+pub const NEWEST_LOG_FORMAT: u32 = crate::settings::newest_format();
+/// The environment variable with which a node keeps its cluster from switching beyond a log format.
+pub const PIN_VARIABLE: &str = "WIBER_MAX_LOG_FORMAT";
+
+/// A value of [`PIN_VARIABLE`] that is no log format.
+#[derive(Debug, thiserror::Error)]
+#[error("{PIN_VARIABLE} must be the number of a log format, such as 3, not `{0}`")]
+pub struct BadPin(String);
+
+/// Parses the value of [`PIN_VARIABLE`]. An empty value pins nothing.
+pub fn parse_pin(value: Option<OsString>) -> Result<Option<u32>, BadPin> {
+    let text = value.unwrap_or_default().to_string_lossy().into_owned();
+    match text.parse() {
+        Ok(format @ 1..) => Ok(Some(format)),
+        _ if text.is_empty() => Ok(None),
+        _ => Err(BadPin(text)),
+    }
+}
 
 /// The limits of a cluster. They are in the log, so that nodes of all versions refuse the same records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -44,8 +65,8 @@ pub struct ClusterLimits {
 pub enum Upkeep {
     /// Sets the limits. The first such entry switches the log to format 2.
     Limits(ClusterLimits),
-    /// Sets the limits, and switches the log to format 3.
-    Format3(ClusterLimits),
+    /// Sets the limits, and switches the log to this format, which is at least 3.
+    Format(u32, ClusterLimits),
     /// Deletes the records of topics without settings that were first written up to this log entry, which is the end of
     /// an index segment.
     Expire {
@@ -122,8 +143,11 @@ impl Upkeep {
                 out.put_u8(LIMITS);
                 limits.put(&mut out);
             }
-            Self::Format3(limits) => {
-                out.put_u8(FORMAT_3);
+            Self::Format(format, limits) => {
+                match format {
+                    3 => out.put_u8(FORMAT_3),
+                    later => put_varints(&mut out, &[LATER_FORMAT.into(), later.into()]),
+                }
                 limits.put(&mut out);
             }
             Self::Expire { last_index } => {
@@ -147,7 +171,8 @@ impl Upkeep {
         let mut reader = Reader::new(payload);
         let step = match reader.u8("upkeep step")? {
             LIMITS => Self::Limits(ClusterLimits::read(&mut reader)?),
-            FORMAT_3 => Self::Format3(ClusterLimits::read(&mut reader)?),
+            FORMAT_3 => Self::Format(3, ClusterLimits::read(&mut reader)?),
+            LATER_FORMAT => Self::Format(read_format(&mut reader)?, ClusterLimits::read(&mut reader)?),
             EXPIRE => Self::Expire {
                 last_index: reader.varint("expiry index")?,
             },
@@ -164,10 +189,10 @@ impl Upkeep {
 
     /// Returns the oldest log format that has this encoded decision.
     pub fn log_format(payload: &[u8]) -> u32 {
-        if matches!(payload, [FORMAT_3 | ERASE, ..]) {
-            3
-        } else {
-            2
+        match payload {
+            [LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
+            [FORMAT_3 | ERASE, ..] => 3,
+            _ => 2,
         }
     }
 
@@ -178,6 +203,14 @@ impl Upkeep {
     /// Returns whether an encoded decision is a [`Chunk`], without decoding it.
     pub fn is_chunk(payload: &[u8]) -> bool {
         payload.first() == Some(&CHUNK)
+    }
+}
+
+/// Reads the number of a log format after 3. Fails if this program does not know the format.
+pub fn read_format(reader: &mut Reader) -> Result<u32, DecodeError> {
+    match reader.u8("log format")?.into() {
+        format @ 4..=NEWEST_LOG_FORMAT => Ok(format),
+        other => Err(DecodeError::unknown("log format", other)),
     }
 }
 

@@ -3,9 +3,13 @@
 use std::{
     fmt,
     ops::{Range, RangeInclusive},
+    str::FromStr,
 };
 
 use serde::{Deserialize, Serialize};
+
+use crate::line::LineError;
+pub use crate::settings::{GroupChanges, GroupConfig};
 
 /// The allowed acknowledgement timeouts in milliseconds.
 pub const ACK_TIMEOUT_MS: RangeInclusive<u64> = 100..=86_400_000;
@@ -54,57 +58,31 @@ pub enum OnExhausted {
     Hold,
 }
 
-impl fmt::Display for Order {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::None => "none",
-            Self::Key => "key",
-        })
-    }
+/// Gives an enum the words that it has in JSON.
+macro_rules! words {
+    ($type:ty, $refusal:literal) => {
+        impl $type {
+            pub(crate) const REFUSAL: &str = $refusal;
+        }
+
+        impl fmt::Display for $type {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(serde_json::json!(self).as_str().ok_or(fmt::Error)?)
+            }
+        }
+
+        impl FromStr for $type {
+            type Err = LineError;
+
+            fn from_str(word: &str) -> Result<Self, LineError> {
+                serde_json::from_value(word.into()).map_err(|_| LineError::Usage($refusal))
+            }
+        }
+    };
 }
 
-impl fmt::Display for OnExhausted {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Self::DeadLetter => "dead_letter",
-            Self::Hold => "hold",
-        })
-    }
-}
-
-/// New settings for a group. `None` keeps a setting, or gives a new group the default.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
-#[non_exhaustive]
-pub struct GroupChanges {
-    pub ack_timeout_ms: Option<u64>,
-    pub max_deliveries: Option<u64>,
-    /// The delays after the first, the second and further nacks. The last one repeats.
-    pub backoff_ms: Option<Vec<u64>>,
-    pub order: Option<Order>,
-    pub on_exhausted: Option<OnExhausted>,
-    /// A pattern of the keys to deliver. `>` stands for all records, also those without a key.
-    pub keys: Option<String>,
-}
-
-/// The settings of a consumer group.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[non_exhaustive]
-pub struct GroupConfig {
-    pub topic: String,
-    pub group: String,
-    /// Whether this request has created the group. An existing group ignores the requested start.
-    pub created: bool,
-    /// The lowest offset that is not acknowledged.
-    pub next_offset: u64,
-    pub ack_timeout_ms: u64,
-    pub max_deliveries: u64,
-    pub backoff_ms: Vec<u64>,
-    pub order: Order,
-    pub on_exhausted: OnExhausted,
-    /// The pattern of the keys that the group delivers. `null` stands for all records.
-    pub keys: Option<String>,
-}
+words!(Order, "the order is key or none");
+words!(OnExhausted, "on_exhausted is dead_letter or hold");
 
 /// The dead letters that a redrive or a drop concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]

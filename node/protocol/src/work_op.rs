@@ -1,4 +1,4 @@
-//! Changes to consumer groups in log format 3. Each is a record in the group's topic.
+//! Changes to consumer groups from log format 3 on. Each is a record in the group's topic.
 //!
 //! A *holder* has records of a group: it is a member, or one pull. Its node names it by a random *token*.
 
@@ -147,6 +147,14 @@ pub enum Expiry {
 }
 
 impl WorkOp {
+    /// Returns the oldest log format that can store the change.
+    pub(crate) fn log_format(&self) -> u32 {
+        match &self.action {
+            WorkAction::Define { changes, .. } => changes.values().log_format().max(3),
+            _ => 3,
+        }
+    }
+
     /// Returns the receipt and the verdict of an answer.
     pub fn answer(&self) -> Option<(Receipt, &Verdict)> {
         match &self.action {

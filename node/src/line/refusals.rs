@@ -112,7 +112,9 @@ pub(super) fn group_change(
             let max = session.max_groups();
             Reply::TooManyGroups { max }.write(out);
         }
-        PublishOutcome::NeedsFormat3 => WorkRefusal::NeedsUpgrade.write(session.format_refusal(3), out),
+        PublishOutcome::NeedsFormat(format) => {
+            WorkRefusal::NeedsUpgrade.write(session.format_refusal(format), out)
+        }
         PublishOutcome::Work(WorkOutcome::Expired(expiry)) => WorkRefusal::ReceiptExpired.write(expiry, out),
         PublishOutcome::Work(WorkOutcome::HoldNeedsOrder) => {
             WorkRefusal::BadSettings.write(HOLD_NEEDS_ORDER, out)

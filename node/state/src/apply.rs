@@ -177,8 +177,8 @@ impl State {
     }
 
     fn change_work(&mut self, origin: Origin, record: &Record, op: &WorkOp) -> PublishOutcome {
-        if !self.format.at_least(3) {
-            return PublishOutcome::NeedsFormat3;
+        if let Some(refusal) = crate::format_refusal(record, self.format.number) {
+            return refusal;
         }
         let (key, env) = (
             Key::listed(record.topic.clone(), &op.group),

@@ -12,7 +12,7 @@ use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
     ids::LogId,
     membership::Membership,
-    upkeep::ClusterLimits,
+    upkeep::{ClusterLimits, read_format},
 };
 
 const VERSION: u8 = 4;
@@ -20,6 +20,8 @@ const VERSION: u8 = 4;
 const VERSION_WITH_STREAMS: u8 = 6;
 /// The version in log format 3. It ends with the streams and the sweeps.
 const VERSION_WITH_SWEEPS: u8 = 7;
+/// The version in later log formats. It ends like that of format 3, and then has the number of the format.
+const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
 
@@ -34,7 +36,8 @@ pub struct Checkpoint {
     pub record_count: u64,
     pub cut_entry: Option<u64>,
     pub erase_index: Option<u64>,
-    pub format_2: Option<ClusterLimits>,
+    /// `None` in log format 1.
+    pub format: Option<(u32, ClusterLimits)>,
     /// See [`super::Chunks::uncleaned`].
     pub uncleaned: u64,
     pub copied_bytes: u64,
@@ -49,6 +52,10 @@ pub struct Checkpoint {
 }
 
 impl Checkpoint {
+    pub fn log_format(&self) -> u32 {
+        self.format.map_or(1, |(number, _)| number)
+    }
+
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(256);
         self.put(&mut out, None);
@@ -59,6 +66,7 @@ impl Checkpoint {
     pub(super) fn put(&self, out: &mut BytesMut, ends: Option<&[TopicEnd]>) {
         let version = match ends {
             Some(_) => VERSION_WITH_ENDS,
+            None if self.log_format() > 3 => VERSION_WITH_FORMAT,
             None if self.sweeps.is_some() => VERSION_WITH_SWEEPS,
             None if self.streams.streams_revision > 0 => VERSION_WITH_STREAMS,
             None => VERSION,
@@ -82,8 +90,8 @@ impl Checkpoint {
             put_option(out, self.cut_entry);
             put_varint(out, self.uncleaned);
             put_varint(out, self.copied_bytes);
-            out.put_u8(u8::from(self.format_2.is_some()));
-            if let Some(limits) = self.format_2 {
+            out.put_u8(u8::from(self.format.is_some()));
+            if let Some((_, limits)) = self.format {
                 limits.put(out);
             }
         }
@@ -97,6 +105,9 @@ impl Checkpoint {
             self.streams.put_rest(out);
             put_option(out, self.erase_index);
         }
+        if version == VERSION_WITH_FORMAT {
+            put_varint(out, self.log_format().into());
+        }
     }
 
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
@@ -108,18 +119,11 @@ impl Checkpoint {
 
     pub(super) fn read(reader: &mut Reader) -> Result<(Self, Option<Vec<TopicEnd>>), DecodeError> {
         let version = reader.u8("checkpoint version")?;
-        if ![
-            VERSION,
-            VERSION_WITH_ENDS,
-            VERSION_WITH_STREAMS,
-            VERSION_WITH_SWEEPS,
-        ]
-        .contains(&version)
-        {
-            return Err(DecodeError::Unknown {
-                what: "checkpoint version",
-                found: u64::from(version),
-            });
+        if !matches!(
+            version,
+            VERSION_WITH_ENDS | VERSION | VERSION_WITH_STREAMS..=VERSION_WITH_FORMAT
+        ) {
+            return Err(DecodeError::unknown("checkpoint version", version));
         }
         let applied = read_log_id(reader, "applied position")?;
         let set_by = read_log_id(reader, "membership position")?;
@@ -132,7 +136,7 @@ impl Checkpoint {
             record_count: reader.varint("checkpoint records")?,
             ..Self::default()
         };
-        let mut ends = None;
+        let (mut ends, mut number, mut limits) = (None, 2, None);
         if version == VERSION_WITH_ENDS {
             ends = Some(reader.list("checkpoint topics", |reader| {
                 Ok(TopicEnd {
@@ -145,7 +149,7 @@ impl Checkpoint {
             checkpoint.cut_entry = reader.option("cut entry")?;
             checkpoint.uncleaned = reader.varint("first uncleaned entry")?;
             checkpoint.copied_bytes = reader.varint("copied bytes")?;
-            checkpoint.format_2 = reader
+            limits = reader
                 .flag("log format")?
                 .then(|| ClusterLimits::read(reader))
                 .transpose()?;
@@ -155,11 +159,17 @@ impl Checkpoint {
         if version >= VERSION_WITH_STREAMS {
             checkpoint.streams = Streams::read(reader, &mut checkpoint.consumers)?;
         }
-        if version == VERSION_WITH_SWEEPS {
+        if version >= VERSION_WITH_SWEEPS {
             checkpoint.sweeps = Some(Sweeps::read(reader)?);
             checkpoint.streams.read_rest(reader)?;
             checkpoint.erase_index = reader.option("erased entry")?;
+            number = if version == VERSION_WITH_FORMAT {
+                read_format(reader)?
+            } else {
+                3
+            };
         }
+        checkpoint.format = limits.map(|limits| (number, limits));
         Ok((checkpoint, ends))
     }
 }

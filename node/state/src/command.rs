@@ -6,7 +6,7 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::Record,
     stream_op::StreamOp,
-    topic_op::TopicOp,
+    topic_op::TopicAction,
     work_op::WorkOp,
 };
 
@@ -25,7 +25,7 @@ pub enum Command<'a> {
         offset: u64,
     },
     Group(&'a GroupOp),
-    Topic(&'a TopicOp),
+    Topic(&'a TopicAction),
     /// A change of a stream or of one of its consumers.
     Stream(&'a StreamOp),
     Work(&'a WorkOp),

@@ -26,11 +26,8 @@ const EARLIER_MAX_STREAMS: usize = 1_000;
 
 /// Refuses a record that a log in this format cannot store.
 pub fn format_refusal(record: &Record, format: u32) -> Option<PublishOutcome> {
-    match record.log_format() {
-        needed if needed <= format => None,
-        2 => Some(PublishOutcome::NeedsFormat2),
-        _ => Some(PublishOutcome::NeedsFormat3),
-    }
+    let needed = record.log_format();
+    (needed > format).then_some(PublishOutcome::NeedsFormat(needed))
 }
 
 impl State {
@@ -77,16 +74,14 @@ impl State {
 impl Snapshot {
     /// Returns whether the first release cannot read this snapshot.
     pub fn is_format_2(&self) -> bool {
-        self.checkpoint.cut_entry.is_some() || self.checkpoint.format_2.is_some()
+        self.checkpoint.cut_entry.is_some() || self.checkpoint.format.is_some()
     }
 
     /// Returns the oldest log format that has this snapshot.
     pub fn log_format(&self) -> u32 {
-        match (self.checkpoint.sweeps.is_some(), self.is_format_2()) {
-            (true, _) => 3,
-            (false, true) => 2,
-            (false, false) => 1,
-        }
+        self.checkpoint
+            .log_format()
+            .max(if self.is_format_2() { 2 } else { 1 })
     }
 }
 

@@ -6,7 +6,7 @@
 //! topics = { name bytes · is_known flag · [topic] }*      sorted by name
 //! ```
 //!
-//! Only log format 3 has the part in brackets. The byte 2 announces it, where the flag of `expired` would be.
+//! The part in brackets needs log format 3. The byte 2 announces it, where the flag of `expired` would be.
 
 use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
@@ -58,10 +58,11 @@ impl Delta {
             + consumers
     }
 
-    pub fn put(&self, out: &mut BytesMut) {
+    /// Writes the delta for a checkpoint in this log format.
+    pub fn put(&self, out: &mut BytesMut, format: u32) {
         if !(self.consumers.is_empty() && self.leader_tasks.is_empty() && self.long_ids.is_empty()) {
             out.put_u8(WITH_CONSUMERS);
-            consumers::put_changes(out, &self.consumers);
+            consumers::put_changes(out, &self.consumers, format);
             LeaderTasks::put_changes(out, &self.leader_tasks);
             LongIds::put_changes(out, &self.long_ids);
         }

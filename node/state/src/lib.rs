@@ -193,12 +193,12 @@ impl State {
                 self.upkeep.expire_and_cut(cut.last_index, &mut self.index);
             }
             Change::Upkeep(Upkeep::Limits(limits)) => self.format.raise(2, *limits),
-            Change::Upkeep(Upkeep::Format3(limits)) => {
+            Change::Upkeep(Upkeep::Format(number, limits)) => {
                 if !self.format.at_least(3) {
                     let groups = std::mem::take(&mut self.groups);
                     self.consumers.convert(&groups, self.now().with(&self.topics));
                 }
-                self.format.raise(3, *limits);
+                self.format.raise(*number, *limits);
             }
             Change::Upkeep(step) => {
                 self.upkeep

@@ -63,6 +63,8 @@ pub enum Mutant {
     FinishNotFenced,
     /// A checkpoint omits the history of a group.
     HistoryNotInCheckpoint,
+    /// A checkpoint omits one of a group's tagged settings.
+    SettingNotInCheckpoint,
     /// The records of a member that leaves count as done.
     LeaveLosesRecords,
     /// An acknowledgement does not restart the deadlines of its holder's later records.

@@ -39,16 +39,14 @@ impl State {
         } = snapshot;
         let mut sum = Sum::of(&deltas, checkpoint.cut.map(|cut| cut.index))?;
         drop(deltas);
-        let is_format_3 = checkpoint.sweeps.is_some();
-        let consumers = if is_format_3 {
+        let format = checkpoint
+            .format
+            .map_or_else(Format::default, |(number, limits)| Format { number, limits });
+        let consumers = if format.at_least(3) {
             std::mem::take(&mut sum.consumers)
         } else {
             Journaled::replay(checkpoint.consumers.iter())
         };
-        let mut format = Format::default();
-        if let Some(limits) = checkpoint.format_2 {
-            format.raise(if is_format_3 { 3 } else { 2 }, limits);
-        }
         let topics = std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
         // The files of the first release lack this. In format 1, the log is cleaned exactly as far as it is expired.
         let uncleaned = if format.at_least(2) {
@@ -174,7 +172,9 @@ impl State {
             record_count: self.record_count,
             cut_entry: self.upkeep.cut_entry,
             erase_index: self.upkeep.erase_index,
-            format_2: self.is_format_2().then_some(self.format.limits),
+            format: self
+                .is_format_2()
+                .then_some((self.format.number, self.format.limits)),
             uncleaned: self.upkeep.chunks.uncleaned,
             copied_bytes: self.upkeep.copied_bytes,
             producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {

@@ -36,8 +36,8 @@ impl Snapshot {
             self.checkpoint.put(&mut out, None);
             match &*self.deltas {
                 // A single delta still has the names of deleted things, which an erasure must drop.
-                [only] if self.checkpoint.erase_index.is_none() => only.put(&mut out),
-                _ => sum()?.into_delta()?.put(&mut out),
+                [only] if self.checkpoint.erase_index.is_none() => only.put(&mut out, self.log_format()),
+                _ => sum()?.into_delta()?.put(&mut out, self.log_format()),
             }
         } else {
             self.checkpoint.put(&mut out, Some(&sum()?.into_topic_ends()?));

@@ -13,7 +13,7 @@ mod walk;
 
 use std::{collections::VecDeque, ops::Range};
 
-use wiber_protocol::topic_op::{Discard, TopicSettings};
+use wiber_protocol::settings::TopicPolicy;
 
 use self::lookup::CopiedRun;
 pub use self::lookup::SegmentRange;
@@ -24,15 +24,7 @@ pub(super) use self::{
 };
 use super::{Table, extent::Run};
 
-const DEFAULT_SETTINGS: &TopicSettings = &TopicSettings {
-    max_age_ms: None,
-    max_bytes: None,
-    max_records: None,
-    discard: Discard::Old,
-    keep_per_key: None,
-    deny_delete: false,
-    description: String::new(),
-};
+const DEFAULT_SETTINGS: &TopicPolicy = &TopicPolicy::DEFAULT;
 
 /// Records with consecutive offsets that have neither a key nor a time to live. All count as equally large, and as
 /// being as young as the last one.
@@ -79,7 +71,7 @@ pub struct Topic {
 #[derive(Clone, Debug, Default)]
 struct Rare {
     /// `None` for the default.
-    settings: Option<Box<TopicSettings>>,
+    settings: Option<Box<TopicPolicy>>,
     table: Option<Box<Table>>,
     /// Where cleaning has put the records of the spans, oldest first.
     copied: Vec<CopiedRun>,
@@ -111,12 +103,12 @@ impl Topic {
     }
 
     /// Returns the settings. A topic without settings follows the cluster's `retention`.
-    pub fn settings(&self) -> Option<&TopicSettings> {
+    pub fn settings(&self) -> Option<&TopicPolicy> {
         self.has_settings.then(|| self.bounds())
     }
 
     /// Returns the settings, or the default for a topic without settings.
-    pub(super) fn bounds(&self) -> &TopicSettings {
+    pub(super) fn bounds(&self) -> &TopicPolicy {
         let own = self.rare.as_ref().and_then(|rare| rare.settings.as_deref());
         own.unwrap_or(DEFAULT_SETTINGS)
     }

@@ -10,10 +10,8 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
-    codec::put_bytes,
-    pattern::Pattern,
-    status::STATUS_TOPICS,
-    topic_op::{CONVERSATION_PREFIX, TopicSettings},
+    codec::put_bytes, pattern::Pattern, settings::TopicPolicy, status::STATUS_TOPICS,
+    topic_op::CONVERSATION_PREFIX,
 };
 
 use crate::{
@@ -242,7 +240,7 @@ impl Topics {
             topic.revive();
             // A conversation has settings from its start, so that the cluster's `retention` spares it.
             if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {
-                topic.configure(TopicSettings::default());
+                topic.configure(TopicPolicy::default());
             }
             change(topic)
         })

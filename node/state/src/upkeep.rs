@@ -63,7 +63,7 @@ impl UpkeepState {
             }
             Upkeep::Cut { last_index } => self.cut_log(*last_index, Some(log_index), index),
             // These change the log's format, which is not this part's.
-            Upkeep::Limits(_) | Upkeep::Format3(_) => {}
+            Upkeep::Limits(_) | Upkeep::Format(..) => {}
         }
     }
 

@@ -50,7 +50,7 @@
 //!
 //! slot, 128 bytes at 0 and at 4096 of `vote`, `start` and `committed` (8192 bytes each)
 //!   0  magic u32      "WSLT"
-//!   4  version u32    1; in `start`, 2 or 3 after `Log::raise_version`
+//!   4  version u32    1; in `start`, more after `Log::raise_version`
 //!   8  sequence u64   the valid slot with the higher number is current; odd numbers are written at 4096.
 //!                     After the sync, `vote` and `start` copy the slot to the other place
 //!  16  cluster u128
@@ -103,7 +103,6 @@ mod vote;
 mod writer;
 mod writer_thread;
 
-#[cfg(unix)]
 pub use crate::real_disk::RealDisk;
 pub use crate::{
     api::{Done, LogOptions, LogStats, MAX_VOTE_BYTES, NoObserver, Observer, Recovered},
@@ -118,3 +117,5 @@ pub use crate::{
     shared::{Command, QUEUE_BYTES, QUEUE_COMMANDS, UNFLUSHED_BYTES},
     writer::Writer,
 };
+#[cfg(unix)]
+pub use format::NEWEST_VERSION;

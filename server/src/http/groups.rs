@@ -1,23 +1,19 @@
 //! The routes that create, change, move and delete a group, and redrive or drop its dead letters.
 
 use axum::{Json, extract::State};
-use schemars::JsonSchema;
+use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
 use serde::Serialize;
 use wiber_client::{
-    Consistency, GroupChanges, GroupConfig, GroupSetup, Letters, OnExhausted, Order, ReadFrom, SubscribeStart,
+    Consistency, GroupChanges, GroupConfig, GroupPolicy, GroupSetup, Letters, ReadFrom, SubscribeStart,
 };
-use wiber_protocol::{
-    group_op::GroupSettings,
-    group_report::nats_consumer,
-    work::{ACK_TIMEOUT_MS, MAX_DELIVERIES},
-};
+use wiber_protocol::group_report::nats_consumer;
 
 use super::{body::JsonBody, clients::change_consumer};
 use crate::{
     batch_message::StoredResult,
     messages::CHANGE_TIMEOUT,
     openapi::{Routes, Section},
-    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
+    request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, from_params, settings},
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -94,36 +90,30 @@ struct Settings {
     /// The time of the first record of a new group, in Unix seconds.
     #[schemars(with = "Option<f64>")]
     since: Option<i64>,
-    /// A record without an answer is delivered again after this time. The default is 30,000.
-    #[schemars(range(min = 100, max = 86_400_000))]
-    ack_timeout_ms: Option<u64>,
-    /// After this many attempts, a record becomes a dead letter. The default is 5.
-    #[schemars(range(min = 1, max = 1_000_000))]
-    max_deliveries: Option<u64>,
-    /// Up to 32 delays after the first and further nacks. The last one repeats.
-    backoff_ms: Option<Vec<u64>>,
-    order: Option<Order>,
-    on_exhausted: Option<OnExhausted>,
-    /// Only the records whose keys match this pattern are delivered.
-    keys: Option<String>,
+    #[schemars(flatten, schema_with = "changes_schema")]
+    changes: GroupChanges,
 }
 
-const THENS: [(&str, OnExhausted); 2] = [
-    ("dead_letter", OnExhausted::DeadLetter),
-    ("hold", OnExhausted::Hold),
-];
+fn changes_schema(generator: &mut SchemaGenerator) -> Schema {
+    settings::schema(GroupChanges::json_schema(generator), GroupPolicy::FIELDS)
+}
 
-from_params!(Settings {
-    start: flag(),
-    from: number(),
-    since: seconds(),
-    ack_timeout_ms: number_in(ACK_TIMEOUT_MS) [null GroupSettings::default().ack_timeout_ms],
-    max_deliveries: number_in(MAX_DELIVERIES) [null GroupSettings::default().max_deliveries.into()],
-    backoff_ms: numbers() [null Vec::new()],
-    order: one_of(&[("key", Order::Key), ("none", Order::None)]) [null Order::None],
-    on_exhausted: one_of(&THENS) [null OnExhausted::DeadLetter],
-    keys: text() [null ">".to_owned()],
-} with IS_OPTIONAL);
+impl FromParams for Settings {
+    const NAMES: &'static [&'static str] = &settings::names::<{ 3 + GroupPolicy::FIELDS.len() }>(
+        &["start", "from", "since"],
+        GroupPolicy::FIELDS,
+    );
+    const IS_OPTIONAL: bool = true;
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            start: params.flag("start")?,
+            from: params.number("from")?,
+            since: params.seconds("since")?,
+            changes: (&settings::read(params, GroupPolicy::DEFAULT.all())?).into(),
+        })
+    }
+}
 
 async fn set(
     State(gateway): State<GatewayState>,
@@ -142,11 +132,7 @@ async fn set(
             ));
         }
     };
-    let mut changes = GroupChanges::default();
-    (changes.ack_timeout_ms, changes.max_deliveries) = (settings.ack_timeout_ms, settings.max_deliveries);
-    (changes.backoff_ms, changes.keys) = (settings.backoff_ms, settings.keys);
-    (changes.order, changes.on_exhausted) = (settings.order, settings.on_exhausted);
-    let setup = GroupSetup::from(changes).start(start);
+    let setup = GroupSetup::from(settings.changes).start(start);
     Ok(Json(gateway.messages.group(&topic, &group)?.set(&setup).await?))
 }
 

@@ -1,12 +1,14 @@
 //! The queries and bodies of the requests that change a topic.
 
-use schemars::JsonSchema;
-use wiber_client::{Discard, Setting};
-use wiber_protocol::line::{check_id, check_key};
+use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
+use wiber_protocol::{
+    line::{check_id, check_key},
+    settings::{TopicChanges, TopicPolicy, Values},
+};
 
 use crate::{
     openapi::schemas::MessageId,
-    request::{ApiError, FromParams, Params, from_params},
+    request::{ApiError, FromParams, Params, from_params, settings},
 };
 
 #[derive(JsonSchema)]
@@ -36,64 +38,21 @@ from_params!(CreateQuery {
 /// The settings that a request names. `null` stands for the default.
 #[derive(JsonSchema)]
 pub(super) struct Settings {
-    #[schemars(flatten, with = "SettingsSchema")]
-    pub(super) named: Vec<Setting>,
+    #[schemars(flatten, schema_with = "settings_schema")]
+    pub(super) named: Values,
 }
 
-#[derive(JsonSchema)]
-#[expect(dead_code, reason = "only describes the JSON of `Settings`")]
-struct SettingsSchema {
-    /// Records are deleted at this age, in milliseconds.
-    #[schemars(range(min = 1))]
-    max_age_ms: Option<u64>,
-    /// The limit of the total size of the message bodies.
-    #[schemars(range(min = 1))]
-    max_bytes: Option<u64>,
-    /// The limit of the number of records.
-    #[schemars(range(min = 1))]
-    max_records: Option<u64>,
-    /// At a limit, `old` deletes the oldest records, and `new` refuses the publish. The default is `old`.
-    discard: Option<Discard>,
-    /// Only this many of the newest records of each key are kept.
-    #[schemars(range(min = 1))]
-    keep_per_key: Option<u64>,
-    /// Whether deleting and purging the topic are refused.
-    deny_delete: Option<bool>,
-    /// Any text of up to 1,024 bytes.
-    description: Option<String>,
+fn settings_schema(generator: &mut SchemaGenerator) -> Schema {
+    settings::schema(TopicChanges::json_schema(generator), TopicPolicy::FIELDS)
 }
 
 impl FromParams for Settings {
-    const NAMES: &'static [&'static str] = &[
-        "max_age_ms",
-        "max_bytes",
-        "max_records",
-        "discard",
-        "keep_per_key",
-        "deny_delete",
-        "description",
-    ];
+    const NAMES: &'static [&'static str] =
+        &settings::names::<{ TopicPolicy::FIELDS.len() }>(&[], TopicPolicy::FIELDS);
     const IS_OPTIONAL: bool = true;
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
-        let bound = |name| params.number_in(name, 1..=u64::MAX);
-        let discard = params.one_of("discard", &[("old", Discard::Old), ("new", Discard::New)])?;
-        // In the order of `NAMES`.
-        let all = [
-            Setting::MaxAgeMs(bound("max_age_ms")?),
-            Setting::MaxBytes(bound("max_bytes")?),
-            Setting::MaxRecords(bound("max_records")?),
-            Setting::Discard(discard.unwrap_or_default()),
-            Setting::KeepPerKey(bound("keep_per_key")?),
-            Setting::DenyDelete(params.flag("deny_delete")?),
-            Setting::Description(params.text("description")?.unwrap_or_default()),
-        ];
-        let named = Self::NAMES
-            .iter()
-            .zip(all)
-            .filter_map(|(name, setting)| params.has(name).then_some(setting))
-            .collect();
-        Ok(Self { named })
+        settings::read(params, TopicPolicy::DEFAULT.all()).map(|named| Self { named })
     }
 }
 

@@ -3,7 +3,7 @@
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{TopicChange, TopicDetails, TopicOp};
+use wiber_client::{TopicAction, TopicChange, TopicDetails, TopicPolicy};
 use wiber_protocol::line::check_topic;
 
 use super::{
@@ -63,15 +63,15 @@ pub(super) async fn find(gateway: &GatewayState, name: &str) -> Result<TopicDeta
 pub(super) async fn change(
     gateway: &GatewayState,
     topic: String,
-    op: TopicOp,
+    op: TopicAction,
     id: Option<String>,
 ) -> Result<TopicChanged, ApiError> {
     let action = match op {
-        TopicOp::Create { .. } => "created",
-        TopicOp::Set(_) => "set",
-        TopicOp::Purge { .. } => "purged",
-        TopicOp::Delete => "deleted",
-        TopicOp::Cancel { .. } => "cancelled",
+        TopicAction::Create { .. } => "created",
+        TopicAction::Set(_) => "set",
+        TopicAction::Purge { .. } => "purged",
+        TopicAction::Delete => "deleted",
+        TopicAction::Cancel { .. } => "cancelled",
     };
     let client = gateway.messages.running_client()?;
     let id = id.unwrap_or_else(|| client.make_id());
@@ -101,8 +101,8 @@ async fn create(
     QueryOf(query): QueryOf<CreateQuery>,
     JsonBody(Settings { named }): JsonBody<Settings>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    let op = TopicOp::Create {
-        settings: named.into_iter().collect(),
+    let op = TopicAction::Create {
+        settings: TopicPolicy::DEFAULT.with(&named),
         from_one: query.from_one,
     };
     change(&gateway, topic, op, query.id).await.map(Json)
@@ -114,12 +114,14 @@ async fn set(
     QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
     JsonBody(Settings { named }): JsonBody<Settings>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    if named.is_empty() {
+    if named.0.is_empty() {
         return Err(ApiError::invalid(
             r#"The body needs at least one setting, such as {"max_records":1000}."#,
         ));
     }
-    change(&gateway, topic, TopicOp::Set(named), id).await.map(Json)
+    change(&gateway, topic, TopicAction::Set(named), id)
+        .await
+        .map(Json)
 }
 
 async fn delete(
@@ -127,7 +129,7 @@ async fn delete(
     PathOf(topic): PathOf<String>,
     QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    change(&gateway, topic, TopicOp::Delete, id).await.map(Json)
+    change(&gateway, topic, TopicAction::Delete, id).await.map(Json)
 }
 
 async fn purge(
@@ -136,7 +138,7 @@ async fn purge(
     QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
     JsonBody(Purge { before, key }): JsonBody<Purge>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    change(&gateway, topic, TopicOp::Purge { before, key }, id)
+    change(&gateway, topic, TopicAction::Purge { before, key }, id)
         .await
         .map(Json)
 }
@@ -146,7 +148,7 @@ async fn cancel(
     PathOf((topic, message_id)): PathOf<(String, String)>,
     QueryOf(ChangeQuery { id }): QueryOf<ChangeQuery>,
 ) -> Result<Json<TopicChanged>, ApiError> {
-    change(&gateway, topic, TopicOp::Cancel { id: message_id }, id)
+    change(&gateway, topic, TopicAction::Cancel { id: message_id }, id)
         .await
         .map(Json)
 }

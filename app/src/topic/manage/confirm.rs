@@ -2,16 +2,15 @@
 
 use leptos::{ev::SubmitEvent, html::Dialog, prelude::*, task::spawn_local};
 use serde::Deserialize;
-use wiber_api::words::{counted, grouped};
+use wiber_api::words::counted;
 use wiber_protocol::{
     line::TopicDetails,
-    topic_op::{Discard, TopicSettings},
+    settings::{Field, Kind, TopicPolicy, Value, Values},
 };
 
 use super::{
     Change,
     plan::{self, Plan},
-    values::{exact_size, exact_span, parse_count, parse_size, parse_span},
 };
 use crate::{
     reactive::memo,
@@ -21,6 +20,7 @@ use crate::{
         controls::{button, checkbox, field, note, only_if, text},
         state::Topic,
     },
+    ui::values::{label, parse_count, parse_setting, shown},
 };
 
 /// The fields of a form, and the plan that they describe or the reason why they are invalid.
@@ -142,43 +142,51 @@ fn purge_form(details: TopicDetails) -> Form {
     )
 }
 
+/// The input of one setting.
+#[derive(Clone, Copy)]
+enum Input {
+    Text(RwSignal<String>),
+    Checkbox(RwSignal<bool>),
+}
+
+/// Returns the values of a setting whose checkbox is off and on, or `None` if it has a text field.
+fn alternatives(setting: &Field) -> Option<[Value; 2]> {
+    match setting.kind {
+        Kind::Flag => Some([false, true].map(Value::from)),
+        Kind::Choice(&[off, on]) => Some([off, on].map(Value::from)),
+        _ => None,
+    }
+}
+
 fn settings_form(details: Option<TopicDetails>) -> Form {
-    let old = details
-        .as_ref()
-        .and_then(|details| details.settings.clone())
-        .unwrap_or_default();
-    let [age, size, count, per_key, description] = [
-        old.max_age_ms.map(exact_span),
-        old.max_bytes.map(exact_size),
-        old.max_records.map(grouped),
-        old.keep_per_key.map(grouped),
-        Some(old.description),
-    ]
-    .map(|text| RwSignal::new(text.unwrap_or_default()));
-    let (refuses, is_protected) = (
-        RwSignal::new(old.discard == Discard::New),
-        RwSignal::new(old.deny_delete),
-    );
-    let plan = memo(move || {
-        let new = TopicSettings {
-            max_age_ms: parse_span("keep for", &age.get())?,
-            max_bytes: parse_size("size limit", &size.get())?,
-            max_records: parse_count("message limit", &count.get())?,
-            discard: if refuses.get() { Discard::New } else { Discard::Old },
-            keep_per_key: parse_count("keep per key", &per_key.get())?,
-            deny_delete: is_protected.get(),
-            description: description.get(),
-        };
-        Ok(plan::settings(details.as_ref(), &new))
+    let old = details.as_ref().and_then(|details| details.policy.clone());
+    let input = |(setting, value): (&'static Field, Value)| match alternatives(setting) {
+        Some([_, on]) => (setting, Input::Checkbox(RwSignal::new(value == on))),
+        None => (
+            setting,
+            Input::Text(RwSignal::new(only_if(!value.is_null(), &shown(setting, &value)))),
+        ),
+    };
+    let mut inputs: Vec<_> = old.unwrap_or_default().all().0.into_iter().map(input).collect();
+    inputs.sort_by_key(|(_, input)| matches!(input, Input::Checkbox(_)));
+    let fields = inputs.iter().map(|&(setting, input)| match input {
+        Input::Text(text) => field(label(setting), setting.placeholder, text),
+        Input::Checkbox(is_on) => checkbox(label(setting), is_on),
     });
-    let fields = vec![
-        field("keep for", "ever, or 7 d", age),
-        field("size limit", "none, or 1 GiB", size),
-        field("message limit", "none, or 10,000", count),
-        field("keep per key", "all, or 1", per_key),
-        field("description", "", description),
-        checkbox("when full, refuse new messages and keep the oldest", refuses),
-        checkbox("protect from purge and delete", is_protected),
-    ];
+    let fields = fields.collect();
+    let plan = memo(move || {
+        let values = inputs.iter().map(|&(setting, input)| match input {
+            Input::Text(text) => Ok((setting, parse_setting(setting, &text.get())?)),
+            Input::Checkbox(is_on) => Ok((
+                setting,
+                alternatives(setting).unwrap_or_default()[usize::from(is_on.get())].take(),
+            )),
+        });
+        let values = Values(values.collect::<Result<_, String>>()?);
+        Ok(plan::settings(
+            details.as_ref(),
+            &TopicPolicy::DEFAULT.with(&values),
+        ))
+    });
     (fields, plan)
 }

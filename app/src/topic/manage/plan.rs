@@ -2,12 +2,9 @@
 
 use serde_json::{Map, Value};
 use wiber_api::words::{bytes, counted, grouped};
-use wiber_protocol::{
-    line::TopicDetails,
-    topic_op::{Discard, TopicSettings},
-};
+use wiber_protocol::{line::TopicDetails, settings::TopicPolicy, topic_op::Discard};
 
-use super::values::{exact_size, exact_span};
+use crate::ui::values::{exact_size, exact_span};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
@@ -70,12 +67,12 @@ pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Pla
 }
 
 /// Creates the topic if there is none. Of existing settings, sends only the changed ones.
-pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicSettings) -> Plan {
-    let as_map = |settings: &TopicSettings| match serde_json::to_value(settings) {
+pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan {
+    let as_map = |settings: &TopicPolicy| match serde_json::to_value(settings) {
         Ok(Value::Object(map)) => map,
         _ => Map::new(),
     };
-    let old = topic.and_then(|topic| topic.settings.as_ref());
+    let old = topic.and_then(|topic| topic.policy.as_ref());
     let mut body = as_map(new);
     if let Some(old) = old.filter(|old| *old != new).map(as_map) {
         body.retain(|name, value| old.get(name) != Some(value));
@@ -96,7 +93,7 @@ pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicSettings) -> Pla
     }
 }
 
-fn losses(topic: &TopicDetails, new: &TopicSettings) -> Vec<String> {
+fn losses(topic: &TopicDetails, new: &TopicPolicy) -> Vec<String> {
     let (max_records, max_bytes) = (
         new.max_records.filter(|max| *max < topic.records),
         new.max_bytes.filter(|max| *max < topic.bytes),
@@ -137,7 +134,7 @@ mod tests {
             topic.line.high_watermark,
             topic.records,
         ) = (11, 30, records);
-        topic.settings = Some(TopicSettings::default());
+        topic.policy = Some(TopicPolicy::default());
         topic
     }
 
@@ -158,13 +155,9 @@ mod tests {
 
     #[test]
     fn a_lower_limit_says_what_it_deletes_and_changes_no_other_setting() {
-        let plan = settings(
-            Some(&topic(20)),
-            &TopicSettings {
-                max_records: Some(5),
-                ..TopicSettings::default()
-            },
-        );
+        let mut new = TopicPolicy::DEFAULT;
+        new.max_records = Some(5);
+        let plan = settings(Some(&topic(20)), &new);
         assert!(plan.consequence.contains("oldest 15"));
         assert_eq!(plan.body.unwrap().len(), 1);
     }

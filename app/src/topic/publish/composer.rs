@@ -13,7 +13,8 @@ use super::{
 };
 use crate::{
     rest::{Body, send_with_headers},
-    topic::{browser::new_producer, manage::exact_span, state::Topic},
+    topic::{browser::new_producer, state::Topic},
+    ui::values::exact_span,
 };
 
 /// *Publish again* attaches a larger body as a file, because a text area becomes slow with it.

@@ -8,7 +8,7 @@ use wiber_protocol::{
     record::MAX_BODY_BYTES,
 };
 
-use crate::topic::{manage::parse_span, place::query};
+use crate::{topic::place::query, ui::values::parse_span};
 
 /// More lines than this are refused, if each is to be a message.
 const MAX_LINES: usize = 1_000;

@@ -42,6 +42,7 @@ impl Broker {
             },
             cluster_limits: ClusterLimits::default(),
             first_log_format: 1,
+            pinned_log_format: None,
             timings: Timings::of(NetworkKind::Lan),
             own: Member {
                 name: "n1".into(),

@@ -9,7 +9,9 @@ use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wiber_folder::identity::{Identity, member};
-use wiber_protocol::{config::ClusterConfig, membership::Member, status::Formation, upkeep::ClusterLimits};
+use wiber_protocol::{
+    config::ClusterConfig, membership::Member, rpc::MaxFormat, status::Formation, upkeep::ClusterLimits,
+};
 use wiber_state::StateLimits;
 use wiber_storage::LogOptions;
 
@@ -47,6 +49,8 @@ pub struct Start {
     pub cluster_limits: ClusterLimits,
     /// The log format in which a new cluster begins.
     pub first_log_format: u32,
+    /// The log format beyond which the cluster must not switch.
+    pub pinned_log_format: Option<u32>,
     pub timings: &'static Timings,
     pub own: Member,
     /// Warnings from the start of the process, for `/status`.
@@ -90,6 +94,7 @@ impl Broker {
             run: start.run_seed,
             rejected: watch::Sender::new(None),
             identity,
+            max_format: MaxFormat::own(start.pinned_log_format),
             peer_formats: PeerFormats::default(),
             clock: clock.clock().clone(),
             cluster_clock: clock.clone(),

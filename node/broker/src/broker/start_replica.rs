@@ -6,7 +6,10 @@ use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
 use wiber_folder::atomic_file::DiskFiles;
-use wiber_protocol::status::{Formation, TAIL_ENTRIES};
+use wiber_protocol::{
+    status::{Formation, TAIL_ENTRIES},
+    upkeep::PIN_VARIABLE,
+};
 use wiber_state::State;
 use wiber_storage::LostTail;
 
@@ -80,6 +83,11 @@ impl Broker {
         let names = self.names.clone();
         let (machine, log_dir) = (self.machine.clone(), self.log_dir.clone());
         let (log, mut recovered) = self.open_log(observer, formed.cluster_id, from).await?;
+        let (format, pin) = (log.version(), self.local.max_format.format);
+        anyhow::ensure!(
+            format <= pin,
+            "the data folder has log format {format}, but {PIN_VARIABLE} is {pin}: a log cannot go back, so raise or remove the variable"
+        );
         let (index_dir, limits) = (self.index_dir.clone(), self.state_limits);
         let (recovered, store, deleted, opened) = runtime::blocking(move || -> anyhow::Result<_> {
             // The engine also reads the first entry when it starts.
@@ -132,7 +140,7 @@ impl Broker {
             state: state.clone(),
             local: self.local.clone(),
             configured: self.cluster_limits.clone(),
-            first: self.first_log_format,
+            first: self.first_log_format.min(self.local.max_format.format),
             members_lock: tokio::sync::Mutex::default(),
         })
     }

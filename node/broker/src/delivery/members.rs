@@ -170,7 +170,7 @@ impl Feed {
     pub async fn news(&mut self) -> Result<News, MembershipEnd> {
         loop {
             let (skip, next) = self.look(|group, next| {
-                let is_last = |grant: &Grant| Some(grant.attempt) >= group.definition.max_deliveries;
+                let is_last = |grant: &Grant| Some(grant.attempt) >= group.definition.max_deliveries();
                 (
                     group.skips(self.skips).next(),
                     next.first().map(|_| next.iter().any(is_last)),
@@ -194,7 +194,7 @@ impl Feed {
 
     /// Reads the next records, up to about `max_bytes`. There may be none.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, Sending), FetchError> {
-        let looked = self.look(|group, next| (next.to_vec(), group.definition.ack_timeouts_ms[0]));
+        let looked = self.look(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();
         let mut unread = &grants[..];
         let mut jobs = self.reader.read(&mut unread, ack_timeout_ms, max_bytes).await?;

@@ -76,7 +76,7 @@ impl Pulled {
             let state = replica.state.read();
             let group = state.consumers.get(key)?;
             let grants: Vec<_> = group.handouts(group.holder(token)?, 0).collect();
-            Some((group.id, group.definition.ack_timeouts_ms[0], grants))
+            Some((group.id, group.definition.settings.ack_timeout_ms, grants))
         };
         let mut applied = replica.watermarks.applied();
         // If the wait times out, this node is behind, and the records go back.

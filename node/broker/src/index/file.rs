@@ -65,7 +65,7 @@ impl Section {
 pub(super) fn encode(segment: &SealedSegment, stamp: Stamp) -> Bytes {
     let checkpoint = segment.after.encode();
     let mut delta = BytesMut::new();
-    segment.delta.put(&mut delta);
+    segment.delta.put(&mut delta, segment.after.log_format());
     let mut ids = BytesMut::with_capacity(segment.ids.len() * Remembered::BYTES);
     for id in &segment.ids {
         id.put(&mut ids);

@@ -104,9 +104,9 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
         EntryKind::Cut => cut(Cut::decode(payload)?.last_index),
         EntryKind::Upkeep => match Upkeep::decode(payload)? {
             Upkeep::Limits(_) => ("limits", Some("sets the limits of the cluster".to_owned())),
-            Upkeep::Format3(_) => (
+            Upkeep::Format(format, _) => (
                 "limits",
-                Some("switches to log format 3 and sets the limits".to_owned()),
+                Some(format!("switches to log format {format} and sets the limits")),
             ),
             Upkeep::Expire { last_index } => (
                 "expire",

@@ -17,6 +17,7 @@ impl Local {
         let (cluster, raft_id) = self.identity.ids();
         Hello {
             frames: FRAMES,
+            max_format: self.max_format,
             run: self.run,
             raft_id,
             cluster,

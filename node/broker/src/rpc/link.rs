@@ -24,7 +24,7 @@ use wiber_protocol::{
     event::RpcKind,
     ids::RaftId,
     membership::Member,
-    rpc::{Hello, Request, Response},
+    rpc::{Hello, MaxFormat, Request, Response},
 };
 
 use self::worker::Worker;
@@ -54,6 +54,8 @@ pub(crate) struct Local {
     /// then stops.
     pub rejected: watch::Sender<Option<String>>,
     pub identity: SharedIdentity,
+    /// The newest log format that this node accepts.
+    pub max_format: MaxFormat,
     pub peer_formats: PeerFormats,
     pub clock: Arc<dyn Clock>,
     pub cluster_clock: Arc<ClusterClock>,
@@ -123,6 +125,12 @@ impl Connected {
     /// Returns the newest form of frames that the peer reads, see [`wiber_protocol::rpc::FRAMES`].
     pub(crate) fn frames(&self) -> u32 {
         self.hello.as_ref().map_or(1, |hello| hello.frames)
+    }
+
+    pub(crate) fn max_format(&self) -> MaxFormat {
+        self.hello
+            .as_ref()
+            .map_or(MaxFormat::of_frames(1), |hello| hello.max_format)
     }
 }
 

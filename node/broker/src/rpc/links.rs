@@ -153,6 +153,7 @@ pub(crate) mod tests {
         let local = Local {
             member: at("n1"),
             run: 1,
+            max_format: wiber_protocol::rpc::MaxFormat::own(None),
             peer_formats: PeerFormats::default(),
             rejected: watch::Sender::new(None),
             identity: SharedIdentity::new(identity, "/identity".into(), Arc::new(files)),

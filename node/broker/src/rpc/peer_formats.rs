@@ -5,10 +5,7 @@ use std::{collections::BTreeMap, io, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 use wiber_folder::atomic_file::AtomicFiles;
-use wiber_protocol::{
-    ids::RaftId,
-    rpc::{FORMAT_2_FRAMES, FORMAT_3_FRAMES},
-};
+use wiber_protocol::{ids::RaftId, rpc::MaxFormat};
 
 use crate::platform::runtime;
 
@@ -18,35 +15,48 @@ const MAX_PEERS: usize = 256;
 /// The pause after a failed write of the file.
 const RETRY_PAUSE: Duration = Duration::from_secs(10);
 
-/// The newest form of frames that each node reads, see [`wiber_protocol::rpc::FRAMES`].
-type Frames = BTreeMap<RaftId, u32>;
+/// The newest log format of each node.
+type Formats = BTreeMap<RaftId, MaxFormat>;
 
-/// Returns the newest log format of a node that reads this form of frames.
-pub(crate) fn newest_format_of(frames: u32) -> u32 {
-    match frames {
-        FORMAT_3_FRAMES.. => 3,
-        FORMAT_2_FRAMES.. => 2,
-        _ => 1,
+/// In the file, a node has one number. Versions before log format 4 take it for the node's [`wiber_protocol::rpc::FRAMES`],
+/// so that is what a node of such a version has. Any other node has its format times this number, plus 1 if it is pinned.
+const PER_FORMAT: u32 = 1_000;
+
+fn to_number(max: MaxFormat) -> u32 {
+    if MaxFormat::of_frames(max.frames()) == max {
+        max.frames()
+    } else {
+        max.format.saturating_mul(PER_FORMAT) | u32::from(max.is_pinned)
+    }
+}
+
+fn from_number(number: u32) -> MaxFormat {
+    match number / PER_FORMAT {
+        0 => MaxFormat::of_frames(number),
+        format => MaxFormat {
+            format,
+            is_pinned: number % PER_FORMAT == 1,
+        },
     }
 }
 
 /// What other nodes last said about their versions.
 #[derive(Default)]
-pub(crate) struct PeerFormats(watch::Sender<Frames>);
+pub(crate) struct PeerFormats(watch::Sender<Formats>);
 
 impl PeerFormats {
-    pub(crate) fn note(&self, peer: RaftId, frames: u32) {
+    pub(crate) fn note(&self, peer: RaftId, max: MaxFormat) {
         self.0.send_if_modified(|known| {
             if known.len() >= MAX_PEERS && !known.contains_key(&peer) {
                 known.pop_first();
             }
-            known.insert(peer, frames) != Some(frames)
+            known.insert(peer, max) != Some(max)
         });
     }
 
-    /// Returns the newest log format that `peer` reads, or `None` if this node has never heard from it.
-    pub(crate) fn newest_format(&self, peer: RaftId) -> Option<u32> {
-        self.0.borrow().get(&peer).copied().map(newest_format_of)
+    /// Returns the newest log format that `peer` accepts, or `None` if this node has never heard from it.
+    pub(crate) fn of(&self, peer: RaftId) -> Option<MaxFormat> {
+        self.0.borrow().get(&peer).copied()
     }
 
     /// Loads the file at `path`, and then saves every change to it. Runs forever.
@@ -55,11 +65,11 @@ impl PeerFormats {
         let reading = file.clone();
         let mut saved = runtime::blocking(move || reading.read()).await.flatten().unwrap_or_else(|error| {
             tracing::warn!(target: "storage", "ignoring {}, the other nodes will say their versions again: {error}", file.path.display());
-            Frames::new()
+            Formats::new()
         });
         self.0.send_modify(|known| {
-            for (peer, frames) in saved.iter().take(MAX_PEERS.saturating_sub(known.len())) {
-                known.entry(*peer).or_insert(*frames);
+            for (peer, max) in saved.iter().take(MAX_PEERS.saturating_sub(known.len())) {
+                known.entry(*peer).or_insert(*max);
             }
         });
         let mut changes = self.0.subscribe();
@@ -89,14 +99,19 @@ struct File {
 }
 
 impl File {
-    fn read(&self) -> io::Result<Frames> {
-        match self.files.read(&self.path)? {
-            Some(bytes) => Ok(serde_json::from_slice(&bytes)?),
-            None => Ok(Frames::new()),
-        }
+    fn read(&self) -> io::Result<Formats> {
+        let Some(bytes) = self.files.read(&self.path)? else {
+            return Ok(Formats::new());
+        };
+        let numbers: BTreeMap<RaftId, u32> = serde_json::from_slice(&bytes)?;
+        Ok(numbers
+            .into_iter()
+            .map(|(peer, number)| (peer, from_number(number)))
+            .collect())
     }
 
-    fn write(&self, known: &Frames) -> io::Result<()> {
-        self.files.replace(&self.path, &serde_json::to_vec(known)?)
+    fn write(&self, known: &Formats) -> io::Result<()> {
+        let numbers: BTreeMap<_, _> = known.iter().map(|(peer, max)| (peer, to_number(*max))).collect();
+        self.files.replace(&self.path, &serde_json::to_vec(&numbers)?)
     }
 }

@@ -105,7 +105,12 @@ impl Controls {
 
     /// Switches the log to a newer format. Returns the format before and after, or `None` unless this node leads.
     pub async fn switch_format(&self, wanted: u32) -> Option<Result<(u32, u32), String>> {
-        self.0.broker.replica.get()?.switch_format(wanted).await
+        self.0
+            .broker
+            .replica
+            .get()?
+            .switch_format(wanted, "switch-format")
+            .await
     }
 
     /// Makes everything that is deleted by now leave the disks. That is done when [`Self::cleaned_before`] has reached the
@@ -117,7 +122,7 @@ impl Controls {
             let mib = needed.div_ceil(1 << 20);
             return Err(CleanError::NoSpace { mib });
         }
-        if let Some(Err(obstacle)) = replica.switch_format(3).await {
+        if let Some(Err(obstacle)) = replica.switch_format(3, "clean").await {
             return Err(CleanError::OldFormat(obstacle));
         }
         replica.erase().await.map_err(CleanError::NotNow)

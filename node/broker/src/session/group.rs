@@ -75,11 +75,8 @@ impl Session {
         start: SubscribeStart,
         changes: GroupChanges,
     ) -> Result<GroupConfig, GroupError> {
-        // Any member may set the timeouts.
-        let needs_manage =
-            changes.keys.is_some() || changes.order.is_some() || changes.on_exhausted.is_some();
         let (replica, own) = (
-            self.replica_for(key, needs_manage).await?,
+            self.replica_for(key, changes.needs_manage()).await?,
             &self.memory.own_writes,
         );
         Ok(self

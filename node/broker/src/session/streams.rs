@@ -149,7 +149,7 @@ impl Stream<'_> {
     fn config(&self) -> Result<(StreamConfig, u64), ApiError> {
         let state = self.replica.state();
         let (stream, topic) = state.stream(self.name).ok_or(ApiError::NO_STREAM)?;
-        let settings = topic.settings().cloned().unwrap_or_default();
+        let settings = topic.settings().map(Into::into).unwrap_or_default();
         let config = StreamConfig::stored(&stream.definition).with_settings(&settings);
         Ok((config, stream.revision))
     }

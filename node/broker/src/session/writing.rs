@@ -11,7 +11,7 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{HEADER_REPLY_TO, PublishCommand, PublishOptions, TopicCommand},
     record::{Extras, Record},
-    topic_op::TopicOp,
+    topic_op::TopicAction,
     work_op::{Receipt, Verdict, WorkAction},
 };
 use wiber_state::Key;
@@ -193,8 +193,8 @@ impl Writer {
     /// Adds a change of a topic. A user who is limited to subjects cancels with [`Self::cancel_own`] instead.
     pub async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Result<(), WriteError> {
         let used = match &change.op {
-            TopicOp::Cancel { .. } => SubjectUse::publish(change.topic, Some(">")),
-            TopicOp::Purge { key, .. } => SubjectUse::manage(change.topic, key.as_deref()),
+            TopicAction::Cancel { .. } => SubjectUse::publish(change.topic, Some(">")),
+            TopicAction::Purge { key, .. } => SubjectUse::manage(change.topic, key.as_deref()),
             _ => SubjectUse::manage(change.topic, None),
         };
         self.session.authorize(used).await?;
@@ -215,7 +215,7 @@ impl Writer {
         };
         let key = record.extras().key.as_deref();
         session.authorize(SubjectUse::publish(topic, key)).await?;
-        self.add_change(topic, change.id, TopicOp::Cancel { id });
+        self.add_change(topic, change.id, TopicAction::Cancel { id });
         Ok(())
     }
 
@@ -290,7 +290,7 @@ impl Writer {
         receipt.ok_or(WriteError::ForeignReceipt)
     }
 
-    fn add_change(&mut self, topic: &str, id: Option<&str>, op: TopicOp) {
+    fn add_change(&mut self, topic: &str, id: Option<&str>, op: TopicAction) {
         self.add(topic, |stamper, moment, topic| {
             stamper.topic_op(moment, topic, id, op)
         });

@@ -6,7 +6,7 @@ use wiber_protocol::upkeep::{ClusterLimits, Upkeep};
 
 use crate::{
     replica::{Replica, leader::Leader},
-    write::log_format::Switch,
+    write::log_format::{Cause, Switch},
 };
 
 /// How often the limits are checked.
@@ -39,9 +39,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             continue;
         }
         let limits = replica.state.read().cluster_limits();
-        let (wanted, configured) = (format.standing_demand(), format.configured());
+        let ((wanted, cause), configured) = (format.standing_demand(), format.configured());
         if format.current() < wanted {
-            format.switch(term, wanted).await;
+            format.switch(term, wanted, &cause).await;
         } else if format.is_format_2()
             && limits != configured
             && format.commit(Upkeep::Limits(configured), term).await
@@ -61,18 +61,22 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 }
 
 impl Replica {
-    /// Switches the cluster to a log format. Returns the format before and after, or what prevents the switch. `None`
-    /// unless this node leads with a majority.
-    pub async fn switch_format(&self, wanted: u32) -> Option<Result<(u32, u32), String>> {
+    /// Switches the cluster to a log format for an operator's `command`. Returns the format before and after, or what prevents
+    /// the switch. `None` unless this node leads with a majority.
+    pub async fn switch_format(
+        &self,
+        wanted: u32,
+        command: &'static str,
+    ) -> Option<Result<(u32, u32), String>> {
         let Leader::Own { term } = self.leader() else {
             return None;
         };
         let (format, before) = (&self.log_format, self.log_format.current());
-        match format.switch(term, wanted).await {
+        match format.switch(term, wanted, &Cause::Operator(command)).await {
             Switch::Done => Some(Ok((before, format.current()))),
             Switch::Blocked => Some(Err(format
                 .obstacle(wanted)
-                .unwrap_or_else(|| "try again".to_owned()))),
+                .map_or_else(|| "try again".to_owned(), |obstacle| obstacle.to_string()))),
             Switch::Undecided => None,
         }
     }

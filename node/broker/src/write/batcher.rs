@@ -144,11 +144,11 @@ impl Batcher {
                 let (submission, _result) = Submission::new(term, requests);
                 batch.add(submission);
             }
-            let clock_ms = self.clock.now_ms(term);
+            let (clock_ms, format) = (self.clock.now_ms(term), self.log_format.current());
             let proposal = Proposal {
                 kind: EntryKind::Records,
                 records: u32::try_from(batch.records.len()).unwrap_or(u32::MAX),
-                payload: batch.encode(clock_ms),
+                payload: batch.encode(clock_ms, format),
                 trace: (self.trace.next_rpc_id(), batch.is_followed()),
             };
             let (proposed_at, counters) = (Instant::now(), self.counters.clone());

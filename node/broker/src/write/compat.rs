@@ -2,13 +2,13 @@
 
 use wiber_protocol::{
     entry::{Cut, EntryKind},
-    upkeep::Upkeep,
+    upkeep::{NEWEST_LOG_FORMAT, Upkeep},
 };
 
 use super::{
     PendingBatch, PublishResult,
     batcher::{Batcher, LEASE_CHECK_INTERVAL},
-    log_format::{Demand, LogFormat, NewTopics, Switch},
+    log_format::{Cause, Demand, LogFormat, NewTopics, Switch},
 };
 use crate::raft::Proposal;
 
@@ -45,26 +45,34 @@ impl Batcher {
         while format.is_new() && !format.has_applied(term) && self.is_wanted(term, &batch) {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
         }
-        if format.current() < 3 && batch.records.iter().any(|record| record.log_format() == 3) {
-            batch = self.switch_for(term, 3, batch, 2).await?;
+        while let current @ ..NEWEST_LOG_FORMAT = format.current()
+            && let Some(record) = batch
+                .records
+                .iter()
+                .find(|record| record.log_format() > current.max(2))
+        {
+            let (wanted, cause) = (record.log_format(), record.into());
+            batch = self.switch_for(term, (wanted, cause), batch, wanted - 1).await?;
         }
-        let needs_sweep = || {
-            let state = format.state.read();
-            batch.records.iter().any(|record| state.needs_sweep(record))
-        };
         let (wanted, is_required) = match format.current() {
             1 => {
                 let demand = new_topics.demand(&batch.records, &format.state.read().topics);
-                let for_batch = if demand == Demand::None { 1 } else { 2 };
-                (
-                    format.standing_demand().max(for_batch),
-                    demand == Demand::Required,
-                )
+                match demand {
+                    Demand::None => (format.standing_demand(), false),
+                    Demand::Preferred(cause) => ((2, cause), false),
+                    Demand::Required(cause) => ((2, cause), true),
+                }
             }
-            2 if needs_sweep() => (3, false),
+            2 => {
+                let state = format.state.read();
+                match batch.records.iter().find(|record| state.needs_sweep(record)) {
+                    Some(record) => ((3, record.into()), false),
+                    None => return Some(batch),
+                }
+            }
             _ => return Some(batch),
         };
-        if wanted == 1 || (!is_required && format.obstacle(wanted).is_some()) {
+        if wanted.0 == 1 || (!is_required && format.obstacle(wanted.0).is_some()) {
             return Some(batch);
         }
         self.switch_for(term, wanted, batch, format.current()).await
@@ -78,12 +86,12 @@ impl Batcher {
     async fn switch_for(
         &self,
         term: u64,
-        wanted: u32,
+        (wanted, cause): (u32, Cause),
         batch: PendingBatch,
         otherwise: u32,
     ) -> Option<PendingBatch> {
         while self.is_wanted(term, &batch) {
-            match self.log_format.switch(term, wanted).await {
+            match self.log_format.switch(term, wanted, &cause).await {
                 Switch::Done => return Some(batch),
                 Switch::Blocked => return batch.within_format(otherwise.max(self.log_format.current())),
                 Switch::Undecided => tokio::time::sleep(LEASE_CHECK_INTERVAL).await,

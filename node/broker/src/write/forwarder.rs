@@ -11,7 +11,6 @@ use wiber_protocol::rpc::{ForwardReply, ForwardRequest, Request, Response};
 use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult, Submission};
 use crate::{
     raft::Raft,
-    rpc::peer_formats::newest_format_of,
     rpc::{
         link::{Link, LinkError, Presence},
         links::Links,
@@ -91,13 +90,14 @@ impl Forwarder {
                 batch.finish(&PublishResult::Unreachable(member));
                 continue;
             };
-            let readable = newest_format_of(connected.frames()).max(self.log_format.current());
+            let format = self.log_format.current();
+            let readable = connected.max_format().format.max(format);
             let Some(mut batch) = batch.within_format(readable) else {
                 continue;
             };
             let forward = ForwardRequest {
                 term,
-                records: batch.encode(0),
+                records: batch.encode(0, format),
             };
             let reply = link
                 .send_step(Request::Forward(forward), Some(leader), batch.is_followed())

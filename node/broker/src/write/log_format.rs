@@ -1,8 +1,9 @@
 //! Switches the log to a newer format.
 //!
 //! Older versions cannot read a newer format, and there is no way back. So a cluster that has stored something switches
-//! only on request or when a batch has a use for the format ([`Demand`]). It never switches before every member has said
-//! that it reads the format.
+//! only on request or when a batch has a use for the format ([`Demand`]). A batch gets the oldest format that serves
+//! it. The log never switches before every member has said that it accepts the format: a member's version and its pin
+//! ([`PIN_VARIABLE`]) both count.
 
 mod demand;
 mod limits;
@@ -13,11 +14,12 @@ use parking_lot::RwLock;
 use tokio::sync::Mutex;
 use wiber_protocol::{
     ids::RaftId,
-    upkeep::{ClusterLimits, NEWEST_LOG_FORMAT, Upkeep},
+    rpc::MaxFormat,
+    upkeep::{ClusterLimits, NEWEST_LOG_FORMAT, PIN_VARIABLE, Upkeep},
 };
 use wiber_storage::Log;
 
-pub(crate) use self::demand::{Demand, NewTopics};
+pub(crate) use self::demand::{Cause, Demand, NewTopics};
 use wiber_state::State;
 
 use crate::{
@@ -51,6 +53,28 @@ pub(crate) enum Switch {
     Undecided,
 }
 
+/// The member that prevents a switch, and what to do.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum Obstacle {
+    #[error("{0} runs with {PIN_VARIABLE}={1}: restart it without this variable")]
+    Pinned(String, u32),
+    #[error("{0} runs an older version: upgrade it")]
+    Older(String),
+    #[error("the version of {0} is unknown: start it with this version, or run `wiber members remove {0}`")]
+    Unknown(String),
+}
+
+impl Obstacle {
+    fn of(name: &str, max: Option<MaxFormat>, format: u32) -> Option<Self> {
+        match max {
+            Some(max) if max.format >= format => None,
+            Some(max) if max.is_pinned => Some(Self::Pinned(name.to_owned(), max.format)),
+            Some(_) => Some(Self::Older(name.to_owned())),
+            None => Some(Self::Unknown(name.to_owned())),
+        }
+    }
+}
+
 impl LogFormat {
     pub(crate) fn configured(&self) -> ClusterLimits {
         *self.configured.lock()
@@ -77,31 +101,44 @@ impl LogFormat {
         state.record_count == 0 && state.clock_ms == 0 && !state.is_format_2() && self.first > 1
     }
 
-    /// Returns the format that the log should have, whatever is published.
-    pub(crate) fn standing_demand(&self) -> u32 {
-        if self.is_new() && self.obstacle(self.first).is_none() {
-            self.first
-        } else if self.configured() == ClusterLimits::default() {
-            1
+    /// Returns the format in which a new log begins: the newest one that all members accept. With a member that reads no
+    /// format after 2, it is 1.
+    fn founding_format(&self) -> u32 {
+        let mut format = self.first;
+        while let Some(obstacle) = self.obstacle(format).filter(|_| format > 1) {
+            format = match obstacle {
+                Obstacle::Pinned(_, pin) => pin,
+                Obstacle::Older(_) if format > 3 => format - 1,
+                _ => 1,
+            };
+        }
+        format
+    }
+
+    /// Returns the format that the log should have whatever is published, and why.
+    pub(crate) fn standing_demand(&self) -> (u32, Cause) {
+        if self.is_new()
+            && let format @ 2.. = self.founding_format()
+        {
+            (format, Cause::Founding)
         } else {
             // Limits of its own in `cluster.yaml` take effect only from format 2 on.
-            2
+            let has_limits = self.configured() != ClusterLimits::default();
+            (if has_limits { 2 } else { 1 }, Cause::Limits)
         }
     }
 
-    /// Returns which member prevents the switch to `format`, and what to do.
-    pub(crate) fn obstacle(&self, format: u32) -> Option<String> {
+    /// Returns which member prevents the switch to `format`.
+    pub(crate) fn obstacle(&self, format: u32) -> Option<Obstacle> {
         let own = self.local.identity.raft_id();
         self.raft.state(|state| {
-            state.members().filter(|(id, _)| *id != own).find_map(|(id, member)| {
-                let name = &member.name;
-                match self.local.peer_formats.newest_format(id) {
-                    Some(newest) if newest >= format => None,
-                    Some(_) => Some(format!("{name} runs an older version: upgrade it")),
-                    None => Some(format!(
-                        "the version of {name} is unknown: start it with this version, or run `wiber members remove {name}`"
-                    )),
-                }
+            state.members().find_map(|(id, member)| {
+                let max = if id == own {
+                    Some(self.local.max_format)
+                } else {
+                    self.local.peer_formats.of(id)
+                };
+                Obstacle::of(&member.name, max, format)
             })
         })
     }
@@ -114,10 +151,13 @@ impl LogFormat {
 
     /// Returns the reason for a client whose record needs the log format `format`.
     pub(crate) fn refusal(&self, format: u32) -> String {
-        let obstacle = self.obstacle(format);
-        let obstacle = obstacle
-            .as_deref()
-            .unwrap_or("the leader does not know that every member reads it: upgrade and start all members");
+        let obstacle = self.obstacle(format).map_or_else(
+            || {
+                "the leader does not know that every member reads it: upgrade and start all members"
+                    .to_owned()
+            },
+            |obstacle| obstacle.to_string(),
+        );
         format!("this request needs log format {format}, but {obstacle}")
     }
 
@@ -125,13 +165,17 @@ impl LogFormat {
     pub(crate) fn join_refusal(&self, id: RaftId, name: &str) -> Option<String> {
         // The files have the new version even while the switch is not applied yet.
         let format = self.log.version();
-        (self.local.peer_formats.newest_format(id).unwrap_or(1) < format).then(|| {
-            format!("this cluster uses log format {format}, which the version of {name} cannot read; upgrade {name}")
+        let max = self.local.peer_formats.of(id).unwrap_or(MaxFormat::of_frames(1));
+        Some(match Obstacle::of(name, Some(max), format)? {
+            pin @ Obstacle::Pinned(..) => format!("this cluster uses log format {format}, but {pin}"),
+            _ => format!(
+                "this cluster uses log format {format}, which the version of {name} cannot read; upgrade {name}"
+            ),
         })
     }
 
     /// Switches to `format` as the leader of `term`, unless the log has this format or a newer one.
-    pub(crate) async fn switch(&self, term: u64, format: u32) -> Switch {
+    pub(crate) async fn switch(&self, term: u64, format: u32, cause: &Cause) -> Switch {
         let attempt = async {
             let _members = self.members_lock.lock().await;
             let is_current = self.has_applied(term);
@@ -144,15 +188,19 @@ impl LogFormat {
             if self.obstacle(format).is_some() {
                 return Switch::Blocked;
             }
-            let step = if format >= 3 {
-                Upkeep::Format3
-            } else {
-                Upkeep::Limits
+            // The first request of a new cluster may come before the regular switch.
+            let (format, cause) = match self.standing_demand() {
+                (first, Cause::Founding) if first > format => (first, &Cause::Founding),
+                _ => (format, cause),
             };
-            if !self.commit(step(self.configured()), term).await {
+            let step = match format {
+                2 => Upkeep::Limits(self.configured()),
+                _ => Upkeep::Format(format, self.configured()),
+            };
+            if !self.commit(step, term).await {
                 return Switch::Undecided;
             }
-            tracing::info!(target: "storage", "switched to log format {format}: older versions can no longer open this cluster's data");
+            tracing::info!(target: "storage", "switched to log format {format}: older versions can no longer open this cluster's data; the cause is {cause}");
             Switch::Done
         };
         tokio::time::timeout(COMMIT_TIMEOUT, attempt)

@@ -14,7 +14,7 @@ use wiber_protocol::{
     group_op::GroupOp,
     record::{Extras, Record},
     stream_op::StreamOp,
-    topic_op::TopicOp,
+    topic_op::TopicAction,
     work_op::{Receipt, Verdict, WorkAction, WorkOp},
 };
 use wiber_state::{
@@ -78,7 +78,7 @@ impl Stamper {
     }
 
     /// Creates the record of a change to a topic. `id` is the client's id.
-    pub fn topic_op(&self, moment: &Moment, topic: Arc<str>, id: Option<&str>, op: TopicOp) -> Record {
+    pub fn topic_op(&self, moment: &Moment, topic: Arc<str>, id: Option<&str>, op: TopicAction) -> Record {
         let extras = Extras {
             topic_op: Some(op),
             ..Extras::default()

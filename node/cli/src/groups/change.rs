@@ -6,13 +6,17 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use wiber_client::{Client, GroupConfig, GroupLine, Letters};
-use wiber_protocol::group_op::{nats_consumer, nats_group};
+use wiber_protocol::{
+    group_op::{nats_consumer, nats_group},
+    settings::ALL_KEYS,
+};
 
 use super::settings::SettingsOptions;
 use crate::{
     exit_codes,
     output::{print, warn},
-    topic, units, when,
+    settings::shown,
+    topic, when,
 };
 
 /// Timeout for deleting a group, or for moving its position.
@@ -183,27 +187,23 @@ impl Change {
 }
 
 fn described(config: &GroupConfig) -> String {
-    let backoff: Vec<_> = config
-        .backoff_ms
-        .iter()
-        .map(|ms| units::exact_span(*ms))
-        .collect();
+    let settings = config.settings().all().0.into_iter();
+    let settings = settings.map(|(field, value)| match (field.name, shown(field, &value)) {
+        ("max_deliveries", count) => format!("{count} deliveries"),
+        ("keys", keys) if keys == ALL_KEYS => "keys all".to_owned(),
+        (_, value) => format!(
+            "{} {}",
+            field.option.replace('-', " "),
+            crate::exit::one_line(&value)
+        ),
+    });
     format!(
-        "{} {} of {} at offset {}: ack timeout {}, {} deliveries, backoff {}, order {}, on exhausted {}, keys {}",
+        "{} {} of {} at offset {}: {}",
         if config.created { "created" } else { "set" },
         config.group,
         config.topic,
         config.next_offset,
-        units::exact_span(config.ack_timeout_ms),
-        config.max_deliveries,
-        if backoff.is_empty() {
-            "none".to_owned()
-        } else {
-            backoff.join(",")
-        },
-        config.order,
-        config.on_exhausted,
-        crate::exit::one_line(config.keys.as_deref().unwrap_or("all")),
+        settings.collect::<Vec<_>>().join(", "),
     )
 }
 

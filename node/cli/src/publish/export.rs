@@ -80,7 +80,7 @@ async fn export_topic(
     if let Some(count @ 1..) = topic.delayed {
         warn(&format!("{}: left out {count} delayed messages", topic.topic));
     }
-    if let Some(settings) = &topic.settings {
+    if let Some(settings) = &topic.policy {
         print_lines(&[serde_json::json!({"topic": topic.topic, "settings": settings})])?;
     }
     let (name, mut problems) = (&topic.topic, BTreeMap::new());

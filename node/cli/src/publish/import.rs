@@ -18,7 +18,7 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
-use wiber_client::{Client, TopicError, TopicSettings};
+use wiber_client::{Client, TopicAction, TopicChange, TopicError, TopicPolicy};
 use wiber_protocol::{config::NodeSpec, line::check_topic};
 
 pub(super) use self::mark::MARKS;
@@ -58,7 +58,7 @@ pub(crate) struct ImportOptions {
 #[serde(deny_unknown_fields)]
 struct SettingsLine {
     topic: String,
-    settings: TopicSettings,
+    settings: TopicPolicy,
 }
 
 #[derive(Default)]
@@ -210,15 +210,19 @@ impl Import {
 }
 
 async fn create(client: &Client, line: Value) -> anyhow::Result<()> {
-    let known = serde_json::json!(TopicSettings::default());
+    let known = serde_json::json!(TopicPolicy::default());
     for (name, value) in line["settings"].as_object().into_iter().flatten() {
         ensure!(known.get(name).is_some(), "unknown setting `{name}`");
-        TopicSettings::deserialize(serde_json::json!({name: value})).with_context(|| format!("`{name}`"))?;
+        TopicPolicy::deserialize(serde_json::json!({name: value})).with_context(|| format!("`{name}`"))?;
     }
     let SettingsLine { topic, settings } = serde_json::from_value(line)?;
-    match client.create_topic(&topic, settings).await {
+    let create = TopicAction::Create {
+        settings,
+        from_one: false,
+    };
+    match client.change_topic(&TopicChange::new(&topic, create)).await {
         Err(TopicError::Exists) => warn(&format!("{topic} exists with other settings, and keeps them")),
-        created => created?,
+        created => drop(created?),
     }
     Ok(())
 }

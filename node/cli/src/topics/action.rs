@@ -2,10 +2,10 @@
 
 use anyhow::bail;
 use clap::Subcommand;
-use wiber_client::TopicOp;
+use wiber_client::{TopicAction, TopicPolicy};
 
-use super::{TopicsOptions, change::Target, delayed, settings::SettingsOptions, show};
-use crate::{exit::usage, exit_codes, topic};
+use super::{TopicsOptions, change::Target, delayed, show};
+use crate::{exit::usage, exit_codes, settings::TopicValues, topic};
 
 #[derive(Clone, Debug, Subcommand)]
 pub(super) enum Action {
@@ -13,7 +13,7 @@ pub(super) enum Action {
     #[command(after_help = exit_codes!("if the topic exists with these settings", "if not"))]
     Create {
         #[command(flatten)]
-        settings: SettingsOptions,
+        settings: TopicValues,
         /// Begin at offset 1, even if a topic of this name was deleted recently
         #[arg(long)]
         from_one: bool,
@@ -24,7 +24,7 @@ pub(super) enum Action {
     #[command(after_help = exit_codes!("if the topic has these settings", "if not"))]
     Set {
         #[command(flatten)]
-        settings: SettingsOptions,
+        settings: TopicValues,
         #[command(flatten)]
         target: Target,
     },
@@ -87,20 +87,20 @@ impl Action {
                 from_one,
                 target,
             } => {
-                let settings = settings.chosen().into_iter().collect();
-                (target, TopicOp::Create { settings, from_one })
+                let settings = TopicPolicy::DEFAULT.with(&settings.0);
+                (target, TopicAction::Create { settings, from_one })
             }
-            Self::Set { settings, target } => (target, TopicOp::Set(settings.chosen())),
+            Self::Set { settings, .. } if settings.0.0.is_empty() => {
+                bail!(usage(
+                    "name at least one setting, such as --max-age 7d (see --help)"
+                ));
+            }
+            Self::Set { settings, target } => (target, TopicAction::Set(settings.0)),
             Self::Purge {
                 before, key, target, ..
-            } => (target, TopicOp::Purge { before, key }),
-            Self::Delete { target, .. } => (target, TopicOp::Delete),
+            } => (target, TopicAction::Purge { before, key }),
+            Self::Delete { target, .. } => (target, TopicAction::Delete),
         };
-        if op == TopicOp::Set(Vec::new()) {
-            bail!(usage(
-                "name at least one setting, such as --max-age 7d (see --help)"
-            ));
-        }
         target.change(&op, options.json, &options.nodes)
     }
 }

@@ -1,7 +1,7 @@
 //! `wiber cancel`: deletes a delayed message before it is delivered.
 
 use clap::Args;
-use wiber_client::TopicOp;
+use wiber_client::TopicAction;
 
 use super::change::Target;
 use crate::{exit_codes, nodes::NodesOptions, topic};
@@ -25,5 +25,5 @@ pub(crate) fn run(options: &CancelOptions) -> anyhow::Result<()> {
     let id = options.message_id.clone();
     options
         .target
-        .change(&TopicOp::Cancel { id }, options.json, &options.nodes)
+        .change(&TopicAction::Cancel { id }, options.json, &options.nodes)
 }

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{Context as _, bail};
 use clap::Args;
 use serde_json::json;
-use wiber_client::{Client, TopicChange, TopicError, TopicOp};
+use wiber_client::{Client, TopicAction, TopicChange, TopicError};
 use wiber_protocol::line::{Command, TopicCommand};
 
 use crate::{
@@ -33,7 +33,7 @@ pub(super) struct Target {
 }
 
 impl Target {
-    pub(super) fn change(&self, op: &TopicOp, json: bool, nodes: &NodesOptions) -> anyhow::Result<()> {
+    pub(super) fn change(&self, op: &TopicAction, json: bool, nodes: &NodesOptions) -> anyhow::Result<()> {
         let command = Command::Topic(TopicCommand {
             topic: &self.topic,
             op: op.clone(),
@@ -50,10 +50,10 @@ impl Target {
         })
     }
 
-    async fn send(&self, op: &TopicOp, json: bool, client: &Client) -> anyhow::Result<()> {
+    async fn send(&self, op: &TopicAction, json: bool, client: &Client) -> anyhow::Result<()> {
         let name = &self.topic;
         // Deleting an unknown topic succeeds, which would look as if the matching topics were gone.
-        if *op == TopicOp::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
+        if *op == TopicAction::Delete && topic::is_pattern(name) && client.topic(name).await?.is_none() {
             bail!(usage(format!(
                 "`{name}` is a pattern; delete each topic by its name"
             )));
@@ -71,18 +71,18 @@ impl Target {
     }
 }
 
-fn result_line(topic: &str, op: &TopicOp, removed: u64, json: bool) -> String {
+fn result_line(topic: &str, op: &TopicAction, removed: u64, json: bool) -> String {
     let state = match op {
-        TopicOp::Create { .. } => "created",
-        TopicOp::Set(_) => "set",
-        TopicOp::Purge { .. } => "purged",
-        TopicOp::Delete => "deleted",
-        TopicOp::Cancel { .. } => "cancelled",
+        TopicAction::Create { .. } => "created",
+        TopicAction::Set(_) => "set",
+        TopicAction::Purge { .. } => "purged",
+        TopicAction::Delete => "deleted",
+        TopicAction::Cancel { .. } => "cancelled",
     };
     match (op, removed) {
         _ if json => json!({ "state": state, "topic": topic, "removed": removed }).to_string(),
-        (TopicOp::Cancel { id }, _) => format!("{state} {id} of {topic}"),
-        (TopicOp::Create { .. } | TopicOp::Set(_), 0) => format!("{state} {topic}"),
+        (TopicAction::Cancel { id }, _) => format!("{state} {id} of {topic}"),
+        (TopicAction::Create { .. } | TopicAction::Set(_), 0) => format!("{state} {topic}"),
         (_, 1) => format!("{state} {topic}: 1 record removed"),
         _ => format!("{state} {topic}: {removed} records removed"),
     }

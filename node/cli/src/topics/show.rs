@@ -1,10 +1,10 @@
 //! `wiber topics show`: prints the counts and the settings of one topic.
 
 use anyhow::Context as _;
-use wiber_client::{Discard, TopicDetails, TopicSettings};
+use wiber_client::TopicDetails;
 
 use super::TopicsOptions;
-use crate::{format::escaped, output::print, runtime, topic, units};
+use crate::{format::escaped, output::print, runtime, settings::shown, topic};
 
 pub(super) fn run(name: &str, options: &TopicsOptions) -> anyhow::Result<()> {
     let nodes = options.nodes.resolve()?;
@@ -23,7 +23,7 @@ pub(super) fn run(name: &str, options: &TopicsOptions) -> anyhow::Result<()> {
 }
 
 fn line(name: &str, value: impl std::fmt::Display) -> String {
-    escaped(format!("{name:<16}{value}").trim_end())
+    escaped(format!("{name:<15} {value}").trim_end())
 }
 
 fn lines(topic: &TopicDetails) -> Vec<String> {
@@ -36,26 +36,15 @@ fn lines(topic: &TopicDetails) -> Vec<String> {
         line("keys", topic.keys.unwrap_or(0)),
         line("delayed", topic.delayed.unwrap_or(0)),
     ];
-    match &topic.settings {
-        Some(settings) => lines.extend(settings_lines(settings)),
+    match &topic.policy {
+        Some(settings) => lines.extend(
+            settings
+                .all()
+                .0
+                .iter()
+                .map(|(field, value)| line(field.option, shown(field, value))),
+        ),
         None => lines.push(line("settings", "none; the cluster's retention applies")),
     }
     lines
-}
-
-fn settings_lines(settings: &TopicSettings) -> [String; 7] {
-    let bound = |name, value: Option<String>| line(name, value.as_deref().unwrap_or("none"));
-    let discard = match settings.discard {
-        Discard::Old => "old",
-        Discard::New => "new",
-    };
-    [
-        bound("max-age", settings.max_age_ms.map(units::exact_span)),
-        bound("max-bytes", settings.max_bytes.map(units::exact_size)),
-        bound("max-records", settings.max_records.map(|max| max.to_string())),
-        line("discard", discard),
-        bound("keep-per-key", settings.keep_per_key.map(|max| max.to_string())),
-        line("deny-delete", if settings.deny_delete { "yes" } else { "no" }),
-        line("description", &settings.description),
-    ]
 }

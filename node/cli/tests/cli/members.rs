@@ -102,7 +102,8 @@ fn the_log_format_is_switched_once_every_member_reads_it() {
     cluster.stdout_of(&["pub", "t", "x"]);
     assert!(cluster.stdout_of(&["status"]).contains("wiber switch-format"));
     let switch = || cluster.stdout_of(&["switch-format"]);
-    assert_eq!(switch(), "switched from log format 1 to 3\n");
-    assert_eq!(switch(), "the cluster has log format 3 already\n");
+    let newest = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
+    assert_eq!(switch(), format!("switched from log format 1 to {newest}\n"));
+    assert_eq!(switch(), format!("the cluster has log format {newest} already\n"));
     assert!(!cluster.stdout_of(&["status"]).contains("wiber switch-format"));
 }

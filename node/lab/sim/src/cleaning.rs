@@ -63,7 +63,7 @@ pub(crate) async fn erase(cluster: &Cluster) -> Option<u64> {
     let host = cluster.hosts.iter().find(|host| host.leads())?;
     let replica = host
         .replica()
-        .filter(|replica| replica.state().log_format() == 3)?;
+        .filter(|replica| replica.state().log_format() >= 3)?;
     tokio::time::timeout(Duration::from_secs(1), replica.erase())
         .await
         .ok()?

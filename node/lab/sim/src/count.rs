@@ -182,6 +182,8 @@ counts! {
     WorkerCrashed "fault: worker crashes",
     WorkerStalled "fault: worker stalls beyond its deadline",
     GroupsConverted "work: groups converted to log format 3",
+    SwitchedWithConsumers "work: log with groups or consumers switched from format 3 to 4",
+    GroupSettings "work: a group has the settings that the log names",
     KeyOrder "work: delivery is the only pending one of its key, and the oldest",
     Finished "work: result stored once, with its acknowledgement",
     FinishRepeated "work: repeated finish gets the first answer",

@@ -72,6 +72,8 @@ pub enum Broken {
     FinishNotFenced,
     /// A checkpoint omits the history of a group.
     HistoryNotInCheckpoint,
+    /// A checkpoint omits one of a group's tagged settings.
+    SettingNotInCheckpoint,
     /// The records of a member that leaves count as done.
     LeaveLosesRecords,
     /// An acknowledgement does not restart the deadlines of its holder's later records.
@@ -115,6 +117,7 @@ impl Broken {
             | Self::LocksNotInCheckpoint
             | Self::FinishNotFenced
             | Self::HistoryNotInCheckpoint
+            | Self::SettingNotInCheckpoint
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts
             | Self::GapsNotInCheckpoint => (&[Fault::Crash], 1_500),
@@ -149,6 +152,7 @@ impl Broken {
             fault_pause_ms,
             format_2_after: needs_format_2.then_some(Duration::ZERO),
             first_log_format: if needs_format_2 { 3 } else { 1 },
+            switches_after: None,
             interrupts_cleaning: false,
         };
         match self {
@@ -160,6 +164,10 @@ impl Broken {
             Self::HeartbeatsWhileBehind => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
             Self::NoRoomToConsume => settings.use_nats(Nats::FullWorkQueue),
             Self::ReadWithoutMajority => settings.nodes = 5,
+            Self::SettingNotInCheckpoint => {
+                settings.use_workers(Duration::ZERO);
+                settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
+            }
             Self::ForgottenNotInCheckpoint => settings.window.ids = 20,
             Self::KeyNotLocked
             | Self::KeyOvertaken
@@ -207,6 +215,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::KeyNotLocked) => Some(Mutant::KeyNotLocked),
         Some(Broken::KeyOvertaken) => Some(Mutant::KeyOvertaken),
         Some(Broken::LocksNotInCheckpoint) => Some(Mutant::LocksNotInCheckpoint),
+        Some(Broken::SettingNotInCheckpoint) => Some(Mutant::SettingNotInCheckpoint),
         Some(Broken::HistoryNotInCheckpoint) => Some(Mutant::HistoryNotInCheckpoint),
         Some(Broken::FinishNotFenced) => Some(Mutant::FinishNotFenced),
         Some(Broken::LeaveLosesRecords) => Some(Mutant::LeaveLosesRecords),

@@ -265,6 +265,7 @@ async fn whole(world: &World) {
         biased;
         () = sleep(FAULTS) => {}
         () = erasure, if erases => {}
+        () = switch_format(&cluster) => {}
         () = cleaning::interrupt(cluster.clone()), if world.settings().interrupts_cleaning => {}
     }
     faults.abort();
@@ -355,4 +356,31 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         ));
     }
     settle::run(cluster, clients, was_ahead).await;
+}
+
+/// Asks one leader after the other to switch a log in format 3 to the newest format, as `wiber switch-format` does. Never ends.
+async fn switch_format(cluster: &Cluster) {
+    let Some(delay) = cluster.world.settings().switches_after else {
+        return std::future::pending().await;
+    };
+    sleep(delay).await;
+    loop {
+        let leader = cluster.hosts.iter().find(|host| host.leads());
+        if let Some(replica) = leader.and_then(|host| host.replica())
+            && replica.state().log_format() == 3
+        {
+            let newest = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
+            let result = timeout(
+                Duration::from_secs(1),
+                replica.switch_format(newest, "switch-format"),
+            )
+            .await;
+            say!(
+                cluster.world,
+                "RUN",
+                "the switch of the log format has the result {result:?}"
+            );
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
 }

@@ -4,7 +4,7 @@ mod fault;
 
 use std::time::Duration;
 
-use wiber_protocol::config::Retention;
+use wiber_protocol::{config::Retention, upkeep::NEWEST_LOG_FORMAT};
 use wiber_state::{StateLimits, WindowLimits};
 
 pub(crate) use self::fault::Fault;
@@ -41,6 +41,8 @@ pub(crate) struct Settings {
     pub format_2_after: Option<Duration>,
     /// The log format in which the cluster begins.
     pub first_log_format: u32,
+    /// When an operator switches a log in format 3 to the newest format, counted from the first fault.
+    pub switches_after: Option<Duration>,
     /// When workers begin, which replace most other clients. `None` if there are none.
     pub workers_after: Option<Duration>,
     /// Whether leaders crash at the steps of cleaning.
@@ -64,6 +66,11 @@ impl Settings {
             }
             _ => {}
         }
+        let dice = Dice::new(seed, "format", 0);
+        if settings.first_log_format == 3 && dice.permille(400) {
+            settings.first_log_format = NEWEST_LOG_FORMAT;
+        }
+        settings.switches_after = dice.permille(700).then(|| dice.pause(500, 7_000));
         settings
     }
 
@@ -114,6 +121,7 @@ impl Settings {
         };
         Self {
             nats: None,
+            switches_after: None,
             workers_after: None,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),

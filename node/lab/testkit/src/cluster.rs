@@ -33,6 +33,8 @@ pub struct Cluster {
     /// The client address of each node.
     addresses: Vec<SocketAddr>,
     open_files: Option<usize>,
+    /// The position of a node, and the name and value of a variable in its environment.
+    variables: Vec<(usize, String, String)>,
 }
 
 /// Returns the id of the node with this index.
@@ -81,6 +83,7 @@ impl Cluster {
             folder: tempfile::tempdir().expect("a directory"),
             ports: PortBlock::claim(),
             open_files: None,
+            variables: Vec::new(),
         };
         cluster.configure_nodes(count);
         cluster
@@ -233,8 +236,15 @@ impl Cluster {
         if let Some(open_files) = self.open_files {
             command = with_open_files(open_files, &command);
         }
+        let variables = self.variables.iter().filter(|(of, ..)| *of == at);
+        command.envs(variables.map(|(_, name, value)| (name, value)));
         command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(stderr);
         self.nodes[at] = Some(Process::spawn(&mut command));
+    }
+
+    /// Sets a variable in the environment of a node, from its next start on.
+    pub fn set_variable(&mut self, at: usize, name: &str, value: &str) {
+        self.variables.push((at, name.to_owned(), value.to_owned()));
     }
 
     fn stderr_file(&self, at: usize) -> PathBuf {

@@ -3,7 +3,6 @@
 //! White space separates words. The message of a `PUB` is the rest of the line, without the white space at the
 //! message's start and end. Verbs are upper case, except `PING`, which is accepted in any case.
 
-mod group_settings;
 mod headers;
 mod listing;
 mod options;

@@ -3,18 +3,19 @@
 
 use std::ops::Deref;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{
     RecordLineError, TopicLine,
     listing::{TOPIC, parse, write},
 };
-use crate::topic_op::TopicSettings;
+use crate::{settings::TopicPolicy, topic_op::TopicSettings};
 
 /// A topic with its counts and settings. It dereferences to the other fields.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[cfg_attr(feature = "schema", schemars(rename = "Topic", description = "A topic."))]
+#[serde(remote = "Self")]
 #[non_exhaustive]
 pub struct TopicDetails {
     #[serde(flatten)]
@@ -29,11 +30,28 @@ pub struct TopicDetails {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub delayed: Option<u64>,
     /// A topic without settings follows the cluster's `retention`.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, rename = "settings", skip_serializing_if = "Option::is_none")]
+    pub policy: Option<TopicPolicy>,
+    /// A view of `policy`.
+    #[serde(skip)]
     pub settings: Option<TopicSettings>,
     /// `work_queue` or `interest`, if the topic is a NATS stream that deletes acknowledged messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<String>,
+}
+
+impl Serialize for TopicDetails {
+    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        Self::serialize(self, serializer)
+    }
+}
+
+impl<'de> Deserialize<'de> for TopicDetails {
+    fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
+        let mut details = Self::deserialize(deserializer)?;
+        details.settings = details.policy.as_ref().map(Into::into);
+        Ok(details)
+    }
 }
 
 impl TopicDetails {

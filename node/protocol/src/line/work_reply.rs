@@ -53,7 +53,7 @@ pub enum WorkRefusal {
     /// An offset has no dead letter that the request can use.
     NoDeadLetter,
     TooManyMarks,
-    /// A member of the cluster cannot read log format 3.
+    /// A member of the cluster does not accept the log format that the request needs.
     NeedsUpgrade,
 }
 

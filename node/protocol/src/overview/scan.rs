@@ -8,7 +8,8 @@ use crate::{
     group_report::Health,
     line::{GroupLine, TopicDetails},
     pattern::Pattern,
-    topic_op::{Discard, TopicSettings},
+    settings::TopicPolicy,
+    topic_op::Discard,
 };
 
 /// Maximum number of topics on a page. Families share this number.
@@ -28,7 +29,7 @@ pub struct TopicFacts<'a> {
     pub bytes: u64,
     pub records_per_s: f64,
     pub last_log_index: u64,
-    pub settings: Option<&'a TopicSettings>,
+    pub settings: Option<&'a TopicPolicy>,
 }
 
 /// An overview in progress.
@@ -106,7 +107,7 @@ impl Scan {
             bytes: topic.bytes,
             records_per_s: topic.records_per_s,
             last_log_index: 0,
-            settings: topic.settings.as_ref(),
+            settings: topic.policy.as_ref(),
         };
         self.add(facts, &|| topic.clone());
     }

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, zigzag},
     stream_op::{StreamMessage, StreamOp, Timing},
-    topic_op::TopicOp,
+    topic_op::TopicAction,
     work_op::WorkOp,
 };
 
@@ -65,7 +65,7 @@ pub struct Extras {
     /// The delayed record that this record is the copy of.
     pub releases: Option<Origin>,
     /// If set, the record is no message but a change to its topic.
-    pub topic_op: Option<TopicOp>,
+    pub topic_op: Option<TopicAction>,
     /// Set if a NATS client has published the record.
     pub stream_message: Option<StreamMessage>,
     /// If set, the record is no message but a change to the stream of its topic.
@@ -135,13 +135,28 @@ impl Extras {
         self.key.as_ref().map_or(0, String::len) + of_stream
     }
 
+    /// Returns the oldest log format that can store these fields.
+    pub(super) fn log_format(&self) -> u32 {
+        let has_long_key = self.key.as_ref().is_some_and(|key| key.len() > MAX_KEY_BYTES);
+        let of_message = if has_long_key || self.timing().is_some() {
+            3
+        } else {
+            2
+        };
+        of_message
+            .max(self.topic_op.as_ref().map_or(0, TopicAction::log_format))
+            .max(self.stream_op.as_deref().map_or(0, StreamOp::log_format))
+            .max(self.work_op.as_deref().map_or(0, WorkOp::log_format))
+    }
+
+    /// Encodes the fields in their oldest log format, so the bytes are the same before and after a switch.
     pub fn encode(&self) -> Bytes {
         let mut out = BytesMut::with_capacity(64);
-        self.put(&mut out);
+        self.put(&mut out, 0);
         out.freeze()
     }
 
-    pub(super) fn put(&self, out: &mut BytesMut) {
+    pub(super) fn put(&self, out: &mut BytesMut, format: u32) {
         let flags = [
             (KEY, self.key.is_some()),
             (ENDS_KEY, self.ends_key),
@@ -181,10 +196,10 @@ impl Extras {
             message.put(out);
         }
         if let Some(op) = &self.stream_op {
-            op.put(out);
+            op.put(out, format);
         }
         if let Some(op) = &self.work_op {
-            op.put(out);
+            op.put(out, format);
         }
     }
 
@@ -208,7 +223,7 @@ impl Extras {
             with_next: has(WITH_NEXT),
             delay: delay.or(at),
             releases: has(RELEASES).then(|| Origin::read(reader)).transpose()?,
-            topic_op: has(TOPIC_OP).then(|| TopicOp::read(reader)).transpose()?,
+            topic_op: has(TOPIC_OP).then(|| TopicAction::read(reader)).transpose()?,
             stream_message: has(STREAM_MESSAGE)
                 .then(|| StreamMessage::read(reader))
                 .transpose()?,

@@ -93,10 +93,17 @@ fn record_len(record: &Record, topic: u64, node: u64) -> usize {
 }
 
 /// Writes the length of a record, and then the record. `extras` is a buffer to reuse.
-pub(super) fn put_record(out: &mut BytesMut, record: &Record, topic: u64, node: u64, extras: &mut BytesMut) {
+pub(super) fn put_record(
+    out: &mut BytesMut,
+    record: &Record,
+    topic: u64,
+    node: u64,
+    extras: &mut BytesMut,
+    format: u32,
+) {
     extras.clear();
     if let Some(fields) = &record.extras {
-        fields.put(extras);
+        fields.put(extras, format);
     }
     put_varint(out, (record_len(record, topic, node) + extras.len()) as u64);
     let mut flags = if extras.is_empty() { 0 } else { FLAG_EXTRAS };

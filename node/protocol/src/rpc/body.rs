@@ -8,6 +8,7 @@ use crate::{
     ids::{ClusterId, LogId, RaftId, Vote},
     membership::{Member, Membership},
     stream_op::StreamRefusal,
+    upkeep::NEWEST_LOG_FORMAT,
 };
 
 /// A discovery request. It asks another node whether a cluster exists, and lists the nodes in the sender's
@@ -196,12 +197,10 @@ pub enum PublishOutcome {
     NotDelayed,
     /// Nothing was stored, because another record of the atomic batch was refused or is a duplicate.
     BatchRefused,
-    /// The record needs log format 2, and the log has format 1. Nothing was stored.
-    NeedsFormat2,
+    /// The record needs this log format, and the log has an older one. Nothing was stored.
+    NeedsFormat(u32),
     /// A stream refused the message or the change. Nothing was stored.
     Stream(StreamRefusal),
-    /// The record needs log format 3, and the log has an older one. Nothing was stored.
-    NeedsFormat3,
     Work(crate::work_op::WorkOutcome),
 }
 
@@ -253,6 +252,48 @@ pub struct Hello {
     pub member: Member,
     /// The word `network` in the sender's `cluster.yaml`. `None` for a word that the receiver does not know.
     pub network: Option<NetworkKind>,
+    pub max_format: MaxFormat,
+}
+
+/// The newest log format that a node accepts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct MaxFormat {
+    pub format: u32,
+    /// Whether [`crate::upkeep::PIN_VARIABLE`] is the reason, and not the node's version.
+    pub is_pinned: bool,
+}
+
+impl MaxFormat {
+    /// Returns the format of this version, or that of its `pin`.
+    pub fn own(pin: Option<u32>) -> Self {
+        let pin = pin.filter(|pin| *pin <= NEWEST_LOG_FORMAT);
+        Self {
+            format: pin.unwrap_or(NEWEST_LOG_FORMAT),
+            is_pinned: pin.is_some(),
+        }
+    }
+
+    /// Returns the format of a version that says only which frames it reads.
+    pub fn of_frames(frames: u32) -> Self {
+        let format = match frames {
+            super::FORMAT_3_FRAMES.. => 3,
+            super::FORMAT_2_FRAMES.. => 2,
+            _ => 1,
+        };
+        Self {
+            format,
+            is_pinned: false,
+        }
+    }
+
+    /// Returns the newest form of frames from which such a version concludes no newer format than this one.
+    pub fn frames(self) -> u32 {
+        match self.format {
+            1 => super::FORMAT_2_FRAMES - 1,
+            2 => super::FORMAT_3_FRAMES - 1,
+            _ => super::FRAMES,
+        }
+    }
 }
 
 /// A request for marks of the receiver's log, see [`LogMark`]. The sender compares them with its own log.

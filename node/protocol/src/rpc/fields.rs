@@ -2,7 +2,7 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::body::{FormedCluster, Hello, LogMark, PublishOutcome, VoteReply, VoteRequest};
+use super::body::{FormedCluster, Hello, LogMark, MaxFormat, PublishOutcome, VoteReply, VoteRequest};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     config::NetworkKind,
@@ -98,8 +98,10 @@ pub(super) fn read_formed(reader: &mut Reader) -> Result<FormedCluster, DecodeEr
     })
 }
 
+/// Versions before log format 4 read only up to `network`, and conclude the format from the first field. So a pinned node
+/// lowers that field, and says at the end which frames it really reads.
 pub(super) fn put_hello(out: &mut BytesMut, hello: &Hello) {
-    out.put_u32_le(hello.frames);
+    out.put_u32_le(hello.frames.min(hello.max_format.frames()));
     out.put_u64_le(hello.run);
     out.put_u64_le(hello.raft_id.0);
     out.put_u128_le(hello.cluster.map_or(0, |id| id.0));
@@ -109,12 +111,17 @@ pub(super) fn put_hello(out: &mut BytesMut, hello: &Hello) {
         Some(NetworkKind::Lan) => 1,
         Some(NetworkKind::Wan) => 2,
     });
+    out.put_u32_le(hello.frames);
+    out.put_u32_le(hello.max_format.format);
+    out.put_u8(hello.max_format.is_pinned.into());
 }
 
 /// Reads a [`Hello`] and ignores the fields that a later version has added at its end.
 pub(super) fn read_hello(reader: &mut Reader) -> Result<Hello, DecodeError> {
-    let hello = Hello {
-        frames: reader.u32("hello frames")?,
+    let frames = reader.u32("hello frames")?;
+    let mut hello = Hello {
+        frames,
+        max_format: MaxFormat::of_frames(frames),
         run: reader.u64("hello run")?,
         raft_id: RaftId(reader.u64("hello raft id")?),
         cluster: Some(ClusterId(reader.u128("hello cluster")?)).filter(|id| id.0 != 0),
@@ -125,6 +132,11 @@ pub(super) fn read_hello(reader: &mut Reader) -> Result<Hello, DecodeError> {
             _ => None,
         },
     };
+    if reader.remaining() > 0 {
+        hello.frames = reader.u32("hello frames")?;
+        hello.max_format.format = reader.u32("hello log format")?;
+        hello.max_format.is_pinned = reader.flag("hello pin")?;
+    }
     reader.take("hello rest", reader.remaining())?;
     Ok(hello)
 }
@@ -185,9 +197,13 @@ pub(super) fn put_outcome(out: &mut BytesMut, outcome: PublishOutcome) {
         PublishOutcome::Delayed => out.put_u8(19),
         PublishOutcome::NotDelayed => out.put_u8(20),
         PublishOutcome::BatchRefused => out.put_u8(21),
-        PublishOutcome::NeedsFormat2 => out.put_u8(22),
+        PublishOutcome::NeedsFormat(2) => out.put_u8(22),
         PublishOutcome::Stream(refusal) => out.put_slice(&[23, refusal as u8]),
-        PublishOutcome::NeedsFormat3 => out.put_u8(25),
+        PublishOutcome::NeedsFormat(3) => out.put_u8(25),
+        PublishOutcome::NeedsFormat(later) => {
+            out.put_u8(27);
+            put_varint(out, later.into());
+        }
         PublishOutcome::Work(outcome) => {
             out.put_u8(26);
             outcome.put(out);
@@ -235,14 +251,15 @@ pub(super) fn read_outcome(reader: &mut Reader) -> Result<PublishOutcome, Decode
         19 => PublishOutcome::Delayed,
         20 => PublishOutcome::NotDelayed,
         21 => PublishOutcome::BatchRefused,
-        22 => PublishOutcome::NeedsFormat2,
+        22 => PublishOutcome::NeedsFormat(2),
         23 => PublishOutcome::Stream(StreamRefusal::read(reader)?),
         24 => PublishOutcome::Sweeping {
             removed: reader.varint("removed")?,
             log_index: reader.varint("sweep entry")?,
         },
-        25 => PublishOutcome::NeedsFormat3,
+        25 => PublishOutcome::NeedsFormat(3),
         26 => PublishOutcome::Work(crate::work_op::WorkOutcome::read(reader)?),
+        27 => PublishOutcome::NeedsFormat(reader.varint_u32("log format")?),
         other => return Err(DecodeError::unknown("outcome", other)),
     })
 }

@@ -64,6 +64,10 @@ fn parts() -> Parts {
         cluster: Some(ClusterId(5)),
         member: member.clone(),
         network: Some(NetworkKind::Wan),
+        max_format: MaxFormat {
+            format: 2,
+            is_pinned: true,
+        },
     };
     Parts {
         vote,
@@ -249,7 +253,9 @@ fn outcomes() -> Vec<PublishOutcome> {
         PublishOutcome::Delayed,
         PublishOutcome::NotDelayed,
         PublishOutcome::BatchRefused,
-        PublishOutcome::NeedsFormat2,
+        PublishOutcome::NeedsFormat(2),
+        PublishOutcome::NeedsFormat(3),
+        PublishOutcome::NeedsFormat(4),
         PublishOutcome::Stream(crate::stream_op::StreamRefusal::MaxBytes),
     ]
 }
@@ -282,7 +288,8 @@ fn a_truncated_frame_does_not_panic_and_trailing_bytes_are_refused() {
         for len in 0..bytes.len() {
             let cut = Frame::decode(bytes.slice(..len));
             assert!(
-                cut.is_err() || !self_delimiting,
+                // Older versions send a hello without its last nine bytes.
+                cut.is_err() || !self_delimiting || (ignores_rest && len + 9 == bytes.len()),
                 "{len} of {} bytes were enough",
                 bytes.len()
             );
@@ -310,5 +317,30 @@ proptest! {
         let at = at.index(bytes.len());
         bytes[at] = value;
         let _ = Frame::decode(bytes.into());
+    }
+}
+
+#[test]
+fn an_older_version_takes_a_pinned_node_for_one_that_reads_no_newer_format() {
+    for (format, seen) in [(1, 1), (2, 2), (3, 3), (4, 3)] {
+        let max_format = MaxFormat {
+            format,
+            is_pinned: true,
+        };
+        let mut out = BytesMut::new();
+        fields::put_hello(
+            &mut out,
+            &Hello {
+                max_format,
+                ..parts().hello
+            },
+        );
+        // An older version neither reads nor sends the last three fields.
+        out.truncate(out.len() - 9);
+        let older = fields::read_hello(&mut Reader::new(out.freeze())).unwrap();
+        assert_eq!(
+            (older.max_format.format, older.max_format.is_pinned),
+            (seen, false)
+        );
     }
 }

@@ -5,12 +5,13 @@ use bytes::{BufMut, BytesMut};
 
 use super::{
     Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Rollup, StreamDefinition,
-    StreamMessage, StreamOp, StreamRefusal, Timing, WorkRules,
+    StreamMessage, StreamOp, StreamRefusal, Timing,
 };
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint, put_varints},
     pattern::Pattern,
-    topic_op::TopicSettings,
+    settings::{GroupPolicy, TAGGED_FORMAT, TopicPolicy},
+    work::{OnExhausted, Order},
 };
 
 fn put_patterns(out: &mut BytesMut, patterns: &[Pattern]) {
@@ -24,19 +25,7 @@ fn read_pattern(reader: &mut Reader) -> Result<Pattern, DecodeError> {
     Pattern::new(&reader.string("subject")?).map_err(|_| DecodeError::unknown("wildcard in a subject", b'>'))
 }
 
-/// Reads the tag of an enum without fields. `all` lists the variants in the order of their declaration.
-pub(super) fn read_variant<T: Copy>(
-    reader: &mut Reader,
-    what: &'static str,
-    all: &[T],
-) -> Result<T, DecodeError> {
-    let tag = reader.u8(what)?;
-    all.get(usize::from(tag))
-        .copied()
-        .ok_or(DecodeError::unknown(what, tag))
-}
-
-/// Writes up to seven flags as one byte, the first in its lowest bit.
+/// Writes up to eight flags as one byte, the first in its lowest bit.
 fn put_flags(out: &mut BytesMut, flags: &[bool]) {
     out.put_u8(
         flags
@@ -48,7 +37,7 @@ fn put_flags(out: &mut BytesMut, flags: &[bool]) {
 
 fn read_flags<const N: usize>(reader: &mut Reader, what: &'static str) -> Result<[bool; N], DecodeError> {
     let byte = reader.u8(what)?;
-    if byte >> N > 0 {
+    if u32::from(byte) >> N > 0 {
         return Err(DecodeError::unknown(what, byte));
     }
     Ok(std::array::from_fn(|bit| byte >> bit & 1 == 1))
@@ -99,35 +88,38 @@ impl StreamDefinition {
 }
 
 impl ConsumerDefinition {
-    pub fn put(&self, out: &mut BytesMut) {
+    /// Writes the definition for a log in this format. Before [`TAGGED_FORMAT`], the settings have fixed places between the
+    /// other fields. From then on these places are empty, and the last flag announces the tagged settings at the end.
+    pub fn put(&self, out: &mut BytesMut, format: u32) {
+        let is_tagged = format >= TAGGED_FORMAT;
+        let timeouts: Vec<_> = self.ack_timeouts_ms().skip(is_tagged.into()).collect();
+        let backoff_ms = if is_tagged {
+            &[][..]
+        } else {
+            &self.settings.backoff_ms
+        };
         put_patterns(out, &self.filters);
         out.put_u8(self.ack_policy as u8);
-        put_varint(out, self.ack_timeouts_ms.len() as u64);
-        put_varints(out, &self.ack_timeouts_ms);
-        put_option(out, self.max_deliveries);
+        put_varint(out, timeouts.len() as u64);
+        put_varints(out, &timeouts);
+        put_option(out, self.max_deliveries().filter(|_| !is_tagged));
         put_varint(out, self.max_pending);
         put_option(out, self.inactive_ms);
-        let WorkRules {
-            by_key,
-            has_dead_letters,
-            holds,
-            backoff_ms,
-            pause_ms,
-            sample_percent,
-        } = &self.rules;
+        let rules = &self.rules;
         put_flags(
             out,
             &[
                 self.is_push,
-                *by_key,
-                *has_dead_letters,
-                *holds,
+                self.by_key() && !is_tagged,
+                rules.has_dead_letters,
+                self.holds() && !is_tagged,
                 !backoff_ms.is_empty(),
-                *pause_ms > 0,
-                *sample_percent > 0,
+                rules.pause_ms > 0,
+                rules.sample_percent > 0,
+                is_tagged,
             ],
         );
-        for number in [*pause_ms, *sample_percent]
+        for number in [rules.pause_ms, rules.sample_percent]
             .into_iter()
             .filter(|number| *number > 0)
         {
@@ -138,27 +130,41 @@ impl ConsumerDefinition {
             put_varints(out, backoff_ms);
         }
         put_bytes(out, self.config.as_bytes());
+        if is_tagged {
+            self.settings.put(out);
+        }
     }
 
+    /// Without tags, `settings.keys` stays empty, because only the caller knows whether the filters are those of a group.
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let policies = [AckPolicy::None, AckPolicy::All, AckPolicy::Explicit];
         let mut definition = Self {
             filters: reader.list("consumer filters", read_pattern)?,
-            ack_policy: read_variant(reader, "ack policy", &policies)?,
-            ack_timeouts_ms: reader.list("ack timeouts", |reader| reader.varint("ack timeout"))?,
-            max_deliveries: reader.option("max deliveries")?,
-            max_pending: reader.varint("max pending")?,
-            inactive_ms: reader.option("inactive time")?,
+            ack_policy: reader.variant("ack policy", &policies)?,
+            later_timeouts_ms: reader.list("ack timeouts", |reader| reader.varint("ack timeout"))?,
             ..Self::default()
         };
-        let rules = &mut definition.rules;
-        let [flags @ .., has_backoff, is_paused, is_sampled] = read_flags::<7>(reader, "consumer flags")?;
-        [
-            definition.is_push,
-            rules.by_key,
-            rules.has_dead_letters,
-            rules.holds,
-        ] = flags;
+        let (settings, rules) = (&mut definition.settings, &mut definition.rules);
+        settings.max_deliveries = reader.option("max deliveries")?.unwrap_or(0);
+        definition.max_pending = reader.varint("max pending")?;
+        definition.inactive_ms = reader.option("inactive time")?;
+        let [
+            is_push,
+            by_key,
+            has_dead_letters,
+            holds,
+            has_backoff,
+            is_paused,
+            is_sampled,
+            is_tagged,
+        ] = read_flags(reader, "consumer flags")?;
+        (definition.is_push, rules.has_dead_letters) = (is_push, has_dead_letters);
+        if by_key {
+            settings.order = Order::Key;
+        }
+        if holds {
+            settings.on_exhausted = OnExhausted::Hold;
+        }
         if is_paused {
             rules.pause_ms = reader.varint("pause")?;
         }
@@ -166,15 +172,20 @@ impl ConsumerDefinition {
             rules.sample_percent = reader.varint("samples")?;
         }
         if has_backoff {
-            rules.backoff_ms = reader.list("backoff", |reader| reader.varint("backoff"))?;
+            settings.backoff_ms = reader.list("backoff", |reader| reader.varint("backoff"))?;
         }
         definition.config = reader.string("consumer configuration")?;
+        if is_tagged {
+            *settings = GroupPolicy::read(reader)?;
+        } else if !definition.later_timeouts_ms.is_empty() {
+            settings.ack_timeout_ms = definition.later_timeouts_ms.remove(0);
+        }
         Ok(definition)
     }
 }
 
 impl StreamOp {
-    pub fn put(&self, out: &mut BytesMut) {
+    pub fn put(&self, out: &mut BytesMut, format: u32) {
         match self {
             Self::Define {
                 definition,
@@ -184,7 +195,7 @@ impl StreamOp {
             } => {
                 out.put_u8(0);
                 definition.put(out);
-                settings.put(out);
+                TopicPolicy::from(settings).put(out);
                 put_varints(out, &[*first_offset, *replaces]);
             }
             Self::Delete => out.put_u8(1),
@@ -201,7 +212,7 @@ impl StreamOp {
             Self::Consumer(name, op) => {
                 out.put_u8(4);
                 put_bytes(out, name.as_bytes());
-                op.put(out);
+                op.put(out, format);
             }
         }
     }
@@ -210,7 +221,7 @@ impl StreamOp {
         Ok(match reader.u8("stream action")? {
             0 => Self::Define {
                 definition: StreamDefinition::read(reader)?,
-                settings: TopicSettings::read(reader)?,
+                settings: (&TopicPolicy::read(reader)?).into(),
                 first_offset: reader.varint("first offset")?,
                 replaces: reader.varint("stream revision")?,
             },
@@ -234,7 +245,7 @@ impl StreamOp {
 }
 
 impl ConsumerOp {
-    fn put(&self, out: &mut BytesMut) {
+    fn put(&self, out: &mut BytesMut, format: u32) {
         match self {
             Self::Define {
                 definition,
@@ -243,7 +254,7 @@ impl ConsumerOp {
                 stream_revision,
             } => {
                 out.put_u8(0);
-                definition.put(out);
+                definition.put(out, format.max(definition.log_format()));
                 put_varints(
                     out,
                     &[start.offset, start.newest_below, *replaces, *stream_revision],
@@ -360,11 +371,7 @@ impl StreamMessage {
             } else {
                 None
             },
-            rollup: read_variant(
-                reader,
-                "rollup",
-                &[None, Some(Rollup::Subject), Some(Rollup::All)],
-            )?,
+            rollup: reader.variant("rollup", &[None, Some(Rollup::Subject), Some(Rollup::All)])?,
             timing: has_timing
                 .then(|| Timing::read(reader).map(Box::new))
                 .transpose()?,
@@ -392,6 +399,6 @@ impl StreamRefusal {
     ];
 
     pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        read_variant(reader, "stream refusal", &Self::ALL)
+        reader.variant("stream refusal", &Self::ALL)
     }
 }

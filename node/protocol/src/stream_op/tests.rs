@@ -49,16 +49,20 @@ fn ops() -> Vec<StreamOp> {
             definition: ConsumerDefinition {
                 filters: vec![pattern("a.b")],
                 ack_policy: AckPolicy::Explicit,
-                ack_timeouts_ms: vec![1, 2],
-                max_deliveries: Some(3),
+                settings: GroupPolicy {
+                    ack_timeout_ms: 1,
+                    max_deliveries: 3,
+                    order: Order::Key,
+                    on_exhausted: OnExhausted::Hold,
+                    backoff_ms: vec![0, 900],
+                    ..GroupPolicy::DEFAULT
+                },
+                later_timeouts_ms: vec![2],
                 max_pending: 4,
                 inactive_ms: Some(5),
                 is_push: true,
                 rules: WorkRules {
-                    by_key: true,
-                    holds: true,
                     pause_ms: 9,
-                    backoff_ms: vec![0, 900],
                     ..WorkRules::default()
                 },
                 config: "{}".to_owned(),
@@ -125,6 +129,8 @@ fn changes_and_messages_are_decoded_as_they_were_encoded() {
         clock_ms: 1,
         records: records.collect(),
     };
+    assert_ne!(batch.encode_for(4), batch.encode());
+    assert_eq!(Batch::decode(batch.encode_for(4)), Ok(batch.clone()));
     assert_eq!(Batch::decode(batch.encode()), Ok(batch));
 }
 

@@ -2,7 +2,6 @@
 
 use bytes::{BufMut, BytesMut};
 
-use super::form::read_variant;
 use crate::codec::{DecodeError, Reader, put_option, put_optional_text, put_varints};
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -54,7 +53,7 @@ impl Life {
 
 impl LeaderTaskKind {
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        read_variant(reader, "duty", &[Self::Schedule, Self::Marker, Self::Advisory])
+        reader.variant("duty", &[Self::Schedule, Self::Marker, Self::Advisory])
     }
 }
 
@@ -71,7 +70,7 @@ impl Timing {
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         Ok(Self {
-            life: read_variant(reader, "life", &Life::ALL)?,
+            life: reader.variant("life", &Life::ALL)?,
             due_us: reader.option("due time")?.map(u64::cast_signed),
             ends_schedule: reader.optional_text("ended schedule")?,
             fulfils: if reader.flag("fulfils a duty")? {

@@ -6,13 +6,19 @@ use bytes::{BufMut, BytesMut};
 use super::{Expiry, Joiner, Letter, Parting, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint, put_varints},
+    settings::{GroupPolicy, TAGGED_FORMAT, Values},
     work::{GroupChanges, OnExhausted, Order},
 };
 
 impl WorkOp {
-    pub(crate) fn put(&self, out: &mut BytesMut) {
+    pub(crate) fn put(&self, out: &mut BytesMut, format: u32) {
         put_bytes(out, self.group.as_bytes());
         match &self.action {
+            WorkAction::Define { start, changes } if format.max(self.log_format()) >= TAGGED_FORMAT => {
+                out.put_u8(8);
+                put_option(out, *start);
+                changes.values().put(out);
+            }
             WorkAction::Define { start, changes } => {
                 out.put_u8(0);
                 put_option(out, *start);
@@ -108,12 +114,17 @@ impl WorkOp {
             7 => WorkAction::Drain {
                 token: reader.varint("holder")?,
             },
+            8 => WorkAction::Define {
+                start: reader.option("group start")?,
+                changes: (&Values::read(GroupPolicy::FIELDS, reader)?).into(),
+            },
             other => return Err(DecodeError::unknown("work action", other)),
         };
         Ok(Self { group, action })
     }
 }
 
+/// Writes the six settings of log format 3, by position.
 fn put_changes(out: &mut BytesMut, changes: &GroupChanges) {
     put_option(out, changes.ack_timeout_ms);
     put_option(out, changes.max_deliveries);
@@ -138,6 +149,7 @@ fn read_changes(reader: &mut Reader) -> Result<GroupChanges, DecodeError> {
             OnExhausted::Hold
         }
     };
+    #[allow(clippy::needless_update, reason = "the table of settings grows")]
     Ok(GroupChanges {
         ack_timeout_ms: reader.option("ack timeout")?,
         max_deliveries: reader.option("max deliveries")?,
@@ -148,6 +160,7 @@ fn read_changes(reader: &mut Reader) -> Result<GroupChanges, DecodeError> {
         order: reader.option("order")?.map(order),
         on_exhausted: reader.option("on exhausted")?.map(on_exhausted),
         keys: reader.optional_text("keys")?,
+        ..GroupChanges::default()
     })
 }
 
@@ -226,14 +239,10 @@ mod tests {
 
     #[test]
     fn every_action_and_outcome_decodes_to_itself() {
-        let changes = GroupChanges {
-            ack_timeout_ms: Some(300),
-            max_deliveries: Some(7),
-            backoff_ms: Some(vec![0, 70_000]),
-            order: Some(Order::Key),
-            on_exhausted: Some(OnExhausted::Hold),
-            keys: Some("eu.*".to_owned()),
-        };
+        let mut changes = GroupChanges::default();
+        (changes.ack_timeout_ms, changes.max_deliveries) = (Some(300), Some(7));
+        (changes.backoff_ms, changes.keys) = (Some(vec![0, 70_000]), Some("eu.*".to_owned()));
+        (changes.order, changes.on_exhausted) = (Some(Order::Key), Some(OnExhausted::Hold));
         let receipt = Receipt {
             consumer: 1 << 40,
             offset: 2,
@@ -289,8 +298,10 @@ mod tests {
                 },
                 BytesMut::new(),
             );
-            op.put(&mut out);
+            op.put(&mut out, 3);
+            op.put(&mut out, TAGGED_FORMAT);
             let mut reader = Reader::new(out.freeze());
+            assert_eq!(WorkOp::read(&mut reader), Ok(op.clone()));
             assert_eq!((WorkOp::read(&mut reader), reader.remaining()), (Ok(op), 0));
         }
         let expiries = [Expiry::Done, Expiry::Redelivered, Expiry::Remade, Expiry::Foreign];

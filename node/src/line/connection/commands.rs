@@ -8,7 +8,7 @@ use wiber_protocol::{
         Command, CommandError, Line, LineError, LineSplitter, TopicCommand, WorkCommand, WorkRequest,
         looks_like_http,
     },
-    topic_op::TopicOp,
+    topic_op::TopicAction,
 };
 
 use super::{PENDING_STEPS, Reader};
@@ -147,7 +147,7 @@ impl Reader<'_> {
         Some(match (self.writer.change_topic(change).await, &change.op) {
             (
                 Err(WriteError::Access(AccessError::Forbidden(Forbidden::Subjects { .. }))),
-                TopicOp::Cancel { id },
+                TopicAction::Cancel { id },
             ) => {
                 // This connection may have published the record a moment ago.
                 self.await_answers().await?;

@@ -133,8 +133,8 @@ impl Responder<'_> {
             PublishOutcome::TooManyDelayed => Reply::TooManyDelayed {
                 max: limits().delayed_records,
             },
-            PublishOutcome::NeedsFormat2 => {
-                reason = self.session.format_refusal(2);
+            PublishOutcome::NeedsFormat(format) => {
+                reason = self.session.format_refusal(format);
                 Reply::Unavailable { reason: &reason }
             }
             PublishOutcome::TopicChanged { removed } => topic_reply(topic, request, removed),
@@ -160,7 +160,6 @@ impl Responder<'_> {
             PublishOutcome::Stream(_)
             | PublishOutcome::Sweeping { .. }
             | PublishOutcome::TooManyGroups
-            | PublishOutcome::NeedsFormat3
             | PublishOutcome::Work(_) => Reply::TimeoutWaitingCommit,
         };
         reply.write(&mut self.out);

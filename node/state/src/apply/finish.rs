@@ -69,7 +69,7 @@ impl State {
         let count = finish.messages.len();
         let refused = || vec![PublishOutcome::BatchRefused; count];
         let (first, rest) = match self.consumers.check_receipt(&finish.key, finish.receipt) {
-            _ if !self.format.at_least(3) => (PublishOutcome::NeedsFormat3, refused()),
+            _ if !self.format.at_least(3) => (PublishOutcome::NeedsFormat(3), refused()),
             Ok(()) => (PublishOutcome::BatchRefused, self.batch_refusal(finish.messages)?),
             Err(expiry) => {
                 if expiry == Expiry::Redelivered {

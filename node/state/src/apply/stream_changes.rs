@@ -7,7 +7,7 @@ use wiber_protocol::{
     record::Record,
     rpc::PublishOutcome,
     stream_op::{Ack, ConsumerOp, StreamOp, StreamRefusal},
-    topic_op::{TopicOp, TopicSettings},
+    topic_op::{TopicAction, TopicSettings},
 };
 
 use crate::{
@@ -57,7 +57,7 @@ impl State {
                     None
                 }),
             _ if self.streams.get(name).is_none() => Err(PublishOutcome::NoSuchTopic),
-            StreamOp::Delete => self.try_change(log_index, name, &TopicOp::Delete),
+            StreamOp::Delete => self.try_change(log_index, name, &TopicAction::Delete),
             StreamOp::Purge { filter, before, keep } => {
                 self.purge_stream(name, filter.as_ref(), *before, *keep)
             }
@@ -80,8 +80,8 @@ impl State {
         first_offset: u64,
     ) -> Changed {
         let Some(topic) = self.topics.existing(name) else {
-            let (settings, from_one) = (settings.clone(), true);
-            self.try_change(log_index, name, &TopicOp::Create { settings, from_one })?;
+            let (settings, from_one) = (settings.into(), true);
+            self.try_change(log_index, name, &TopicAction::Create { settings, from_one })?;
             self.topics
                 .edit(name, log_index, |topic| topic.begin_at(first_offset));
             return Ok(());
@@ -96,14 +96,12 @@ impl State {
         };
         let is_takeover = self.streams.get(name).is_none() && topic.records() > 0;
         require(
-            !is_takeover || limits(settings) == limits(topic.bounds()),
+            !is_takeover || limits(settings) == limits(&topic.bounds().into()),
             StreamRefusal::TopicHasOtherLimits,
         )?;
-        let settings = TopicSettings {
-            // NATS has no such setting, so a NATS client must not lift it.
-            deny_delete: topic.bounds().deny_delete,
-            ..settings.clone()
-        };
+        let mut settings = topic.bounds().clone().with(&settings.all().into_iter().collect());
+        // NATS has no such setting, so a NATS client must not lift it.
+        settings.deny_delete = topic.bounds().deny_delete;
         self.topics
             .edit(name, log_index, |topic| topic.configure(settings));
         Ok(())

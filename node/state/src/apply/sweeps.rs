@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use wiber_protocol::{
-    pattern::Pattern, record::Record, rpc::PublishOutcome, stream_op::StreamOp, topic_op::TopicOp,
+    pattern::Pattern, record::Record, rpc::PublishOutcome, stream_op::StreamOp, topic_op::TopicAction,
 };
 
 use crate::{
@@ -28,10 +28,10 @@ impl State {
     pub fn needs_sweep(&self, record: &Record) -> bool {
         let name = &*record.topic;
         let purge = match Command::of(record) {
-            Command::Topic(TopicOp::Delete) | Command::Stream(StreamOp::Delete) => {
+            Command::Topic(TopicAction::Delete) | Command::Stream(StreamOp::Delete) => {
                 return self.delayed.count_in(name) > small_records();
             }
-            Command::Topic(TopicOp::Purge { before, key }) => Purge::new(
+            Command::Topic(TopicAction::Purge { before, key }) => Purge::new(
                 key.clone().map_or(Keys::All, Keys::One),
                 before.unwrap_or(u64::MAX),
                 0,

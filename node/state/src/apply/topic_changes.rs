@@ -2,11 +2,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::{
-    record::Record,
-    rpc::PublishOutcome,
-    topic_op::{TopicOp, TopicSettings},
-};
+use wiber_protocol::{record::Record, rpc::PublishOutcome, settings::TopicPolicy, topic_op::TopicAction};
 
 use crate::{
     State, Topic, format_refusal,
@@ -19,7 +15,12 @@ use crate::{
 const CHANGES: u64 = u64::MAX;
 
 impl State {
-    pub(super) fn change_topic(&mut self, log_index: u64, record: &Record, op: &TopicOp) -> PublishOutcome {
+    pub(super) fn change_topic(
+        &mut self,
+        log_index: u64,
+        record: &Record,
+        op: &TopicAction,
+    ) -> PublishOutcome {
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return refusal;
         }
@@ -52,36 +53,33 @@ impl State {
         &mut self,
         log_index: u64,
         name: &Arc<str>,
-        op: &TopicOp,
+        op: &TopicAction,
     ) -> Result<Unfinished, PublishOutcome> {
-        if self.sweeps.is_deleting(name) && *op != TopicOp::Delete {
+        if self.sweeps.is_deleting(name) && *op != TopicAction::Delete {
             return Err(PublishOutcome::TopicBusy);
         }
         match op {
-            TopicOp::Create { settings, from_one } => self.create(log_index, name, settings, *from_one)?,
-            TopicOp::Set(changes) => {
+            TopicAction::Create { settings, from_one } => {
+                self.create(log_index, name, settings, *from_one)?
+            }
+            TopicAction::Set(changes) => {
                 let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;
-                let settings = topic
-                    .bounds()
-                    .chosen()
-                    .into_iter()
-                    .chain(changes.iter().cloned())
-                    .collect();
+                let settings = topic.bounds().clone().with(changes);
                 self.topics
                     .edit(name, log_index, |topic| topic.configure(settings));
             }
-            TopicOp::Purge { before, key } => {
+            TopicAction::Purge { before, key } => {
                 self.check_purge(name)?;
                 let keys = key.clone().map_or(Keys::All, Keys::One);
                 return Ok(self.purge(name, Purge::new(keys, before.unwrap_or(u64::MAX), 0), false));
             }
-            TopicOp::Delete => {
+            TopicAction::Delete => {
                 if self.topics.existing(name).is_some() {
                     self.check_purge(name)?;
                 }
                 return Ok(self.start_task(name, Task::Deletion));
             }
-            TopicOp::Cancel { id } => {
+            TopicAction::Cancel { id } => {
                 if !self.delayed.remove(&(name.clone(), id.as_str().into())) {
                     return Err(PublishOutcome::NotDelayed);
                 }
@@ -114,7 +112,7 @@ impl State {
         &mut self,
         log_index: u64,
         name: &Arc<str>,
-        settings: &TopicSettings,
+        settings: &TopicPolicy,
         from_one: bool,
     ) -> Result<(), PublishOutcome> {
         if let Some(topic) = self.topics.existing(name) {

@@ -52,7 +52,7 @@ impl Consumer {
         let (ack, error) = match verdict {
             Verdict::Ack => (Ack::Done, &None),
             Verdict::Nack { delay_ms, error } => {
-                let backoff = (1..=attempts).zip(&self.definition.rules.backoff_ms).last();
+                let backoff = (1..=attempts).zip(&self.definition.settings.backoff_ms).last();
                 (
                     Ack::Retry(delay_ms.or(backoff.map(|(_, ms)| *ms)).unwrap_or(0)),
                     error,

@@ -261,7 +261,7 @@ impl Consumer {
             self.next = self.delivered.1 + 1;
         }
         // The definition decides which records are exhausted.
-        let refiles = definition.max_deliveries != self.definition.max_deliveries;
+        let refiles = definition.max_deliveries() != self.definition.max_deliveries();
         (self.revision, self.definition) = (revision, definition);
         if refiles {
             self.refile();
@@ -378,13 +378,13 @@ impl Consumer {
         pending.failure == Some(Failure::Rejected)
             || self
                 .definition
-                .max_deliveries
+                .max_deliveries()
                 .is_some_and(|max| pending.attempts >= max)
     }
 
     /// Returns when a delivery attempt that begins now times out.
     pub(super) fn timeout_ms(&self, attempt: u64, now_ms: u64) -> u64 {
-        let timeouts = (1..=attempt.max(1)).zip(&self.definition.ack_timeouts_ms);
-        now_ms.saturating_add(timeouts.last().map_or(0, |(_, timeout_ms)| *timeout_ms))
+        let timeouts = (1..=attempt.max(1)).zip(self.definition.ack_timeouts_ms());
+        now_ms.saturating_add(timeouts.last().map_or(0, |(_, timeout_ms)| timeout_ms))
     }
 }

@@ -148,7 +148,7 @@ impl Consumer {
                 holder.silent_since_ms.get_or_insert(now_ms);
                 holder.lapsed = delivery;
             });
-            let max = self.definition.max_deliveries;
+            let max = self.definition.max_deliveries();
             self.change(offset, |pending| {
                 let is_suspect = is_pull
                     && pending.attempts >= PULL_TIMEOUTS_TO_ISOLATE
@@ -238,7 +238,7 @@ impl Consumer {
             .try_fold(0, |latest, member| Some(member.silent_since_ms?.max(latest)))?;
         let timeout_ms = self.timeout_ms(1, 0).max(1);
         let timeouts = (now_ms - since_ms) / timeout_ms;
-        let hangs = timeouts >= RECORDS_TO_HANG * self.definition.max_deliveries?.max(PATIENT_TIMEOUTS + 1);
+        let hangs = timeouts >= RECORDS_TO_HANG * self.definition.max_deliveries()?.max(PATIENT_TIMEOUTS + 1);
         (hangs && !timeouts.is_power_of_two()).then(|| since_ms + timeouts.next_power_of_two() * timeout_ms)
     }
 

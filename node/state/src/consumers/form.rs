@@ -1,4 +1,4 @@
-//! The encoding of consumers. In log format 2, a checkpoint has the `base` of each NATS consumer. In format 3, a delta has
+//! The encoding of consumers. In log format 2, a checkpoint has the `base` of each NATS consumer. From format 3 on, a delta has
 //! the consumers that changed. All numbers are varints.
 //!
 //! ```text
@@ -19,6 +19,7 @@ use bytes::{BufMut, BytesMut};
 use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint, put_varints},
     group_events::Events,
+    settings::TAGGED_FORMAT,
     stream_op::{ConsumerDefinition, ConsumerStart},
 };
 
@@ -42,7 +43,7 @@ const FAILURES: [Option<Failure>; 5] = [
     Some(Failure::Rejected),
 ];
 
-pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<Key, Arc<Consumer>>) {
+pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<Key, Arc<Consumer>>, format: u32) {
     put_varint(out, changes.len() as u64);
     for (key, consumer) in changes {
         put_bytes(out, key.topic.as_bytes());
@@ -50,7 +51,7 @@ pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<Key, Arc<Consume
         put_bytes(out, key.name.as_bytes());
         out.put_u8(consumer.is_some().into());
         if let Some(consumer) = consumer {
-            consumer.put_base(out);
+            consumer.put_base(out, format);
             consumer.put_rest(out);
         }
     }
@@ -74,6 +75,11 @@ pub(crate) fn read_changes(reader: &mut Reader) -> Result<Changes<Key, Arc<Consu
             kind: key.kind,
             ..Consumer::read_base(reader)?
         };
+        if let (Kind::Group, [keys]) = (key.kind, &*consumer.definition.filters) {
+            // Log format 3 stores the keys of a group only as its filter.
+            let keys = keys.to_string();
+            Arc::make_mut(&mut consumer.definition).settings.keys = Some(keys);
+        }
         consumer.read_rest(reader)?;
         Ok((key, Some(consumer.into())))
     })
@@ -89,8 +95,14 @@ impl Consumer {
             + 8 * (self.marks.ranges.len() + self.kept.len())) as u64
     }
 
-    pub(crate) fn put_base(&self, out: &mut BytesMut) {
-        self.definition.put(out);
+    pub(crate) fn put_base(&self, out: &mut BytesMut, format: u32) {
+        if mutant::is_broken(Mutant::SettingNotInCheckpoint) && format >= TAGGED_FORMAT {
+            let mut definition = ConsumerDefinition::clone(&self.definition);
+            definition.settings.backoff_ms.clear();
+            definition.put(out, format);
+        } else {
+            self.definition.put(out, format);
+        }
         put_varints(out, &[self.id, self.revision, self.created_us.cast_unsigned()]);
         put_varints(out, &[self.newest_below, self.next]);
         put_varints(out, &<[u64; 2]>::from(self.delivered));

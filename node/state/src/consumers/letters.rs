@@ -11,7 +11,7 @@ use wiber_protocol::{
     group_report::GroupEventKind as Event,
     life::LifeStepKind as Step,
     record::MAX_TOPIC_BYTES,
-    topic_op::TopicSettings,
+    settings::TopicPolicy,
     work_op::{Letter, WorkOutcome},
 };
 
@@ -179,7 +179,7 @@ impl Consumer {
             step.number = dead.high_watermark;
         }
         self.note(context.date_ms, Event::DeadLettered, [0, 0], offset);
-        if self.definition.rules.holds
+        if self.definition.holds()
             && self
                 .pending
                 .get(&offset)
@@ -279,7 +279,7 @@ impl Consumer {
                 ..Pending::default()
             },
         );
-        if self.definition.rules.by_key {
+        if self.definition.by_key() {
             self.lock_or_queue(offset, source);
         }
     }
@@ -291,10 +291,8 @@ impl Consumers {
     /// Retention has reached the entry `expired`.
     pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
         for name in std::mem::take(&mut self.summary.repinned) {
-            let pinned = TopicSettings {
-                description: PINNED.to_owned(),
-                ..TopicSettings::default()
-            };
+            let mut pinned = TopicPolicy::DEFAULT;
+            PINNED.clone_into(&mut pinned.description);
             let Some(topic) = topics.existing(&name) else {
                 continue;
             };

@@ -126,7 +126,7 @@ impl Consumer {
     /// Locks the key of a record that was just delivered. After the order is turned off, a key keeps its lock until its
     /// passed records are done.
     pub(super) fn lock_delivered(&mut self, offset: u64, source: Source<'_>) {
-        let by_key = self.definition.rules.by_key;
+        let by_key = self.definition.by_key();
         if (by_key || !self.locks.is_empty())
             && let Some(pending) = self
                 .pending
@@ -179,7 +179,7 @@ impl Consumer {
 
     /// Puts the pending records into order, if the consumer has one.
     pub(super) fn lock_all(&mut self, source: Source<'_>) {
-        if self.definition.rules.by_key {
+        if self.definition.by_key() {
             for offset in self.pending.keys().copied().collect::<Vec<_>>() {
                 self.lock_or_queue(offset, source);
             }

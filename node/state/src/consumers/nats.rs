@@ -110,7 +110,7 @@ impl Consumer {
     /// Moves the positions up to `first`, below which a purge has left nothing for the consumer. `floor` is the
     /// acknowledgement floor before the purge, with the number of the last purged delivery.
     pub(crate) fn follow_purge(&mut self, first: u64, floor: (u64, u64)) {
-        if self.definition.rules.by_key || !self.locks.is_empty() || self.copies > 0 {
+        if self.definition.by_key() || !self.locks.is_empty() || self.copies > 0 {
             return;
         }
         self.skip_to(first);
@@ -196,7 +196,7 @@ impl Consumer {
 
     /// Notes that a node has found no new message below `offset`. With order by key, only `apply` may pass messages.
     pub fn skip_to(&mut self, offset: u64) {
-        if !self.definition.rules.by_key && self.locks.is_empty() {
+        if !self.definition.by_key() && self.locks.is_empty() {
             self.next = self.next.max(offset);
         }
     }

@@ -82,7 +82,7 @@ impl Plan {
 impl Consumer {
     /// At most `room` records may become pending.
     pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: u64) -> Plan {
-        let has_order = self.definition.rules.by_key || !self.locks.is_empty();
+        let has_order = self.definition.by_key() || !self.locks.is_empty();
         let next = self
             .position(source)
             .max(if has_order { 0 } else { wanted.skip_to });
@@ -140,7 +140,7 @@ impl Consumer {
 
     /// Adds new records. Passes those of locked keys, and keeps no note of them.
     fn search(&self, source: Source<'_>, plan: &mut Plan, is_full: impl Fn(&Plan) -> bool) {
-        let (by_key, selector) = (self.definition.rules.by_key, self.selector(source.name));
+        let (by_key, selector) = (self.definition.by_key(), self.selector(source.name));
         let (mut steps, mut taken, mut passed) = (0, HashSet::new(), Passed::default());
         let mut records = selector.scan_keys(source.topic, plan.next);
         while let Some((offset, key, size)) = records.next() {

@@ -3,7 +3,7 @@
 use wiber_protocol::{
     group_report::{GroupMember, GroupReport, LockedKey, OffsetRange, ParkedKey, PendingRecords},
     line::GroupLine,
-    work::{GroupConfig, OnExhausted, Order},
+    work::GroupConfig,
 };
 
 use super::{Consumer, Grant, Holder, Key, Kind, Source, consumer::Place};
@@ -157,7 +157,7 @@ impl Consumer {
                 outstanding = open.max(delivered.saturating_sub(passed));
             }
         }
-        let definition = &self.definition;
+        let settings = &self.definition.settings;
         GroupLine {
             topic: key.topic.to_string(),
             group: key.listed_name(),
@@ -170,12 +170,8 @@ impl Consumer {
             lag,
             redelivered: self.redeliveries,
             dead_letters: self.exhausted,
-            ack_timeout_ms: definition.ack_timeouts_ms.first().copied().unwrap_or(0),
-            max_deliveries: definition
-                .max_deliveries
-                .unwrap_or(0)
-                .try_into()
-                .unwrap_or(u32::MAX),
+            ack_timeout_ms: settings.ack_timeout_ms,
+            max_deliveries: settings.max_deliveries.try_into().unwrap_or(u32::MAX),
             members: None,
         }
     }
@@ -190,22 +186,11 @@ impl Consumer {
     }
 
     pub fn config(&self, key: &Key, topics: &Topics) -> GroupConfig {
-        let (line, definition, mut config) =
-            (self.line(key, topics), &self.definition, GroupConfig::default());
+        let (line, mut config) = (
+            self.line(key, topics),
+            GroupConfig::from(self.definition.settings.clone()),
+        );
         (config.topic, config.group, config.next_offset) = (line.topic, line.group, line.next_offset);
-        (config.ack_timeout_ms, config.max_deliveries) = (line.ack_timeout_ms, line.max_deliveries.into());
-        config.backoff_ms.clone_from(&definition.rules.backoff_ms);
-        config.order = if definition.rules.by_key {
-            Order::Key
-        } else {
-            Order::None
-        };
-        config.on_exhausted = if definition.rules.holds {
-            OnExhausted::Hold
-        } else {
-            OnExhausted::DeadLetter
-        };
-        config.keys = definition.filters.first().map(ToString::to_string);
         config
     }
 

@@ -8,7 +8,7 @@ use wiber_protocol::{
     record::Origin,
     rpc::PublishOutcome,
     stream_op::{AckPolicy, ConsumerDefinition, ConsumerStart, WorkRules},
-    work::{GroupChanges, OnExhausted, Order},
+    work::GroupChanges,
     work_op::WorkOutcome,
 };
 
@@ -37,11 +37,8 @@ pub(super) fn changes_of(settings: GroupSettings) -> GroupChanges {
 
 /// Returns the definition of a group after `changes`. Without `old`, the group is new.
 fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) -> ConsumerDefinition {
-    let defaults = GroupSettings::default();
     let mut new = old.cloned().unwrap_or_else(|| ConsumerDefinition {
         ack_policy: AckPolicy::Explicit,
-        ack_timeouts_ms: vec![defaults.ack_timeout_ms],
-        max_deliveries: Some(defaults.max_deliveries.into()),
         max_pending: MAX_GROUP_PENDING,
         rules: WorkRules {
             has_dead_letters: true,
@@ -49,26 +46,13 @@ fn changed(old: Option<&ConsumerDefinition>, changes: &GroupChanges) -> Consumer
         },
         ..ConsumerDefinition::default()
     });
-    if let Some(ms) = changes.ack_timeout_ms {
-        new.ack_timeouts_ms = vec![ms];
-    }
-    if let Some(list) = &changes.backoff_ms {
-        new.rules.backoff_ms.clone_from(list);
-    }
-    if let Some(keys) = &changes.keys {
-        new.filters = Pattern::new(keys)
-            .ok()
-            .filter(|_| keys != ">")
-            .into_iter()
-            .collect();
-    }
-    new.max_deliveries = changes.max_deliveries.or(new.max_deliveries);
-    new.rules.by_key = changes
-        .order
-        .map_or(new.rules.by_key, |order| order == Order::Key);
-    new.rules.holds = changes
-        .on_exhausted
-        .map_or(new.rules.holds, |then| then == OnExhausted::Hold);
+    new.settings = new.settings.with(&changes.values());
+    new.filters = new
+        .settings
+        .keys
+        .iter()
+        .filter_map(|keys| Pattern::new(keys).ok())
+        .collect();
     new
 }
 
@@ -119,9 +103,9 @@ impl Consumer {
 
     /// Replaces the definition of a replicated consumer, and applies its rules to the pending records.
     pub(crate) fn configure(&mut self, definition: Arc<ConsumerDefinition>, context: &Context<'_>) {
-        let had_order = self.definition.rules.by_key;
+        let had_order = self.definition.by_key();
         self.redefine(context.log_index, definition);
-        while let Some(&offset) = self.parked.first().filter(|_| !self.definition.rules.holds) {
+        while let Some(&offset) = self.parked.first().filter(|_| !self.definition.holds()) {
             self.finish(offset, context.source);
         }
         if !had_order {
@@ -178,7 +162,7 @@ impl Consumers {
         PublishOutcome::Work(match (old, start) {
             _ if key.kind == Kind::Nats => return PublishOutcome::NoSuchGroup,
             (None, None) => return PublishOutcome::NoSuchGroup,
-            _ if new.rules.holds && !new.rules.by_key => WorkOutcome::HoldNeedsOrder,
+            _ if new.holds() && !new.by_key() => WorkOutcome::HoldNeedsOrder,
             (None, Some(_)) if self.len() >= MAX_CONSUMERS => return PublishOutcome::TooManyGroups,
             (None, Some(start)) => {
                 let start = start.clamp(1, env.topics.next_offset(&key.topic));

@@ -10,7 +10,7 @@ use wiber_protocol::{
     ids::LogId,
     record::{Batch, Extras, Record},
     rpc::PublishOutcome,
-    topic_op::TopicOp,
+    topic_op::TopicAction,
     upkeep::{ClusterLimits, Upkeep},
     work::{GroupChanges, OnExhausted, Order},
     work_op::{Expiry, Joiner, Letter, Parting, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
@@ -81,7 +81,7 @@ impl Case {
     }
 
     fn switch(&mut self) {
-        self.change(&Change::Upkeep(Upkeep::Format3(ClusterLimits::default())));
+        self.change(&Change::Upkeep(Upkeep::Format(3, ClusterLimits::default())));
     }
 
     fn change(&mut self, change: &Change) -> Vec<PublishOutcome> {
@@ -150,7 +150,7 @@ impl Case {
     }
 
     fn purge(&mut self, before: u64) {
-        let topic_op = Some(TopicOp::Purge {
+        let topic_op = Some(TopicAction::Purge {
             before: Some(before),
             key: None,
         });
@@ -265,7 +265,7 @@ fn the_switch_keeps_the_position_and_the_attempts_of_a_group() {
     case.act_as_released(GroupAction::Ack {
         offsets: vec![1..=1, 3..=3],
     });
-    assert_eq!(case.set(by_key), PublishOutcome::NeedsFormat3);
+    assert_eq!(case.set(by_key), PublishOutcome::NeedsFormat(3));
     case.switch();
     case.join(1, 10);
     assert_eq!(case.held(1), [(2, 3), (4, 2), (5, 1)]);
@@ -343,7 +343,7 @@ fn a_topic_with_many_groups_is_deleted_in_steps() {
     let outcome = case.apply(vec![record(
         "t",
         Extras {
-            topic_op: Some(TopicOp::Delete),
+            topic_op: Some(TopicAction::Delete),
             ..Extras::default()
         },
     )])[0];

@@ -24,7 +24,7 @@ impl State {
         details.records = topic.records();
         details.keys = topic.table().map(Table::key_count).filter(|keys| *keys > 0);
         details.delayed = Some(self.delayed.count_in(name)).filter(|delayed| *delayed > 0);
-        details.settings = topic.settings().cloned();
+        details.policy = topic.settings().cloned();
         let retention = if self.streams.keeps_by_interest(name) {
             "interest"
         } else {

@@ -48,7 +48,7 @@ impl Streams {
                 .filter_map(|(key, consumer)| Some((key, consumer.as_ref()?)))
             {
                 put_bytes(out, key.name.as_bytes());
-                consumer.put_base(out);
+                consumer.put_base(out, 2);
             }
         }
     }

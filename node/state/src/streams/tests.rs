@@ -57,8 +57,7 @@ fn worker(filters: &[&str]) -> ConsumerDefinition {
     ConsumerDefinition {
         filters: patterns(filters),
         ack_policy: AckPolicy::Explicit,
-        ack_timeouts_ms: vec![100],
-        max_deliveries: Some(2),
+        settings: attempts(100, 2),
         max_pending: 2,
         ..ConsumerDefinition::default()
     }
@@ -302,7 +301,7 @@ fn a_rollup_respects_the_limits_and_the_protection_of_its_topic() {
     }
     let roll_up = |case: &mut Case, subject: &str, setting| {
         let change = Extras {
-            topic_op: Some(TopicOp::Set(vec![Setting::Discard(Discard::New), setting])),
+            topic_op: Some(TopicOp::Set(vec![Setting::Discard(Discard::New), setting]).into()),
             ..Extras::default()
         };
         let message = Extras {
@@ -447,4 +446,11 @@ fn a_late_return_to_a_new_consumer_makes_it_skip_nothing() {
     case.ack(25, Ack::Unsent(1));
     let (last, _) = case.deliver().pop().unwrap();
     assert_eq!(case.consumer().next, last + 1);
+}
+
+/// Returns the settings of a consumer with this timeout and number of attempts.
+fn attempts(ack_timeout_ms: u64, max_deliveries: u64) -> wiber_protocol::settings::GroupPolicy {
+    let mut settings = wiber_protocol::settings::GroupPolicy::DEFAULT;
+    (settings.ack_timeout_ms, settings.max_deliveries) = (ack_timeout_ms, max_deliveries);
+    settings
 }

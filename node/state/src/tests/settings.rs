@@ -61,7 +61,7 @@ pub(super) fn change(topic: &str, op: TopicOp) -> Record {
     message(
         topic,
         Extras {
-            topic_op: Some(op),
+            topic_op: Some(op.into()),
             ..Extras::default()
         },
     )

@@ -4,7 +4,7 @@ use wiber_protocol::{
     pattern::Pattern,
     record::{Delay, Extras},
     stream_op::{StreamDefinition, StreamOp},
-    topic_op::{Setting, TopicOp, TopicSettings},
+    topic_op::{Setting, TopicAction, TopicOp, TopicSettings},
 };
 
 use super::{
@@ -77,7 +77,7 @@ fn purges() -> impl Strategy<Value = Record> {
 /// Returns the offsets that stay after `purge`, without the code under test.
 fn expected(keys: &[u8], purge: &Record) -> Vec<u64> {
     let (filter, before, keep) = match (&purge.extras().topic_op, purge.extras().stream_op.as_deref()) {
-        (Some(TopicOp::Purge { before, key }), _) => (
+        (Some(TopicAction::Purge { before, key }), _) => (
             key.as_deref().map(|key| Pattern::new(key).unwrap()),
             before.unwrap(),
             0,
@@ -110,7 +110,7 @@ proptest! {
         prop_assert_eq!(outcomes, [PublishOutcome::TopicChanged { removed: deleted }]);
         prop_assert_eq!(&stored(&at_once), &kept);
 
-        let mut state = filled(Upkeep::Format3, &keys);
+        let mut state = filled(|limits| Upkeep::Format(3, limits), &keys);
         let counted = match at(&mut state, 0, [purge])[0] {
             PublishOutcome::TopicChanged { removed } => removed,
             PublishOutcome::Sweeping { removed, log_index } => loop {
@@ -135,7 +135,7 @@ proptest! {
 
 #[test]
 fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too() {
-    let mut state = filled(Upkeep::Format3, &[1, 2]);
+    let mut state = filled(|limits| Upkeep::Format(3, limits), &[1, 2]);
     let delayed = |number: u32| Record {
         id: number.to_string(),
         ..message(
@@ -176,7 +176,7 @@ fn a_topic_with_many_delayed_records_is_deleted_after_them_and_a_retry_waits_too
 
 #[test]
 fn retention_visits_many_topics_in_several_steps_and_nobody_reads_in_between() {
-    let mut state = filled(Upkeep::Format3, &[]);
+    let mut state = filled(|limits| Upkeep::Format(3, limits), &[]);
     state.limits.segment_entries = 1;
     let names = || (0..100).map(|number| format!("plain.{number}"));
     at(
@@ -198,7 +198,7 @@ fn retention_visits_many_topics_in_several_steps_and_nobody_reads_in_between() {
 
 #[test]
 fn a_tombstone_leaves_the_many_versions_of_its_key_to_a_sweep() {
-    let mut state = filled(Upkeep::Format3, &[1; 600]);
+    let mut state = filled(|limits| Upkeep::Format(3, limits), &[1; 600]);
     let keep = TopicOp::Set(vec![Setting::KeepPerKey(Some(1_000))]);
     at(&mut state, 0, [change("t", keep)]);
     let extras = Extras {

@@ -1,9 +1,6 @@
 //! Adds records to a topic, and deletes them by its settings and on request.
 
-use wiber_protocol::{
-    record::Record,
-    topic_op::{Discard, TopicSettings},
-};
+use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
 use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
 use crate::{Row, Table, extent::Run};
@@ -242,7 +239,7 @@ impl Topic {
 
     /// Replaces the settings, and deletes the records beyond the new bounds. `max_age_ms` acts through
     /// [`Self::due_ms`].
-    pub(crate) fn configure(&mut self, settings: TopicSettings) {
+    pub(crate) fn configure(&mut self, settings: TopicPolicy) {
         let keeps_fewer = settings
             .keep_per_key
             .is_some_and(|new| self.bounds().keep_per_key.is_none_or(|old| new < old));
@@ -261,7 +258,7 @@ impl Topic {
         }
     }
 
-    pub(super) fn set_settings(&mut self, settings: Option<TopicSettings>) {
+    pub(super) fn set_settings(&mut self, settings: Option<TopicPolicy>) {
         self.has_settings = settings.is_some();
         let own = settings
             .filter(|settings| settings != DEFAULT_SETTINGS)

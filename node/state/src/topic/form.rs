@@ -11,7 +11,7 @@
 use bytes::{BufMut, BytesMut};
 use wiber_protocol::{
     codec::{DecodeError, Reader, put_option, put_varint},
-    topic_op::TopicSettings,
+    settings::TopicPolicy,
 };
 
 use super::{SegmentRange, Span, Topic, push_tightly};
@@ -134,7 +134,7 @@ impl Topic {
         let flags = reader.u8("topic flags")?;
         self.set_settings(
             (flags & HAS_SETTINGS != 0)
-                .then(|| TopicSettings::read(reader))
+                .then(|| TopicPolicy::read(reader))
                 .transpose()?,
         );
         if flags & WAS_DELETED != 0 {

@@ -1,8 +1,11 @@
 //! Tests the switches of the log format, and the limits that come with them.
 
+mod pin;
+
 use std::fs;
 
 use serde_json::{Value, json};
+use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
 use crate::support::{TIMEOUT, cluster::Cluster, node_id, wait_for};
 
@@ -13,6 +16,21 @@ fn await_status(cluster: &Cluster, pointer: &str, expected: &Value) {
             (cluster.status(at)?.pointer(pointer)? == expected).then_some(())
         });
     }
+}
+
+/// Asks the leader for the newest format. Returns the code and the text of its answer.
+fn switch(cluster: &Cluster) -> (u16, String) {
+    let body = json!({ "log_format": NEWEST_LOG_FORMAT }).to_string();
+    wait_for("a leader answers", TIMEOUT, || {
+        let answer = cluster.post(cluster.leader()?, "/switch-format", &body);
+        answer.filter(|(code, _)| *code != 503)
+    })
+}
+
+/// Returns the log lines of all running nodes.
+fn logs(cluster: &Cluster) -> String {
+    let read = |at| fs::read_to_string(cluster.node_folder(at).join("logs/console.log")).expect("a log");
+    cluster.running().into_iter().map(read).collect()
 }
 
 fn start_in_format(format: &str) -> Cluster {
@@ -86,7 +104,45 @@ fn a_member_of_unknown_version_prevents_only_the_new_forms() {
 fn a_new_cluster_begins_in_the_newest_format() {
     let cluster = Cluster::start(3);
     cluster.publish_surely("t", "1");
+    await_status(&cluster, "/log_format", &NEWEST_LOG_FORMAT.into());
+    assert!(!logs(&cluster).contains("switched to log format 3"));
+}
+
+#[test]
+fn only_the_operator_takes_an_older_cluster_to_format_4_and_each_switch_names_its_cause() {
+    let mut cluster = start_in_format("1");
+    let await_switch = |cluster: &Cluster, format: u32, cause: &str| {
+        await_status(cluster, "/log_format", &format.into());
+        let line = format!(
+            "switched to log format {format}: older versions can no longer open this cluster's data; the cause is {cause}"
+        );
+        wait_for(&line, TIMEOUT, || logs(cluster).contains(&line).then_some(()));
+    };
+    let create = "TOPIC t --create --max-age 9000000 --max-bytes 9000 --max-records 9 --discard new --keep-per-key 2 --deny-delete yes --description d";
+    cluster.await_answer(1, create, "OK topic_created t");
+    await_switch(&cluster, 2, "a change of the topic t, through n2");
+
+    let set = "GROUP t g --set --ack-timeout 900 --max-deliveries 7 --backoff 1,2 --order key --on-exhausted hold --keys a.*";
+    cluster.await_answer(0, set, "OK group_set ");
+    await_switch(&cluster, 3, "a request to the group g of the topic t, through n1");
+    cluster.await_answer(2, &set.replace("t g", "t h"), "OK group_set ");
     await_status(&cluster, "/log_format", &3.into());
+
+    let settings = |cluster: &Cluster, group: &str| {
+        let line = format!("GROUP t {group} --set");
+        cluster.await_answer(0, &line, "OK group_set ");
+        cluster.conn(0).ask(&line).replace(&format!("\"{group}\""), "")
+    };
+    let before = settings(&cluster, "g");
+    assert_eq!(switch(&cluster).0, 200);
+    await_switch(&cluster, NEWEST_LOG_FORMAT, "an operator's `wiber switch-format`");
+    cluster.await_answer(cluster.follower(), &set.replace("t g", "t i"), "OK group_set ");
+    cluster.kill_all();
+    cluster.start();
+    assert_eq!(
+        [settings(&cluster, "g"), settings(&cluster, "i")],
+        [before.as_str(); 2]
+    );
 }
 
 #[test]
@@ -132,7 +188,7 @@ fn a_configured_limit_is_announced_enforced_and_can_be_raised() {
     cluster.conn(0).check("PUB t6 x", "ERR too_many_topics 5");
     let (_, metrics) = cluster.get(0, "/metrics").expect("metrics");
     for sample in [
-        "wiber_log_format 3",
+        &format!("wiber_log_format {NEWEST_LOG_FORMAT}"),
         "wiber_limit_used{limit=\"topics\"} 5",
         "wiber_limit_max{limit=\"tracked_records\"} 6",
         "wiber_limit_max{limit=\"delayed_records\"} 7",

@@ -228,8 +228,8 @@ impl<'a> Grants<'a> {
         let timeout_ms = self.served.with_state(|consumer| {
             let definition = &consumer.definition;
             definition
-                .max_deliveries
-                .and(definition.ack_timeouts_ms.iter().copied().min())
+                .max_deliveries()
+                .and(definition.ack_timeouts_ms().min())
         });
         let (timeout_ms, timings) = (timeout_ms.flatten(), self.served.replica.timings);
         let half = timeout_ms.map_or(Duration::MAX, |ms| Duration::from_millis(ms / 2));

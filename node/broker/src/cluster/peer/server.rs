@@ -85,7 +85,7 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
     // Passes appends to the engine. Dropping the queue tells the engine that no more appends will come.
     let mut append_queue = None;
     let mut registered: Option<InboundConnection> = None;
-    let mut peer_frames = None;
+    let mut peer_format = None;
     loop {
         let frame = match input.next().await {
             None => return "the peer closed the connection".to_owned(),
@@ -119,11 +119,11 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
         }
         note(&header, &request, &server);
         if let Request::Hello(hello) = &request {
-            peer_frames = Some(hello.frames);
+            peer_format = Some(hello.max_format);
         }
         // The regular comparisons repeat the note, because broken connections can make the peer look older than it is.
-        if let (Request::Hello(_) | Request::History(_), Some(frames)) = (&request, peer_frames) {
-            server.local.peer_formats.note(header.from, frames);
+        if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
+            server.local.peer_formats.note(header.from, max);
         }
         match request {
             Request::Append(append) => {

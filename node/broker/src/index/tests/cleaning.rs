@@ -99,7 +99,7 @@ impl Case {
             streams::random_extras(&mut self.rng, &self.model.state, topic)
         } else if self.rng.random_ratio(1, 8) {
             Extras {
-                topic_op: Some(self.topic_op()),
+                topic_op: Some(self.topic_op().into()),
                 ..Extras::default()
             }
         } else {

@@ -67,8 +67,11 @@ fn random_op(rng: &mut StdRng, state: &State, name: &str) -> StreamOp {
             definition: ConsumerDefinition {
                 filters: filter.into_iter().collect(),
                 ack_policy: AckPolicy::Explicit,
-                ack_timeouts_ms: vec![300],
-                max_deliveries: Some(3),
+                settings: {
+                    let mut settings = wiber_protocol::settings::GroupPolicy::DEFAULT;
+                    (settings.ack_timeout_ms, settings.max_deliveries) = (300, 3);
+                    settings
+                },
                 max_pending: 5,
                 inactive_ms: Some(2_000),
                 ..ConsumerDefinition::default()

@@ -8,7 +8,9 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use wiber_protocol::{
     pattern::Pattern,
+    settings::GroupPolicy,
     stream_op::{AckPolicy, ConsumerDefinition, WorkRules},
+    work::{OnExhausted, Order},
 };
 
 use super::{is_default, limit, millis, pattern};
@@ -134,15 +136,15 @@ impl ConsumerConfig {
         limit(self.pause_until.as_ref()?.us.saturating_sub(now_us)).map(Duration::from_micros)
     }
 
-    /// Returns the settings that Wiber reads from the metadata.
-    pub fn rules(&self) -> Result<WorkRules, ApiError> {
-        let (mut rules, mut dead_letters) = (WorkRules::default(), None);
+    /// Returns the settings that Wiber reads from the metadata, and whether the consumer has dead letters.
+    pub fn rules(&self) -> Result<(GroupPolicy, bool), ApiError> {
+        let (mut settings, mut dead_letters, mut needs_letters) = (GroupPolicy::DEFAULT, None, false);
         for (key, value) in self.metadata.iter().filter(|(key, _)| key.starts_with("wiber.")) {
             match (key.as_str(), value.as_str()) {
-                ("wiber.order", "key" | "none") => rules.by_key = value == "key",
+                ("wiber.order", word) if let Ok(order) = word.parse() => settings.order = order,
                 ("wiber.dead_letters", "true" | "false") => dead_letters = Some(value == "true"),
-                ("wiber.on_exhausted", "hold" | "dead_letter") => {
-                    (rules.holds, rules.has_dead_letters) = (value == "hold", true);
+                ("wiber.on_exhausted", word) if let Ok(then) = word.parse() => {
+                    (settings.on_exhausted, needs_letters) = (then, true);
                 }
                 _ => {
                     let known = "wiber.order (key, none), wiber.dead_letters (true, false) and wiber.on_exhausted (dead_letter, hold)";
@@ -155,24 +157,21 @@ impl ConsumerConfig {
             }
         }
         let text = "wiber.on_exhausted needs dead letters: remove wiber.dead_letters, or set it to true";
+        require(!(needs_letters && dead_letters == Some(false)), INVALID, text)?;
+        let has_dead_letters = needs_letters || dead_letters == Some(true);
         require(
-            !(rules.has_dead_letters && dead_letters == Some(false)),
-            INVALID,
-            text,
-        )?;
-        rules.has_dead_letters |= dead_letters == Some(true);
-        require(
-            rules.by_key || !rules.holds,
+            settings.order == Order::Key || settings.on_exhausted != OnExhausted::Hold,
             INVALID,
             "wiber.on_exhausted hold needs wiber.order key",
         )?;
-        let is_explicit = self.ack_policy == AckPolicy::Explicit || rules == WorkRules::default();
+        let is_explicit =
+            self.ack_policy == AckPolicy::Explicit || (settings.order == Order::None && !has_dead_letters);
         require(
             is_explicit,
             INVALID,
             "order by key and dead letters need the ack policy explicit",
         )?;
-        Ok(rules)
+        Ok((settings, has_dead_letters))
     }
 
     pub fn subjects(&self) -> impl Iterator<Item = &str> {
@@ -196,18 +195,22 @@ impl ConsumerConfig {
             .subjects()
             .filter(|subject| *subject != ">")
             .filter_map(pattern);
+        let mut timeouts_ms = timeouts.iter().map(|ns| millis(*ns).unwrap_or(1));
+        let (mut settings, has_dead_letters) = self.rules().unwrap_or_default();
+        settings.ack_timeout_ms = timeouts_ms.next().unwrap_or(1);
+        settings.max_deliveries = limit(self.max_deliver).unwrap_or(0);
         ConsumerDefinition {
+            settings,
             filters: filters.collect::<Vec<Pattern>>(),
             ack_policy: self.ack_policy,
-            ack_timeouts_ms: timeouts.iter().map(|ns| millis(*ns).unwrap_or(1)).collect(),
-            max_deliveries: limit(self.max_deliver),
+            later_timeouts_ms: timeouts_ms.collect(),
             max_pending: limit(self.max_ack_pending).unwrap_or(MAX_ACK_PENDING),
             inactive_ms: millis(self.inactive_threshold),
             is_push: self.is_push(),
             rules: WorkRules {
                 pause_ms,
                 sample_percent: self.sample_percent().unwrap_or(0).min(100),
-                ..self.rules().unwrap_or_default()
+                has_dead_letters,
             },
             config: self.shown().to_string(),
         }

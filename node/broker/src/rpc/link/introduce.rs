@@ -29,7 +29,7 @@ pub(super) async fn connect(
     for _ in 0..UNANSWERED_HELLOS {
         let mut connection = open(transport, address, local).await?;
         if let Some(hello) = say_hello(&mut connection, address, local).await? {
-            local.peer_formats.note(hello.raft_id, hello.frames);
+            local.peer_formats.note(hello.raft_id, hello.max_format);
             return Ok((connection, Some(hello)));
         }
     }

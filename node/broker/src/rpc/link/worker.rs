@@ -259,7 +259,7 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
         };
         heard_us = local.clock.monotonic_us();
         if let Some(connected) = without_hello.take() {
-            local.peer_formats.note(frame.header.from, connected.frames());
+            local.peer_formats.note(frame.header.from, connected.max_format());
         }
         let Body::Response(response) = frame.body else {
             return "the peer sent a request instead of an answer".to_owned();

@@ -34,15 +34,9 @@ impl Broker {
                 "maximum messages of the cluster exceeded: use fewer subjects, delete some, or raise limits.max_tracked_records in cluster.yaml",
             ),
             PublishOutcome::Work(WorkOutcome::Expired(expiry)) => ApiError::expired(expiry),
-            PublishOutcome::NeedsFormat2 | PublishOutcome::NeedsFormat3 => ApiError::unavailable(
+            PublishOutcome::NeedsFormat(format) => ApiError::unavailable(
                 &replica
-                    .map(|replica| {
-                        replica.format_refusal(if outcome == PublishOutcome::NeedsFormat2 {
-                            2
-                        } else {
-                            3
-                        })
-                    })
+                    .map(|replica| replica.format_refusal(format))
                     .unwrap_or_default(),
             ),
             PublishOutcome::Stream(refusal) => stream_refusal(

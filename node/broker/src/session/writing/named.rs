@@ -4,7 +4,7 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::{group_op::GroupOp, record::Record, topic_op::TopicOp, work_op::WorkOp};
+use wiber_protocol::{group_op::GroupOp, record::Record, topic_op::TopicAction, work_op::WorkOp};
 use wiber_state::Command;
 
 #[derive(Debug, Default)]
@@ -36,14 +36,14 @@ pub enum Request {
     Cancel(String),
 }
 
-impl From<&TopicOp> for Request {
-    fn from(op: &TopicOp) -> Self {
+impl From<&TopicAction> for Request {
+    fn from(op: &TopicAction) -> Self {
         match op {
-            TopicOp::Create { .. } => Self::CreateTopic,
-            TopicOp::Set(_) => Self::SetTopic,
-            TopicOp::Purge { .. } => Self::PurgeTopic,
-            TopicOp::Delete => Self::DeleteTopic,
-            TopicOp::Cancel { id } => Self::Cancel(id.clone()),
+            TopicAction::Create { .. } => Self::CreateTopic,
+            TopicAction::Set(_) => Self::SetTopic,
+            TopicAction::Purge { .. } => Self::PurgeTopic,
+            TopicAction::Delete => Self::DeleteTopic,
+            TopicAction::Cancel { id } => Self::Cancel(id.clone()),
         }
     }
 }

@@ -1,11 +1,13 @@
-//! Decides whether a batch for a log in format 1 has a use for format 2.
+//! Decides whether a batch for a log in format 1 has a use for format 2, and names the cause of any switch.
 
 use std::{
     collections::{BTreeSet, VecDeque},
     sync::Arc,
 };
 
-use wiber_protocol::{record::Record, topic_op::CONVERSATION_PREFIX, upkeep::ClusterLimits};
+use wiber_protocol::{
+    record::Record, stream_op::StreamOp, topic_op::CONVERSATION_PREFIX, upkeep::ClusterLimits,
+};
 use wiber_state::Topics;
 
 use crate::raft::BATCHES_IN_FLIGHT;
@@ -13,14 +15,43 @@ use crate::raft::BATCHES_IN_FLIGHT;
 /// The log switches before it has more topics than this.
 const SWITCH_TOPICS: u64 = ClusterLimits::FORMAT_1.topics * 4 / 5;
 
-/// How much a batch needs log format 2.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+/// Why the log switches its format.
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Cause {
+    #[error("the founding of the cluster")]
+    Founding,
+    #[error("`limits` in cluster.yaml")]
+    Limits,
+    #[error("an operator's `wiber {0}`")]
+    Operator(&'static str),
+    #[error("{0}")]
+    Request(String),
+}
+
+impl From<&Record> for Cause {
+    fn from(record: &Record) -> Self {
+        let extras = record.extras();
+        let request = match (&extras.work_op, extras.stream_op.as_deref()) {
+            (Some(op), _) => format!("a request to the group {} of the topic", op.group),
+            (_, Some(StreamOp::Consumer(name, _))) => {
+                format!("a request to the NATS consumer {name} of the stream")
+            }
+            (_, Some(_)) => "a change of the stream".to_owned(),
+            _ if extras.topic_op.is_some() => "a change of the topic".to_owned(),
+            _ => "a message to the topic".to_owned(),
+        };
+        Self::Request(format!("{request} {}, through {}", record.topic, record.node))
+    }
+}
+
+/// How much a batch needs log format 2, and because of which record.
+#[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Demand {
     None,
     /// Format 1 can store the batch, but would not protect its conversations from retention, or is short of topics.
-    Preferred,
+    Preferred(Cause),
     /// Format 1 cannot store some of the records.
-    Required,
+    Required(Cause),
 }
 
 /// The topics that each of the latest batches creates. These batches may not be applied yet.
@@ -30,24 +61,35 @@ pub(crate) struct NewTopics(VecDeque<Vec<Arc<str>>>);
 impl NewTopics {
     /// Returns the demand of the next batch.
     pub(crate) fn demand(&mut self, records: &[Record], topics: &Topics) -> Demand {
-        if records.iter().any(|record| record.extras.is_some()) {
-            return Demand::Required;
+        if let Some(record) = records.iter().find(|record| record.extras.is_some()) {
+            return Demand::Required(record.into());
         }
         let is_new = |name: &&Arc<str>| topics.get(name).is_none();
-        let names = records
+        let messages = records
             .chunk_by(|a, b| a.topic == b.topic)
-            .filter(|run| run.iter().any(Record::is_message))
-            .map(|run| &run[0].topic);
-        if names.clone().any(|name| name.starts_with(CONVERSATION_PREFIX)) {
-            return Demand::Preferred;
+            .filter_map(|run| run.iter().find(|record| record.is_message()));
+        if let Some(record) = messages
+            .clone()
+            .find(|record| record.topic.starts_with(CONVERSATION_PREFIX))
+        {
+            return Demand::Preferred(record.into());
         }
         self.0.truncate(BATCHES_IN_FLIGHT - 1);
-        self.0.push_front(names.filter(is_new).cloned().collect());
+        self.0.push_front(
+            messages
+                .map(|record| &record.topic)
+                .filter(is_new)
+                .cloned()
+                .collect(),
+        );
         let new: BTreeSet<_> = self.0.iter().flatten().filter(is_new).collect();
-        if !new.is_empty() && (topics.len() + new.len()) as u64 > SWITCH_TOPICS {
-            Demand::Preferred
-        } else {
-            Demand::None
+        match new.last() {
+            Some(name) if (topics.len() + new.len()) as u64 > SWITCH_TOPICS => {
+                Demand::Preferred(Cause::Request(format!(
+                    "the new topic {name}, because there are more than {SWITCH_TOPICS}"
+                )))
+            }
+            _ => Demand::None,
         }
     }
 }
@@ -69,6 +111,6 @@ mod tests {
         assert_eq!(demand(0..4_000), Demand::None);
         assert_eq!(demand(0..4_000), Demand::None);
         assert_eq!(demand(4_000..8_000), Demand::None);
-        assert_eq!(demand(8_000..8_001), Demand::Preferred);
+        assert!(matches!(demand(8_000..8_001), Demand::Preferred(_)));
     }
 }

@@ -1,6 +1,7 @@
 //! Reports how much of the cluster's limits is in use, and warns from 80 % on.
 
 use wiber_protocol::status::{LimitUse, LimitsStatus};
+use wiber_protocol::upkeep::PIN_VARIABLE;
 
 use super::LogFormat;
 
@@ -22,8 +23,13 @@ impl LogFormat {
         }
     }
 
-    /// Returns the name of each limit that is nearly reached, with a warning.
+    /// Returns the name of each limit that is nearly reached, with a warning. The pin counts as a limit.
     pub(crate) fn warnings(&self) -> Vec<(&'static str, String)> {
+        // A leader that had not heard of the pin yet has switched.
+        let (format, pin) = (self.current(), self.local.max_format.format);
+        let passed = (format > pin).then(|| {
+            format!("the cluster has log format {format}, but {PIN_VARIABLE} is {pin}: remove the variable before the next start")
+        });
         let limits = self.limits().named().into_iter();
         limits
             .filter(|(_, limit)| limit.used > 0 && limit.used >= limit.max - limit.max / 5)
@@ -38,6 +44,7 @@ impl LogFormat {
                     format!("the cluster has {used} of at most {max} {things}; {way_out}"),
                 )
             })
+            .chain(passed.map(|warning| (PIN_VARIABLE, warning)))
             .collect()
     }
 }

@@ -6,6 +6,8 @@ use super::millis;
 use crate::{GroupChanges, OnExhausted, Order, SubscribeStart};
 
 /// Settings for [`crate::Group::set`]. A setting that is not named keeps its value, or gets the default in a new group.
+///
+/// [`GroupChanges`] has a field for every setting, and converts into this type.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[must_use]
 pub struct GroupSetup {

@@ -107,6 +107,7 @@ impl Host {
                 window: self.window,
                 ..STATE_LIMITS
             },
+            pinned_log_format: None,
             first_log_format: self.first_log_format.load(Relaxed),
             cluster_limits: wiber_protocol::upkeep::ClusterLimits::default(),
             log_options: self.log_options(),

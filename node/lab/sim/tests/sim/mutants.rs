@@ -212,3 +212,8 @@ fn an_erasure_that_leaves_records_on_a_disk_is_detected() {
 fn a_history_that_a_restart_loses_is_detected() {
     is_detected(Broken::HistoryNotInCheckpoint);
 }
+
+#[test]
+fn a_tagged_setting_that_a_restart_loses_is_detected() {
+    is_detected(Broken::SettingNotInCheckpoint);
+}

@@ -1,72 +1,79 @@
-//! The settings of a topic as options of a command line.
+//! The settings of groups and topics as options of a command line.
+
+use std::sync::LazyLock;
 
 use super::{
     LineError,
     headers::push_encoded_option,
-    words::{check, decoded, number, push_option},
+    words::{decoded, number, push_option},
 };
-use crate::topic_op::{Discard, MAX_DESCRIPTION_BYTES, Setting};
+use crate::{
+    settings::{Field, GroupPolicy, Kind, TopicPolicy, Unit, Value, Values},
+    topic_op::Setting,
+};
 
-const USAGE: LineError = LineError::Usage(
-    "the settings are --max-age <ms|none>, --max-bytes <n|none>, --max-records <n|none>, --discard <old|new>, --keep-per-key <n|none>, --deny-delete <yes|no> and --description <text|none>",
-);
-const ZERO_BOUND: LineError = LineError::Usage("a bound of a topic is at least 1; use none for no bound");
-const LONG_DESCRIPTION: LineError = LineError::Usage("a description has at most 1024 bytes");
-
-/// The value that removes a bound or the description.
+/// The value that removes a text.
 const NONE: &str = "none";
-/// The description that consists of the word "none".
+/// The text that consists of the word "none".
 const ENCODED_NONE: &str = "%6Eone";
+
+pub(super) static GROUP_USAGE: LazyLock<String> = LazyLock::new(|| {
+    let options = GroupPolicy::FIELDS
+        .iter()
+        .map(|Field { option, kind, .. }| match kind {
+            Kind::Delays => format!(" [--{option} <ms>,... | --{option} none]"),
+            Kind::Flag | Kind::Choice(_) => format!(" [--{option} {}]", form(kind)),
+            _ => format!(" [--{option} <{}>]", form(kind)),
+        });
+    let options: String = options.collect();
+    format!("GROUP <topic> <group> --set [--start | --from <offset> | --since <time>]{options}")
+});
+
+pub(super) static TOPIC_USAGE: LazyLock<String> = LazyLock::new(|| {
+    let option = |field: &Field| format!("--{} <{}>", field.option, form(&field.kind));
+    let mut options: Vec<_> = TopicPolicy::FIELDS.iter().map(option).collect();
+    let last = options.pop().unwrap_or_default();
+    format!("the settings are {} and {last}", options.join(", "))
+});
+
+fn form(kind: &Kind) -> String {
+    match kind {
+        Kind::Choice(words) => return words.join("|"),
+        Kind::Number(Unit::Ms, _) => "ms",
+        Kind::Number(..) => "n",
+        Kind::Limit(Unit::Ms) => "ms|none",
+        Kind::Limit(_) => "n|none",
+        Kind::Delays => "ms,...|none",
+        Kind::Flag => "yes|no",
+        Kind::Text(_) => "text|none",
+        Kind::Keys => "pattern",
+    }
+    .to_owned()
+}
 
 /// Checks the value of a topic's setting.
 pub fn check_setting(setting: &Setting) -> Result<(), LineError> {
-    match setting {
-        Setting::MaxAgeMs(bound)
-        | Setting::MaxBytes(bound)
-        | Setting::MaxRecords(bound)
-        | Setting::KeepPerKey(bound) => check(*bound != Some(0), ZERO_BOUND),
-        Setting::Description(text) => check(text.len() <= MAX_DESCRIPTION_BYTES, LONG_DESCRIPTION),
-        Setting::Discard(_) | Setting::DenyDelete(_) => Ok(()),
+    Values::from_iter([setting.clone()]).check()
+}
+
+/// Parses the word after a setting's option, without checking its range.
+pub(super) fn parse_value(field: &Field, word: &str, usage: LineError) -> Result<Value, LineError> {
+    let parsed = || field.kind.parse(word, |_, word| number(word).ok());
+    match (&field.kind, word) {
+        (_, "") => Err(usage),
+        (Kind::Text(_), NONE) => Ok("".into()),
+        (Kind::Text(_) | Kind::Keys, _) => decoded(word).map(Value::from),
+        (Kind::Choice(_), _) => parsed().ok_or(field.refusal().unwrap_or(usage)),
+        _ => parsed().ok_or(usage),
     }
 }
 
-pub(super) fn parse_setting(option: &str, value: &str) -> Result<Setting, LineError> {
-    let bound = || {
-        (value != NONE)
-            .then(|| number(value).map_err(|_| USAGE))
-            .transpose()
-    };
-    Ok(match (option, value) {
-        ("--max-age", _) => Setting::MaxAgeMs(bound()?),
-        ("--max-bytes", _) => Setting::MaxBytes(bound()?),
-        ("--max-records", _) => Setting::MaxRecords(bound()?),
-        ("--keep-per-key", _) => Setting::KeepPerKey(bound()?),
-        ("--discard", "old") => Setting::Discard(Discard::Old),
-        ("--discard", "new") => Setting::Discard(Discard::New),
-        ("--deny-delete", "yes" | "no") => Setting::DenyDelete(value == "yes"),
-        ("--description", NONE) => Setting::Description(String::new()),
-        ("--description", _) if !value.is_empty() => Setting::Description(decoded(value)?),
-        _ => return Err(USAGE),
-    })
-}
-
-pub(super) fn push_setting(out: &mut Vec<u8>, setting: &Setting) {
-    let mut push_bound = |name, bound: &Option<u64>| match bound {
-        Some(bound) => push_option(out, name, bound),
-        None => push_option(out, name, NONE),
-    };
-    match setting {
-        Setting::MaxAgeMs(bound) => push_bound("max-age", bound),
-        Setting::MaxBytes(bound) => push_bound("max-bytes", bound),
-        Setting::MaxRecords(bound) => push_bound("max-records", bound),
-        Setting::KeepPerKey(bound) => push_bound("keep-per-key", bound),
-        Setting::Discard(Discard::Old) => push_option(out, "discard", "old"),
-        Setting::Discard(Discard::New) => push_option(out, "discard", "new"),
-        Setting::DenyDelete(denies) => push_option(out, "deny-delete", if *denies { "yes" } else { "no" }),
-        Setting::Description(text) => match text.as_str() {
-            "" => push_option(out, "description", NONE),
-            NONE => push_option(out, "description", ENCODED_NONE),
-            text => push_encoded_option(out, "description", text),
-        },
+pub(super) fn push_values(out: &mut Vec<u8>, values: &Values) {
+    for (Field { option, kind, .. }, value) in &values.0 {
+        match (kind, kind.show(value, |_, number| number.to_string()).as_str()) {
+            (Kind::Text(_), "") => push_option(out, option, NONE),
+            (Kind::Text(_), NONE) => push_option(out, option, ENCODED_NONE),
+            (_, text) => push_encoded_option(out, option, text),
+        }
     }
 }

@@ -1,11 +1,9 @@
 //! The `TOPIC` and `CANCEL` commands, which change a topic.
 
-use std::mem::discriminant;
-
 use super::{
     LineError, USAGE_CANCEL, USAGE_TOPIC,
     headers::push_encoded_option,
-    settings::{check_setting, parse_setting, push_setting},
+    settings::{TOPIC_USAGE, parse_value, push_values},
     words::{
         check, check_id, check_key, check_topic, next_word, no_words, once, push_option, push_words, take_id,
         take_key, take_number, take_topic, take_word,
@@ -13,7 +11,8 @@ use super::{
 };
 use crate::{
     pattern::Pattern,
-    topic_op::{Setting, TopicOp},
+    settings::{TopicPolicy, Values},
+    topic_op::TopicAction,
 };
 
 const PATTERN_AS_NAME: LineError =
@@ -22,11 +21,11 @@ const NO_SETTING: LineError =
     LineError::Usage("--set needs at least one setting, such as --max-records 1000");
 const SETTING_TWICE: LineError = LineError::Usage("give each setting only once");
 
-/// A `TOPIC` command, or a `CANCEL` command if `op` is [`TopicOp::Cancel`].
+/// A `TOPIC` command, or a `CANCEL` command if `op` is [`TopicAction::Cancel`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TopicCommand<'a> {
     pub topic: &'a str,
-    pub op: TopicOp,
+    pub op: TopicAction,
     /// The id of the change. A retry with the same id changes nothing and gets the first answer.
     pub id: Option<&'a str>,
 }
@@ -38,7 +37,7 @@ impl<'a> TopicCommand<'a> {
         let (topic, rest) = take_topic(rest, usage)?;
         let (action, mut rest) = take_word(rest, usage)?;
         let (mut id, mut from_one, mut before, mut key) = (None, None, None, None);
-        let mut settings = Vec::new();
+        let mut settings = Values::default();
         loop {
             let (option, after) = next_word(rest);
             rest = match (action, option) {
@@ -49,7 +48,12 @@ impl<'a> TopicCommand<'a> {
                 ("--create", "--from-one") => once(&mut from_one, (), usage).map(|()| after)?,
                 ("--create" | "--set", _) => {
                     let (value, after) = next_word(after);
-                    settings.push(parse_setting(option, value)?);
+                    let usage = LineError::Usage(&TOPIC_USAGE);
+                    let mut fields = TopicPolicy::FIELDS.iter();
+                    let field = fields
+                        .find(|field| option.strip_prefix("--") == Some(field.option))
+                        .ok_or(usage)?;
+                    settings.0.push((field, parse_value(field, value, usage)?));
                     check_settings(&settings)?;
                     after
                 }
@@ -57,13 +61,13 @@ impl<'a> TopicCommand<'a> {
             };
         }
         let op = match action {
-            "--create" => TopicOp::Create {
-                settings: settings.into_iter().collect(),
+            "--create" => TopicAction::Create {
+                settings: TopicPolicy::DEFAULT.with(&settings),
                 from_one: from_one.is_some(),
             },
-            "--set" => TopicOp::Set(settings),
-            "--purge" => TopicOp::Purge { before, key },
-            "--delete" => TopicOp::Delete,
+            "--set" => TopicAction::Set(settings),
+            "--purge" => TopicAction::Purge { before, key },
+            "--delete" => TopicAction::Delete,
             _ => return Err(usage),
         };
         let command = Self { topic, op, id };
@@ -80,7 +84,7 @@ impl<'a> TopicCommand<'a> {
             rest = take_id(after, &mut id, USAGE_CANCEL)?;
         }
         no_words(rest, USAGE_CANCEL)?;
-        let op = TopicOp::Cancel {
+        let op = TopicAction::Cancel {
             id: message_id.to_owned(),
         };
         Ok(Self { topic, op, id })
@@ -91,40 +95,36 @@ impl<'a> TopicCommand<'a> {
         self.id.map_or(Ok(()), check_id)?;
         match &self.op {
             // A publish can create a topic with such a name, so the other changes accept it.
-            TopicOp::Create { settings, .. } => {
+            TopicAction::Create { settings, .. } => {
                 check(
                     Pattern::new(self.topic).is_ok_and(|name| name.is_literal()),
                     PATTERN_AS_NAME,
                 )?;
                 check_settings(&settings.chosen())
             }
-            TopicOp::Set(settings) if settings.is_empty() => Err(NO_SETTING),
-            TopicOp::Set(settings) => check_settings(settings),
-            TopicOp::Purge { key, .. } => key.as_deref().map_or(Ok(()), check_key),
-            TopicOp::Delete => Ok(()),
-            TopicOp::Cancel { id } => check_id(id),
+            TopicAction::Set(settings) if settings.0.is_empty() => Err(NO_SETTING),
+            TopicAction::Set(settings) => check_settings(settings),
+            TopicAction::Purge { key, .. } => key.as_deref().map_or(Ok(()), check_key),
+            TopicAction::Delete => Ok(()),
+            TopicAction::Cancel { id } => check_id(id),
         }
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         self.check()?;
         match &self.op {
-            TopicOp::Create { settings, from_one } => {
+            TopicAction::Create { settings, from_one } => {
                 push_words(out, &["TOPIC", self.topic, "--create"]);
                 if *from_one {
                     push_words(out, &["", "--from-one"]);
                 }
-                for setting in &settings.chosen() {
-                    push_setting(out, setting);
-                }
+                push_values(out, &settings.chosen());
             }
-            TopicOp::Set(settings) => {
+            TopicAction::Set(settings) => {
                 push_words(out, &["TOPIC", self.topic, "--set"]);
-                for setting in settings {
-                    push_setting(out, setting);
-                }
+                push_values(out, settings);
             }
-            TopicOp::Purge { before, key } => {
+            TopicAction::Purge { before, key } => {
                 push_words(out, &["TOPIC", self.topic, "--purge"]);
                 if let Some(offset) = before {
                     push_option(out, "before", offset);
@@ -133,8 +133,8 @@ impl<'a> TopicCommand<'a> {
                     push_encoded_option(out, "key", key);
                 }
             }
-            TopicOp::Delete => push_words(out, &["TOPIC", self.topic, "--delete"]),
-            TopicOp::Cancel { id } => push_words(out, &["CANCEL", self.topic, id]),
+            TopicAction::Delete => push_words(out, &["TOPIC", self.topic, "--delete"]),
+            TopicAction::Cancel { id } => push_words(out, &["CANCEL", self.topic, id]),
         }
         if let Some(id) = self.id {
             push_option(out, "id", id);
@@ -143,12 +143,13 @@ impl<'a> TopicCommand<'a> {
     }
 }
 
-fn check_settings(settings: &[Setting]) -> Result<(), LineError> {
-    settings.iter().enumerate().try_for_each(|(at, setting)| {
-        check_setting(setting)?;
-        let is_first = settings[..at]
+fn check_settings(settings: &Values) -> Result<(), LineError> {
+    settings.check()?;
+    let mut named = settings.0.iter().enumerate();
+    let is_once = named.all(|(at, (field, _))| {
+        settings.0[..at]
             .iter()
-            .all(|earlier| discriminant(earlier) != discriminant(setting));
-        check(is_first, SETTING_TWICE)
-    })
+            .all(|(earlier, _)| earlier.tag != field.tag)
+    });
+    check(is_once, SETTING_TWICE)
 }

@@ -1,11 +1,12 @@
 //! The commands of workers: they set up a group, take its records, answer by receipt, and redrive dead letters.
 
-use std::{ops::Range, str::FromStr};
+use std::ops::Range;
 
 use super::{
     LineError, SubscribeStart,
     headers::push_encoded_option,
     publish::check_batch,
+    settings::{GROUP_USAGE, parse_value, push_values},
     words::{
         check, check_group, check_topic, decoded, next_word, number, parse_seconds, push_option, push_time,
         push_words, take_topic, take_word,
@@ -14,6 +15,7 @@ use super::{
 use crate::{
     line::{DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT},
     pattern::Pattern,
+    settings::{GroupPolicy, Values},
     work::{
         GroupChanges, Letters, MAX_DELAY_MS, MAX_NAMED_LETTERS, MAX_PULL_RECORDS, MAX_PULL_WAIT_MS,
         MAX_RECEIPT_BYTES, stored_error,
@@ -21,7 +23,6 @@ use crate::{
     work_op::Verdict,
 };
 
-const USAGE_SET: &str = "GROUP <topic> <group> --set [--start | --from <offset> | --since <time>] [--ack-timeout <ms>] [--max-deliveries <n>] [--backoff <ms>,... | --backoff none] [--order key|none] [--on-exhausted dead_letter|hold] [--keys <pattern>]";
 const USAGE_SEEK: &str = "GROUP <topic> <group> --since <time>";
 const USAGE_WORK: &str = "WORK <topic> <group> [--max-in-flight <n>]";
 const USAGE_PULL: &str = "PULL <topic> <group> [--max <n>] [--wait <ms>]";
@@ -98,7 +99,7 @@ struct Options<'a> {
 impl<'a> Options<'a> {
     fn parse(mut rest: &'a str, usage: LineError) -> Result<Self, LineError> {
         const FLAGS: [&str; 4] = ["--set", "--start", "--all", "--nats"];
-        const MOST: usize = 16;
+        const MOST: usize = 10 + GroupPolicy::FIELDS.len();
         let mut given = Vec::new();
         while let (name, after) = next_word(rest)
             && !name.is_empty()
@@ -163,17 +164,14 @@ impl<'a> Options<'a> {
 
     fn set(&mut self) -> Result<WorkRequest, LineError> {
         self.take("--set");
-        Ok(WorkRequest::Set {
-            start: self.start()?,
-            changes: GroupChanges {
-                ack_timeout_ms: self.number("--ack-timeout")?,
-                max_deliveries: self.number("--max-deliveries")?,
-                backoff_ms: self.numbers("--backoff")?,
-                order: self.read("--order", FromStr::from_str)?,
-                on_exhausted: self.read("--on-exhausted", FromStr::from_str)?,
-                keys: self.read("--keys", decoded)?,
-            },
-        })
+        let (start, mut values) = (self.start()?, Values::default());
+        for field in GroupPolicy::FIELDS {
+            if let Some(word) = self.take(&format!("--{}", field.option)) {
+                values.0.push((field, parse_value(field, word, self.usage)?));
+            }
+        }
+        let changes = GroupChanges::from(&values);
+        Ok(WorkRequest::Set { start, changes })
     }
 
     fn settle(&mut self, redrives: bool) -> Result<WorkRequest, LineError> {
@@ -202,7 +200,7 @@ impl<'a> WorkCommand<'a> {
             })
         };
         Some(match verb {
-            "GROUP" if first_option == "--set" => Self::read(rest, USAGE_SET, Options::set),
+            "GROUP" if first_option == "--set" => Self::read(rest, &GROUP_USAGE, Options::set),
             "GROUP" if first_option == "--since" => Self::read(rest, USAGE_SEEK, |options| {
                 Ok(WorkRequest::SeekSince(
                     options.read("--since", parse_seconds)?.ok_or(options.usage)?,
@@ -316,7 +314,7 @@ impl<'a> WorkCommand<'a> {
                 begin("GROUP");
                 push_words(out, &["", "--set"]);
                 start.write(out);
-                write_changes(changes, out);
+                push_values(out, &changes.values());
             }
             WorkRequest::Drain => begin("DRAIN"),
             WorkRequest::SeekSince(us) => {
@@ -383,25 +381,6 @@ fn list(numbers: &[u64]) -> String {
         "none".to_owned()
     } else {
         words.join(",")
-    }
-}
-
-fn write_changes(changes: &GroupChanges, out: &mut Vec<u8>) {
-    let options = [
-        ("ack-timeout", changes.ack_timeout_ms.map(|ms| ms.to_string())),
-        (
-            "max-deliveries",
-            changes.max_deliveries.map(|max| max.to_string()),
-        ),
-        ("backoff", changes.backoff_ms.as_deref().map(list)),
-        ("order", changes.order.map(|order| order.to_string())),
-        ("on-exhausted", changes.on_exhausted.map(|then| then.to_string())),
-        ("keys", changes.keys.clone()),
-    ];
-    for (name, value) in options {
-        if let Some(value) = value {
-            push_encoded_option(out, name, &value);
-        }
     }
 }
 

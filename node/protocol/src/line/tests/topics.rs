@@ -133,5 +133,6 @@ fn the_details_of_a_topic_are_read_from_older_nodes_too() {
     let mut details = parse(written(|out| line.write(out)));
     assert_eq!(details.records, 7);
     (details.records, details.settings) = (0, Some(TopicSettings::default()));
+    details.policy = Some(crate::settings::TopicPolicy::DEFAULT);
     assert_eq!(parse(written(|out| details.write(out))), details);
 }

@@ -7,7 +7,7 @@ use crate::{
     codec::Reader,
     line::{Command, PublishCommand, PublishOptions, TopicCommand},
     record::{Delay, Extras, Origin},
-    topic_op::{Discard, Setting, TopicOp},
+    topic_op::{Discard, Setting, TopicAction, TopicOp},
     upkeep::{Chunk, ClusterLimits, Copied, Upkeep},
 };
 
@@ -26,7 +26,7 @@ fn setting() -> impl Strategy<Value = Setting> {
     ]
 }
 
-fn topic_op() -> BoxedStrategy<TopicOp> {
+fn topic_op() -> BoxedStrategy<TopicAction> {
     prop_oneof![
         (vec(setting(), 0..8), any::<bool>()).prop_map(|(settings, from_one)| TopicOp::Create {
             settings: settings.into_iter().collect(),
@@ -37,6 +37,7 @@ fn topic_op() -> BoxedStrategy<TopicOp> {
         (any::<Option<u64>>(), option::of(TEXT)).prop_map(|(before, key)| TopicOp::Purge { before, key }),
         TEXT.prop_map(|id| TopicOp::Cancel { id }),
     ]
+    .prop_map_into()
     .boxed()
 }
 
@@ -100,7 +101,8 @@ fn upkeep() -> impl Strategy<Value = Upkeep> {
     });
     prop_oneof![
         limits.clone().prop_map(Upkeep::Limits),
-        limits.prop_map(Upkeep::Format3),
+        (3..=crate::upkeep::NEWEST_LOG_FORMAT, limits)
+            .prop_map(|(format, limits)| Upkeep::Format(format, limits)),
         chunk.prop_map(Upkeep::Chunk),
         any::<u64>().prop_map(|last_index| Upkeep::Expire { last_index }),
         any::<u64>().prop_map(|last_index| Upkeep::Cut { last_index }),
@@ -128,7 +130,7 @@ proptest! {
         for mut bytes in [upkeep.encode().to_vec(), extras.encode().to_vec()] {
             *at.get_mut(&mut bytes) = value;
             let _ = Upkeep::decode(bytes.clone().into());
-            let _ = TopicOp::read(&mut Reader::new(bytes.clone().into()));
+            let _ = TopicAction::read(&mut Reader::new(bytes.clone().into()));
             let _ = Extras::read(&mut Reader::new(bytes.into()));
         }
     }

@@ -64,7 +64,7 @@ fn a_purged_dead_letter_does_not_make_a_dropped_one_open() {
     case.answer(1, REJECT);
     case.answer(2, REJECT);
     case.write_dead_letters();
-    let topic_op = Some(TopicOp::Purge {
+    let topic_op = Some(TopicAction::Purge {
         before: Some(2),
         key: None,
     });

@@ -14,7 +14,7 @@ impl Case {
         case.state.apply(
             LogId { term: 1, index: 3 },
             1,
-            &Change::Upkeep(Upkeep::Format3(ClusterLimits::default())),
+            &Change::Upkeep(Upkeep::Format(3, ClusterLimits::default())),
         );
         if let StreamOp::Define {
             definition, settings, ..
@@ -154,7 +154,7 @@ fn many_lost_messages_and_schedules_are_forgotten_in_steps() {
     case.define(
         ConsumerDefinition {
             max_pending: 99,
-            ack_timeouts_ms: vec![HOUR_MS],
+            settings: attempts(HOUR_MS, 2),
             ..worker(&[])
         },
         0,
@@ -186,7 +186,7 @@ fn interest_ends_with_an_expired_consumer_but_not_with_a_last_attempt() {
     let mut case = Case::switched(|stream, _| stream.rules.by_interest = true);
     case.define(
         ConsumerDefinition {
-            max_deliveries: Some(1),
+            settings: attempts(100, 1),
             inactive_ms: Some(50),
             ..worker(&["s.a"])
         },

@@ -37,7 +37,7 @@ impl NatsConsumer {
             && !definition.is_push
             && definition.ack_policy == AckPolicy::Explicit
             && definition
-                .max_deliveries
+                .max_deliveries()
                 .is_none_or(|max| max > 1 && consumer.pending_count() == 0)
             && consumer
                 .delivered_us

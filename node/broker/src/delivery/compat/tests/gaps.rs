@@ -2,7 +2,7 @@
 
 use wiber_protocol::{
     record::Extras,
-    topic_op::{TopicOp, TopicSettings},
+    topic_op::{TopicAction, TopicSettings},
     upkeep::{ClusterLimits, Upkeep},
 };
 use wiber_state::GROUP_WINDOW;
@@ -34,8 +34,8 @@ impl Case {
             keep_per_key: Some(1),
             ..TopicSettings::default()
         };
-        let topic_op = Some(TopicOp::Create {
-            settings,
+        let topic_op = Some(TopicAction::Create {
+            settings: (&settings).into(),
             from_one: false,
         });
         case.apply(vec![record(Extras {

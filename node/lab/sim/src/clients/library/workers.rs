@@ -47,6 +47,7 @@ impl Clients {
             tokio::spawn(all.program("wpull", 0).pull_jobs());
             tokio::spawn(all.program("wmem", 0).take_jobs());
             tokio::spawn(Arc::new(all.program("wloop", 0)).run_worker());
+            tokio::spawn(all.program("wset", 0).change_settings());
             operator.settle_letters().await;
         });
         clients
@@ -88,6 +89,15 @@ impl Program {
         while let Err(error) = self.group().set(&setup).await {
             say!(self.world(), self.name, "no group yet: {error}");
             sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Keeps changes of settings in flight, also while the log switches its format.
+    async fn change_settings(self) {
+        while !self.clients.is_winding_down() {
+            sleep(self.dice.pause(50, 600)).await;
+            let backoff = [0, self.dice.between(40, 120)].map(Duration::from_millis);
+            self.tolerate(self.group().set(&GroupSetup::new().backoff(backoff)).await);
         }
     }
 

@@ -4,7 +4,8 @@ use std::fmt::Display;
 
 use wiber_protocol::{
     record::{Delay, Record},
-    topic_op::{Discard, Setting, TopicOp},
+    settings::{Field, Value, Values},
+    topic_op::TopicAction,
 };
 
 /// Returns the command that makes a node write `record` to the log, with its body and without the last line end.
@@ -34,42 +35,37 @@ pub(super) fn command(record: &Record) -> String {
     )
 }
 
-fn change(topic: &str, op: &TopicOp) -> String {
-    let all = |settings: &[Setting]| settings.iter().map(setting).collect::<String>();
+fn change(topic: &str, op: &TopicAction) -> String {
+    let all = |settings: &Values| settings.0.iter().map(setting).collect::<String>();
     match op {
-        TopicOp::Create { settings, from_one } => {
+        TopicAction::Create { settings, from_one } => {
             format!(
                 "TOPIC {topic} --create{}{}",
                 flag("from-one", *from_one),
                 all(&settings.chosen())
             )
         }
-        TopicOp::Set(settings) => format!("TOPIC {topic} --set{}", all(settings)),
-        TopicOp::Purge { before, key } => {
+        TopicAction::Set(settings) => format!("TOPIC {topic} --set{}", all(settings)),
+        TopicAction::Purge { before, key } => {
             format!(
                 "TOPIC {topic} --purge{}{}",
                 option("before", *before),
                 option("key", key.as_deref().map(encoded))
             )
         }
-        TopicOp::Delete => format!("TOPIC {topic} --delete"),
-        TopicOp::Cancel { id } => format!("CANCEL {topic} {id}"),
+        TopicAction::Delete => format!("TOPIC {topic} --delete"),
+        TopicAction::Cancel { id } => format!("CANCEL {topic} {id}"),
     }
 }
 
-fn setting(setting: &Setting) -> String {
-    let bound = |bound: &Option<u64>| bound.map_or("none".to_owned(), |bound| bound.to_string());
-    match setting {
-        Setting::MaxAgeMs(ms) => format!(" --max-age {}", bound(ms)),
-        Setting::MaxBytes(bytes) => format!(" --max-bytes {}", bound(bytes)),
-        Setting::MaxRecords(records) => format!(" --max-records {}", bound(records)),
-        Setting::KeepPerKey(records) => format!(" --keep-per-key {}", bound(records)),
-        Setting::Discard(Discard::Old) => " --discard old".to_owned(),
-        Setting::Discard(Discard::New) => " --discard new".to_owned(),
-        Setting::DenyDelete(true) => " --deny-delete yes".to_owned(),
-        Setting::DenyDelete(false) => " --deny-delete no".to_owned(),
-        Setting::Description(text) => format!(" --description {}", encoded(text)),
-    }
+fn setting((field, value): &(&Field, Value)) -> String {
+    let word = match value {
+        Value::Null => "none".to_owned(),
+        Value::Bool(is_on) => if *is_on { "yes" } else { "no" }.to_owned(),
+        Value::String(text) => encoded(text),
+        number => number.to_string(),
+    };
+    format!(" --{} {word}", field.option)
 }
 
 pub(super) fn option(name: &str, value: Option<impl Display>) -> String {

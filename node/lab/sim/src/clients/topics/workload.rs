@@ -168,7 +168,7 @@ impl Workload {
         vec![self.record(
             topic,
             Extras {
-                topic_op: Some(op),
+                topic_op: Some(op.into()),
                 ..Extras::default()
             },
         )]

@@ -309,7 +309,7 @@ impl Inner {
         if state.applied.map_or(0, |at| at.index) + 1 != self.log.len() {
             return;
         }
-        if state.log_format() == 3 {
+        if state.log_format() >= 3 {
             return self.compare_consumers(world, who, &state);
         }
         let mut found = 0;

@@ -7,10 +7,7 @@ mod requests;
 
 use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc};
 
-use wiber_protocol::{
-    record::Record,
-    topic_op::{Discard, TopicSettings},
-};
+use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
 pub use self::reads::{Page, Query};
 pub(super) use self::requests::Requests;
@@ -23,7 +20,7 @@ pub(super) struct Topic {
     exists: bool,
     /// How often a topic of this name was deleted.
     generation: u64,
-    pub settings: Option<TopicSettings>,
+    pub settings: Option<TopicPolicy>,
     /// The offset before the log start offset.
     pub trimmed: u64,
     pub high_watermark: u64,
@@ -147,7 +144,7 @@ impl Topic {
         self.live.iter().map(|record| record.line.offset)
     }
 
-    fn bounds(&self) -> TopicSettings {
+    fn bounds(&self) -> TopicPolicy {
         self.settings.clone().unwrap_or_default()
     }
 

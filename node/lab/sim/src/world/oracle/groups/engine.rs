@@ -46,6 +46,8 @@ pub(super) struct Account {
     redriven: BTreeSet<u64>,
     /// The offsets of the marked dead letters.
     settled: BTreeSet<u64>,
+    /// The last value that an accepted change has named for each setting.
+    settings: BTreeMap<&'static str, wiber_protocol::settings::Value>,
 }
 
 struct Held {
@@ -185,7 +187,7 @@ impl Model {
             let is_held = group.held_by(held.token, held.offset) == Some(*delivery);
             if !is_held && group.holder(held.token).is_some() {
                 world.count(Count::TimedOut);
-                if now_ms < held.since_ms + group.definition.ack_timeouts_ms[0] {
+                if now_ms < held.since_ms + group.definition.settings.ack_timeout_ms {
                     world.fail(format!(
                         "offset {} has timed out {} ms after its holder's last answer",
                         held.offset,
@@ -274,6 +276,13 @@ impl Inner {
             return world.fail(format!("{op:?} is accepted, but {topic} has no such group"));
         };
         match &op.action {
+            WorkAction::Define { changes, .. } => {
+                let named = changes.values().0.into_iter();
+                model
+                    .account
+                    .settings
+                    .extend(named.map(|(field, value)| (field.name, value)));
+            }
             WorkAction::Pull { token, .. } => model.account.pulls.push(*token),
             WorkAction::Answer { receipt, verdict } => {
                 model.answer(world, *receipt, verdict, self.window.clock_ms);
@@ -317,7 +326,7 @@ impl Inner {
                     .reference
                     .consumers
                     .get(&Key::group(topic.as_str(), op.group.as_str()));
-                if group.is_some_and(|group| group.definition.rules.holds) {
+                if group.is_some_and(|group| group.definition.holds()) {
                     world.count(Count::Parked);
                     model.account.parked.insert(*offset);
                 }
@@ -347,11 +356,19 @@ impl Inner {
             let Some(group) = self.reference.consumers.get(&key) else {
                 return world.fail(format!("the group {name} of {topic} has vanished"));
             };
-            model.settings.max_deliveries = group
-                .definition
-                .max_deliveries
-                .and_then(|max| max.try_into().ok())
-                .unwrap_or(0);
+            model.settings.max_deliveries = group.definition.settings.max_deliveries.try_into().unwrap_or(0);
+            for (field, value) in group.definition.settings.all().0 {
+                match model.account.settings.get(field.name) {
+                    Some(named) if *named != value => {
+                        world.fail(format!(
+                            "the group {name} of {topic} has {} {value}, but {named} by the log",
+                            field.name
+                        ));
+                    }
+                    Some(_) => world.count(Count::GroupSettings),
+                    None => {}
+                }
+            }
             let pulls = std::mem::take(&mut model.account.pulls);
             let checked = std::mem::replace(&mut model.account.checked, group.delivered.0);
             for holder in group

@@ -54,7 +54,10 @@ impl Inner {
     fn apply(&mut self, world: &World, who: &str, stored: &StoredEntry) -> Result<(), DecodeError> {
         let entry = Entry::decode(stored.bytes.clone())?;
         let change = Change::decode(&entry)?;
-        if matches!(change, Change::Upkeep(Upkeep::Format3(_)))
+        if matches!(change, Change::Upkeep(Upkeep::Format(4.., _))) && !self.reference.consumers.is_empty() {
+            world.count(Count::SwitchedWithConsumers);
+        }
+        if matches!(change, Change::Upkeep(Upkeep::Format(..)))
             && self.reference.groups.iter().next().is_some()
         {
             world.count(Count::GroupsConverted);
@@ -69,7 +72,7 @@ impl Inner {
                 self.cut(world, who, stored.index, cut.last_index);
             }
             Change::Upkeep(step) => match step {
-                Upkeep::Limits(_) | Upkeep::Format3(_) => {
+                Upkeep::Limits(_) | Upkeep::Format(..) => {
                     if !std::mem::replace(&mut self.log.is_format_2, true) && self.log.cut.is_some() {
                         world.count(Count::SwitchedAfterCut);
                     }

@@ -6,7 +6,8 @@ use std::{collections::BTreeMap, sync::Arc};
 use wiber_protocol::{
     ids::LogId,
     record::{Delay, Extras, Record},
-    topic_op::{Discard, TopicOp, TopicSettings},
+    settings::TopicPolicy,
+    topic_op::{Discard, TopicAction},
 };
 
 use super::Topic;
@@ -226,7 +227,7 @@ impl Inner {
         self.log.store(at, self.window.clock_ms, copy.clone());
     }
 
-    fn change(&mut self, world: &World, index: u64, record: &Record, op: &TopicOp) -> String {
+    fn change(&mut self, world: &World, index: u64, record: &Record, op: &TopicAction) -> String {
         let (name, id) = (&*record.topic, &record.id);
         let scope = format!("{name} changes");
         let removed = match self.window.result(&scope, id) {
@@ -245,27 +246,31 @@ impl Inner {
             }
         };
         match op {
-            TopicOp::Create { .. } => format!("OK topic_created {name}"),
-            TopicOp::Set(_) => format!("OK topic_set {name} {removed}"),
-            TopicOp::Purge { .. } => format!("OK topic_purged {name} {removed}"),
-            TopicOp::Delete => format!("OK topic_deleted {name} {removed}"),
-            TopicOp::Cancel { id } => format!("OK cancelled {id}"),
+            TopicAction::Create { .. } => format!("OK topic_created {name}"),
+            TopicAction::Set(_) => format!("OK topic_set {name} {removed}"),
+            TopicAction::Purge { .. } => format!("OK topic_purged {name} {removed}"),
+            TopicAction::Delete => format!("OK topic_deleted {name} {removed}"),
+            TopicAction::Cancel { id } => format!("OK cancelled {id}"),
         }
     }
 
-    fn try_change(&mut self, index: u64, name: &str, op: &TopicOp) -> Result<Count, String> {
+    fn try_change(&mut self, index: u64, name: &str, op: &TopicAction) -> Result<Count, String> {
         let newest = self.log.record(name, self.log.high_watermark(name));
         let is_busy = newest.is_some_and(|record| record.log_index == index);
         let topic = self.log.model.edit(name, index);
         match op {
-            TopicOp::Create { settings, .. } if topic.exists && topic.settings.as_ref() != Some(settings) => {
+            TopicAction::Create { settings, .. }
+                if topic.exists && topic.settings.as_ref() != Some(settings) =>
+            {
                 Err(format!("ERR topic_exists {name}"))
             }
-            TopicOp::Set(_) | TopicOp::Purge { .. } if !topic.exists => Err(format!("ERR no_topic {name}")),
-            TopicOp::Purge { .. } | TopicOp::Delete if topic.bounds().deny_delete => {
+            TopicAction::Set(_) | TopicAction::Purge { .. } if !topic.exists => {
+                Err(format!("ERR no_topic {name}"))
+            }
+            TopicAction::Purge { .. } | TopicAction::Delete if topic.bounds().deny_delete => {
                 Err(format!("ERR delete_denied {name}"))
             }
-            TopicOp::Create { settings, from_one } => {
+            TopicAction::Create { settings, from_one } => {
                 let restarts = *from_one && !topic.exists && topic.generation > 0;
                 if restarts && is_busy {
                     return Err("ERR unavailable".to_owned());
@@ -279,14 +284,12 @@ impl Inner {
                 self.book.restart_topic(name);
                 Ok(Count::TopicRestarted)
             }
-            TopicOp::Set(changes) => {
-                for setting in changes {
-                    topic.settings.get_or_insert_default().set(setting.clone());
-                }
+            TopicAction::Set(changes) => {
+                topic.settings = Some(topic.bounds().with(changes));
                 topic.enforce_bounds();
                 Ok(Count::TopicSet)
             }
-            TopicOp::Purge { before, key } => {
+            TopicAction::Purge { before, key } => {
                 let before = before.unwrap_or(u64::MAX);
                 match key {
                     Some(key) => topic.purge_key(key, before),
@@ -294,7 +297,7 @@ impl Inner {
                 }
                 Ok(Count::TopicPurged)
             }
-            TopicOp::Delete => {
+            TopicAction::Delete => {
                 *topic = Topic {
                     generation: topic.generation + u64::from(topic.exists),
                     trimmed: topic.high_watermark,
@@ -304,7 +307,7 @@ impl Inner {
                 self.book.delete_topic(name);
                 Ok(Count::TopicDeleted)
             }
-            TopicOp::Cancel { id } => match topic.delayed.remove(id) {
+            TopicAction::Cancel { id } => match topic.delayed.remove(id) {
                 Some(_) => {
                     self.window
                         .remember(&self.scope(name), &format!("cancelled {id}"), 0);
@@ -336,7 +339,7 @@ impl Topic {
     /// Returns whether the last of `records` fits after the others. No simulated topic both refuses new records and has
     /// `keep_per_key`.
     fn has_room(&self, records: &[&Record]) -> bool {
-        let TopicSettings {
+        let TopicPolicy {
             max_bytes,
             max_records,
             discard,

@@ -1,6 +1,47 @@
-//! The limits of a topic as text. Parsing a formatted limit gives exactly the same number.
+//! Settings as text. Parsing a formatted limit gives exactly the same number.
 
-use wiber_protocol::quantity::{size, time_span};
+use wiber_api::words::grouped;
+use wiber_protocol::{
+    quantity::{size, time_span},
+    settings::{Field, Kind, Unit, Value, Values},
+};
+
+pub(crate) fn label(setting: &Field) -> &'static str {
+    if setting.label.is_empty() {
+        setting.option
+    } else {
+        setting.label
+    }
+}
+
+pub(crate) fn shown(setting: &Field, value: &Value) -> String {
+    setting.kind.show(value, |unit, number| match unit {
+        Unit::Ms => exact_span(number),
+        Unit::Bytes => exact_size(number),
+        Unit::Count => grouped(number),
+    })
+}
+
+/// Returns the label and the value of each setting that the page has no sentence for: those from log format 4 on.
+pub(crate) fn further(settings: &Values) -> impl Iterator<Item = (&'static str, String)> {
+    let later = settings.0.iter().filter(|(setting, _)| setting.since > 0);
+    later.map(|(setting, value)| (label(setting), shown(setting, value)))
+}
+
+pub(crate) fn parse_setting(setting: &Field, text: &str) -> Result<Value, String> {
+    let number = |unit, text: &str| match unit {
+        Unit::Ms => parse_span(label(setting), text),
+        Unit::Bytes => parse_size(label(setting), text),
+        Unit::Count => parse_count(label(setting), text),
+    };
+    if let Kind::Limit(unit) = setting.kind {
+        return number(unit, text).map(Value::from);
+    }
+    let value = setting.kind.parse(text, |unit, text| {
+        number(unit, text).ok().map(Option::unwrap_or_default)
+    });
+    value.ok_or_else(|| format!("“{}” cannot be “{text}”.", label(setting)))
+}
 
 pub(crate) fn exact_span(ms: u64) -> String {
     exact(
@@ -10,7 +51,7 @@ pub(crate) fn exact_span(ms: u64) -> String {
     )
 }
 
-pub(super) fn exact_size(bytes: u64) -> String {
+pub(crate) fn exact_size(bytes: u64) -> String {
     let units = [
         (1 << 30, "GiB"),
         (1_000_000_000, "GB"),
@@ -38,11 +79,11 @@ pub(crate) fn parse_span(label: &str, text: &str) -> Result<Option<u64>, String>
     })
 }
 
-pub(super) fn parse_size(label: &str, text: &str) -> Result<Option<u64>, String> {
+fn parse_size(label: &str, text: &str) -> Result<Option<u64>, String> {
     parse(label, text, "a size such as 500 MB or 1 GiB", size)
 }
 
-pub(super) fn parse_count(label: &str, text: &str) -> Result<Option<u64>, String> {
+pub(crate) fn parse_count(label: &str, text: &str) -> Result<Option<u64>, String> {
     parse(label, text, "a whole number of at least 1", |text| {
         let are_thousands = text.split(',').skip(1).all(|group| group.len() == 3);
         text.replace(',', "").parse().ok().filter(|_| are_thousands)

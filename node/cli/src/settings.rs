@@ -1,0 +1,110 @@
+//! The settings of groups and topics as options and as output. Both follow from the tables in
+//! [`wiber_protocol::settings`].
+
+use clap::{
+    Arg, ArgMatches, Args, Command, FromArgMatches,
+    builder::{BoolishValueParser, TypedValueParser as _},
+};
+use wiber_protocol::{
+    quantity,
+    settings::{Field, GroupPolicy, Kind, TopicPolicy, Unit, Value, Values},
+};
+
+use crate::{units, when};
+
+pub(crate) type GroupValues = Named<true>;
+pub(crate) type TopicValues = Named<false>;
+
+/// The settings that a command line names.
+#[derive(Clone, Debug)]
+pub(crate) struct Named<const OF_GROUP: bool>(pub(crate) Values);
+
+impl<const OF_GROUP: bool> Named<OF_GROUP> {
+    const FIELDS: &[Field] = if OF_GROUP {
+        GroupPolicy::FIELDS
+    } else {
+        TopicPolicy::FIELDS
+    };
+}
+
+impl<const OF_GROUP: bool> Args for Named<OF_GROUP> {
+    fn augment_args(command: Command) -> Command {
+        command.args(Self::FIELDS.iter().map(option))
+    }
+
+    fn augment_args_for_update(command: Command) -> Command {
+        Self::augment_args(command)
+    }
+}
+
+impl<const OF_GROUP: bool> FromArgMatches for Named<OF_GROUP> {
+    fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
+        let named = |field: &'static Field| Some((field, matches.get_one::<Value>(field.name)?.clone()));
+        Ok(Self(Values(Self::FIELDS.iter().filter_map(named).collect())))
+    }
+
+    fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {
+        Self::from_arg_matches(matches).map(|named| *self = named)
+    }
+}
+
+fn option(field: &'static Field) -> Arg {
+    let option = Arg::new(field.name).long(field.option).help(field.help);
+    let value_name = match field.kind {
+        Kind::Flag => {
+            let option = option.value_name("yes|no").hide_possible_values(true);
+            let option = option.num_args(0..=1).default_missing_value("yes");
+            return option.value_parser(BoolishValueParser::new().map(Value::from));
+        }
+        Kind::Number(Unit::Ms, _) | Kind::Limit(Unit::Ms) => "TIME",
+        Kind::Number(Unit::Bytes, _) | Kind::Limit(Unit::Bytes) => "SIZE",
+        Kind::Number(..) | Kind::Limit(_) => "N",
+        Kind::Delays => "TIMES",
+        // clap takes only static names.
+        Kind::Choice(words) => words.join("|").leak(),
+        Kind::Text(_) => "TEXT",
+        Kind::Keys => "PATTERN",
+    };
+    option
+        .value_name(value_name)
+        .value_parser(|text: &str| parse(field, text).ok_or_else(|| expected(field, text)))
+}
+
+fn parse(field: &Field, text: &str) -> Option<Value> {
+    let number = |unit, text: &str| match unit {
+        Unit::Ms => when::span_ms(text).ok(),
+        Unit::Bytes => text.parse().ok().or_else(|| quantity::size(text)),
+        Unit::Count => text.parse().ok(),
+    };
+    match field.kind {
+        Kind::Limit(_) if text.eq_ignore_ascii_case("none") => Some(Value::Null),
+        Kind::Limit(_) => field.kind.parse(text, number).filter(|limit| *limit != 0),
+        Kind::Delays => field.kind.parse(text, |unit, text| {
+            (text.trim() == "0").then_some(0).or(number(unit, text))
+        }),
+        _ => field.kind.parse(text, number),
+    }
+}
+
+/// Says why `text` is no value of the setting.
+fn expected(field: &Field, text: &str) -> String {
+    let limit = |what| format!("expected {what}, or `none` for no limit");
+    match field.kind {
+        Kind::Limit(Unit::Ms) => limit("a time span such as 30s, 1h or 7d"),
+        Kind::Limit(Unit::Bytes) => limit("a size such as 500KB or 10MiB"),
+        Kind::Limit(Unit::Count) => limit("a number from 1 up"),
+        Kind::Number(Unit::Ms, _) | Kind::Delays => when::NO_SPAN.to_owned(),
+        Kind::Number(..) if let Err(error) = text.parse::<u64>() => error.to_string(),
+        Kind::Choice(words) if field.error.is_empty() => format!("expected `{}`", words.join("` or `")),
+        _ => field.error.to_owned(),
+    }
+}
+
+/// Formats a value in a form that its option accepts.
+pub(crate) fn shown(field: &Field, value: &Value) -> String {
+    field.kind.show(value, |unit, number| match unit {
+        Unit::Ms => units::exact_span(number),
+        Unit::Bytes => units::exact_size(number),
+        Unit::Count => number.to_string(),
+    })
+}

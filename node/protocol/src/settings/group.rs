@@ -1,0 +1,75 @@
+//! The table of a group's settings. A NATS consumer has the same settings.
+
+use super::{Field, Kind, Unit, Values, table::settings};
+use crate::{
+    line::LineError,
+    work::{ACK_TIMEOUT_MS, MAX_DELIVERIES, OnExhausted, Order},
+};
+
+settings! {
+    {
+        /// A record without an answer is delivered again after this time. The default is 30,000.
+        ack_timeout_ms: u64 = 30_000 => {
+            tag: 0, option: "ack-timeout", kind: Kind::Number(Unit::Ms, ACK_TIMEOUT_MS), needs_manage: false,
+            help: "Deliver a record again if it has no answer within this time, such as `10s` [default: the group's setting; 30s if new]",
+            error: "the ack timeout is 100 to 86400000 milliseconds",
+        },
+        /// After this many attempts, a record becomes a dead letter. The default is 5.
+        max_deliveries: u64 = 5 => {
+            tag: 1, option: "max-deliveries", kind: Kind::Number(Unit::Count, MAX_DELIVERIES), needs_manage: false,
+            help: "Make a record a dead letter after this many attempts [default: the group's setting; 5 if new]",
+            error: "the maximum of deliveries is 1 to 1000000",
+        },
+        /// Up to 32 delays after the first and further nacks. The last one repeats.
+        backoff_ms: Vec<u64> = Vec::new() => {
+            tag: 2, option: "backoff", kind: Kind::Delays, needs_manage: false,
+            help: "The delays after the first and further failures, such as `1s,10s,1m`; the last one repeats. `none` removes them",
+            error: "a backoff is a list of up to 32 delays, each from 0 to 2592000000 milliseconds",
+        },
+        order: Order = Order::None => {
+            tag: 3, option: "order", kind: Kind::Choice(&["key", "none"]),
+            help: "With `key`, the records of a key are delivered one after the other",
+            error: Order::REFUSAL,
+        },
+        on_exhausted: OnExhausted = OnExhausted::DeadLetter => {
+            tag: 4, option: "on-exhausted", kind: Kind::Choice(&["dead_letter", "hold"]),
+            help: "With `hold`, a dead letter parks its key until it is redriven or dropped",
+            error: OnExhausted::REFUSAL,
+        },
+        /// Only the records whose keys match this pattern are delivered. `>` stands for all records, and is shown as `null`.
+        keys: Option<String> as String = None => {
+            tag: 5, option: "keys", kind: Kind::Keys,
+            help: "Deliver only the records whose keys match this pattern; `>` stands for all records",
+            error: "the keys of a group are a pattern of 1 to 256 bytes, in which > must be the last part",
+        },
+    }
+
+    /// All settings of a group or a NATS consumer.
+    all GroupPolicy;
+
+    /// New settings for a group. `None` keeps a setting, or gives a new group the default.
+    changes GroupChanges;
+
+    answer
+    /// The settings of a consumer group.
+    GroupConfig {
+        pub topic: String,
+        pub group: String,
+        /// Whether this request has created the group. An existing group ignores the requested start.
+        pub created: bool,
+        /// The lowest offset that is not acknowledged.
+        pub next_offset: u64,
+    }
+}
+
+impl GroupChanges {
+    /// Checks the range of each setting.
+    pub fn check(&self) -> Result<(), LineError> {
+        self.values().check()
+    }
+
+    /// Returns whether the change can make a group skip, repeat or reorder records. Any member may set the timeouts.
+    pub fn needs_manage(&self) -> bool {
+        self.values().0.iter().any(|(field, _)| field.needs_manage)
+    }
+}

@@ -1,0 +1,143 @@
+//! The kinds of values that settings have: their ranges, their words in a command, and their bytes in the log.
+
+use std::ops::RangeInclusive;
+
+use bytes::{BufMut, BytesMut};
+use serde_json::Value;
+
+use crate::{
+    codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
+    pattern::Pattern,
+    record::MAX_KEY_BYTES,
+    work::{MAX_BACKOFF_STEPS, MAX_DELAY_MS},
+};
+
+/// The pattern that stands for all records, also those without a key.
+pub const ALL_KEYS: &str = ">";
+
+/// What a number counts.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Unit {
+    Ms,
+    Bytes,
+    Count,
+}
+
+/// The kind of a setting's value. Each variant names its type in Rust, and then its encoding.
+#[derive(Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// `u64`; a varint.
+    Number(Unit, RangeInclusive<u64>),
+    /// `Option<u64>`, from 1 up; a flag and perhaps a varint.
+    Limit(Unit),
+    /// `Vec<u64>` of milliseconds; a count and varints.
+    Delays,
+    /// `bool`; a flag.
+    Flag,
+    /// An enum that has these words in JSON; the position of the word as a byte. So new words go to the end.
+    Choice(&'static [&'static str]),
+    /// `String` of up to so many bytes; a length and the bytes.
+    Text(usize),
+    /// `Option<String>`, a pattern of keys. A change names `None` as [`ALL_KEYS`]. It is encoded like a text.
+    Keys,
+}
+
+impl Kind {
+    pub(super) fn accepts(&self, value: &Value) -> bool {
+        let is_in =
+            |value: &Value, range: &RangeInclusive<u64>| value.as_u64().is_some_and(|n| range.contains(&n));
+        match (self, value) {
+            (Self::Number(_, range), _) => is_in(value, range),
+            (Self::Limit(_), _) => value.is_null() || is_in(value, &(1..=u64::MAX)),
+            (Self::Delays, Value::Array(list)) => {
+                list.len() <= MAX_BACKOFF_STEPS && list.iter().all(|ms| is_in(ms, &(0..=MAX_DELAY_MS)))
+            }
+            (Self::Flag, _) => value.is_boolean(),
+            (Self::Choice(words), Value::String(word)) => words.contains(&word.as_str()),
+            (Self::Text(most), Value::String(text)) => text.len() <= *most,
+            (Self::Keys, Value::String(keys)) => {
+                (1..=MAX_KEY_BYTES).contains(&keys.len()) && Pattern::new(keys).is_ok()
+            }
+            _ => false,
+        }
+    }
+
+    /// Parses a value without checking its range. `number` parses the numbers in it.
+    pub fn parse(&self, text: &str, number: impl Fn(Unit, &str) -> Option<u64>) -> Option<Value> {
+        match (self, text) {
+            (Self::Limit(_), "none") => Some(Value::Null),
+            (Self::Number(unit, _) | Self::Limit(unit), _) => number(*unit, text).map(Value::from),
+            (Self::Delays, "none") => Some(Value::Array(Vec::new())),
+            (Self::Delays, _) => text.split(',').map(|ms| number(Unit::Ms, ms)).collect(),
+            (Self::Flag, _) => ["yes", "no"].contains(&text).then(|| (text == "yes").into()),
+            (Self::Choice(words), _) => words.contains(&text).then(|| text.into()),
+            (Self::Text(_) | Self::Keys, _) => Some(text.into()),
+        }
+    }
+
+    /// The inverse of [`Self::parse`].
+    pub fn show(&self, value: &Value, number: fn(Unit, u64) -> String) -> String {
+        match (self, value) {
+            (Self::Number(unit, _) | Self::Limit(unit), _) if let Some(n) = value.as_u64() => {
+                number(*unit, n)
+            }
+            (_, Value::Array(list)) if !list.is_empty() => {
+                let delays = list.iter().filter_map(Value::as_u64);
+                delays
+                    .map(|ms| number(Unit::Ms, ms))
+                    .collect::<Vec<_>>()
+                    .join(",")
+            }
+            (_, Value::Bool(is_on)) => if *is_on { "yes" } else { "no" }.to_owned(),
+            (_, Value::String(text)) => text.clone(),
+            _ => "none".to_owned(),
+        }
+    }
+
+    /// Writes a value that has the type of this kind.
+    pub(super) fn put(&self, value: &Value, out: &mut BytesMut) {
+        match (self, value) {
+            (Self::Limit(_), _) => put_option(out, value.as_u64()),
+            (Self::Choice(words), _) => put_varint(
+                out,
+                words.iter().take_while(|word| value != **word).count() as u64,
+            ),
+            (_, Value::Array(list)) => {
+                put_varint(out, list.len() as u64);
+                list.iter().for_each(|item| self.put(item, out));
+            }
+            (_, Value::Bool(is_on)) => out.put_u8((*is_on).into()),
+            (_, Value::String(text)) => put_bytes(out, text.as_bytes()),
+            _ => put_varint(out, value.as_u64().expect("the kind fits the type")),
+        }
+    }
+
+    pub(super) fn read(&self, name: &'static str, reader: &mut Reader) -> Result<Value, DecodeError> {
+        Ok(match self {
+            Self::Number(..) => reader.varint(name)?.into(),
+            Self::Limit(_) => reader.option(name)?.into(),
+            Self::Delays => reader.list(name, |reader| reader.varint(name))?.into(),
+            Self::Flag => reader.flag(name)?.into(),
+            Self::Choice(words) => reader.variant(name, words)?.into(),
+            Self::Text(_) | Self::Keys => reader.string(name)?.into(),
+        })
+    }
+
+    /// Converts a value from its form in the settings to that in a change.
+    pub(super) fn as_named(&self, value: Value) -> Value {
+        if *self == Self::Keys && value.is_null() {
+            ALL_KEYS.into()
+        } else {
+            value
+        }
+    }
+
+    /// The inverse of [`Self::as_named`].
+    pub(super) fn as_stored<'a>(&self, value: &'a Value) -> &'a Value {
+        if *self == Self::Keys && value == ALL_KEYS {
+            &Value::Null
+        } else {
+            value
+        }
+    }
+}

@@ -1,0 +1,154 @@
+//! Makes the types of a table of settings.
+//!
+//! A row is `name: type = default => { fields of its Field }`. After the type, `as` and another type say how a change
+//! names the value. After the default, `since` says which log format added the setting.
+
+use super::{Field, TAGGED_FORMAT};
+
+/// Declares the struct of all settings, the struct of their changes, and perhaps an answer with further fields.
+macro_rules! settings {
+    ($rows:tt $(#[$of_all:meta])* all $all:ident; $(#[$of_changes:meta])* changes $changes:ident;) => {
+        settings!(@types $rows [$(#[$of_all])*] $all [$(#[$of_changes])*] $changes);
+    };
+    ($rows:tt $(#[$of_all:meta])* all $all:ident; $(#[$of_changes:meta])* changes $changes:ident; answer $($answer:tt)+) => {
+        settings!(@types $rows [$(#[$of_all])*] $all [$(#[$of_changes])*] $changes);
+        settings!(@answer $rows $all $($answer)+);
+    };
+    (@first $first:ty $(, $second:ty)?) => { $first };
+    (@types
+        { $($(#[$doc:meta])* $name:ident: $type:ty $(as $named:ty)? = $default:expr $(, since $since:literal)? => { $($key:ident: $value:expr),+ $(,)? },)+ }
+        [$($of_all:tt)*] $all:ident [$($of_changes:tt)*] $changes:ident
+    ) => {
+        #[derive(Clone, Debug, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        $($of_all)*
+        #[serde(default)]
+        #[non_exhaustive]
+        pub struct $all { $($(#[$doc])* pub $name: $type,)+ }
+
+        #[derive(Clone, Debug, Default, PartialEq, Eq)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        $($of_changes)*
+        #[non_exhaustive]
+        pub struct $changes { $($(#[$doc])* pub $name: Option<settings!(@first $($named,)? $type)>,)+ }
+
+        impl Default for $all {
+            fn default() -> Self {
+                Self::DEFAULT
+            }
+        }
+
+        impl $all {
+            pub const DEFAULT: Self = Self { $($name: $default,)+ };
+            pub const FIELDS: &[Field] = &[$(Field { name: stringify!($name), $(since: $since,)? $($key: $value,)+ ..Field::BLANK },)+];
+
+            /// Returns the settings that differ from the default, or with `all` every setting.
+            fn values(&self, all: bool) -> Values {
+                let values = [$((all || self.$name != Self::DEFAULT.$name).then(|| serde_json::json!(self.$name)),)+];
+                let values = Self::FIELDS.iter().zip(values);
+                Values(values.filter_map(|(field, value)| Some((field, field.kind.as_named(value?)))).collect())
+            }
+
+            pub fn all(&self) -> Values {
+                self.values(true)
+            }
+
+            /// Returns the settings that differ from the default.
+            pub fn chosen(&self) -> Values {
+                self.values(false)
+            }
+
+            /// Returns these settings after a change.
+            ///
+            /// # Panics
+            /// If a value has the wrong type. Decoded and checked values have the right one.
+            #[must_use]
+            pub fn with(mut self, changes: &Values) -> Self {
+                for (field, value) in &changes.0 {
+                    $(if field.name == stringify!($name) {
+                        self.$name = serde::Deserialize::deserialize(field.kind.as_stored(value)).expect("the kind fits the type");
+                    })+
+                }
+                self
+            }
+
+            pub fn put(&self, out: &mut bytes::BytesMut) {
+                self.chosen().put(out);
+            }
+
+            pub fn read(reader: &mut crate::codec::Reader) -> Result<Self, crate::codec::DecodeError> {
+                Ok(Self::DEFAULT.with(&Values::read(Self::FIELDS, reader)?))
+            }
+        }
+
+        impl $changes {
+            /// Returns the named settings.
+            pub fn values(&self) -> Values {
+                let values = [$(self.$name.as_ref().map(|value| serde_json::json!(value)),)+];
+                Values($all::FIELDS.iter().zip(values).filter_map(|(field, value)| Some((field, value?))).collect())
+            }
+        }
+
+        /// Panics like the method `with` of the settings.
+        impl From<&Values> for $changes {
+            fn from(values: &Values) -> Self {
+                let mut changes = Self::default();
+                for (field, value) in &values.0 {
+                    $(if field.name == stringify!($name) {
+                        changes.$name = Some(serde::Deserialize::deserialize(value).expect("the kind fits the type"));
+                    })+
+                }
+                changes
+            }
+        }
+    };
+    (@answer
+        { $($(#[$doc:meta])* $name:ident: $type:ty $(as $named:ty)? = $default:expr $(, since $since:literal)? => $field:tt,)+ }
+        $all:ident $(#[$about:meta])* $answer:ident { $($own:tt)+ }
+    ) => {
+        #[derive(Clone, Debug, Default, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
+        #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+        $(#[$about])*
+        #[non_exhaustive]
+        pub struct $answer {
+            $($own)+
+            $($(#[$doc])* $(#[doc = concat!("Nodes before log format ", $since, " omit it.")] #[serde(default)])? pub $name: $type,)+
+        }
+
+        impl $answer {
+            pub fn settings(&self) -> $all {
+                $all { $($name: Clone::clone(&self.$name),)+ }
+            }
+        }
+
+        impl From<$all> for $answer {
+            fn from(settings: $all) -> Self {
+                Self { $($name: settings.$name,)+ ..Self::default() }
+            }
+        }
+    };
+}
+
+pub(super) use settings;
+
+/// Returns the newest log format of a table, but at least `newest`. Stops the compiler unless the tags count the rows, and
+/// each row after the first `older` ones has its `since`.
+pub(super) const fn newest_format(fields: &[Field], older: usize, mut newest: u32) -> u32 {
+    let mut at = older;
+    while at < fields.len() {
+        let field = &fields[at];
+        assert!(
+            field.tag as usize == at,
+            "a new setting is the last row, with the next tag"
+        );
+        assert!(
+            field.since >= TAGGED_FORMAT,
+            "a new setting needs `since` and a log format"
+        );
+        if field.since > newest {
+            newest = field.since;
+        }
+        at += 1;
+    }
+    newest
+}

@@ -1,0 +1,63 @@
+//! The settings of groups and topics in the body of a request. Their keys, ranges and descriptions follow from the tables in
+//! [`wiber_protocol::settings`].
+
+use schemars::schema::Schema;
+use wiber_protocol::settings::{Field, Kind, Value, Values};
+
+use super::{ApiError, Params};
+
+/// Returns the keys of a body: its `own`, and then those of the settings. `N` is their number.
+pub(crate) const fn names<const N: usize>(own: &[&'static str], fields: &[Field]) -> [&'static str; N] {
+    let (mut names, mut at) = ([""; N], 0);
+    while at < N {
+        names[at] = if at < own.len() {
+            own[at]
+        } else {
+            fields[at - own.len()].name
+        };
+        at += 1;
+    }
+    names
+}
+
+/// Reads the settings that a body names. `null` stands for the value in `defaults`.
+pub(crate) fn read(params: &Params, defaults: Values) -> Result<Values, ApiError> {
+    let named = defaults.0.into_iter().filter(|(field, _)| params.has(field.name));
+    let values = named.map(|(field, default)| {
+        let name = field.name;
+        let value = match &field.kind {
+            Kind::Number(_, range) => params.number_in(name, range.clone())?.map(Value::from),
+            Kind::Limit(_) => params.number_in(name, 1..=u64::MAX)?.map(Value::from),
+            Kind::Delays => params.numbers(name)?.map(Value::from),
+            Kind::Flag => params
+                .parsed(name, "`true` or `false`", Value::as_bool)?
+                .map(Value::from),
+            Kind::Choice(words) => {
+                let words: Vec<_> = words.iter().map(|word| (*word, *word)).collect();
+                params.one_of(name, &words)?.map(Value::from)
+            }
+            Kind::Text(_) | Kind::Keys => params.text(name)?.map(Value::from),
+        };
+        Ok((field, value.unwrap_or(default)))
+    });
+    values.collect::<Result<_, _>>().map(Values)
+}
+
+/// Adds the ranges of the numbers to the schema of a table's changes.
+#[expect(clippy::cast_precision_loss, reason = "the ends of the ranges are small")]
+pub(crate) fn schema(changes: Schema, fields: &[Field]) -> Schema {
+    let mut changes = changes.into_object();
+    changes.metadata = None;
+    for field in fields {
+        let range = match &field.kind {
+            Kind::Number(_, range) => (Some(*range.start() as f64), Some(*range.end() as f64)),
+            Kind::Limit(_) => (Some(1.0), None),
+            _ => continue,
+        };
+        if let Some(Schema::Object(property)) = changes.object().properties.get_mut(field.name) {
+            let number = property.number();
+            (number.minimum, number.maximum) = range;
+        }
+    }
+    changes.into()
+}
