@@ -32,7 +32,7 @@ async fn within(ms: u64, mut holds: impl FnMut() -> bool) -> bool {
 }
 
 fn last_index(host: &Host) -> Option<u64> {
-    Some(host.replica()?.last_entry()?.index)
+    Some(host.replica()?.log().last()?.1)
 }
 
 /// Returns the leader, and the other hosts from a random one on.
@@ -148,9 +148,8 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
         let (Some(leading), Some(following)) = (leader.replica(), damaged.replica()) else {
             return false;
         };
-        let last = following.last_entry();
         last_index(damaged) == Some(leading.applied_index())
-            && following.committed() < last
+            && following.committed().map(|at| at.index) < last_index(damaged)
             && behind.iter().all(|host| last_index(host) < last_index(damaged))
     };
     if within(400, is_newly_committed).await && cluster.may_lose_a_node() {
