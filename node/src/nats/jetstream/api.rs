@@ -219,7 +219,7 @@ impl Api<'_> {
         for _ in 1..ATTEMPTS {
             match self.dispatch(parts).await {
                 Err(error) if error == ApiError::OUTDATED => {
-                    drop(self.session.streams(Instant::now() + LEADER_TIMEOUT).await?)
+                    drop(self.session.streams(Instant::now() + LEADER_TIMEOUT).await?);
                 }
                 answered => return answered,
             }

@@ -23,7 +23,7 @@ fn subscribe(router: &mut Router, id: ConnectionId, subject: &str, queue: &str, 
 }
 
 fn message<'a>(subject: &'a str, body: &'a [u8]) -> Allowed<'a> {
-    thread_local!(static SESSION: Session = Broker::blank().session(Rights::All));
+    thread_local!(static SESSION: Session = Broker::blank(None).session(Rights::All));
     let message = Message {
         subject,
         reply: "",
@@ -109,7 +109,7 @@ fn subscriptions_beyond_the_limit_are_refused() {
     let pattern = Pattern::new(&"a".repeat(4_000)).unwrap();
     let accepted = (0..5_000).filter(|sid| {
         router
-            .subscribe(client, pattern.clone(), "", &sid.to_string())
+            .add_subscription(client, pattern.clone(), "", &sid.to_string())
             .is_ok()
     });
     assert!((4_100..4_200).contains(&accepted.count()));

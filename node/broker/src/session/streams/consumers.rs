@@ -278,7 +278,7 @@ impl ManagedConsumer<'_> {
             None => {
                 stream
                     .change_consumer(name, ConsumerOp::Reset { offset, replaces })
-                    .await?
+                    .await?;
             }
         }
         Ok(offset)

@@ -82,10 +82,10 @@ impl Api<'_> {
             send(offset, &record, &[]);
             return Ok(());
         }
-        let sent = stream.get_batch(&request, |offset, record, at| {
-            send(offset, record, &progress(&at))
+        let batch = stream.get_batch(&request, |offset, record, at| {
+            send(offset, record, &progress(&at));
         });
-        let at = Box::pin(sent).await?;
+        let at = Box::pin(batch).await?;
         let mut end = headers::status("204 EOB", &progress(&at));
         if let Some(up_to) = at.up_to {
             end = headers::with(end, &[("Nats-UpTo-Sequence", &up_to)]);

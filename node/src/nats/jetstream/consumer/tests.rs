@@ -4,11 +4,13 @@ use std::time::Duration;
 
 use tokio::time::Instant;
 use wiber_broker::{
+    Broker,
     consumers::{Demand, Grant},
     jetstream::{
         acks::{self, AckSubject},
-        config::{self, ConsumerConfig},
+        config,
     },
+    rights::Rights,
 };
 use wiber_protocol::{pattern::Pattern, stream_op::Ack};
 
@@ -38,12 +40,12 @@ impl Case {
                 ..Options::default()
             },
         );
+        let session = Broker::blank(None).session(Rights::All);
         for (subject, sid) in [("a", "1"), ("b", "2")] {
-            assert!(
-                router
-                    .subscribe(id, Pattern::new(subject).unwrap(), "", sid)
-                    .is_ok()
-            );
+            let allowed = session
+                .allow_subscription(Pattern::new(subject).unwrap())
+                .unwrap();
+            assert!(router.subscribe(id, allowed, "", sid).is_ok());
         }
         let (pulls, start) = (Pulls::default(), Instant::now());
         Self {

@@ -40,18 +40,14 @@ impl Publisher {
         answer: impl FnOnce(&str, Answer<'_>),
     ) -> Result<(), Forbidden> {
         self.session.check_consumer(delivery.stream, delivery.consumer)?;
-        match self.add_acknowledgement(delivery, message) {
-            Some(at_once) => answer(message.reply, at_once),
-            None => {
-                let subject = if message.reply.is_empty() {
-                    ""
-                } else {
-                    message.subject
-                };
-                self.batch
-                    .answer_last(message.reply, Request::Acknowledge(subject.into()));
-                self.messages += 1;
-            }
+        let Message { subject, reply, .. } = *message;
+        if let Some(at_once) = self.add_acknowledgement(delivery, message) {
+            answer(reply, at_once);
+        } else {
+            let subject = if reply.is_empty() { "" } else { subject };
+            self.batch
+                .answer_last(reply, Request::Acknowledge(subject.into()));
+            self.messages += 1;
         }
         Ok(())
     }
