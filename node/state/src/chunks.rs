@@ -4,9 +4,9 @@
 //! with copies of all live records of a range of such addresses. The ranges do not overlap, so reading the chunks by
 //! address returns the records in their original order, wherever the chunks are in the log.
 
-use wiber_protocol::upkeep::Chunk;
+use wiber_protocol::{ids::LogId, upkeep::Chunk};
 
-use super::journal::Journaled;
+use crate::{Invariant, invariant::Checked, journal::Journaled};
 
 /// A chunk in the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -83,5 +83,18 @@ impl Chunks {
         for chunk in dead {
             self.by_last_index.remove(&chunk.last_index);
         }
+    }
+
+    /// The log is deleted up to the entry `cut`.
+    pub(super) fn check(&self, cut: Option<LogId>) -> Checked {
+        let edges = self
+            .starting_at(0)
+            .flat_map(|chunk| [chunk.first_index, chunk.last_index + 1]);
+        let mut entries = self
+            .starting_at(0)
+            .map(|chunk| chunk.entry)
+            .chain([self.uncleaned]);
+        let are_kept = cut.is_none_or(|cut| entries.all(|entry| entry > cut.index));
+        Invariant::Chunks.require(are_kept && edges.chain([self.uncleaned]).is_sorted(), &[])
     }
 }

@@ -9,6 +9,7 @@
 
 mod answers;
 mod changes;
+mod check;
 mod consumer;
 mod dispatch;
 mod filters;
@@ -43,7 +44,7 @@ pub(crate) use self::turns::Turns;
 pub(crate) use self::{
     changes::Env,
     consumer::Source,
-    form::{put_changes, read_changes},
+    form::{put_changes, read_changes, size_bytes},
 };
 pub use self::{
     consumer::{Consumer, Delivery, Grant},
@@ -54,7 +55,10 @@ pub use self::{
     selector::Selector,
 };
 use crate::{
+    Invariant,
     journal::{Changes, Journaled},
+    mutant,
+    sorted::{recount, refile},
     topic::Work,
 };
 
@@ -64,8 +68,9 @@ pub const MAX_CONSUMERS: usize = 100_000;
 /// new ones.
 const MAX_PENDING: u64 = 1_000_000;
 
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
+    #[default]
     Group,
     Nats,
 }
@@ -137,7 +142,7 @@ const WITH_CAPACITY: usize = 2;
 /// The NATS consumers with unacknowledged messages.
 const BUSY: usize = 3;
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Summary {
     pending: u64,
     bytes: u64,
@@ -198,22 +203,13 @@ impl Summary {
     fn update(&mut self, key: &Key, old: Facts, new: Facts) {
         self.pending = self.pending + new.pending - old.pending;
         self.bytes = self.bytes + new.bytes - old.bytes;
-        for (set, old, new) in [
-            (&mut self.expiries, old.expiry_ms, new.expiry_ms),
-            (&mut self.wakes, old.wake_ms, new.wake_ms),
-            (&mut self.due_letters, old.letter_due_ms, new.letter_due_ms),
-        ] {
-            if old != new {
-                if let Some(old) = old {
-                    set.remove(&(old, key.clone()));
-                }
-                set.extend(new.map(|new| (new, key.clone())));
-            }
-        }
+        refile(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);
+        refile(&mut self.wakes, key, old.wake_ms, new.wake_ms);
+        refile(&mut self.due_letters, key, old.letter_due_ms, new.letter_due_ms);
         for (set, change) in self.sets.iter_mut().zip(old.sets.into_iter().zip(new.sets)) {
             match change {
                 (false, true) => _ = set.insert(key.clone()),
-                (true, false) => _ = set.remove(key),
+                (true, false) if !mutant::breaks(Invariant::Consumers) => _ = set.remove(key),
                 _ => {}
             }
         }
@@ -222,15 +218,6 @@ impl Summary {
             recount(&mut self.pins, &topic, new.needs_letters);
             self.repinned.insert(topic);
         }
-    }
-}
-
-/// Adds 1 to the count of `name`, or subtracts it.
-fn recount(counts: &mut BTreeMap<Arc<str>, usize>, name: &Arc<str>, adds: bool) {
-    let count = counts.entry(name.clone()).or_default();
-    *count = if adds { *count + 1 } else { *count - 1 };
-    if *count == 0 {
-        counts.remove(name);
     }
 }
 
@@ -392,7 +379,7 @@ impl Consumers {
     }
 
     /// Every change goes through this function, which keeps the summary up to date. `change` may add tokens to wake.
-    fn refile<T>(&mut self, key: &Key, change: impl FnOnce(&mut Consumer, &mut Vec<u64>) -> T) -> Option<T> {
+    fn update<T>(&mut self, key: &Key, change: impl FnOnce(&mut Consumer, &mut Vec<u64>) -> T) -> Option<T> {
         let count = self.all.len();
         self.all.edit(key, |consumer| {
             let consumer = Arc::make_mut(consumer);

@@ -4,6 +4,7 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use super::{journal::Journaled, topic::Work, weight::weight};
+use crate::{Invariant, invariant::Checked, mutant, sorted::recount};
 use wiber_protocol::record::Origin;
 
 /// The topic and the message id of a delayed record.
@@ -30,12 +31,12 @@ pub struct Waiting {
 }
 
 /// All delayed records.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delayed {
     pub(super) by_name: Journaled<Name, Waiting>,
     /// The size of each record's body, in the order of delivery.
     by_due: BTreeMap<(Due, Origin), u64>,
-    per_topic: BTreeMap<Arc<str>, u64>,
+    per_topic: BTreeMap<Arc<str>, usize>,
     pub(super) weight: u64,
     pub(super) encoded_bytes: u64,
 }
@@ -54,7 +55,7 @@ impl Delayed {
     }
 
     pub fn count_in(&self, topic: &str) -> u64 {
-        self.per_topic.get(topic).copied().unwrap_or(0)
+        self.per_topic.get(topic).map_or(0, |count| *count as u64)
     }
 
     pub fn get(&self, topic: &Arc<str>, id: &str) -> Option<&Waiting> {
@@ -84,7 +85,7 @@ impl Delayed {
 
     fn file(&mut self, name: &Name, waiting: Waiting) {
         self.by_due.insert((waiting.due, waiting.origin), waiting.bytes);
-        *self.per_topic.entry(name.0.clone()).or_default() += 1;
+        recount(&mut self.per_topic, &name.0, true);
         self.weight += weight(1, waiting.bytes);
         self.encoded_bytes += encoded_bytes(name);
     }
@@ -94,11 +95,10 @@ impl Delayed {
         let Some(waiting) = self.by_name.remove(name) else {
             return false;
         };
-        self.by_due.remove(&(waiting.due, waiting.origin));
-        match self.per_topic.get_mut(&name.0).filter(|count| **count > 1) {
-            Some(count) => *count -= 1,
-            None => drop(self.per_topic.remove(&name.0)),
+        if !mutant::breaks(Invariant::Delayed) {
+            self.by_due.remove(&(waiting.due, waiting.origin));
         }
+        recount(&mut self.per_topic, &name.0, false);
         self.weight -= weight(1, waiting.bytes);
         self.encoded_bytes -= encoded_bytes(name);
         true
@@ -115,6 +115,10 @@ impl Delayed {
             self.remove(&name);
         }
         self.count_in(topic) == 0
+    }
+
+    pub(super) fn check(&self) -> Checked {
+        Invariant::Delayed.require(*self == Self::new(self.by_name.clone()), &[])
     }
 }
 

@@ -12,7 +12,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_varint, unzigzag, zigzag},
+    codec::{DecodeError, Reader, put_bytes, put_option, put_varint, put_varints, unzigzag, zigzag},
     record::Origin,
 };
 
@@ -44,18 +44,12 @@ pub struct Delta {
 impl Delta {
     /// Returns the approximate memory use in bytes.
     pub(super) fn size_bytes(&self) -> usize {
-        let consumers = self
-            .consumers
-            .iter()
-            .filter_map(|(_, consumer)| consumer.as_deref());
-        let consumers =
-            usize::try_from(consumers.map(Consumer::encoded_bytes).sum::<u64>()).unwrap_or(usize::MAX);
         self.topics.len()
             + size_of_val(&*self.chunks)
             + size_of_val(&*self.delayed)
             + size_of_val(&*self.leader_tasks)
             + size_of_val(&*self.long_ids)
-            + consumers
+            + consumers::size_bytes(&self.consumers)
     }
 
     /// Writes the delta for a checkpoint in this log format.
@@ -68,12 +62,8 @@ impl Delta {
         }
         put_option(out, self.expired);
         put_varint(out, self.ages.len() as u64);
-        for number in self
-            .ages
-            .iter()
-            .flat_map(|age| [age.last_index, age.bytes, age.clock_ms, age.lamport])
-        {
-            put_varint(out, number);
+        for age in &self.ages {
+            put_varints(out, &[age.last_index, age.bytes, age.clock_ms, age.lamport]);
         }
         put_varint(out, self.chunks.len() as u64);
         for (last_index, chunk) in &self.chunks {

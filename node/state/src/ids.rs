@@ -16,6 +16,8 @@ pub(crate) use self::{
     window::content,
 };
 use crate::{
+    Invariant,
+    invariant::Checked,
     journal::{Changes, Journaled},
     now::Now,
 };
@@ -23,7 +25,7 @@ use crate::{
 #[derive(Clone, Debug, Default)]
 pub struct Ids {
     pub window: DedupWindow,
-    long: LongIds,
+    pub(crate) long: LongIds,
     /// The number of ids that the growing index segment has added to the window.
     added: usize,
 }
@@ -43,11 +45,6 @@ impl Ids {
             self.window.remember(record, scope, offset, clock_ms);
             self.added += 1;
         }
-    }
-
-    /// Remembers the id of a stream's message beyond the dedup window.
-    pub(crate) fn remember_long(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
-        self.long.remember(record, scope, offset, clock_ms);
     }
 
     /// Returns the offset of the message that has the id of `record` and is at most `window_ms` old.
@@ -70,10 +67,6 @@ impl Ids {
         self.long.forget(now.format.expiries_per_entry(), before_ms);
     }
 
-    pub(crate) fn long(&self) -> &Journaled<LongId, u64> {
-        &self.long.by_age
-    }
-
     /// Returns this part's share of [`crate::State::is_segment_full`].
     pub(crate) fn sealing_cost(&self) -> usize {
         self.long.by_age.changed() / 2 + self.added / 8
@@ -83,5 +76,10 @@ impl Ids {
     pub(crate) fn seal(&mut self) -> (Vec<Remembered>, Changes<LongId, u64>) {
         let added = self.window.newest(std::mem::take(&mut self.added));
         (added.collect(), self.long.by_age.take_changes())
+    }
+
+    pub(crate) fn check(&self) -> Checked {
+        Invariant::Window.require(self.window.is_consistent(), &[])?;
+        Invariant::LongIds.require(self.long == LongIds::new(self.long.by_age.clone()), &[])
     }
 }

@@ -18,21 +18,13 @@ pub use self::{
     segment::{EntryNote, Position, SealedSegment, StateLimits, Tables},
 };
 pub(crate) use self::{recent::RecentRun, segment::GrowingSegment};
-use crate::SegmentMeta;
-
-/// An index segment that no longer grows. After its file is written, only its metadata stays in memory.
-#[derive(Clone, Debug)]
-pub(crate) struct IndexSegment {
-    pub meta: SegmentMeta,
-    /// The complete segment, or `None` once its file is written.
-    unsaved: Option<Arc<SealedSegment>>,
-}
+use crate::{Invariant, SegmentMeta, invariant::Checked, mutant};
 
 #[derive(Clone, Debug, Default)]
 pub struct Index {
     pub(crate) growing: GrowingSegment,
-    /// The sealed segments, oldest first.
-    segments: VecDeque<IndexSegment>,
+    /// The sealed segments, oldest first. Until a segment is saved, its job has the contents.
+    segments: VecDeque<SegmentMeta>,
     /// The changes to the index files that are not written yet, in order.
     jobs: VecDeque<Job>,
 }
@@ -42,16 +34,14 @@ impl Index {
     pub(crate) fn new(segments: impl Iterator<Item = SegmentMeta>, next_index: u64) -> Self {
         Self {
             growing: GrowingSegment::starting_at(next_index),
-            segments: segments
-                .map(|meta| IndexSegment { meta, unsaved: None })
-                .collect(),
+            segments: segments.collect(),
             jobs: VecDeque::new(),
         }
     }
 
     /// Returns the sealed segments, oldest first.
     pub fn segments(&self) -> impl Iterator<Item = &SegmentMeta> + Clone {
-        self.segments.iter().map(|segment| &segment.meta)
+        self.segments.iter()
     }
 
     /// Returns the bytes in the growing segment that count for the cluster's `retention`.
@@ -61,10 +51,7 @@ impl Index {
 
     /// Adds a sealed segment, and queues the job that saves it.
     pub(crate) fn push(&mut self, segment: Arc<SealedSegment>) {
-        self.segments.push_back(IndexSegment {
-            meta: segment.meta.clone(),
-            unsaved: Some(segment.clone()),
-        });
+        self.segments.push_back(segment.meta.clone());
         self.jobs.push_back(Job::Save(segment));
     }
 
@@ -72,11 +59,11 @@ impl Index {
     /// that entry. Returns `None` on a node that started from a snapshot, and so never had these segments.
     pub(crate) fn cut(&mut self, last_index: u64, cut_entry: Option<u64>) -> Option<LogId> {
         let count = self.segments().position(|meta| meta.last.index == last_index)? + 1;
-        let at = self.segments.drain(..count).next_back()?.meta.last;
+        let at = self.segments.drain(..count).next_back()?.last;
         let mut unsaved = Vec::new();
         self.jobs.retain(|job| {
             let is_covered = match job {
-                Job::Save(segment) => segment.meta.last <= at,
+                Job::Save(segment) => segment.meta.last <= at && !mutant::breaks(Invariant::Index),
                 Job::Cut { .. } => true,
             };
             if is_covered {
@@ -90,5 +77,20 @@ impl Index {
             unsaved,
         });
         Some(at)
+    }
+
+    pub(crate) fn check(&self, next_index: u64) -> Checked {
+        let ends = self.segments().map(|meta| meta.last.index + 1);
+        let starts = self
+            .segments()
+            .map(|meta| meta.first_index)
+            .chain([self.growing.first_index]);
+
+        let holds = ends.eq(starts.skip(1))
+            && self.growing.end_index() == next_index
+            && self
+                .to_save()
+                .all(|segment| self.segments.contains(&segment.meta));
+        Invariant::Index.require(holds, &[])
     }
 }

@@ -22,6 +22,7 @@ mod extent;
 mod filter;
 mod ids;
 mod index;
+mod invariant;
 mod journal;
 pub mod mutant;
 mod now;
@@ -29,6 +30,7 @@ mod old_groups;
 mod read;
 mod saving;
 mod snapshot;
+mod sorted;
 mod streams;
 mod sweeps;
 mod table;
@@ -69,6 +71,7 @@ pub use ids::{DedupWindow, Forgotten, Ids, Remembered, WindowLimits};
 pub use index::{
     EntryAt, EntryNote, Index, Job, NoteAt, Position, SealedSegment, SegmentTables, StateLimits, Tables,
 };
+pub use invariant::{Invariant, Violation};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use read::{
     find::Found,
@@ -212,6 +215,9 @@ impl State {
     /// Does the next part of the current entry.
     pub fn walk_on(&mut self) {
         self.upkeep.walk_on(&mut self.topics);
+        if !self.is_walking() {
+            self.debug_check(self.next_index());
+        }
     }
 
     /// Ends the current entry: seals the growing segment if it is full.
@@ -223,6 +229,38 @@ impl State {
 
     pub fn is_walking(&self) -> bool {
         self.upkeep.walk.is_some()
+    }
+
+    /// Fails with the first [`Invariant`] that does not hold. It visits the whole state, so a release build does not call it.
+    pub fn check(&self) -> Result<(), Violation> {
+        self.topics.check()?;
+        self.delayed.check()?;
+        self.ids.check()?;
+        self.consumers.check()?;
+        self.streams.check(&self.topics, &self.consumers)?;
+        self.sweeps.check()?;
+        self.upkeep.chunks.check(self.upkeep.cut)?;
+        self.index.check(self.next_index())
+    }
+
+    /// In a debug build, panics if [`Self::check`] fails. The larger the state, the fewer values of `turn` have a check, so
+    /// that its cost for each entry is constant. A state that would take more than a few milliseconds has none.
+    fn debug_check(&self, turn: u64) {
+        const BYTES_PER_TURN: u64 = 1 << 10;
+        const MAX_BYTES: u64 = 64 << 10;
+        // A mutant is left to the checks of the simulation.
+        if cfg!(debug_assertions) && !mutant::is_any_broken() {
+            let bytes = self.bytes_after_checkpoint() + self.consumers.encoded_bytes();
+            if bytes <= MAX_BYTES
+                && turn.is_multiple_of(1 + bytes / BYTES_PER_TURN)
+                && let Err(violation) = self.check()
+            {
+                panic!(
+                    "the state after entry {:?} is inconsistent: {violation}",
+                    self.applied
+                );
+            }
+        }
     }
 
     /// Returns the log index after the last applied entry.

@@ -3,6 +3,8 @@
 //!
 //! Without the feature `mutants`, no bug can be turned on, and calls of `is_broken` cost nothing.
 
+use crate::Invariant;
+
 /// A deliberate bug that breaks one guarantee. The simulated disk has more such bugs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutant {
@@ -79,9 +81,11 @@ pub enum Mutant {
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.
     DowntimeNotCounted,
+    /// Applying an entry omits one step of the bookkeeping that this invariant is about.
+    Breaks(Invariant),
 }
 
-#[cfg(feature = "mutants")]
+#[cfg(any(test, feature = "mutants"))]
 mod switch {
     use std::cell::Cell;
 
@@ -97,8 +101,8 @@ mod switch {
         BROKEN.set(mutant);
     }
 
-    pub fn is_broken(mutant: Mutant) -> bool {
-        BROKEN.get() == Some(mutant)
+    pub(super) fn broken() -> Option<Mutant> {
+        BROKEN.get()
     }
 
     /// Makes every step of long work on this thread tiny, so that a short test needs several. The tests of this crate
@@ -112,17 +116,30 @@ mod switch {
     }
 }
 
-#[cfg(not(feature = "mutants"))]
+#[cfg(not(any(test, feature = "mutants")))]
 mod switch {
-    use super::Mutant;
-
-    pub const fn is_broken(_: Mutant) -> bool {
-        false
+    pub(super) const fn broken() -> Option<super::Mutant> {
+        None
     }
 
     pub(crate) const fn has_tiny_steps() -> bool {
-        cfg!(test)
+        false
     }
 }
 
-pub use switch::*;
+pub(crate) use switch::has_tiny_steps;
+#[cfg(any(test, feature = "mutants"))]
+pub use switch::{break_promise, use_tiny_steps};
+
+#[inline]
+pub fn is_broken(mutant: Mutant) -> bool {
+    switch::broken() == Some(mutant)
+}
+
+pub(crate) fn is_any_broken() -> bool {
+    switch::broken().is_some()
+}
+
+pub(crate) fn breaks(invariant: Invariant) -> bool {
+    is_broken(Mutant::Breaks(invariant))
+}

@@ -251,8 +251,10 @@ impl Groups {
 
     /// Returns the topic, the name and the state of each group, sorted by topic and name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &str, &GroupState)> {
-        let of_topic = |(topic, groups)| named(topic, groups);
-        self.by_topic.iter().flat_map(of_topic)
+        self.by_topic.iter().flat_map(|(topic, groups)| {
+            let groups = groups.iter();
+            groups.map(move |(group, state)| (&**topic, &**group, &**state))
+        })
     }
 
     /// Returns the approximate memory use in bytes.
@@ -375,13 +377,4 @@ impl Groups {
         }
         PublishOutcome::GroupChanged
     }
-}
-
-fn named<'a>(
-    topic: &'a Arc<str>,
-    groups: &'a BTreeMap<Arc<str>, Arc<GroupState>>,
-) -> impl Iterator<Item = (&'a str, &'a str, &'a GroupState)> {
-    groups
-        .iter()
-        .map(move |(group, state)| (&**topic, &**group, &**state))
 }

@@ -62,7 +62,7 @@ impl State {
         window.expire(checkpoint.clock_ms);
         let mut streams = checkpoint.streams;
         streams.tasks = LeaderTasks::new(sum.leader_tasks);
-        Ok(Self {
+        let state = Self {
             applied: checkpoint.applied,
             membership: checkpoint.membership,
             format,
@@ -93,7 +93,9 @@ impl State {
                 segments.into_iter(),
                 checkpoint.applied.map_or(0, |at| at.index + 1),
             ),
-        })
+        };
+        state.debug_check(0);
+        Ok(state)
     }
 
     pub fn is_segment_full(&self) -> bool {
@@ -205,7 +207,7 @@ impl State {
         self.topics.totals().encoded_bytes
             + self.delayed.encoded_bytes
             + self.streams.tasks.encoded_bytes
-            + self.ids.long().len() as u64 * 36
+            + self.ids.long.by_age.len() as u64 * 36
             + rows as u64 * 24
             + if self.format.at_least(3) {
                 self.consumers.encoded_bytes()
@@ -236,7 +238,7 @@ impl State {
             chunks: self.upkeep.chunks.by_last_index.whole(),
             delayed: self.delayed.by_name.whole(),
             leader_tasks: self.streams.tasks.by_name.whole(),
-            long_ids: self.ids.long().whole(),
+            long_ids: self.ids.long.by_age.whole(),
             consumers: if self.format.at_least(3) {
                 self.consumers.whole()
             } else {

@@ -12,7 +12,7 @@ mod news;
 #[cfg(test)]
 mod tests;
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use wiber_protocol::{pattern::Pattern, stream_op::StreamDefinition};
 
@@ -21,6 +21,7 @@ pub use self::{
     leader_tasks::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks},
     news::{Advisory, News},
 };
+use crate::{Consumers, Invariant, Kind, Topics, invariant::Checked};
 
 // These limits must be the same on every node.
 pub(crate) const MAX_STREAMS: usize = 4_096;
@@ -128,5 +129,26 @@ impl Streams {
             self.reviews.remove(name);
             self.derive();
         }
+    }
+
+    pub(super) fn check(&self, topics: &Topics, consumers: &Consumers) -> Checked {
+        for name in self.by_name.keys() {
+            Invariant::Streams.require(topics.existing(name).is_some(), &[name])?;
+        }
+        let nats = consumers
+            .starting_at(Bound::Unbounded)
+            .filter(|(key, _)| key.kind == Kind::Nats);
+        let of_tasks = self.tasks.by_name.keys().map(|(stream, ..)| stream);
+        for name in nats
+            .map(|(key, _)| &key.topic)
+            .chain(of_tasks)
+            .chain(self.reviews.keys())
+        {
+            Invariant::Streams.require(self.get(name).is_some(), &[name])?;
+        }
+        let mut rebuilt = self.without_tasks();
+        rebuilt.derive();
+        Invariant::Streams.require(rebuilt == self.without_tasks(), &[])?;
+        Invariant::LeaderTasks.require(self.tasks == LeaderTasks::new(self.tasks.by_name.clone()), &[])
     }
 }

@@ -14,7 +14,12 @@ use std::{
 
 use wiber_protocol::pattern::Pattern;
 
-use crate::topic::{Purge, Work};
+use crate::{
+    Invariant,
+    invariant::Checked,
+    mutant,
+    topic::{Purge, Work},
+};
 
 /// The work of one entry for the sweeps that wait, and again for its own requests: about 4 ms each.
 pub(super) fn work_per_entry() -> Work {
@@ -23,7 +28,7 @@ pub(super) fn work_per_entry() -> Work {
 
 /// A purge of this many records fits into one entry.
 pub(super) fn small_records() -> u64 {
-    if crate::mutant::has_tiny_steps() { 8 } else { 4_096 }
+    if mutant::has_tiny_steps() { 8 } else { 4_096 }
 }
 
 /// The work for a request in an entry that has none left. It covers the whole history of a key in a bucket.
@@ -133,7 +138,7 @@ impl Sweeps {
     }
 
     pub(super) fn push(&mut self, sweep: Sweep) {
-        if sweep.task == Task::Deletion {
+        if sweep.task == Task::Deletion && !mutant::breaks(Invariant::Sweeps) {
             self.deleting.insert(sweep.topic.clone());
         }
         self.queue.push_back(sweep);
@@ -142,6 +147,12 @@ impl Sweeps {
     pub(super) fn forget_topic(&mut self, topic: &str) {
         self.deleting.remove(topic);
         self.queue.retain(|sweep| *sweep.topic != *topic);
+    }
+
+    pub(super) fn check(&self) -> Checked {
+        let deletions = self.queue.iter().filter(|sweep| sweep.task == Task::Deletion);
+        let topics: BTreeSet<_> = deletions.map(|sweep| sweep.topic.clone()).collect();
+        Invariant::Sweeps.require(topics == self.deleting, &[])
     }
 }
 

@@ -19,10 +19,11 @@ use self::{
     row::{Numbers, key_id},
 };
 pub use self::{keys::Versions, row::Row};
+use crate::{Invariant, mutant};
 
 /// Up to this many rows are copied into a new table, if that spares deleting all others one by one.
 fn few_rows() -> usize {
-    if crate::mutant::has_tiny_steps() { 2 } else { 256 }
+    if mutant::has_tiny_steps() { 2 } else { 256 }
 }
 
 /// The tracked records of a topic.
@@ -82,10 +83,7 @@ impl Table {
 
     /// Returns the offsets of the stored records of `key`, oldest first.
     pub fn versions(&self, key: &str) -> impl DoubleEndedIterator<Item = u64> + use<'_> {
-        self.keys
-            .get(key)
-            .into_iter()
-            .flat_map(|versions| versions.within(0..u64::MAX))
+        self.versions_in(key, 0..u64::MAX)
     }
 
     pub fn version_count(&self, key: &str) -> u64 {
@@ -269,7 +267,7 @@ impl Table {
         self.key_bytes -= row.own_key_bytes();
         self.lasting_rows -= u64::from(row.life == Life::Lasting);
         self.light_rows -= u64::from(row.is_light);
-        if let Some(expiry) = row.expiry() {
+        if let Some(expiry) = row.expiry().filter(|_| !mutant::breaks(Invariant::Table)) {
             self.expiries.remove(&expiry);
         }
         if let Some(id) = key_id(numbers) {
@@ -277,5 +275,24 @@ impl Table {
         }
         self.pass_lasting();
         Some(())
+    }
+
+    pub(super) fn is_consistent(&self) -> bool {
+        let mut rebuilt = Self::default();
+        self.starting_at(0).for_each(|row| rebuilt.push(row));
+        let [own, other] = [self, &rebuilt].map(|table| {
+            let keys = table
+                .keys_from("", None)
+                .map(|(key, of)| (key, of.count_from(0), of.within(0..u64::MAX).collect::<Vec<_>>()));
+            let sums = [
+                table.records(),
+                table.bytes,
+                table.key_bytes(),
+                table.light_rows,
+                table.lasting_rows,
+            ];
+            (keys.collect::<Vec<_>>(), sums, &table.expiries)
+        });
+        own == other
     }
 }

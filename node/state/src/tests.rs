@@ -1,5 +1,7 @@
 //! Tests of the decisions that `apply` makes.
 
+mod check;
+mod random_log;
 mod settings;
 mod sweeps;
 

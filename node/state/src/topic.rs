@@ -23,6 +23,7 @@ pub(super) use self::{
     purge::{Keys, Purge, Work},
 };
 use super::{Table, extent::Run};
+use crate::{Invariant, invariant::Checked};
 
 const DEFAULT_SETTINGS: &TopicPolicy = &TopicPolicy::DEFAULT;
 
@@ -225,6 +226,24 @@ impl Topic {
 
     fn table_mut(&mut self) -> Option<&mut Table> {
         self.rare.as_mut()?.table.as_deref_mut()
+    }
+
+    pub(super) fn check(&self, name: &str) -> Checked {
+        let rows = self.table().into_iter().flat_map(|table| table.starting_at(0));
+        let mut stored: Vec<_> = rows.map(|row| (row.offset, row.offset + 1)).collect();
+        stored.extend(self.spans.iter().map(|span| (span.first, span.end())));
+        stored.sort_unstable();
+        let edges = stored.into_iter().flat_map(<[u64; 2]>::from);
+        let edges = [self.log_start_offset]
+            .into_iter()
+            .chain(edges)
+            .chain([self.high_watermark + 1]);
+        let sum = |of: fn(&Span) -> u32| self.spans.iter().map(|span| u64::from(of(span))).sum::<u64>();
+        let holds = edges.is_sorted()
+            && self.spans.iter().is_sorted_by_key(|span| span.first)
+            && (self.span_records, self.span_bytes) == (sum(|span| span.count), sum(|span| span.bytes));
+        Invariant::Spans.require(holds, &[name])?;
+        Invariant::Table.require(self.table().is_none_or(Table::is_consistent), &[name])
     }
 }
 

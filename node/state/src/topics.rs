@@ -15,8 +15,11 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Table, Topic,
+    Invariant, Table, Topic,
+    invariant::Checked,
+    mutant,
     now::Now,
+    sorted::refile,
     topic::{Purge, Since, Work},
     weight::weight,
 };
@@ -104,19 +107,6 @@ impl Facts {
 
 impl Summary {
     fn update(&mut self, name: &Arc<str>, old: Facts, new: Facts) {
-        fn refile<T: Ord>(
-            set: &mut BTreeSet<(T, Arc<str>)>,
-            name: &Arc<str>,
-            old: Option<T>,
-            new: Option<T>,
-        ) {
-            if old != new {
-                if let Some(old) = old {
-                    set.remove(&(old, name.clone()));
-                }
-                set.extend(new.map(|new| (new, name.clone())));
-            }
-        }
         const LATEST: usize = 4 * STATUS_TOPICS;
         let sum = |of: fn(Totals) -> u64| of(self.totals) + of(new.totals) - of(old.totals);
         self.totals = Totals {
@@ -125,7 +115,12 @@ impl Summary {
             weight: sum(|totals| totals.weight),
             encoded_bytes: sum(|totals| totals.encoded_bytes),
         };
-        refile(&mut self.due, name, old.due_ms, new.due_ms);
+        refile(
+            &mut self.due,
+            name,
+            old.due_ms.filter(|_| !mutant::breaks(Invariant::Totals)),
+            new.due_ms,
+        );
         refile(&mut self.aged, name, old.aged_ms, new.aged_ms);
         refile(&mut self.deleted, name, old.deleted_ms, new.deleted_ms);
         refile(&mut self.latest, name, old.written, new.written);
@@ -146,6 +141,10 @@ impl Topics {
     /// Returns a topic, even a deleted one that still remembers its offsets (see [`Topic::exists`]).
     pub fn get(&self, name: &str) -> Option<&Topic> {
         self.by_name.get(name).map(Box::as_ref)
+    }
+
+    pub(super) fn table(&self, name: &str) -> Option<&Table> {
+        self.get(name)?.table()
     }
 
     /// Returns a topic that is not deleted.
@@ -373,6 +372,17 @@ impl Topics {
             topic.mark_saved();
         }
         (out.freeze(), rows)
+    }
+
+    pub(super) fn check(&self) -> Checked {
+        let mut rebuilt = Summary::default();
+        for (name, topic) in &self.by_name {
+            topic.check(name)?;
+            rebuilt.update(name, Facts::default(), Facts::of(name, topic));
+        }
+        // `latest` depends on which topics it has dropped.
+        let [own, other] = [&self.summary, &rebuilt].map(|of| (of.totals, &of.due, &of.aged, &of.deleted));
+        Invariant::Totals.require(own == other, &[])
     }
 }
 

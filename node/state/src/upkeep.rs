@@ -7,7 +7,10 @@ use wiber_protocol::{
     upkeep::{Chunk, Upkeep},
 };
 
-use crate::{Ages, Chunks, Index, Topic, Topics, sweeps::work_per_entry, topic::Work, weight::weight};
+use crate::{
+    Ages, Chunks, Index, Invariant, Topic, Topics, mutant, sweeps::work_per_entry, topic::Work,
+    weight::weight,
+};
 
 /// A change to every topic. It takes several locks of the state, but no other entry comes in between.
 #[derive(Clone, Debug, Default)]
@@ -125,7 +128,9 @@ impl UpkeepState {
 
     /// Deletes the log up to the index segment that ends at `last_index`.
     fn cut_log(&mut self, last_index: u64, cut_entry: Option<u64>, index: &mut Index) {
-        self.chunks.cut(last_index);
+        if !mutant::breaks(Invariant::Chunks) {
+            self.chunks.cut(last_index);
+        }
         self.walk.get_or_insert_default().cut = Some(last_index);
         if let Some(last) = index.cut(last_index, cut_entry) {
             (self.cut, self.cut_entry) = (Some(last), cut_entry);

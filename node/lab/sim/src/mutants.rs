@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use wiber_protocol::config::Retention;
 use wiber_state::{
-    WindowLimits,
+    Invariant, WindowLimits,
     mutant::{self, Mutant},
 };
 
@@ -88,6 +88,10 @@ pub enum Broken {
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.
     DowntimeNotCounted,
+    /// A key stays locked after its record is done.
+    KeyStaysLocked,
+    /// A record that its holder gives back enters no schedule.
+    RecordNotScheduled,
 }
 
 impl Broken {
@@ -114,6 +118,8 @@ impl Broken {
             | Self::ForgottenNotInCheckpoint
             | Self::KeyNotLocked
             | Self::KeyOvertaken
+            | Self::KeyStaysLocked
+            | Self::RecordNotScheduled
             | Self::LocksNotInCheckpoint
             | Self::FinishNotFenced
             | Self::HistoryNotInCheckpoint
@@ -171,6 +177,8 @@ impl Broken {
             Self::ForgottenNotInCheckpoint => settings.window.ids = 20,
             Self::KeyNotLocked
             | Self::KeyOvertaken
+            | Self::KeyStaysLocked
+            | Self::RecordNotScheduled
             | Self::LocksNotInCheckpoint
             | Self::FinishNotFenced
             | Self::HistoryNotInCheckpoint
@@ -225,6 +233,8 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::LeaderTaskRepeated) => Some(Mutant::LeaderTaskRepeated),
         Some(Broken::LongIdsNotInCheckpoint) => Some(Mutant::LongIdsNotInCheckpoint),
         Some(Broken::DowntimeNotCounted) => Some(Mutant::DowntimeNotCounted),
+        Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),
+        Some(Broken::RecordNotScheduled) => Some(Mutant::Breaks(Invariant::Schedules)),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,
     });
 }

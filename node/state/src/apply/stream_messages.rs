@@ -78,19 +78,14 @@ impl State {
             return mismatch;
         }
         let bounds = topic.bounds();
-        let ends_schedule = message
-            .timing
-            .as_ref()
-            .is_some_and(|timing| timing.ends_schedule.is_some());
-
-        let is_leader_task = message
-            .timing
-            .as_ref()
-            .is_some_and(|timing| timing.fulfils.is_some());
-        if (message.rollup.is_some() || ends_schedule) && bounds.deny_delete && !is_leader_task {
+        let timing = message.timing.as_deref();
+        let ends_schedule = timing.is_some_and(|timing| timing.ends_schedule.is_some());
+        let is_leader_task = timing.is_some_and(|timing| timing.fulfils.is_some());
+        let deletes = (message.rollup.is_some() || ends_schedule) && !is_leader_task;
+        if deletes && bounds.deny_delete {
             return Some(PublishOutcome::DeleteDenied);
         }
-        if (message.rollup.is_some() || ends_schedule) && self.sweeps.is_full() && !is_leader_task {
+        if deletes && self.sweeps.is_full() {
             return Some(PublishOutcome::TopicBusy);
         }
         let stored = || {
@@ -148,20 +143,15 @@ impl State {
         };
         let (by_interest, window_ms) = (definition.rules.by_interest, definition.duplicate_window_ms);
         if record.client_id && self.format.at_least(3) && window_ms > self.limits.window.age_ms {
-            self.ids.remember_long(record, scope, offset, self.clock_ms);
+            self.ids.long.remember(record, scope, offset, self.clock_ms);
         }
         self.roll_up(record, offset);
         // Any message to the subject of a schedule ends that schedule.
-        if let Some(key) = record
-            .extras()
-            .key
-            .as_ref()
-            .filter(|_| !self.streams.tasks.by_name.is_empty())
+        if let Some(key) = &record.extras().key
+            && !self.streams.tasks.by_name.is_empty()
         {
-            let previous = self
-                .topics
-                .get(&record.topic)
-                .and_then(|topic| topic.table()?.versions_in(key, 0..offset).next_back());
+            let table = self.topics.table(&record.topic);
+            let previous = table.and_then(|table| table.versions_in(key, 0..offset).next_back());
             self.streams
                 .tasks
                 .end_schedules(&record.topic, previous.as_slice());

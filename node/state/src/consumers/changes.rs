@@ -46,7 +46,7 @@ impl Consumers {
         change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
     ) -> Option<T> {
         let room = self.pending_room();
-        self.refile(key, |consumer, woken| {
+        self.update(key, |consumer, woken| {
             let source = Source::of(env.topics, key, consumer);
             consumer.end_rest(source);
             let mut context = Context {

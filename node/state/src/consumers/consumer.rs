@@ -17,7 +17,7 @@ use super::{
     Failure, Key, Kind, Selector, history::History, holders::Holders, letters::Marks, locks::Locks,
     turns::Turns,
 };
-use crate::{Topic, Topics};
+use crate::{Invariant, Topic, Topics, mutant};
 
 /// A record whose member was lost this often goes alone.
 pub(super) const LOSSES_TO_ISOLATE: u8 = 2;
@@ -25,7 +25,7 @@ pub(super) const LOSSES_TO_ISOLATE: u8 = 2;
 /// Offsets, each behind the time at which it is due.
 pub(super) type Schedule = BTreeSet<(u64, u64)>;
 
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consumer {
     /// Tells the consumer from a deleted one of the same name. For a NATS consumer, the log entry that created it.
     pub id: u64,
@@ -192,37 +192,14 @@ impl Consumer {
             id,
             kind: Kind::Nats,
             revision: id,
-            resets: 0,
-            kept: BTreeSet::new(),
+
             created_us,
             definition,
             newest_below: start.newest_below,
             next,
             delivered: (0, next - 1),
             ack_floor: (0, next - 1),
-            redeliveries: 0,
-            exhausted: 0,
-            delivered_us: None,
-            acknowledged_us: None,
-            active_ms: 0,
-            turns: Turns::default(),
-
-            has_receipts: false,
-            pending: BTreeMap::new(),
-            by_due: Schedule::new(),
-            isolated: Schedule::new(),
-            dying: Schedule::new(),
-            copies: 0,
-            parked: BTreeSet::new(),
-            locks: Locks::default(),
-            marks: Marks::default(),
-            holders: Holders::default(),
-            wake_ms: None,
-            has_capacity: false,
-            is_resting: false,
-            skips: VecDeque::new(),
-            events: Events::default(),
-            history: History::default(),
+            ..Self::default()
         }
     }
 
@@ -332,6 +309,7 @@ impl Consumer {
     /// Files a pending record. The caller files a held record with its holder, and a queued one with its lock.
     pub(super) fn put(&mut self, offset: u64, pending: Pending) {
         match pending.place {
+            Place::Waiting if mutant::breaks(Invariant::Schedules) => {}
             Place::Waiting => _ = self.schedule_of(&pending).insert((pending.due_ms, offset)),
             Place::Parked => _ = self.parked.insert(offset),
             Place::Held | Place::Queued => {}

@@ -13,8 +13,8 @@ use super::{Key, Kind};
 type Names = BTreeSet<Arc<str>>;
 
 /// The consumers of each stream, by the text before the first wildcard of each filter.
-#[derive(Clone, Debug, Default)]
-pub(crate) struct Filters(BTreeMap<Arc<str>, BTreeMap<Box<str>, Names>>);
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Filters(BTreeMap<Arc<str>, BTreeMap<Box<str>, Names>>);
 
 fn prefixes(filters: &[Pattern]) -> impl Iterator<Item = &str> {
     filters

@@ -43,6 +43,12 @@ const FAILURES: [Option<Failure>; 5] = [
     Some(Failure::Rejected),
 ];
 
+/// Returns the approximate memory use of `changes`.
+pub(crate) fn size_bytes(changes: &Changes<Key, Arc<Consumer>>) -> usize {
+    let consumers = changes.iter().filter_map(|(_, consumer)| consumer.as_deref());
+    usize::try_from(consumers.map(Consumer::encoded_bytes).sum::<u64>()).unwrap_or(usize::MAX)
+}
+
 pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<Key, Arc<Consumer>>, format: u32) {
     put_varint(out, changes.len() as u64);
     for (key, consumer) in changes {

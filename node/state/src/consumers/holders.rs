@@ -11,13 +11,17 @@ use std::{
 
 use wiber_protocol::work_op::Joiner;
 
-use crate::mutant::{self, Mutant};
+use crate::{
+    Invariant,
+    mutant::{self, Mutant},
+    sorted::refile,
+};
 
 /// Maximum number of members of a group.
 pub const MAX_MEMBERS: usize = 1_024;
 
 /// A member of a group, or a pull.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
     pub token: u64,
     /// The node that serves a member. `None` for a pull, which gets records once and ends with the last of them.
@@ -73,13 +77,9 @@ impl Holder {
             joined_ms,
             max_in_flight: joiner.max_in_flight,
             remaining: joiner.limit,
-            received: 0,
+
             extends: joiner.extends,
-            is_alone: false,
-            silent_since_ms: None,
-            lapsed: 0,
-            skips_before: 0,
-            held: BTreeMap::new(),
+            ..Self::default()
         }
     }
 
@@ -180,13 +180,10 @@ impl Holders {
         };
         let old = holder.next_deadline();
         change(holder);
-        let new = holder.next_deadline();
-        if old != new {
-            if let Some(old) = old {
-                self.deadlines.remove(&(old, number));
-            }
-            self.deadlines.extend(new.map(|new| (new, number)));
-        }
+        let new = holder
+            .next_deadline()
+            .filter(|_| !mutant::breaks(Invariant::Holders));
+        refile(&mut self.deadlines, &number, old, new);
     }
 
     /// Takes a record from its holder, and returns its own deadline. The next record inherits that.
@@ -216,5 +213,21 @@ impl Holders {
                 held.due_ms = held.due_ms.max(due_ms);
             }
         });
+    }
+
+    /// Returns whether the other lists agree with the holders, and no pull has outlived its records.
+    pub(super) fn is_consistent(&self) -> bool {
+        let mut rebuilt = Self {
+            last_number: self.last_number,
+            last_served: self.last_served,
+            ..Self::default()
+        };
+        for (number, holder) in self
+            .iter()
+            .filter(|(_, of)| of.node.is_some() || !of.held.is_empty())
+        {
+            rebuilt.put(number, holder.clone());
+        }
+        *self == rebuilt
     }
 }

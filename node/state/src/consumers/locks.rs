@@ -11,7 +11,7 @@ use std::{
 
 use super::{Consumer, Source, consumer::Place};
 use crate::{
-    Topic, Versions,
+    Invariant, Topic, Versions,
     mutant::{self, Mutant},
 };
 
@@ -191,7 +191,7 @@ impl Consumer {
         let Some(lock) = self.locks.by_key.get_mut(key) else {
             return;
         };
-        if lock.queued.remove(&offset) {
+        if lock.queued.remove(&offset) || mutant::breaks(Invariant::Locks) {
             return;
         }
         match lock.queued.pop_first() {

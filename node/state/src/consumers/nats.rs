@@ -264,7 +264,7 @@ impl Consumers {
         after: Option<&str>,
         work: &mut Work,
     ) -> bool {
-        let row = topics.get(stream).and_then(|topic| topic.table()?.get(offset));
+        let row = topics.table(stream).and_then(|table| table.get(offset));
         let subject = row.and_then(|row| row.key()).unwrap_or(stream);
         let mut names = self.filters.covering(stream, subject, after.unwrap_or_default());
         names.any(|name| {

@@ -34,6 +34,13 @@ impl Resting {
             self.0.remove(&key.topic);
         }
     }
+
+    pub(super) fn groups(&self) -> BTreeSet<(&str, &Key)> {
+        let filters = self.0.values().flat_map(PatternMap::iter);
+        filters
+            .flat_map(|(filter, keys)| keys.iter().map(|key| (filter.as_str(), key)))
+            .collect()
+    }
 }
 
 impl Consumer {

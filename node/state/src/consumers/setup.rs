@@ -137,7 +137,7 @@ impl Consumers {
     pub(crate) fn convert(&mut self, groups: &Groups, env: Env<'_>) {
         let nats: Vec<_> = self.all.keys().cloned().collect();
         for key in &nats {
-            self.refile(key, |consumer, _| consumer.start_receipts());
+            self.update(key, |consumer, _| consumer.start_receipts());
         }
         let origin = Origin {
             log_index: env.now.log_index,

@@ -10,6 +10,7 @@ use wiber_protocol::{
 
 use super::window::{Key, key};
 use crate::{
+    Invariant,
     journal::{Changes, Journaled},
     mutant::{self, Mutant},
 };
@@ -20,10 +21,10 @@ const MAX_IDS: usize = 2_000_000;
 /// The replicated clock when a message was stored, and the hash of its id.
 pub(crate) type LongId = (u64, Key);
 
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct LongIds {
     /// The offset of each message.
-    pub(super) by_age: Journaled<LongId, u64>,
+    pub by_age: Journaled<LongId, u64>,
     stored_ms: BTreeMap<Key, u64>,
 }
 
@@ -42,7 +43,7 @@ impl LongIds {
         self.by_age.get(&(*stored_ms, key)).copied()
     }
 
-    pub(super) fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
+    pub(crate) fn remember(&mut self, record: &Record, scope: u64, offset: u64, clock_ms: u64) {
         let key = key(record, scope);
         if let Some(earlier_ms) = self.stored_ms.insert(key, clock_ms) {
             self.by_age.remove(&(earlier_ms, key));
@@ -60,7 +61,9 @@ impl LongIds {
             .take_while(|(ms, _)| *ms < before_ms);
         for id in oldest.copied().collect::<Vec<_>>() {
             self.by_age.remove(&id);
-            self.stored_ms.remove(&id.1);
+            if !mutant::breaks(Invariant::LongIds) {
+                self.stored_ms.remove(&id.1);
+            }
         }
     }
 

@@ -20,6 +20,7 @@ use wiber_protocol::{
 };
 
 use super::forgotten::{Forgotten, numbered};
+use crate::{Invariant, mutant};
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WindowLimits {
@@ -115,7 +116,7 @@ impl DedupWindow {
             "its content is not remembered"
         );
         let key = key(record, scope);
-        let Some(seen) = self.get(key) else {
+        let Some(seen) = self.number_of(key).map(|number| self.at(number)) else {
             let number = key[1] & !NUMBERED;
             let is_forgotten = key[1] != number && self.producers.covers(key[0], number);
             return is_forgotten.then_some(PublishOutcome::Expired);
@@ -129,12 +130,14 @@ impl DedupWindow {
 
     /// Returns the id of `record` if it is remembered, whatever the content was.
     pub(crate) fn find(&self, record: &Record, scope: u64) -> Option<&Remembered> {
-        self.get(key(record, scope))
+        Some(self.at(self.number_of(key(record, scope))?))
     }
 
-    fn get(&self, key: Key) -> Option<&Remembered> {
-        let number = self.numbers[table_of(key)].find(hash_key(key), |number| self.at(*number).key == key)?;
-        Some(self.at(*number))
+    fn number_of(&self, key: Key) -> Option<u64> {
+        let table = &self.numbers[table_of(key)];
+        table
+            .find(hash_key(key), |number| self.at(*number).key == key)
+            .copied()
     }
 
     /// Adds the id of a record that was stored at `offset`.
@@ -162,7 +165,7 @@ impl DedupWindow {
         let is_same = |number: &u64| at(number).key == id.key;
         self.numbers[table_of(id.key)]
             .entry(hash_key(id.key), is_same, |number| hash_key(at(number).key))
-            .insert(number);
+            .insert(number - u64::from(mutant::breaks(Invariant::Window) && number > forgotten));
         if self.queue.len() > self.limits.ids {
             self.forget_oldest();
         }
@@ -216,6 +219,18 @@ impl DedupWindow {
         }
         self.queue.pop_front();
         self.forgotten += 1;
+    }
+
+    /// Returns whether the tables have only ids of the queue, and find each one or a newer one with its key.
+    pub(super) fn is_consistent(&self) -> bool {
+        let numbers = self.forgotten..self.forgotten + self.queue.len() as u64;
+        self.numbers
+            .iter()
+            .flatten()
+            .all(|number| numbers.contains(number))
+            && numbers
+                .zip(&self.queue)
+                .all(|(number, id)| self.number_of(id.key) >= Some(number))
     }
 }
 

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::ids::LogId;
 
-use super::{Index, IndexSegment, SealedSegment};
+use super::{Index, SealedSegment};
 
 /// A change to the index files. The node's index writer does the jobs in order, while the node continues to
 /// apply log entries.
@@ -68,18 +68,17 @@ impl Index {
         self.jobs.iter().flat_map(Job::segments).map(|segment| &**segment)
     }
 
-    /// Removes a finished job from the queue. If the job saved a segment, also removes the segment from memory.
+    /// Removes a finished job from the queue. If the job saved a segment, that leaves the memory.
     pub fn job_done(&mut self, job: &Job) {
-        let Some(at) = self.jobs.iter().position(|waiting| waiting.is(job)) else {
-            return;
-        };
-        self.jobs.remove(at);
-        if let Job::Save(saved) = job {
-            let of_it = |segment: &&mut IndexSegment| segment.meta.first_index == saved.meta.first_index;
-            if let Some(segment) = self.segments.iter_mut().find(of_it) {
-                segment.unsaved = None;
-            }
+        if let Some(at) = self.jobs.iter().position(|waiting| waiting.is(job)) {
+            self.jobs.remove(at);
         }
+    }
+
+    /// Returns the sealed segments that have no file yet.
+    pub(super) fn to_save(&self) -> impl Iterator<Item = &Arc<SealedSegment>> {
+        let saves = self.jobs.iter().filter(|job| matches!(job, Job::Save(_)));
+        saves.flat_map(Job::segments)
     }
 
     /// Puts a job that a restart may have interrupted at the front of the queue.

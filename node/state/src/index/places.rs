@@ -3,7 +3,8 @@
 //! For an entry in a sealed segment, the result is only the segment. The caller searches the segment, because this may
 //! need a read from disk.
 
-use super::{EntryNote, Index, IndexSegment, Tables};
+use super::{EntryNote, Index, Tables};
+use crate::SegmentMeta;
 
 /// A sealed segment, with its tables if they are in memory.
 #[derive(Clone, Debug)]
@@ -39,7 +40,7 @@ impl Index {
     pub fn first_index(&self) -> u64 {
         self.segments
             .front()
-            .map_or(self.growing.first_index, |segment| segment.meta.first_index)
+            .map_or(self.growing.first_index, |segment| segment.first_index)
     }
 
     /// Looks up the [`EntryNote`] of a log entry. If the entry is deleted, uses the oldest remaining entry instead.
@@ -50,7 +51,7 @@ impl Index {
             return NoteAt::Here(note);
         }
         match self.segment_at(log_index) {
-            Some(segment) => NoteAt::IndexSegment(segment.tables()),
+            Some(segment) => NoteAt::IndexSegment(self.tables(segment.first_index)),
             None => NoteAt::Beyond { lamport },
         }
     }
@@ -64,24 +65,25 @@ impl Index {
         if self.segments.is_empty() {
             return EntryAt::Here(self.first_index());
         }
-        EntryAt::Segments(self.segments.iter().map(IndexSegment::tables).collect())
+        let segments = self.segments().map(|segment| self.tables(segment.first_index));
+        EntryAt::Segments(segments.collect())
     }
 
     /// Returns the segment that contains the log entry, or the oldest one if the entry was deleted.
     /// Returns `None` if the entry is not in a sealed segment yet.
-    pub(crate) fn segment_at(&self, log_index: u64) -> Option<&IndexSegment> {
+    pub(crate) fn segment_at(&self, log_index: u64) -> Option<&SegmentMeta> {
         let at = self
             .segments
-            .partition_point(|segment| segment.meta.last.index < log_index);
+            .partition_point(|segment| segment.last.index < log_index);
         self.segments.get(at)
     }
-}
 
-impl IndexSegment {
-    pub(crate) fn tables(&self) -> SegmentTables {
+    /// Returns the sealed segment that begins at the log index `segment`.
+    pub(crate) fn tables(&self, segment: u64) -> SegmentTables {
+        let unsaved = self.to_save().find(|of| of.meta.first_index == segment);
         SegmentTables {
-            segment: self.meta.first_index,
-            unsaved: self.unsaved.as_ref().map(|segment| segment.tables.clone()),
+            segment,
+            unsaved: unsaved.map(|of| of.tables.clone()),
         }
     }
 }

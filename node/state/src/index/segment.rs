@@ -13,11 +13,16 @@
 //!
 //! `entry` counts the segment's log entries from 0. `first offset` counts from the topic's first offset in the segment.
 
+use std::ops::Range;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
 use wiber_protocol::codec::DecodeError;
 
 use super::recent::Recent;
-use crate::{Checkpoint, Delta, Remembered, RunRange, SegmentMeta, SegmentRange, WindowLimits, extent::Run};
+use crate::{
+    Checkpoint, Delta, Remembered, RunRange, SegmentMeta, SegmentRange, WindowLimits, consumers, extent::Run,
+    sorted::partition_point,
+};
 
 /// The limits of the replicated state. They must be the same on every node, so that all nodes make the same decisions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +115,11 @@ impl GrowingSegment {
             self.first_index = log_index;
             self.recent = Recent::starting_at(log_index);
         }
-        debug_assert_eq!(log_index, self.end_index());
+        assert_eq!(
+            log_index,
+            self.end_index(),
+            "this node has skipped or repeated an entry"
+        );
         self.bytes += entry_bytes;
         self.lamport_before.push(lamport_before);
     }
@@ -224,22 +233,13 @@ impl Tables {
     /// Returns up to `limit` log entries that contain a topic's records, starting at `offset`. `base_offset` is the
     /// topic's first offset in the segment.
     pub fn positions(&self, runs: RunRange, base_offset: u64, offset: u64, limit: usize) -> Vec<Position> {
-        let mut first = runs.first as usize;
-        let end = first + self.rows_in(runs);
-        // Binary search for the last run that begins at or before `offset`.
-        let mut beyond = end;
-        while first + 1 < beyond {
-            let middle = usize::midpoint(first, beyond);
-            if self.run(middle, base_offset).base_offset <= offset {
-                first = middle;
-            } else {
-                beyond = middle;
-            }
-        }
-        (first..end)
-            .take(limit)
-            .filter_map(|row| {
-                let run = self.run(row, base_offset);
+        let rows = self.rows(runs);
+        let behind = partition_point(rows.clone(), |row| {
+            self.run(row, base_offset).base_offset <= offset
+        });
+        let runs = (behind.saturating_sub(1).max(rows.start)..rows.end).map(|row| self.run(row, base_offset));
+        runs.take(limit)
+            .filter_map(|run| {
                 Some(Position {
                     base_offset: run.base_offset,
                     note: self.note(run.log_index)?,
@@ -248,20 +248,10 @@ impl Tables {
             .collect()
     }
 
-    /// Returns the offset of a topic's first record in the log entry `log_index`.
-    pub(crate) fn base_offset(&self, range: SegmentRange, log_index: u64) -> Option<u64> {
-        let mut first = range.runs.first as usize;
-        let mut beyond = first + self.rows_in(range.runs);
-        while first < beyond {
-            let middle = first.midpoint(beyond);
-            let run = self.run(middle, range.base_offset);
-            match run.log_index.cmp(&log_index) {
-                std::cmp::Ordering::Less => first = middle + 1,
-                std::cmp::Ordering::Equal => return Some(run.base_offset),
-                std::cmp::Ordering::Greater => beyond = middle,
-            }
-        }
-        None
+    /// Returns a topic's runs from the log entry `log_index` on.
+    pub(crate) fn runs_from(&self, range: SegmentRange, log_index: u64) -> impl Iterator<Item = Run> {
+        let (rows, run) = (self.rows(range.runs), move |row| self.run(row, range.base_offset));
+        (partition_point(rows.clone(), |row| run(row).log_index < log_index)..rows.end).map(run)
     }
 
     /// Returns the log index of the segment's first entry.
@@ -269,10 +259,9 @@ impl Tables {
         self.first_index
     }
 
-    /// Returns the number of rows in `runs`, without rows beyond the end of the table.
-    pub(crate) fn rows_in(&self, runs: RunRange) -> usize {
-        let left = self.run_count.saturating_sub(runs.first as usize);
-        left.min(runs.count as usize)
+    /// Returns the rows of `runs`, without those beyond the end of the table.
+    fn rows(&self, runs: RunRange) -> Range<usize> {
+        runs.first as usize..self.run_count.min(runs.first as usize + runs.count as usize)
     }
 
     /// Returns the log index after the segment's last entry.
@@ -280,7 +269,7 @@ impl Tables {
         self.first_index + self.entry_count as u64
     }
 
-    pub(crate) fn run(&self, row: usize, base_offset: u64) -> Run {
+    fn run(&self, row: usize, base_offset: u64) -> Run {
         let at = self.entry_count * NOTE_BYTES + self.rejected_count * REJECTED_BYTES + row * RUN_BYTES;
         let mut row = &self.bytes[at..at + RUN_BYTES];
         Run {
@@ -307,31 +296,19 @@ impl Tables {
     /// Finds the first record after the Lamport time `lamport`, and returns the log index of its entry. If the record
     /// is in another segment, returns the closest entry of this segment.
     pub fn entry_after(&self, lamport: u64) -> u64 {
-        let (mut first, mut beyond) = (0, self.entry_count);
-        while first + 1 < beyond {
-            let middle = first.midpoint(beyond);
-            if self.lamport_before(middle) <= Some(lamport) {
-                first = middle;
-            } else {
-                beyond = middle;
-            }
-        }
-        self.first_index + first as u64
+        let behind = partition_point(0..self.entry_count, |entry| {
+            self.lamport_before(entry) <= Some(lamport)
+        });
+        self.first_index + behind.saturating_sub(1) as u64
     }
 
     /// Returns the [`EntryNote`] of a log entry, or `None` if the entry is not in this segment.
     pub fn note(&self, log_index: u64) -> Option<EntryNote> {
         let entry = usize::try_from(log_index.checked_sub(self.first_index)?).ok()?;
         let lamport_before = self.lamport_before(entry)?;
-        let (mut first, mut beyond) = (0, self.rejected_count);
-        while first < beyond {
-            let middle = usize::midpoint(first, beyond);
-            if (self.rejected(middle).0 as usize) < entry {
-                first = middle + 1;
-            } else {
-                beyond = middle;
-            }
-        }
+        let first = partition_point(0..self.rejected_count, |row| {
+            (self.rejected(row).0 as usize) < entry
+        });
         let rejected = (first..self.rejected_count)
             .map(|row| self.rejected(row))
             .take_while(|(of, _)| *of as usize == entry)
@@ -373,13 +350,7 @@ impl SealedSegment {
             + self.delta.size_bytes()
             + self.after.groups.size_bytes()
             + self.after.streams.size_bytes()
-            + self
-                .after
-                .consumers
-                .iter()
-                .flat_map(|(_, consumer)| consumer)
-                .map(|consumer| usize::try_from(consumer.encoded_bytes()).unwrap_or(0))
-                .sum::<usize>()
+            + consumers::size_bytes(&self.after.consumers)
             + self.after.producers.size_bytes()
     }
 }

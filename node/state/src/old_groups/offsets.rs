@@ -12,8 +12,7 @@ use crate::{Topic, Topics};
 pub struct Offsets<'a> {
     pub log_start_offset: u64,
     pub high_watermark: u64,
-    /// The topic, if it has gaps.
-    with_gaps: Option<&'a Topic>,
+    topic: Option<&'a Topic>,
 }
 
 impl<'a> Offsets<'a> {
@@ -21,7 +20,7 @@ impl<'a> Offsets<'a> {
         Self {
             log_start_offset: topic.map_or(1, |topic| topic.log_start_offset),
             high_watermark: topic.map_or(0, |topic| topic.high_watermark),
-            with_gaps: topic.filter(|topic| topic.has_gaps()),
+            topic,
         }
     }
 
@@ -31,7 +30,7 @@ impl<'a> Offsets<'a> {
 
     /// Returns the first offset from `offset` on that is not in a gap.
     pub(crate) fn skip_gap(self, offset: u64) -> u64 {
-        match self.with_gaps {
+        match self.topic {
             Some(topic) if (self.log_start_offset..=self.high_watermark).contains(&offset) => {
                 topic.next_stored(offset).unwrap_or(self.high_watermark + 1)
             }
@@ -41,31 +40,21 @@ impl<'a> Offsets<'a> {
 
     /// Returns the offsets of the stored records from `first` on.
     pub fn stored_from(self, first: u64) -> impl Iterator<Item = u64> {
-        let whole = self
-            .with_gaps
-            .is_none()
-            .then(|| first.max(self.log_start_offset)..self.high_watermark + 1);
         let parts = self
-            .with_gaps
+            .topic
             .into_iter()
             .flat_map(move |topic| topic.stored_from(first));
-        whole
-            .into_iter()
-            .chain(parts.map(|stored| stored.offsets))
-            .flatten()
+        parts.flat_map(|stored| stored.offsets)
     }
 
     pub(crate) fn count_from(self, first: u64) -> u64 {
-        match self.with_gaps {
-            Some(topic) => topic.count(first..u64::MAX),
-            None => (self.high_watermark + 1).saturating_sub(first.max(self.log_start_offset)),
-        }
+        self.topic.map_or(0, |topic| topic.count(first..u64::MAX))
     }
 
     /// Returns the last offset of the window that begins at `first`.
     pub fn window_end(self, first: u64) -> u64 {
         let without_gaps = first + (GROUP_WINDOW - 1);
-        if self.with_gaps.is_none() || without_gaps >= self.high_watermark {
+        if !self.topic.is_some_and(Topic::has_gaps) || without_gaps >= self.high_watermark {
             return without_gaps.min(self.high_watermark);
         }
         let mut counted = (first..self.log_start_offset)

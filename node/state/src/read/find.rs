@@ -52,12 +52,11 @@ impl State {
             return Some(topic.first_offset_in_growing(log_index));
         };
         let segment = tables.first_index();
-        tables.base_offset(
-            topic
-                .segment_range_from(segment)
-                .filter(|range| range.segment == segment)?,
-            log_index,
-        )
+        let range = topic
+            .segment_range_from(segment)
+            .filter(|range| range.segment == segment)?;
+        let run = tables.runs_from(range, log_index).next()?;
+        (run.log_index == log_index).then_some(run.base_offset)
     }
 
     /// Like [`Self::find`], but returns only entries with unread records of a selection.
@@ -93,11 +92,7 @@ impl State {
             base_offset,
             runs,
         } = segment_range;
-        match self
-            .index
-            .segment_at(segment)
-            .and_then(|segment| segment.tables().unsaved)
-        {
+        match self.index.tables(segment).unsaved {
             Some(tables) => Found::Positions(tables.positions(runs, base_offset, offset, limit)),
             None => Found::InFile(segment_range),
         }

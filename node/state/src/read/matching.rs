@@ -57,40 +57,37 @@ impl State {
             };
         }
         if let Some(segment) = self.index.segment_at(from) {
-            let segment_ranges = self.ranges_from(pattern, segment.meta.first_index);
-            if let Some(segment) = segment_ranges
-                .first()
-                .and_then(|(_, segment_range)| self.index.segment_at(segment_range.segment))
-            {
+            let segment_ranges = self.ranges_from(pattern, segment.first_index);
+            if let Some((_, first)) = segment_ranges.first() {
                 return Matching::InSegment {
-                    tables: segment.tables(),
+                    tables: self.index.tables(first.segment),
                     segment_ranges,
                 };
             }
         }
-        let next = self.next_index();
-        let (entries, is_all) = if from >= next {
-            (Vec::new(), true)
-        } else {
-            let from = from.max(self.index.growing.first_index);
-            match self.index.growing.recent.rows_from(from) {
-                Some(rows) => {
-                    let rows = rows.filter(|row| pattern.matches(&row.topic));
-                    gather(
-                        rows.map(|row| (row.log_index, row.topic.clone(), row.base_offset)),
-                        limit,
-                    )
-                }
-                None => gather(Merged::new(self.runs_from(pattern, from), from), limit),
+        let (growing, end) = (&self.index.growing, self.next_index());
+        let (first, note) = (from.max(growing.first_index), |index| growing.note(index));
+        let (entries, next) = match growing.recent.rows_from(first) {
+            _ if from >= end => (Vec::new(), None),
+            Some(rows) => {
+                let rows = rows.filter(|row| pattern.matches(&row.topic));
+                gather(
+                    rows.map(|row| (row.log_index, row.topic.clone(), row.base_offset)),
+                    limit,
+                    note,
+                )
+            }
+            None => {
+                let topics = self.topics.candidates(pattern);
+                let written =
+                    topics.filter(|(name, topic)| topic.last_log_index >= first && pattern.matches(name));
+                let runs = written.map(|(name, topic)| (name, topic.growing_runs(first)));
+                gather(merge(runs.collect()), limit, note)
             }
         };
-        let next = match entries.last() {
-            Some((last, _)) if !is_all => last + 1,
-            _ => next.max(from),
-        };
         Matching::Here {
-            entries: with_notes(entries, |index| self.index.growing.note(index)),
-            next,
+            entries,
+            next: next.unwrap_or(end.max(from)),
         }
     }
 
@@ -115,18 +112,6 @@ impl State {
         }
         segment_ranges
     }
-
-    /// Returns the matching topics that have records at or after the log index `from`, each with its log entries in the
-    /// growing segment.
-    fn runs_from<'a>(&'a self, pattern: &'a Pattern, from: u64) -> Vec<(Arc<str>, &'a [Run])> {
-        let topics = self
-            .topics
-            .candidates(pattern)
-            .filter(|(name, topic)| topic.last_log_index >= from && pattern.matches(name));
-        topics
-            .map(|(name, topic)| (name.clone(), topic.growing_runs()))
-            .collect()
-    }
 }
 
 impl Tables {
@@ -138,130 +123,58 @@ impl Tables {
         from: u64,
         limit: usize,
     ) -> (Vec<Matched>, u64) {
-        let rows: Vec<_> = segment_ranges
+        let runs = segment_ranges
             .iter()
-            .map(|(name, segment_range)| {
-                let runs = Rows {
-                    tables: self,
-                    segment_range: *segment_range,
-                };
-                (name.clone(), runs)
-            })
-            .collect();
-        let (entries, is_all) = gather(Merged::new(rows, from), limit);
-        let next = match entries.last() {
-            Some((last, _)) if !is_all => last + 1,
-            _ => self.end_index(),
-        };
-        (with_notes(entries, |index| self.note(index)), next)
+            .map(|(name, range)| (name, self.runs_from(*range, from)));
+        let (entries, next) = gather(merge(runs.collect()), limit, |index| self.note(index));
+        (entries, next.unwrap_or(self.end_index()))
     }
 }
 
-/// The runs of one topic in log order. A run is the topic's records in one log entry.
-trait Runs {
-    fn get(&self, at: usize) -> Option<Run>;
-    fn len(&self) -> usize;
+/// A topic's records in one log entry: the log index, the topic, and the first offset.
+type TopicRun = (u64, Arc<str>, u64);
+
+/// Merges the runs of several topics in log order.
+fn merge(mut topics: Vec<(&Arc<str>, impl Iterator<Item = Run>)>) -> impl Iterator<Item = TopicRun> {
+    let ranked = |at: usize, run: Run| Reverse((run.log_index, at, run.base_offset));
+    let firsts = topics
+        .iter_mut()
+        .enumerate()
+        .filter_map(|(at, (_, runs))| Some(ranked(at, runs.next()?)));
+    let mut next: BinaryHeap<_> = firsts.collect();
+    std::iter::from_fn(move || {
+        let Reverse((log_index, at, base_offset)) = next.pop()?;
+        let (name, runs) = &mut topics[at];
+        next.extend(runs.next().map(|run| ranked(at, run)));
+        Some((log_index, name.clone(), base_offset))
+    })
 }
 
-impl Runs for &[Run] {
-    fn get(&self, at: usize) -> Option<Run> {
-        <[Run]>::get(self, at).copied()
-    }
-
-    fn len(&self) -> usize {
-        <[Run]>::len(self)
-    }
-}
-
-/// The runs of one topic in a sealed segment, read from the segment's tables.
-struct Rows<'a> {
-    tables: &'a Tables,
-    segment_range: SegmentRange,
-}
-
-impl Runs for Rows<'_> {
-    fn get(&self, at: usize) -> Option<Run> {
-        (at < self.len()).then(|| {
-            let row = self.segment_range.runs.first as usize + at;
-            self.tables.run(row, self.segment_range.base_offset)
-        })
-    }
-
-    fn len(&self) -> usize {
-        self.tables.rows_in(self.segment_range.runs)
-    }
-}
-
-/// An iterator over the runs of several topics, merged in log order.
-struct Merged<R> {
-    topics: Vec<(Arc<str>, R)>,
-    /// The next run of each topic, the lowest log index first: (log index, position in `topics`, position in the
-    /// topic's runs).
-    next: BinaryHeap<Reverse<(u64, usize, usize)>>,
-}
-
-impl<R: Runs> Merged<R> {
-    fn new(topics: Vec<(Arc<str>, R)>, from: u64) -> Self {
-        let firsts = topics.iter().enumerate().filter_map(|(topic, (_, runs))| {
-            let (mut first, mut beyond) = (0, runs.len());
-            while first < beyond {
-                let middle = first.midpoint(beyond);
-                if runs.get(middle)?.log_index < from {
-                    first = middle + 1;
-                } else {
-                    beyond = middle;
-                }
-            }
-            Some(Reverse((runs.get(first)?.log_index, topic, first)))
-        });
-        Self {
-            next: firsts.collect(),
-            topics,
-        }
-    }
-}
-
-impl<R: Runs> Iterator for Merged<R> {
-    type Item = (u64, Arc<str>, u64);
-
-    fn next(&mut self) -> Option<Self::Item> {
-        let Reverse((log_index, topic, at)) = self.next.pop()?;
-        let (name, runs) = &self.topics[topic];
-        let run = runs.get(at)?;
-        if let Some(after) = runs.get(at + 1) {
-            self.next.push(Reverse((after.log_index, topic, at + 1)));
-        }
-        Some((log_index, name.clone(), run.base_offset))
-    }
-}
-
-/// For each log entry: its log index, and its matching topics, each with the offset of its first record in the entry.
-type Gathered = Vec<(u64, Vec<(Arc<str>, u64)>)>;
-
-/// Collects up to `limit` log entries from `rows`, which contain one row for each log entry and topic. Also returns
-/// `true` if all rows were read.
-fn gather(rows: impl Iterator<Item = (u64, Arc<str>, u64)>, limit: usize) -> (Gathered, bool) {
-    let mut entries = Gathered::new();
-    for (log_index, topic, base_offset) in rows {
+/// Collects up to `limit` log entries from `runs`. If more are left, also returns the log index after the last one.
+fn gather(
+    runs: impl Iterator<Item = TopicRun>,
+    limit: usize,
+    note: impl Fn(u64) -> Option<EntryNote>,
+) -> (Vec<Matched>, Option<u64>) {
+    let (mut entries, mut next) = (Vec::<Matched>::new(), None);
+    for (log_index, topic, base_offset) in runs {
         let is_full = entries.len() == limit;
         match entries.last_mut() {
-            Some((last, topics)) if *last == log_index => topics.push((topic, base_offset)),
-            _ if is_full => return (entries, false),
-            _ => entries.push((log_index, vec![(topic, base_offset)])),
+            Some(last) if last.note.log_index == log_index => last.topics.push((topic, base_offset)),
+            last if is_full => {
+                next = last.map(|last| last.note.log_index + 1);
+                break;
+            }
+            _ => entries.extend(note(log_index).map(|note| Matched {
+                note,
+                topics: vec![(topic, base_offset)],
+            })),
         }
     }
-    (entries, true)
-}
-
-fn with_notes(entries: Gathered, note: impl Fn(u64) -> Option<EntryNote>) -> Vec<Matched> {
-    let with_note = |(log_index, mut topics): (u64, Vec<(Arc<str>, u64)>)| {
-        topics.sort_unstable_by(|a, b| a.0.cmp(&b.0));
-        Some(Matched {
-            note: note(log_index)?,
-            topics,
-        })
-    };
-    entries.into_iter().filter_map(with_note).collect()
+    for entry in &mut entries {
+        entry.topics.sort_unstable();
+    }
+    (entries, next)
 }
 
 #[cfg(test)]
@@ -276,6 +189,9 @@ mod tests {
     use crate::{Change, StateLimits};
 
     const TOPICS: [&str; 4] = ["a.x", "a.y", "b", "c.x"];
+
+    /// For each log entry: its log index, and its matching topics with their first offsets.
+    type Gathered = Vec<(u64, Vec<(Arc<str>, u64)>)>;
 
     /// Finds the matching entries by a scan of the whole log.
     fn scanned(log: &[Vec<usize>], pattern: &Pattern) -> Gathered {

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use super::{MAX_STREAM_SUBJECTS, Stream, Streams};
-use crate::{Consumers, Key, Topic, Topics, by_prefix::ByPrefix, now::Now};
+use crate::{Consumers, Invariant, Key, Topic, Topics, by_prefix::ByPrefix, mutant, now::Now};
 
 pub(crate) type Changed = Result<(), PublishOutcome>;
 
@@ -81,7 +81,9 @@ impl Streams {
             });
         (stream.revision, stream.definition) = (log_index, definition);
         self.streams_revision = log_index;
-        self.derive();
+        if !mutant::breaks(Invariant::Streams) {
+            self.derive();
+        }
         old.is_some_and(|old| !old.by_interest)
     }
 

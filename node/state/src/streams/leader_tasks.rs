@@ -10,7 +10,7 @@ use wiber_protocol::{record::Record, stream_op::LeaderTaskKind};
 
 use super::{Advisory, Streams};
 use crate::{
-    Topics,
+    Invariant, Topics,
     journal::Journaled,
     mutant::{self, Mutant},
     topic::Work,
@@ -85,7 +85,8 @@ impl LeaderTasks {
     fn remove(&mut self, name: &LeaderTaskName) {
         if let Some(task) = self.by_name.remove(name) {
             self.by_due.remove(&(task.due_us(), task.serial));
-            self.advisories -= usize::from(name.1 == LeaderTaskKind::Advisory);
+            self.advisories -=
+                usize::from(name.1 == LeaderTaskKind::Advisory && !mutant::breaks(Invariant::LeaderTasks));
             self.encoded_bytes -= form::encoded_bytes(name, &task);
         }
     }
@@ -135,14 +136,13 @@ impl Streams {
 
     /// Asks for a marker if an expired message was the last one of its subject.
     pub(crate) fn mark_expired(&mut self, name: &Arc<str>, key: Arc<str>, topics: &Topics) {
-        if self
-            .get(name)
-            .is_some_and(|stream| stream.definition.rules.has_markers)
-            && topics
-                .get(name)
-                .and_then(|topic| topic.table()?.of_key(&key))
-                .is_none()
-        {
+        let rules = self.get(name).map(|stream| stream.definition.rules);
+        let is_gone = || {
+            topics
+                .table(name)
+                .is_none_or(|table| table.of_key(&key).is_none())
+        };
+        if rules.is_some_and(|rules| rules.has_markers) && is_gone() {
             self.add_leader_task(name, LeaderAction::Marker(key));
         }
     }

@@ -11,7 +11,7 @@
 
 use bytes::{BufMut, BytesMut};
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint},
+    codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint, put_varints},
     pattern::Pattern,
 };
 
@@ -38,19 +38,16 @@ impl Sweeps {
     }
 
     pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let sweeps = reader.list("sweeps", |reader| {
-            Ok(Sweep {
+        let mut sweeps = Self::default();
+        for _ in 0..reader.count("sweeps")? {
+            sweeps.push(Sweep {
                 topic: reader.string("swept topic")?.into(),
                 log_index: reader.varint("sweep entry")?,
                 uncounted: reader.option("swept records")?,
                 task: Task::read(reader)?,
-            })
-        })?;
-        let mut read = Self::default();
-        for sweep in sweeps {
-            read.push(sweep);
+            });
         }
-        Ok(read)
+        Ok(sweeps)
     }
 }
 
@@ -69,9 +66,7 @@ impl Task {
                     Keys::One(key) => head(KEY, Some(key)),
                     Keys::Matching(filter) => head(FILTER, Some(filter.as_str())),
                 }
-                for number in [purge.next, purge.before, purge.keep] {
-                    put_varint(out, number);
-                }
+                put_varints(out, &[purge.next, purge.before, purge.keep]);
                 out.put_u8(u8::from(*has_consumers));
             }
             Self::Pending(consumer, offset, purged) => {

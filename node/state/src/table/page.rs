@@ -1,6 +1,8 @@
 //! Up to 256 items of `N` numbers each, in few bits. Each column is a straight line, and an item stores only its distance from
 //! that line. So a column that is constant or counts up takes no bits.
 
+use crate::sorted::partition_point;
+
 pub(super) const MAX_ITEMS: usize = 256;
 
 #[derive(Clone, Copy, Debug)]
@@ -138,16 +140,7 @@ impl<const N: usize> Page<N> {
 
     /// Returns the first slot whose first number is at least `key`.
     pub(super) fn slot_from(&self, key: u64) -> usize {
-        let (mut first, mut beyond) = (0, self.slots());
-        while first < beyond {
-            let middle = first.midpoint(beyond);
-            if self.number(middle, 0) < key {
-                first = middle + 1;
-            } else {
-                beyond = middle;
-            }
-        }
-        first
+        partition_point(0..self.slots(), |slot| self.number(slot, 0) < key)
     }
 
     pub(super) fn remove(&mut self, slot: usize) {

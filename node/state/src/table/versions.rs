@@ -23,7 +23,11 @@ impl Table {
     }
 
     /// Returns those of the `offsets` that have a record of `key`, oldest first.
-    pub(crate) fn versions_in(&self, key: &str, offsets: Range<u64>) -> impl DoubleEndedIterator<Item = u64> {
+    pub(crate) fn versions_in(
+        &self,
+        key: &str,
+        offsets: Range<u64>,
+    ) -> impl DoubleEndedIterator<Item = u64> + use<'_> {
         self.keys
             .get(key)
             .map(|versions| versions.within(offsets))

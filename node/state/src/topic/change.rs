@@ -3,7 +3,7 @@
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
 use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
-use crate::{Row, Table, extent::Run};
+use crate::{Invariant, Row, Table, extent::Run, mutant};
 
 /// A span covers at most this fraction of a bound. So a bound is exact to a thousandth, and needs about a thousand
 /// spans however large the topic is.
@@ -205,7 +205,11 @@ impl Topic {
             let records = start.min(span.end()) - span.first;
             let bytes = span.bytes_of(records);
             self.span_records -= records;
-            self.span_bytes -= bytes;
+            self.span_bytes -= if mutant::breaks(Invariant::Spans) {
+                0
+            } else {
+                bytes
+            };
             let narrow = |part| u32::try_from(part).expect("a part of a span is not larger than the span");
             span.first += records;
             span.count -= narrow(records);

@@ -62,13 +62,14 @@ impl Topic {
     /// Searches the growing segment for the topic's first record in the log entry `log_index` or later, and returns its
     /// offset. If there is no such record yet, returns the offset that the next record will get.
     pub(crate) fn first_offset_in_growing(&self, log_index: u64) -> u64 {
-        let at = self.runs.partition_point(|run| run.log_index < log_index);
-        let run = self.runs.get(at).map(|run| run.base_offset);
-        run.unwrap_or(self.high_watermark + 1)
+        let run = self.growing_runs(log_index).next();
+        run.map_or(self.high_watermark + 1, |run| run.base_offset)
     }
 
-    pub(crate) fn growing_runs(&self) -> &[Run] {
-        &self.runs
+    /// Returns the runs of the growing segment from the log entry `log_index` on.
+    pub(crate) fn growing_runs(&self, log_index: u64) -> impl Iterator<Item = Run> {
+        let at = self.runs.partition_point(|run| run.log_index < log_index);
+        self.runs[at..].iter().copied()
     }
 
     /// Returns the log entries of the growing segment that contain the topic's records from `offset` on.

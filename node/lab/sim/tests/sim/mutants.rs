@@ -217,3 +217,13 @@ fn a_history_that_a_restart_loses_is_detected() {
 fn a_tagged_setting_that_a_restart_loses_is_detected() {
     is_detected(Broken::SettingNotInCheckpoint);
 }
+
+#[test]
+fn a_key_that_stays_locked_is_detected() {
+    is_detected_as(Broken::KeyStaysLocked, "locks differ");
+}
+
+#[test]
+fn a_record_in_no_schedule_is_detected() {
+    is_detected_as(Broken::RecordNotScheduled, "schedules differ");
+}

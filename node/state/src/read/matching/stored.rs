@@ -116,7 +116,7 @@ impl State {
 
     /// Returns the topic's first offset from the log entry `from` on. Interpolates within a sealed segment.
     fn offset_near(&self, topic: &Topic, from: u64) -> u64 {
-        let segment = self.index.segment_at(from).map(|segment| &segment.meta);
+        let segment = self.index.segment_at(from);
         match segment.and_then(|segment| Some((segment, topic.segment_range_from(segment.first_index)?))) {
             Some((segment, range)) if from > range.segment => {
                 let records = topic.offset_after(range.segment) - range.base_offset;

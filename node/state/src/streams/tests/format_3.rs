@@ -145,7 +145,7 @@ fn a_long_window_outlives_the_ids_of_the_cluster() {
     case.after(24 * HOUR_MS);
     assert_eq!(case.publish("s.b", "id"), PublishOutcome::Duplicate { offset: 1 });
     case.after(1);
-    assert!(case.state.ids.long().is_empty());
+    assert!(case.state.ids.long.by_age.is_empty());
 }
 
 #[test]

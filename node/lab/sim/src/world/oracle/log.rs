@@ -295,6 +295,11 @@ impl Oracle {
         if applied < inner.log.len() && std::mem::replace(&mut cursor.compared, applied) != applied {
             inner.compare_groups(world, who, replica);
             let state = replica.state();
+            if !state.is_walking()
+                && let Err(violation) = state.check()
+            {
+                world.fail(format!("on {who} after entry {applied}, {violation}"));
+            }
             // A snapshot of format 1 already shows the effect of a later retention entry.
             if state.is_format_2() {
                 inner.compare_topics(world, who, &state, applied);

@@ -65,6 +65,9 @@ impl Inner {
         let applied = self
             .reference
             .apply(entry.log_id, stored.bytes.len() as u64, &change);
+        if let Err(violation) = self.reference.check() {
+            world.fail(format!("after entry {}, {violation}", stored.index));
+        }
         match change {
             Change::Records(batch) => self.batch(world, entry.log_id, &batch, &applied.outcomes),
             Change::Cut(cut) if !self.log.is_format_2 => {

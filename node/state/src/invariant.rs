@@ -1,0 +1,58 @@
+//! What must agree within the state after each entry. See [`crate::State::check`].
+//!
+//! Most invariants concern an index or a sum that a part keeps up to date step by step. Their checks build it again from
+//! the primary data, and compare.
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Invariant {
+    #[error("a topic's spans and rows overlap, or differ from its offsets or sums")]
+    Spans,
+    #[error("a table's keys, expiries or sums differ from its rows")]
+    Table,
+    #[error("the totals or the timers of all topics differ from the topics")]
+    Totals,
+    #[error("the order or the counts of the delayed records differ from the records")]
+    Delayed,
+    #[error("the hash tables of the dedup window differ from its queue")]
+    Window,
+    #[error("the long ids by hash differ from those by age")]
+    LongIds,
+    #[error("a consumer's schedules differ from its pending records")]
+    Schedules,
+    #[error("a consumer's locks differ from the keys of its pending records")]
+    Locks,
+    #[error("a group's holders or deadlines differ from its held records")]
+    Holders,
+    #[error("the timers, filters or counts of all consumers differ from the consumers")]
+    Consumers,
+    #[error("the streams differ from their topics, their consumers or their list of advisories")]
+    Streams,
+    #[error("the order or the counts of the leader tasks differ from the tasks")]
+    LeaderTasks,
+    #[error("the topics that are being deleted differ from the sweeps")]
+    Sweeps,
+    #[error("the chunks overlap, or differ from how far the log is cleaned and cut")]
+    Chunks,
+    #[error("the index segments have a gap, or differ from the jobs that save them")]
+    Index,
+}
+
+/// A broken invariant. It is a bug in this crate.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{invariant}{}", .names.iter().flat_map(|name| [": ", name]).collect::<String>())]
+pub struct Violation {
+    pub invariant: Invariant,
+    /// The topic and the consumer, as far as the invariant concerns a single one.
+    pub names: Vec<String>,
+}
+
+pub(crate) type Checked = Result<(), Violation>;
+
+impl Invariant {
+    pub(crate) fn require(self, holds: bool, names: &[&str]) -> Checked {
+        holds.then_some(()).ok_or_else(|| Violation {
+            invariant: self,
+            names: names.iter().map(ToString::to_string).collect(),
+        })
+    }
+}

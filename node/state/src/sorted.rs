@@ -1,0 +1,46 @@
+//! Searches and updates sorted collections.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Range,
+};
+
+/// Like [`slice::partition_point`], for items that are not in a slice: returns the first position that is not `is_before`.
+pub(crate) fn partition_point(
+    Range { mut start, mut end }: Range<usize>,
+    is_before: impl Fn(usize) -> bool,
+) -> usize {
+    while start < end {
+        let middle = start.midpoint(end);
+        if is_before(middle) {
+            start = middle + 1;
+        } else {
+            end = middle;
+        }
+    }
+    start
+}
+
+/// Moves `name` from the rank `old` to the rank `new`. Without a rank, it is not in the set.
+pub(crate) fn refile<T: Ord, N: Ord + Clone>(
+    set: &mut BTreeSet<(T, N)>,
+    name: &N,
+    old: Option<T>,
+    new: Option<T>,
+) {
+    if old != new {
+        if let Some(old) = old {
+            set.remove(&(old, name.clone()));
+        }
+        set.extend(new.map(|new| (new, name.clone())));
+    }
+}
+
+/// Adds 1 to the count of `name`, or subtracts it. The map has no count of 0.
+pub(crate) fn recount<N: Ord + Clone>(counts: &mut BTreeMap<N, usize>, name: &N, adds: bool) {
+    let count = counts.entry(name.clone()).or_default();
+    *count = if adds { *count + 1 } else { *count - 1 };
+    if *count == 0 {
+        counts.remove(name);
+    }
+}

@@ -1,0 +1,78 @@
+//! Tests that [`State::check`] passes for random logs, and names each invariant that a mutant breaks.
+
+use super::{random_log::RandomLog, *};
+use crate::mutant::Mutant;
+
+const ENTRIES: u64 = 1_000;
+
+/// Checks the state after each entry of a log. At the end of some index segments, goes on with a restored state.
+fn run(seed: u64) -> Result<(), Violation> {
+    let mut log = RandomLog::new(seed);
+    for _ in 0..ENTRIES {
+        log.step();
+        let state = &mut log.state;
+        state.check()?;
+        if state.index.growing.is_empty() && state.lamport.is_multiple_of(3) {
+            let snapshot = Snapshot::decode(&state.snapshot().encode().unwrap()).unwrap();
+            *state = State::restore(state.limits, snapshot, state.index.segments().cloned()).unwrap();
+            state.check()?;
+        }
+    }
+    Ok(())
+}
+
+/// `WIBER_CHECK_SEEDS=10000` searches longer.
+#[test]
+fn random_logs_keep_every_invariant() {
+    let seeds = std::env::var("WIBER_CHECK_SEEDS").map_or(10, |seeds| seeds.parse().unwrap());
+    for seed in 0..seeds {
+        println!("seed {seed}");
+        assert_eq!(run(seed), Ok(()));
+    }
+}
+
+#[test]
+fn each_broken_invariant_is_named() {
+    use Invariant::*;
+    for invariant in [
+        Spans,
+        Table,
+        Totals,
+        Delayed,
+        Window,
+        LongIds,
+        Schedules,
+        Locks,
+        Holders,
+        Consumers,
+        Streams,
+        LeaderTasks,
+        Sweeps,
+        Chunks,
+        Index,
+    ] {
+        mutant::break_promise(Some(Mutant::Breaks(invariant)));
+        let violation = (0..50).find_map(|seed| run(seed).err());
+        assert_eq!(violation.map(|violation| violation.invariant), Some(invariant));
+    }
+}
+
+#[test]
+fn a_violation_names_its_consumer() {
+    assert_eq!(
+        Invariant::Locks
+            .require(false, &["jobs", "mail"])
+            .unwrap_err()
+            .to_string(),
+        "a consumer's locks differ from the keys of its pending records: jobs: mail"
+    );
+}
+
+#[test]
+#[cfg(debug_assertions)]
+#[should_panic = "is inconsistent: the order or the counts of the delayed records"]
+fn a_debug_build_checks_while_it_applies() {
+    let mut state = State::default();
+    state.delayed.weight = 1;
+    apply(&mut state, 1, Vec::new());
+}
