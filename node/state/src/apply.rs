@@ -94,7 +94,8 @@ impl State {
         let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
         let changed = runs.map(|run| &run[0].topic).chain(&applied.trimmed);
         for (key, grant) in self.consumers.dispatch(changed, self.now().with(&self.topics)) {
-            self.streams.advise(AdvisoryKind::MaxDeliveries, &key, grant, "");
+            self.streams
+                .add_advisory(AdvisoryKind::MaxDeliveries, &key, grant, "");
         }
         self.consumers
             .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
@@ -197,7 +198,8 @@ impl State {
             .get(key)
             .and_then(|consumer| consumer.last_grant(offset))
         {
-            self.streams.advise(AdvisoryKind::MaxDeliveries, key, grant, "");
+            self.streams
+                .add_advisory(AdvisoryKind::MaxDeliveries, key, grant, "");
         }
         self.consumers
             .dead_letter_stored(key, offset, self.now().with(&self.topics));
@@ -205,7 +207,7 @@ impl State {
     }
 
     fn admit(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
-        if !self.streams.fulfil(record, &self.topics) {
+        if !self.streams.complete_task(record, &self.topics) {
             return PublishOutcome::NotDelayed;
         }
         if let Some(outcome) = self.refusal(record, &mut Claims::default()) {
@@ -243,12 +245,12 @@ impl State {
             clock_ms: self.clock_ms,
             downtime_ms: self.streams.time.downtime_before(record, now),
             is_unsure: self.streams.time.is_unsure(),
-            is_hurried: self.format.at_least(3) && self.sweeps.work.0 == 0,
+            is_out_of_work: self.format.at_least(3) && self.sweeps.work.0 == 0,
             sweeps_key: swept_key.is_some(),
             is_light: self.is_light(record),
         };
-        self.streams.announce(record, &self.topics);
-        self.consumers.wake_resting_groups(record, now.with(&self.topics));
+        self.streams.republish(record, &self.topics);
+        self.consumers.wake_idle_groups(record, now.with(&self.topics));
         let tracked = self.topics.totals().tracked_records;
         let (is_row, is_first, offset, scope) = self.topics.open(&record.topic, now, |topic| {
             (

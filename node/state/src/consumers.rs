@@ -5,7 +5,7 @@
 //! records at the end of each entry that concerns it (`dispatch.rs`). So a publish and an acknowledgement share their
 //! commit with the next delivery.
 //!
-//! This file has the list of all consumers. It files each one by what it waits for, so that idle ones cost no work.
+//! This file has the list of all consumers. It indexes each one by what it waits for, so that idle ones cost no work.
 
 mod answers;
 mod changes;
@@ -17,6 +17,7 @@ mod filters;
 mod form;
 mod history;
 mod holders;
+mod idle;
 mod letters;
 mod locks;
 mod losses;
@@ -24,7 +25,6 @@ mod nats;
 mod plan;
 mod report;
 mod requests;
-mod resting;
 mod selector;
 mod setup;
 #[cfg(test)]
@@ -58,7 +58,7 @@ use crate::{
     Invariant,
     journal::{Changes, Journaled},
     mutant,
-    sorted::{recount, refile},
+    sorted::{recount, reindex},
     topic::Work,
 };
 
@@ -136,7 +136,7 @@ struct Facts {
 /// The push consumers.
 const PUSHING: usize = 0;
 /// The groups that have members.
-const ATTENDED: usize = 1;
+const WITH_MEMBERS: usize = 1;
 /// The groups whose members can take more records.
 const WITH_CAPACITY: usize = 2;
 /// The NATS consumers with unacknowledged messages.
@@ -156,7 +156,7 @@ struct Summary {
     /// The number of consumers that need the records of each dead-letter topic.
     pins: BTreeMap<Arc<str>, usize>,
     /// The dead-letter topics whose number has changed in the current entry.
-    repinned: BTreeSet<Arc<str>>,
+    changed_pins: BTreeSet<Arc<str>>,
 }
 
 /// All consumers, sorted by topic.
@@ -169,7 +169,7 @@ pub struct Consumers {
     of_streams: BTreeMap<Arc<str>, usize>,
 
     filters: filters::Filters,
-    resting: resting::Resting,
+    idle: idle::IdleGroups,
     /// The tokens of the members for which the current entry has news.
     woken: Vec<u64>,
     /// The topics whose consumers the current entry has changed.
@@ -184,14 +184,14 @@ impl Facts {
             expiry_ms: consumer.expiry_ms(),
             wake_ms: consumer.wake_ms.or_else(|| consumer.give_up_ms()),
             letter_due_ms: consumer
-                .dying
+                .out_of_attempts
                 .first()
                 .filter(|_| consumer.definition.rules.has_dead_letters)
                 .map(|(due_ms, _)| *due_ms),
             sets: [
                 consumer.definition.is_push,
                 consumer.holders.member_count() > 0,
-                consumer.has_capacity && !consumer.is_resting,
+                consumer.has_capacity && !consumer.is_idle,
                 key.kind == Kind::Nats && consumer.pending_count() + consumer.kept_count() > 0,
             ],
             needs_letters: consumer.copies > 0,
@@ -203,9 +203,9 @@ impl Summary {
     fn update(&mut self, key: &Key, old: Facts, new: Facts) {
         self.pending = self.pending + new.pending - old.pending;
         self.bytes = self.bytes + new.bytes - old.bytes;
-        refile(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);
-        refile(&mut self.wakes, key, old.wake_ms, new.wake_ms);
-        refile(&mut self.due_letters, key, old.letter_due_ms, new.letter_due_ms);
+        reindex(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);
+        reindex(&mut self.wakes, key, old.wake_ms, new.wake_ms);
+        reindex(&mut self.due_letters, key, old.letter_due_ms, new.letter_due_ms);
         for (set, change) in self.sets.iter_mut().zip(old.sets.into_iter().zip(new.sets)) {
             match change {
                 (false, true) => _ = set.insert(key.clone()),
@@ -216,7 +216,7 @@ impl Summary {
         if old.needs_letters != new.needs_letters {
             let topic: Arc<str> = key.dead_topic().into();
             recount(&mut self.pins, &topic, new.needs_letters);
-            self.repinned.insert(topic);
+            self.changed_pins.insert(topic);
         }
     }
 }
@@ -230,7 +230,7 @@ impl Consumers {
                 .update(key, Facts::default(), Facts::of(key, consumer));
             consumers.count(key, consumer, true);
         }
-        consumers.summary.repinned.clear();
+        consumers.summary.changed_pins.clear();
         Self { all, ..consumers }
     }
 
@@ -281,8 +281,8 @@ impl Consumers {
     }
 
     /// Returns the groups that have members.
-    pub fn attended(&self) -> impl Iterator<Item = (&Key, &Consumer)> {
-        self.summary.sets[ATTENDED]
+    pub fn with_members(&self) -> impl Iterator<Item = (&Key, &Consumer)> {
+        self.summary.sets[WITH_MEMBERS]
             .iter()
             .filter_map(|key| Some((key, self.get(key)?)))
     }
@@ -385,13 +385,13 @@ impl Consumers {
             let consumer = Arc::make_mut(consumer);
             let old = Facts::of(key, consumer);
             let (last_skip, definition) = (consumer.skips.back().copied(), consumer.definition.clone());
-            if consumer.is_resting {
-                self.resting.set(key, &definition.filters, false);
+            if consumer.is_idle {
+                self.idle.set(key, &definition.filters, false);
             }
             let result = change(consumer, &mut self.woken);
             consumer.history.trim(count);
-            if consumer.is_resting {
-                self.resting.set(key, &consumer.definition.filters, true);
+            if consumer.is_idle {
+                self.idle.set(key, &consumer.definition.filters, true);
             }
             if !Arc::ptr_eq(&definition, &consumer.definition) {
                 self.filters.remove(key, &definition.filters);
@@ -406,8 +406,8 @@ impl Consumers {
     }
 
     fn count(&mut self, key: &Key, consumer: &Consumer, adds: bool) {
-        if consumer.is_resting {
-            self.resting.set(key, &consumer.definition.filters, adds);
+        if consumer.is_idle {
+            self.idle.set(key, &consumer.definition.filters, adds);
         }
         if key.kind == Kind::Nats {
             recount(&mut self.of_streams, &key.topic, adds);

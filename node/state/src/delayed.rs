@@ -45,7 +45,7 @@ impl Delayed {
     pub(super) fn new(by_name: Journaled<Name, Waiting>) -> Self {
         let mut delayed = Self::default();
         for (name, waiting) in by_name.iter() {
-            delayed.file(name, *waiting);
+            delayed.index(name, *waiting);
         }
         Self { by_name, ..delayed }
     }
@@ -79,11 +79,11 @@ impl Delayed {
     }
 
     pub(super) fn insert(&mut self, name: Name, waiting: Waiting) {
-        self.file(&name, waiting);
+        self.index(&name, waiting);
         self.by_name.insert(name, waiting);
     }
 
-    fn file(&mut self, name: &Name, waiting: Waiting) {
+    fn index(&mut self, name: &Name, waiting: Waiting) {
         self.by_due.insert((waiting.due, waiting.origin), waiting.bytes);
         recount(&mut self.per_topic, &name.0, true);
         self.weight += weight(1, waiting.bytes);

@@ -22,7 +22,7 @@ pub(crate) fn partition_point(
 }
 
 /// Moves `name` from the rank `old` to the rank `new`. Without a rank, it is not in the set.
-pub(crate) fn refile<T: Ord, N: Ord + Clone>(
+pub(crate) fn reindex<T: Ord, N: Ord + Clone>(
     set: &mut BTreeSet<(T, N)>,
     name: &N,
     old: Option<T>,

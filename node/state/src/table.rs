@@ -197,7 +197,7 @@ impl Table {
     }
 
     /// Returns the oldest row that can expire, provided that the very oldest cannot.
-    pub(super) fn first_mortal(&self) -> Option<Row<'_>> {
+    pub(super) fn first_expiring(&self) -> Option<Row<'_>> {
         self.starting_at(self.lasting_below).next()
     }
 

@@ -19,7 +19,7 @@ use crate::{
     invariant::Checked,
     mutant,
     now::Now,
-    sorted::refile,
+    sorted::reindex,
     topic::{Purge, Since, Work},
     weight::weight,
 };
@@ -115,15 +115,15 @@ impl Summary {
             weight: sum(|totals| totals.weight),
             encoded_bytes: sum(|totals| totals.encoded_bytes),
         };
-        refile(
+        reindex(
             &mut self.due,
             name,
             old.due_ms.filter(|_| !mutant::breaks(Invariant::Totals)),
             new.due_ms,
         );
-        refile(&mut self.aged, name, old.aged_ms, new.aged_ms);
-        refile(&mut self.deleted, name, old.deleted_ms, new.deleted_ms);
-        refile(&mut self.latest, name, old.written, new.written);
+        reindex(&mut self.aged, name, old.aged_ms, new.aged_ms);
+        reindex(&mut self.deleted, name, old.deleted_ms, new.deleted_ms);
+        reindex(&mut self.latest, name, old.written, new.written);
         if self.latest.len() > LATEST {
             self.latest.pop_last();
         }
@@ -236,7 +236,7 @@ impl Topics {
         // In format 1, no topic begins twice, and none has settings.
         let is_format_2 = now.format.at_least(2);
         self.edit(name, if is_format_2 { now.log_index } else { 0 }, |topic| {
-            topic.revive();
+            topic.undelete();
             // A conversation has settings from its start, so that the cluster's `retention` spares it.
             if is_format_2 && name.starts_with(CONVERSATION_PREFIX) && topic.settings().is_none() {
                 topic.configure(TopicPolicy::default());

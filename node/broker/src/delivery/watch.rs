@@ -39,7 +39,8 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
     let (mut applied, mut lagging) = (replica.watermarks.applied(), Lagging::new());
     loop {
         applied.mark_unchanged();
-        if replica.state.read().consumers.attended().next().is_none() && applied.changed().await.is_err() {
+        if replica.state.read().consumers.with_members().next().is_none() && applied.changed().await.is_err()
+        {
             return;
         }
         replica.await_period(PERIOD).await;
@@ -65,7 +66,7 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wib
         let state = replica.state.read();
         let all = state
             .consumers
-            .attended()
+            .with_members()
             .flat_map(|(key, group)| group.members().map(move |member| (key, member)));
         all.filter_map(|(key, member)| {
             Some((

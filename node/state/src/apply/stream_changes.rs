@@ -205,7 +205,7 @@ impl State {
         let (done, events) = answered.ok_or(PublishOutcome::NoSuchGroup)?;
         self.consumed(key, &done);
         for (kind, grant) in events.into_iter().filter(|_| self.format.at_least(3)) {
-            self.streams.advise(kind, key, grant, reason);
+            self.streams.add_advisory(kind, key, grant, reason);
         }
         Ok(())
     }

@@ -202,7 +202,8 @@ impl State {
             };
             for (key, grant) in lost {
                 let reason = "Unacknowledged message was deleted";
-                self.streams.advise(AdvisoryKind::Terminated, &key, grant, reason);
+                self.streams
+                    .add_advisory(AdvisoryKind::Terminated, &key, grant, reason);
             }
         }
         let due = self

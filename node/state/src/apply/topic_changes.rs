@@ -133,7 +133,7 @@ impl State {
             self.restart_groups(name);
         }
         self.topics.edit(name, log_index, |topic| {
-            topic.revive();
+            topic.undelete();
             topic.configure(settings.clone());
         });
         Ok(())

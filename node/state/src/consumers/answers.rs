@@ -47,7 +47,7 @@ impl Consumer {
     }
 
     /// Applies the verdict of a current receipt. Returns whether the record is done.
-    pub(super) fn judge(&mut self, offset: u64, verdict: &Verdict, context: &Context<'_>) -> bool {
+    pub(super) fn apply_verdict(&mut self, offset: u64, verdict: &Verdict, context: &Context<'_>) -> bool {
         let attempts = self.attempts(offset);
         let (ack, error) = match verdict {
             Verdict::Ack => (Ack::Done, &None),
@@ -106,7 +106,7 @@ impl Consumer {
             // The last attempt has timed out before its node could return it.
             self.exhausted = self.exhausted.saturating_sub(1);
             self.remember(Step::Unsent, offset, context);
-            self.revive(offset, None, source);
+            self.requeue(offset, None, source);
             self.change(offset, |pending| pending.attempts = attempt.saturating_sub(1));
             return false;
         }
@@ -140,7 +140,7 @@ impl Consumer {
             self.timeout_ms(attempts, now_ms),
         );
         if !matches!(ack, Ack::Unsent(_)) {
-            self.holders.heard(holder, delivery, timeout_ms);
+            self.holders.note_answer(holder, delivery, timeout_ms);
         }
         let step = match ack {
             Ack::Done => Some(Step::Acknowledged),
@@ -185,7 +185,7 @@ impl Consumer {
                 if place == Place::Held || (self.kind == Kind::Group && failure == Some(Failure::Nacked)) => {
             }
             Ack::InProgress => self.change(offset, |pending| pending.due_ms = timeout_ms),
-            Ack::Unsent(attempt) if attempt == attempts => self.refund(offset),
+            Ack::Unsent(attempt) if attempt == attempts => self.undo_delivery(offset),
             Ack::Unsent(_) => {}
         }
         false
@@ -214,7 +214,7 @@ impl Consumer {
     }
 
     /// Takes back a delivery that reached no worker.
-    pub(super) fn refund(&mut self, offset: u64) {
+    pub(super) fn undo_delivery(&mut self, offset: u64) {
         let Some(&Pending { attempts, holder, .. }) = self.pending.get(&offset) else {
             return;
         };
@@ -235,7 +235,7 @@ impl Consumer {
         let earlier = self.pending.range(..offset);
         if let Some((&last, _)) = earlier.clone().next_back()
             && self.copies == 0
-            && self.dying.is_empty()
+            && self.out_of_attempts.is_empty()
             && earlier.clone().nth(self.pending.len() / 2).is_some()
         {
             // Building the index of the rest is quicker than removing the others from it.

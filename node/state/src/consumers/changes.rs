@@ -48,7 +48,7 @@ impl Consumers {
         let room = self.pending_room();
         self.update(key, |consumer, woken| {
             let source = Source::of(env.topics, key, consumer);
-            consumer.end_rest(source);
+            consumer.end_idling(source);
             let mut context = Context {
                 source,
                 now_ms: env.now.clock_ms,
@@ -161,7 +161,7 @@ impl Consumers {
         let name = key.dead_topic();
         let dead = env.topics.get(&name);
         // The topic may have been deleted with its settings.
-        self.summary.repinned.insert(name.into());
+        self.summary.changed_pins.insert(name.into());
         self.edit_and_dispatch(key, env, |consumer, context| change(consumer, dead, context))
     }
 
@@ -182,13 +182,13 @@ impl Consumers {
     pub(crate) fn note_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let late = self.get(key).and_then(|group| {
             let number = group.pending.get(&receipt.offset)?.holder;
-            (receipt.delivery <= group.holders.get(number)?.lapsed).then_some(number)
+            (receipt.delivery <= group.holders.get(number)?.last_timed_out).then_some(number)
         });
         if let Some(number) = late {
             self.edit_and_dispatch(key, env, |group, context| {
                 group
                     .holders
-                    .heard(number, receipt.delivery, group.timeout_ms(1, context.now_ms));
+                    .note_answer(number, receipt.delivery, group.timeout_ms(1, context.now_ms));
             });
         }
     }
@@ -212,16 +212,16 @@ impl Consumers {
             }
             return (WorkOutcome::Expired(expiry), false);
         }
-        let judged = self.edit_and_dispatch(key, env, |consumer, context| {
+        let answered = self.edit_and_dispatch(key, env, |consumer, context| {
             if key.kind == Kind::Nats {
                 consumer.note_use(context.now_ms);
             }
             (
-                consumer.judge(receipt.offset, verdict, context),
+                consumer.apply_verdict(receipt.offset, verdict, context),
                 consumer.timeout_ms(1, 0),
             )
         });
-        let (is_done, timeout_ms) = judged.unwrap_or_default();
+        let (is_done, timeout_ms) = answered.unwrap_or_default();
         (WorkOutcome::Done(timeout_ms), is_done)
     }
 
@@ -326,14 +326,14 @@ impl Consumers {
             for topic in changed.collect::<BTreeSet<_>>() {
                 let later = summary.sets[WITH_CAPACITY]
                     .range((Bound::Included(Key::group(topic.clone(), "")), Bound::Unbounded));
-                let is_undue = |key: &&Key| {
+                let is_not_due = |key: &&Key| {
                     self.get(key)
                         .is_some_and(|group| group.wake_ms.is_none_or(|ms| ms > now_ms))
                 };
                 keys.extend(
                     later
                         .take_while(|key| key.topic == *topic)
-                        .filter(is_undue)
+                        .filter(is_not_due)
                         .cloned(),
                 );
             }

@@ -15,7 +15,7 @@ impl Consumers {
         }
         let rebuilt = Self::new(self.all.clone());
         let [own, other] =
-            [self, &rebuilt].map(|of| (&of.summary, &of.of_streams, &of.filters, of.resting.groups()));
+            [self, &rebuilt].map(|of| (&of.summary, &of.of_streams, &of.filters, of.idle.groups()));
         Invariant::Consumers.require(own == other, &[])
     }
 }
@@ -28,9 +28,16 @@ impl Consumer {
             pending: self.pending.clone(),
             ..Self::default()
         };
-        rebuilt.refile();
-        let [own, other] =
-            [self, &rebuilt].map(|of| (&of.by_due, &of.isolated, &of.dying, &of.parked, of.copies));
+        rebuilt.reindex();
+        let [own, other] = [self, &rebuilt].map(|of| {
+            (
+                &of.by_due,
+                &of.isolated,
+                &of.out_of_attempts,
+                &of.parked,
+                of.copies,
+            )
+        });
         own == other
     }
 

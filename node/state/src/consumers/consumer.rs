@@ -66,7 +66,7 @@ pub struct Consumer {
     /// The waiting records that must go alone.
     pub(super) isolated: Schedule,
     /// The waiting records that have had their last attempt.
-    pub(super) dying: Schedule,
+    pub(super) out_of_attempts: Schedule,
     /// The number of pending records with a [`Pending::copy`].
     pub(super) copies: u64,
     pub(super) parked: BTreeSet<u64>,
@@ -80,8 +80,8 @@ pub struct Consumer {
     pub(super) wake_ms: Option<u64>,
     /// Whether the last dispatch left a member with free capacity.
     pub(super) has_capacity: bool,
-    /// Whether the group waits for a record that matches its filter, see `resting.rs`.
-    pub(super) is_resting: bool,
+    /// Whether the group waits for a record that matches its filter, see `idle.rs`.
+    pub(super) is_idle: bool,
     /// A rising number, and the first and last offset, of the latest ranges that were deleted before their delivery.
     pub(super) skips: VecDeque<[u64; 3]>,
     pub(super) events: Events,
@@ -238,15 +238,15 @@ impl Consumer {
             self.next = self.delivered.1 + 1;
         }
         // The definition decides which records are exhausted.
-        let refiles = definition.max_deliveries() != self.definition.max_deliveries();
+        let reindexes = definition.max_deliveries() != self.definition.max_deliveries();
         (self.revision, self.definition) = (revision, definition);
-        if refiles {
-            self.refile();
+        if reindexes {
+            self.reindex();
         }
     }
 
-    pub(super) fn refile(&mut self) {
-        (self.by_due, self.isolated, self.dying, self.copies) = Default::default();
+    pub(super) fn reindex(&mut self) {
+        (self.by_due, self.isolated, self.out_of_attempts, self.copies) = Default::default();
         for (offset, pending) in std::mem::take(&mut self.pending) {
             self.put(offset, pending);
         }
@@ -306,7 +306,7 @@ impl Consumer {
         Some(pending)
     }
 
-    /// Files a pending record. The caller files a held record with its holder, and a queued one with its lock.
+    /// Adds a pending record to its place. The caller adds a held record to its holder, and a queued one to its lock.
     pub(super) fn put(&mut self, offset: u64, pending: Pending) {
         match pending.place {
             Place::Waiting if mutant::breaks(Invariant::Schedules) => {}
@@ -328,7 +328,7 @@ impl Consumer {
 
     fn schedule_of(&mut self, pending: &Pending) -> &mut Schedule {
         if self.has_receipts && self.is_exhausted(pending) {
-            &mut self.dying
+            &mut self.out_of_attempts
         } else if pending.losses >= LOSSES_TO_ISOLATE {
             &mut self.isolated
         } else {

@@ -25,7 +25,7 @@ use super::{
 use crate::mutant::{self, Mutant};
 
 /// A sole silent member gets all that it can hold for this many timeouts. It may collect a batch before it answers.
-const PATIENT_TIMEOUTS: u64 = 3;
+const BATCH_TIMEOUTS: u64 = 3;
 
 /// A sole silent member counts as hung after the timeouts of this many records with all their attempts.
 const RECORDS_TO_HANG: u64 = 4;
@@ -50,7 +50,7 @@ pub(crate) struct Context<'a> {
 }
 
 /// Holders in the order of their turns, each with its free capacity.
-type Takers = VecDeque<(u64, u64)>;
+type Capacities = VecDeque<(u64, u64)>;
 
 impl Consumer {
     pub(super) fn note(&mut self, date_ms: u64, event: Event, holders: [u64; 2], offset: u64) {
@@ -112,7 +112,7 @@ impl Consumer {
                 context,
             );
             if delivery > sent {
-                self.refund(held.offset);
+                self.undo_delivery(held.offset);
             } else if mutant::is_broken(Mutant::LeaveLosesRecords) {
                 self.finish(held.offset, context.source);
             } else if matches!(parting, Parting::Left { .. }) {
@@ -146,7 +146,7 @@ impl Consumer {
             let (is_pull, was_alone, extends) = (holder.node.is_none(), holder.is_alone, holder.extends);
             self.holders.edit(number, |holder| {
                 holder.silent_since_ms.get_or_insert(now_ms);
-                holder.lapsed = delivery;
+                holder.last_timed_out = delivery;
             });
             let max = self.definition.max_deliveries();
             self.change(offset, |pending| {
@@ -179,10 +179,10 @@ impl Consumer {
             let timeout_ms = self.timeout_ms(1, 0);
             let pulled_until_ms = Some(self.active_ms + 2 * timeout_ms)
                 .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms);
-            let is_lively = |holder: &Holder| holder.silent_since_ms.is_none() && holder.remaining > 0;
-            let has_rival =
-                pulled_until_ms.is_some() || self.holders.members().any(|(_, holder)| is_lively(holder));
-            let draining = self.hand_out_isolated(has_rival, context);
+            let is_responsive = |holder: &Holder| holder.silent_since_ms.is_none() && holder.remaining > 0;
+            let has_other_worker =
+                pulled_until_ms.is_some() || self.holders.members().any(|(_, holder)| is_responsive(holder));
+            let draining = self.hand_out_isolated(has_other_worker, context);
             for is_silent in [false, true] {
                 let members = self
                     .holders
@@ -190,23 +190,23 @@ impl Consumer {
                     .filter(|(number, holder)| holder.is_silent() == is_silent && Some(*number) != draining);
                 let capacities = members.map(|(number, holder)| {
                     let is_probed = holder.silent_since_ms.is_some_and(|since_ms| {
-                        has_rival || now_ms >= since_ms + PATIENT_TIMEOUTS * timeout_ms
+                        has_other_worker || now_ms >= since_ms + BATCH_TIMEOUTS * timeout_ms
                     });
                     (number, holder.capacity(if is_probed { 1 } else { u64::MAX }))
                 });
-                let takers: Takers = capacities.filter(|(_, capacity)| *capacity > 0).collect();
-                if is_silent && takers.is_empty() {
+                let free: Capacities = capacities.filter(|(_, capacity)| *capacity > 0).collect();
+                if is_silent && free.is_empty() {
                     break;
                 }
-                let spared_ms = self.spared_until_ms(now_ms).filter(|_| is_silent);
-                wakes.extend(spared_ms);
+                let paused_ms = self.redelivery_paused_until_ms(now_ms).filter(|_| is_silent);
+                wakes.extend(paused_ms);
                 // A member reads its records page by page, so their size does not matter.
                 let wanted = Wanted {
                     max_bytes: u64::MAX,
-                    takes_redeliveries: !(is_silent && has_rival) && spared_ms.is_none(),
+                    takes_redeliveries: !(is_silent && has_other_worker) && paused_ms.is_none(),
                     ..Wanted::records(0, 0)
                 };
-                if self.hand_out(takers, wanted, context) {
+                if self.hand_out(free, wanted, context) {
                     wakes.push(now_ms);
                 }
                 wakes.extend(pulled_until_ms.filter(|_| is_silent));
@@ -226,19 +226,19 @@ impl Consumer {
             .holders
             .members()
             .any(|(_, holder)| holder.capacity(u64::MAX) > 0);
-        self.rest_if_idle(context.source);
+        self.note_if_idle(context.source);
         self.delivered.0 - before.0 + (self.next - before.1).min(plan_steps() as u64)
     }
 
     /// If all members hang, returns when they get their next redelivery. They must get some, because ignoring a record is
     /// also a way to fail it.
-    fn spared_until_ms(&self, now_ms: u64) -> Option<u64> {
+    fn redelivery_paused_until_ms(&self, now_ms: u64) -> Option<u64> {
         let since_ms = self
             .members()
             .try_fold(0, |latest, member| Some(member.silent_since_ms?.max(latest)))?;
         let timeout_ms = self.timeout_ms(1, 0).max(1);
         let timeouts = (now_ms - since_ms) / timeout_ms;
-        let hangs = timeouts >= RECORDS_TO_HANG * self.definition.max_deliveries()?.max(PATIENT_TIMEOUTS + 1);
+        let hangs = timeouts >= RECORDS_TO_HANG * self.definition.max_deliveries()?.max(BATCH_TIMEOUTS + 1);
         (hangs && !timeouts.is_power_of_two()).then(|| since_ms + timeouts.next_power_of_two() * timeout_ms)
     }
 
@@ -290,13 +290,13 @@ impl Consumer {
     }
 
     /// Gives isolated records to idle members. If some are left, returns a member that must become idle for them.
-    fn hand_out_isolated(&mut self, has_rival: bool, context: &mut Context<'_>) -> Option<u64> {
+    fn hand_out_isolated(&mut self, has_other_worker: bool, context: &mut Context<'_>) -> Option<u64> {
         loop {
             let offset = self.next_isolated(context)?;
             let fit = self
                 .holders
                 .members()
-                .filter(|(_, holder)| holder.remaining > 0 && !(has_rival && holder.is_silent()));
+                .filter(|(_, holder)| holder.remaining > 0 && !(has_other_worker && holder.is_silent()));
             // A member that has an isolated record is the next to become idle, so the others can go on.
             let (number, holder) = fit.min_by_key(|(_, holder)| (holder.held.len(), !holder.is_alone))?;
             if !holder.held.is_empty() {
@@ -307,8 +307,8 @@ impl Consumer {
     }
 
     /// Plans for `takers`, and gives them the records in turn. Returns whether another plan could find more.
-    fn hand_out(&mut self, mut takers: Takers, wanted: Wanted, context: &mut Context<'_>) -> bool {
-        let (source, count) = (context.source, takers.iter().map(|(_, capacity)| capacity).sum());
+    fn hand_out(&mut self, mut free: Capacities, wanted: Wanted, context: &mut Context<'_>) -> bool {
+        let (source, count) = (context.source, free.iter().map(|(_, capacity)| capacity).sum());
         let plan = self.plan(source, context.now_ms, Wanted { count, ..wanted }, context.room);
         let start = source.topic.log_start_offset;
         let deleted = plan.abandoned.iter().copied().filter(|offset| *offset < start);
@@ -322,14 +322,14 @@ impl Consumer {
         for offset in &plan.offsets {
             // The last holder gets the record again only if no other one can take it.
             let last = self.pending.get(offset).map(|pending| pending.holder);
-            let at = takers.iter().position(|(number, _)| Some(*number) != last);
-            let (number, capacity) = takers
+            let at = free.iter().position(|(number, _)| Some(*number) != last);
+            let (number, capacity) = free
                 .remove(at.unwrap_or(0))
                 .expect("the plan has no more records than the holders can take");
-            takers.extend((capacity > 1).then(|| (number, capacity - 1)));
+            free.extend((capacity > 1).then(|| (number, capacity - 1)));
             self.give(*offset, number, context);
         }
-        !takers.is_empty() && (plan.is_unfinished || plan.has_other_effects())
+        !free.is_empty() && (plan.is_unfinished || plan.has_other_effects())
     }
 
     pub(super) fn note_skip(&mut self, first: u64, last: u64) {

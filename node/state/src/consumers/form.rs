@@ -9,7 +9,7 @@
 //! rest    = { place · failure · delivery · holder · losses · key option · error option · copy option } for each pending
 //!         · count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
-//!         · wake_ms option · has_capacity + is_resting · count · { skip (3) }* · events · resets · count · { kept offset }*
+//!         · wake_ms option · has_capacity + is_idle · count · { skip (3) }* · events · resets · count · { kept offset }*
 //!         · history
 //! ```
 
@@ -225,7 +225,7 @@ impl Consumer {
         put_varints(
             out,
             &[
-                u64::from(self.has_capacity) + u64::from(self.is_resting),
+                u64::from(self.has_capacity) + u64::from(self.is_idle),
                 self.skips.len() as u64,
             ],
         );
@@ -242,7 +242,7 @@ impl Consumer {
 
     fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         self.has_receipts = true;
-        self.refile();
+        self.reindex();
         for offset in self.pending.keys().copied().collect::<Vec<_>>() {
             let base = self.take(offset).unwrap_or_default();
             let pending = Pending {
@@ -282,7 +282,7 @@ impl Consumer {
         }
         self.wake_ms = reader.option("wake time")?;
         let waiting = reader.varint("hunger")?;
-        (self.has_capacity, self.is_resting) = (waiting > 0, waiting > 1);
+        (self.has_capacity, self.is_idle) = (waiting > 0, waiting > 1);
         self.skips = reader.list("skips", read_numbers)?.into();
         self.events = Events::read(reader)?;
         self.resets = reader.varint("resets")?;
@@ -319,7 +319,7 @@ fn put_holder(out: &mut BytesMut, holder: &Holder) {
             holder.remaining,
             holder.received,
             holder.skips_before,
-            holder.lapsed,
+            holder.last_timed_out,
         ],
     );
     put_optional_text(out, holder.node.as_deref());
@@ -340,7 +340,7 @@ fn read_holder(reader: &mut Reader) -> Result<Holder, DecodeError> {
         remaining,
         received,
         skips_before,
-        lapsed,
+        last_timed_out,
     ] = read_numbers(reader)?;
     let read_held = |reader: &mut Reader| {
         let [delivery, offset, due_ms, log_index] = read_numbers(reader)?;
@@ -360,7 +360,7 @@ fn read_holder(reader: &mut Reader) -> Result<Holder, DecodeError> {
         remaining,
         received,
         skips_before,
-        lapsed,
+        last_timed_out,
         node: reader.optional_text("member node")?.map(Into::into),
         address: reader.optional_text("member address")?.map(Into::into),
         extends: reader.flag("member extends")?,

@@ -54,19 +54,19 @@ pub(super) struct Step {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct History {
     plain: VecDeque<Step>,
-    troubled: VecDeque<Step>,
+    failed: VecDeque<Step>,
     forgotten_until_ms: Option<u64>,
 }
 
 impl History {
     pub(super) fn len(&self) -> usize {
-        self.plain.len() + self.troubled.len()
+        self.plain.len() + self.failed.len()
     }
 
     /// Forgets the oldest steps. The cluster has this number of `consumers`.
     pub(super) fn trim(&mut self, consumers: usize) {
         let most = (ALL_STEPS / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
-        for steps in [&mut self.plain, &mut self.troubled] {
+        for steps in [&mut self.plain, &mut self.failed] {
             if steps.len() > most {
                 let newest_ms = steps.drain(..steps.len() - most).map(|step| step.at_ms).max();
                 self.forgotten_until_ms = self.forgotten_until_ms.max(newest_ms);
@@ -81,7 +81,7 @@ impl History {
         } else {
             0
         };
-        for steps in [&self.plain, &self.troubled].map(|steps| steps.iter().skip(left_out)) {
+        for steps in [&self.plain, &self.failed].map(|steps| steps.iter().skip(left_out)) {
             put_varint(out, steps.len() as u64);
             for step in steps {
                 put_varints(
@@ -120,14 +120,14 @@ impl History {
         };
         Ok(Self {
             plain: reader.list("steps", step)?.into(),
-            troubled: reader.list("steps", step)?.into(),
+            failed: reader.list("steps", step)?.into(),
             forgotten_until_ms: reader.option("end of the history")?,
         })
     }
 
     /// Returns the steps from the entry `first_index` on. Earlier ones may concern a former topic of the same name.
     fn since(&self, first_index: u64) -> impl Iterator<Item = &Step> {
-        self.troubled
+        self.failed
             .iter()
             .chain(&self.plain)
             .filter(move |step| step.log_index >= first_index)
@@ -146,19 +146,19 @@ impl Consumer {
             Kind::Delivered | Kind::Acknowledged | Kind::Unsent => {
                 attempt == 1 && pending.is_none_or(|pending| pending.copy.is_none())
             }
-            Kind::Produced => history.troubled.back().is_none_or(|last| last.offset != offset),
+            Kind::Produced => history.failed.back().is_none_or(|last| last.offset != offset),
             _ => false,
         };
         if !is_plain && attempt == 1 {
             let delivery = history.plain.iter().rposition(|step| step.offset == offset);
             history
-                .troubled
+                .failed
                 .extend(delivery.and_then(|at| history.plain.remove(at)));
         }
         let steps = if is_plain {
             &mut history.plain
         } else {
-            &mut history.troubled
+            &mut history.failed
         };
         Some(steps.push_back_mut(Step {
             log_index: context.log_index,
@@ -184,7 +184,7 @@ impl Consumer {
             (step.offset, step.log_index) == (offset, context.log_index)
                 && matches!(step.kind, Kind::Nacked | Kind::Rejected)
         };
-        if let Some(step) = self.history.troubled.back_mut().filter(is_it) {
+        if let Some(step) = self.history.failed.back_mut().filter(is_it) {
             let cut = if error.len() > MAX_ERROR_BYTES { "…" } else { "" };
             step.text = Some(
                 [&error[..error.floor_char_boundary(MAX_ERROR_BYTES)], cut]

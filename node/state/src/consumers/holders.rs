@@ -14,7 +14,7 @@ use wiber_protocol::work_op::Joiner;
 use crate::{
     Invariant,
     mutant::{self, Mutant},
-    sorted::refile,
+    sorted::reindex,
 };
 
 /// Maximum number of members of a group.
@@ -39,7 +39,7 @@ pub struct Holder {
     /// When a record first timed out since the holder's last answer.
     pub(super) silent_since_ms: Option<u64>,
     /// The number of its last delivery that has timed out.
-    pub(super) lapsed: u64,
+    pub(super) last_timed_out: u64,
     /// The number of the group's last skip before the holder joined.
     pub skips_before: u64,
     /// The records, by the number of their delivery.
@@ -183,7 +183,7 @@ impl Holders {
         let new = holder
             .next_deadline()
             .filter(|_| !mutant::breaks(Invariant::Holders));
-        refile(&mut self.deadlines, &number, old, new);
+        reindex(&mut self.deadlines, &number, old, new);
     }
 
     /// Takes a record from its holder, and returns its own deadline. The next record inherits that.
@@ -206,7 +206,7 @@ impl Holders {
     }
 
     /// Notes an answer to a delivery: its deadline and all later ones of the holder end at `due_ms` at the earliest.
-    pub(super) fn heard(&mut self, number: u64, delivery: u64, due_ms: u64) {
+    pub(super) fn note_answer(&mut self, number: u64, delivery: u64, due_ms: u64) {
         self.edit(number, |holder| {
             holder.silent_since_ms = None;
             if let Some((_, held)) = holder.held.range_mut(delivery..).next() {

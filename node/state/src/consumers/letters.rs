@@ -127,7 +127,10 @@ impl Marks {
 impl Consumer {
     /// Returns the records whose dead letters are due.
     pub fn due_letters(&self, now_ms: u64) -> impl Iterator<Item = DueLetter> {
-        let due = self.dying.iter().take_while(move |(due_ms, _)| *due_ms <= now_ms);
+        let due = self
+            .out_of_attempts
+            .iter()
+            .take_while(move |(due_ms, _)| *due_ms <= now_ms);
         due.map(|&(_, offset)| {
             let pending = &self.pending[&offset];
             DueLetter {
@@ -143,8 +146,9 @@ impl Consumer {
 
     pub fn needs_dead_letter(&self, offset: u64, now_ms: u64) -> bool {
         let pending = self.pending.get(&offset);
-        pending
-            .is_some_and(|pending| pending.due_ms <= now_ms && self.dying.contains(&(pending.due_ms, offset)))
+        pending.is_some_and(|pending| {
+            pending.due_ms <= now_ms && self.out_of_attempts.contains(&(pending.due_ms, offset))
+        })
     }
 
     /// Returns the first offset of the topic `dead` from `offset` on that was neither redriven nor dropped.
@@ -246,7 +250,7 @@ impl Consumer {
                 if !is_parked && self.pending_count() >= self.definition.max_pending {
                     return WorkOutcome::Full(count);
                 }
-                self.revive(offset, copy, source);
+                self.requeue(offset, copy, source);
             }
             self.remember(
                 if redrives { Step::Redriven } else { Step::Dropped },
@@ -268,7 +272,7 @@ impl Consumer {
     }
 
     /// Makes a record pending from attempt 1.
-    pub(super) fn revive(&mut self, offset: u64, copy: Option<u64>, source: Source<'_>) {
+    pub(super) fn requeue(&mut self, offset: u64, copy: Option<u64>, source: Source<'_>) {
         let key = self.take(offset).and_then(|parked| parked.key);
         self.put(
             offset,
@@ -290,7 +294,7 @@ impl Consumers {
     /// its own keeps these.
     /// Retention has reached the entry `expired`.
     pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
-        for name in std::mem::take(&mut self.summary.repinned) {
+        for name in std::mem::take(&mut self.summary.changed_pins) {
             let mut pinned = TopicPolicy::DEFAULT;
             PINNED.clone_into(&mut pinned.description);
             let Some(topic) = topics.existing(&name) else {

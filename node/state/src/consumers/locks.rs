@@ -198,12 +198,12 @@ impl Consumer {
             Some(next) => self.change(next, |pending| {
                 (pending.place, pending.due_ms) = (Place::Waiting, 0);
             }),
-            None => self.reconsider(key, source),
+            None => self.release_key(key, source),
         }
     }
 
     /// Makes a key without a pending record ready, or forgets it if none of its records was passed.
-    pub(super) fn reconsider(&mut self, key: &Arc<str>, source: Source<'_>) {
+    pub(super) fn release_key(&mut self, key: &Arc<str>, source: Source<'_>) {
         if let Some(from) = self
             .take_lock(key, source)
             .filter(|lock| lock.has_passed)

@@ -76,7 +76,7 @@ impl Consumer {
         let last = self
             .by_due
             .last()
-            .max(self.dying.last())
+            .max(self.out_of_attempts.last())
             .filter(|_| self.has_receipts && !self.definition.is_push);
         Some(
             last.map_or(0, |(due_ms, _)| *due_ms)
@@ -224,7 +224,7 @@ impl Consumer {
     /// Returns when the last attempt of a message ends that gets no dead letter.
     pub(super) fn give_up_ms(&self) -> Option<u64> {
         let first = self
-            .dying
+            .out_of_attempts
             .first()
             .filter(|_| self.kind == Kind::Nats && !self.definition.rules.has_dead_letters);
         first.map(|(due_ms, _)| *due_ms)

@@ -188,7 +188,7 @@ impl Consumer {
             self.finish(*offset, source);
         }
         for key in &plan.emptied {
-            self.reconsider(key, source);
+            self.release_key(key, source);
         }
         exhausted
     }

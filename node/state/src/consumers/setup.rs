@@ -95,7 +95,7 @@ impl Consumer {
     /// Gives a NATS consumer the state of log format 3. The number of a delivery is known only for a first attempt.
     pub(crate) fn start_receipts(&mut self) {
         self.has_receipts = true;
-        self.refile();
+        self.reindex();
         for pending in self.pending.values_mut().filter(|pending| pending.attempts == 1) {
             pending.delivery = pending.sequence;
         }
@@ -127,7 +127,7 @@ impl Consumer {
         }
         (self.next, self.delivered.1, self.locks) = (next, next - 1, Locks::default());
         for (offset, copy) in redriven {
-            self.revive(offset, Some(copy), source);
+            self.requeue(offset, Some(copy), source);
         }
     }
 }

@@ -63,7 +63,7 @@ impl LeaderTasks {
     pub(crate) fn new(by_name: Journaled<LeaderTaskName, LeaderTask>) -> Self {
         let mut leader_tasks = Self::default();
         for (name, task) in by_name.iter() {
-            leader_tasks.file(name, task);
+            leader_tasks.index(name, task);
         }
         Self {
             by_name,
@@ -76,7 +76,7 @@ impl LeaderTasks {
         self.by_due.values().map(|name| (name, &self.by_name[name]))
     }
 
-    fn file(&mut self, name: &LeaderTaskName, task: &LeaderTask) {
+    fn index(&mut self, name: &LeaderTaskName, task: &LeaderTask) {
         self.by_due.insert((task.due_us(), task.serial), name.clone());
         self.advisories += usize::from(name.1 == LeaderTaskKind::Advisory);
         self.encoded_bytes += form::encoded_bytes(name, task);
@@ -130,7 +130,7 @@ impl Streams {
         };
         let (name, task) = ((stream.clone(), kind, number), LeaderTask { serial, action });
         self.tasks.remove(&name);
-        self.tasks.file(&name, &task);
+        self.tasks.index(&name, &task);
         self.tasks.by_name.insert(name, task);
     }
 
@@ -148,7 +148,7 @@ impl Streams {
     }
 
     /// Ends the task that `record` names, if it names one. Returns false if that task has ended before.
-    pub(crate) fn fulfil(&mut self, record: &Record, topics: &Topics) -> bool {
+    pub(crate) fn complete_task(&mut self, record: &Record, topics: &Topics) -> bool {
         let Some((named, next_us)) = record
             .extras()
             .timing()

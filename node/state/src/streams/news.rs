@@ -43,7 +43,7 @@ impl Advisory {
 
 impl Streams {
     /// Reports an event, from log format 3 on. If a stream has its subject, the leader must also store it there.
-    pub(crate) fn advise(&mut self, kind: AdvisoryKind, consumer: &Key, grant: Grant, reason: &str) {
+    pub(crate) fn add_advisory(&mut self, kind: AdvisoryKind, consumer: &Key, grant: Grant, reason: &str) {
         if consumer.kind != Kind::Nats {
             return;
         }
@@ -65,7 +65,7 @@ impl Streams {
     }
 
     /// Reports a record that is about to be stored, if its stream republishes.
-    pub(crate) fn announce(&mut self, record: &Record, topics: &Topics) {
+    pub(crate) fn republish(&mut self, record: &Record, topics: &Topics) {
         if self
             .get(&record.topic)
             .is_some_and(|stream| stream.definition.rules.republishes)

@@ -168,7 +168,7 @@ mod tests {
         (0..2).for_each(|_| restored.read_changes(&mut reader).unwrap());
         assert!(restored.starting_at(0).eq(table.starting_at(0)));
         assert_eq!(
-            restored.first_mortal().map(|row| (row.offset, row.clock_ms)),
+            restored.first_expiring().map(|row| (row.offset, row.clock_ms)),
             Some((2, 5))
         );
     }

@@ -15,7 +15,7 @@ const TOMBSTONE_TTL_MS: u64 = 24 * 60 * 60 * 1000;
 /// A publish or a new setting deletes at most this many records or spans. The topic is then overdue
 /// ([`Topic::due_ms`]), so the rest is spread over the next log entries and does not stop the node.
 const STEPS_AT_ONCE: u64 = 256;
-const HURRIED_STEPS: u64 = 2;
+const FEWEST_STEPS: u64 = 2;
 
 /// When and how a record is added.
 #[derive(Clone, Copy, Debug)]
@@ -30,7 +30,7 @@ pub(crate) struct Arrival {
     /// Whether that may be corrected later.
     pub is_unsure: bool,
     /// Whether the entry has deleted so much that a record should displace only a few.
-    pub is_hurried: bool,
+    pub is_out_of_work: bool,
     /// Whether the caller deletes the older records of a tombstone's key.
     pub sweeps_key: bool,
     /// See [`Row::is_light`].
@@ -64,7 +64,9 @@ impl Topic {
         let steps = match arrival {
             // The sweep makes room.
             Arrival { sweeps_key: true, .. } => 0,
-            Arrival { is_hurried: true, .. } => HURRIED_STEPS,
+            Arrival {
+                is_out_of_work: true, ..
+            } => FEWEST_STEPS,
             _ => STEPS_AT_ONCE,
         };
         self.repeat(steps, Self::discard_oldest);
@@ -324,7 +326,7 @@ impl Topic {
     }
 
     /// Makes a deleted topic exist again. Its offsets continue.
-    pub(crate) fn revive(&mut self) {
+    pub(crate) fn undelete(&mut self) {
         if let Some(rare) = &mut self.rare {
             rare.deleted_ms = None;
         }

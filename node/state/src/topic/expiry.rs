@@ -62,7 +62,7 @@ impl Topic {
     fn too_old_ms(&self) -> Option<u64> {
         let max_age_ms = self.bounds().max_age_ms?;
         let stored_ms = match self.behind_lasting() {
-            Some(table) => table.first_mortal()?.clock_ms,
+            Some(table) => table.first_expiring()?.clock_ms,
             None => self.oldest()?.clock_ms,
         };
         Some(stored_ms.saturating_add(max_age_ms))
@@ -96,7 +96,7 @@ impl Topic {
 
     fn expire_oldest(&mut self) -> Option<Arc<str>> {
         if let Some(table) = self.behind_lasting() {
-            let (offset, marked) = table.first_mortal().map(|row| (row.offset, to_mark(row)))?;
+            let (offset, marked) = table.first_expiring().map(|row| (row.offset, to_mark(row)))?;
             return self.table_mut()?.remove(offset).and(marked);
         }
         let oldest = self.oldest()?;

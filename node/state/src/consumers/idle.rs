@@ -1,4 +1,4 @@
-//! A group with a filter *rests* when its members wait and it has nothing to do. Only a matching record or a change of the
+//! A group with a filter is *idle* when its members wait and it has nothing to do. Only a matching record or a change of the
 //! group ends that, so other records cost it nothing. Meanwhile its search counts as being at the end of the topic.
 
 use std::{
@@ -13,16 +13,16 @@ use wiber_protocol::{
 
 use super::{Consumer, Consumers, Env, Key, Source};
 
-/// The resting groups of each topic, by filter.
+/// The idle groups of each topic, by filter.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Resting(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
+pub(super) struct IdleGroups(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
 
-impl Resting {
-    pub(super) fn set(&mut self, key: &Key, filters: &[Pattern], is_resting: bool) {
+impl IdleGroups {
+    pub(super) fn set(&mut self, key: &Key, filters: &[Pattern], is_idle: bool) {
         let of_topic = self.0.entry(key.topic.clone()).or_default();
         for filter in filters {
             of_topic.change(filter, |keys| {
-                if is_resting {
+                if is_idle {
                     keys.insert(key.clone());
                 } else {
                     keys.remove(key);
@@ -44,8 +44,8 @@ impl Resting {
 }
 
 impl Consumer {
-    pub(super) fn rest_if_idle(&mut self, source: Source<'_>) {
-        self.is_resting = self.has_capacity
+    pub(super) fn note_if_idle(&mut self, source: Source<'_>) {
+        self.is_idle = self.has_capacity
             && !self.definition.filters.is_empty()
             && self.pending.is_empty()
             && self.locks.is_empty()
@@ -55,28 +55,23 @@ impl Consumer {
 
     /// Returns the offset at which the search for new records stands.
     pub(crate) fn position(&self, source: Source<'_>) -> u64 {
-        if self.is_resting {
+        if self.is_idle {
             source.topic.high_watermark + 1
         } else {
             self.next
         }
     }
 
-    pub(super) fn end_rest(&mut self, source: Source<'_>) {
-        (self.next, self.is_resting) = (self.position(source), false);
+    pub(super) fn end_idling(&mut self, source: Source<'_>) {
+        (self.next, self.is_idle) = (self.position(source), false);
     }
 }
 
 impl Consumers {
-    /// Ends the rest of the groups that want a record. Call it before the record is stored.
-    pub(crate) fn wake_resting_groups(&mut self, record: &Record, env: Env<'_>) {
-        if let Some((resting, key)) = self
-            .resting
-            .0
-            .get(&record.topic)
-            .zip(record.extras().key.as_ref())
-        {
-            for group in resting.matching(key).flatten().cloned().collect::<Vec<_>>() {
+    /// Wakes the idle groups that want a record. Call it before the record is stored.
+    pub(crate) fn wake_idle_groups(&mut self, record: &Record, env: Env<'_>) {
+        if let Some((idle, key)) = self.idle.0.get(&record.topic).zip(record.extras().key.as_ref()) {
+            for group in idle.matching(key).flatten().cloned().collect::<Vec<_>>() {
                 self.edit(&group, env, |_, _| ());
             }
         }
