@@ -15,12 +15,13 @@ pub(crate) mod prospect;
 pub(crate) mod pulls;
 mod receipts;
 pub(crate) mod redrive;
+pub(crate) mod refusal;
 pub(crate) mod summaries;
 pub(crate) mod watch;
 
 pub use self::{
-    jobs::Job,
-    members::{Feed, Membership, MembershipEnd, News, Sending},
+    jobs::{Job, OnSend},
+    members::{Feed, Membership, MembershipEnd, News},
     pulls::Pulled,
     receipts::{ReceiptText, Receipts},
 };

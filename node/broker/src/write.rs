@@ -304,6 +304,13 @@ impl Publisher {
         }
     }
 
+    /// Commits records of the leader of `term` itself, and waits for the result.
+    pub(crate) async fn commit(&self, term: u64, records: Vec<Record>) -> PublishResult {
+        let (submission, result) = Submission::new(term, records);
+        self.lead(submission).await;
+        result.await.unwrap_or(PublishResult::Unknown)
+    }
+
     /// Queues a submission on a follower, which forwards it to the leader. Waits while the queue is full. Submissions
     /// from one task keep their order.
     pub(crate) async fn forward(&self, forward: Forward) {

@@ -10,7 +10,6 @@ use tokio::time::{Instant, sleep};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{GroupLine, SubscribeStart},
-    membership::Member,
     pattern::Pattern,
     record::Record,
     rpc::PublishOutcome,
@@ -21,10 +20,10 @@ use wiber_state::{Key, Kind, State};
 
 pub use self::joining::{Joined, Joining};
 use super::{Broker, Route, Write};
+pub use crate::delivery::refusal::GroupRefusal;
 use crate::{
-    read::{ReadIndexError, fetch::FetchError, own_writes::OwnWrites, start::StartError},
+    read::{own_writes::OwnWrites, start::StartError},
     replica::{Replica, leader::Leader},
-    write::PublishResult,
 };
 
 /// Maximum number of posted changes in one commit, and the pause after a failed one.
@@ -34,42 +33,6 @@ const POST_PAUSE: Duration = Duration::from_millis(50);
 /// The consumer groups of a [`Broker`].
 #[derive(Clone, Copy)]
 pub struct Groups<'a>(pub(super) &'a Broker);
-
-/// Why a request about a group failed.
-pub enum GroupRefusal {
-    /// The client should turn to the leader, which has this address.
-    Elsewhere(Member),
-    NotLeader,
-    NoRoom,
-    /// The request may still take effect.
-    Unknown,
-    Unconfirmed(ReadIndexError),
-    Start(StartError),
-    /// Applying the request has refused it.
-    Refused(PublishOutcome),
-    /// This offset of the dead-letter topic has no dead letter of the group.
-    NoDeadLetter(u64),
-    /// The topic has begun at offset 1 again since the dead letter at this offset was written.
-    OutdatedLetter(u64),
-}
-
-impl From<ReadIndexError> for GroupRefusal {
-    fn from(error: ReadIndexError) -> Self {
-        Self::Unconfirmed(error)
-    }
-}
-
-impl From<StartError> for GroupRefusal {
-    fn from(error: StartError) -> Self {
-        Self::Start(error)
-    }
-}
-
-impl From<FetchError> for GroupRefusal {
-    fn from(error: FetchError) -> Self {
-        Self::Start(error.into())
-    }
-}
 
 fn exists(state: &State, key: &Key) -> bool {
     state.consumers.get(key).is_some()
@@ -187,23 +150,11 @@ impl Groups<'_> {
         records: Vec<Record>,
         route: Route,
     ) -> Result<Vec<PublishOutcome>, GroupRefusal> {
-        let pending = self
-            .0
-            .submit(
-                Write {
-                    records,
-                    ..Write::default()
-                },
-                route,
-            )
-            .await;
-        match pending.result().await.0 {
-            PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => Ok(outcomes),
-            PublishResult::NotLeader => Err(GroupRefusal::NotLeader),
-            PublishResult::Unreachable(leader) => Err(GroupRefusal::Elsewhere(leader)),
-            PublishResult::NoRoom => Err(GroupRefusal::NoRoom),
-            PublishResult::Unknown => Err(GroupRefusal::Unknown),
-        }
+        let write = Write {
+            records,
+            ..Write::default()
+        };
+        GroupRefusal::unless_committed(self.0.submit(write, route).await.result().await.0)
     }
 
     /// Commits the changes that no client waits for, such as the leave of a member. Repeating one does no harm.

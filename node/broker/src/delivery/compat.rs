@@ -40,14 +40,13 @@ use wiber_protocol::group_report::GroupReport;
 use wiber_state::{MAX_MEMBERS, dead_letter_topic};
 
 use self::{report::IdleHistories, task::Task, unsent::Unsent};
-use super::MembershipEnd;
+use super::{MembershipEnd, OnSend, refusal::GroupRefusal};
 use crate::{replica::Replica, write::Stamper};
 
 pub(crate) use self::{coordinator::MemberId, opening::open};
 pub use self::{
     coordinator::{DeliveredRecord, MemberLimits},
     opening::NewGroup,
-    unsent::Receipt,
 };
 
 /// Maximum number of requests in a coordinator's queue. If the queue is full, the connection with the next request
@@ -65,18 +64,6 @@ pub struct Assignment {
     pub skipped: Option<(u64, u64)>,
     /// The records that the member holds from now on, in order of their offsets.
     pub delivered: Vec<DeliveredRecord>,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum JoinError {
-    /// The group has the maximum number of members.
-    Full,
-    NotLeader,
-    TooManyGroups,
-    /// The disk is full, so the group was not created.
-    NoRoom,
-    /// The group may still be created.
-    Unknown,
 }
 
 /// The data that a member and its coordinator share.
@@ -112,12 +99,10 @@ impl MemberHandle {
         }
     }
 
-    /// Returns the receipt that must be confirmed when these assigned records are sent to the client.
-    pub fn receipt(&self, records: &[DeliveredRecord]) -> Receipt {
-        Receipt {
-            unsent: self.unsent.clone(),
-            records: records.to_vec(),
-        }
+    /// Returns what must run when these assigned records are sent to the client.
+    pub fn on_send(&self, records: Vec<DeliveredRecord>) -> OnSend {
+        let unsent = self.unsent.clone();
+        Box::new(move || records.into_iter().for_each(|record| unsent.remove(record)))
     }
 
     /// Gives back an assigned record that was deleted before it could be sent.
@@ -167,7 +152,7 @@ enum Request {
     Join {
         capacity: MemberLimits,
         member: MemberChannel,
-        reply: oneshot::Sender<Result<(MemberId, Unsent), JoinError>>,
+        reply: oneshot::Sender<Result<(MemberId, Unsent), GroupRefusal>>,
     },
     Deleted {
         member: MemberId,
@@ -269,7 +254,7 @@ impl Coordinators {
         (topic, group): (&str, &str),
         capacity: MemberLimits,
         address: Option<SocketAddr>,
-    ) -> Result<(Membership, MemberHandle), JoinError> {
+    ) -> Result<(Membership, MemberHandle), GroupRefusal> {
         let key: Key = (topic.into(), group.into());
         for _ in 0..JOIN_ATTEMPTS {
             let running = self.running(replica, stamper, term, &key);
@@ -309,7 +294,7 @@ impl Coordinators {
             };
             return Ok((membership, handle));
         }
-        Err(JoinError::NotLeader)
+        Err(GroupRefusal::NotLeader)
     }
 
     /// Returns the channels of the group's coordinator in `term`. Starts a coordinator if there is none.

@@ -10,7 +10,7 @@ use super::letter::dead_letter;
 use crate::{
     read::fetch::FetchError,
     replica::{Replica, leader::Leader},
-    write::{PublishResult, Stamper, Submission},
+    write::{PublishResult, Stamper},
 };
 
 /// One commit has at most this many dead letters, and takes no further one once their bodies have this size.
@@ -96,9 +96,7 @@ async fn write_dead_letters(
     if records.is_empty() {
         return failed;
     }
-    let (submission, result) = Submission::new(term, records);
-    replica.publisher.lead(submission).await;
-    let Ok(PublishResult::Committed(outcomes)) = result.await else {
+    let PublishResult::Committed(outcomes) = replica.publisher.commit(term, records).await else {
         return [failed, keys].concat();
     };
     for (key, outcome) in keys.into_iter().zip(outcomes) {

@@ -11,6 +11,9 @@ use wiber_state::{Committed, Consumer, Grant, Key, State};
 use super::{ReceiptText, Receipts};
 use crate::{read::fetch::FetchError, replica::Replica};
 
+/// Must run when a page of jobs goes to the client. From then on, their delivery attempts are spent.
+pub type OnSend = Box<dyn FnOnce() + Send + Sync>;
+
 /// A delivered record.
 pub struct Job {
     pub committed: Committed,

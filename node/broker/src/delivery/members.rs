@@ -14,7 +14,7 @@ use rand::RngExt as _;
 use wiber_protocol::work_op::{Parting, Receipt, Verdict, WorkAction};
 use wiber_state::{Consumer, Grant, Key};
 
-use super::{Job, jobs::JobReader, load::PAGE_RECORDS};
+use super::{Job, OnSend, jobs::JobReader, load::PAGE_RECORDS};
 use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
@@ -62,19 +62,6 @@ pub enum News {
     Skipped(u64, u64),
     /// [`Feed::read`] has records.
     Jobs,
-}
-
-/// Travels with a page of records to the member's connection.
-pub struct Sending {
-    local: Arc<LocalMember>,
-    last: u64,
-}
-
-impl Sending {
-    /// Notes that the records are being sent. From now on, their attempts are spent.
-    pub fn confirm(&self) {
-        self.local.sent.fetch_max(self.last, Relaxed);
-    }
 }
 
 impl Membership {
@@ -192,12 +179,18 @@ impl Feed {
         }
     }
 
-    /// Reads the next records, up to about `max_bytes`. There may be none.
-    pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, Sending), FetchError> {
+    /// Reads the next records, up to about `max_bytes`. There may be none. A failure other than
+    /// [`FetchError::Incomplete`] ends the membership as a fault of this node, for which no job is to blame.
+    pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
         let looked = self.look(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();
         let mut unread = &grants[..];
-        let mut jobs = self.reader.read(&mut unread, ack_timeout_ms, max_bytes).await?;
+        let read = self.reader.read(&mut unread, ack_timeout_ms, max_bytes).await;
+        let mut jobs = read.inspect_err(|error| {
+            if !matches!(error, FetchError::Incomplete) {
+                self.local.is_dismissed.store(true, Relaxed);
+            }
+        })?;
         self.read = grants[..grants.len() - unread.len()]
             .last()
             .map_or(self.read, |grant| grant.sequence);
@@ -208,18 +201,8 @@ impl Feed {
             let Receipt { offset, delivery, .. } = job.receipt.receipt;
             group.is_some_and(|group| group.held_by(self.token, offset) == Some(delivery))
         });
-        Ok((
-            jobs,
-            Sending {
-                local: self.local.clone(),
-                last: self.read,
-            },
-        ))
-    }
-
-    /// Ends the membership because of a fault of this node, for which no job is to blame.
-    pub fn dismiss(&self) {
-        self.local.is_dismissed.store(true, Relaxed);
+        let (local, last) = (self.local.clone(), self.read);
+        Ok((jobs, Box::new(move || _ = local.sent.fetch_max(last, Relaxed))))
     }
 
     /// Looks at the group, and at the member's next unread deliveries.

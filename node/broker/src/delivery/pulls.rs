@@ -10,10 +10,13 @@ use std::{
 use parking_lot::Mutex;
 use rand::RngExt as _;
 use tokio::{sync::Semaphore, time::timeout};
-use wiber_protocol::work_op::{Parting, WorkAction};
+use wiber_protocol::{
+    rpc::PublishOutcome,
+    work_op::{Parting, WorkAction},
+};
 use wiber_state::{Key, Wanted};
 
-use super::{Job, jobs::JobReader, prospect::Prospect};
+use super::{Job, jobs::JobReader, prospect::Prospect, refusal::GroupRefusal};
 use crate::{platform::runtime, read::fetch::FetchError, replica::Replica};
 
 /// So many waiting pulls of a group watch its state. The others wait for their turn, so that one new record does not make
@@ -58,7 +61,7 @@ impl Pulled {
             replica: replica.clone(),
             key: key.clone(),
             token: runtime::rng().random(),
-            may_hold: false,
+            may_hold: true,
             jobs: Vec::new(),
         }
     }
@@ -118,35 +121,23 @@ impl Drop for Pulled {
     }
 }
 
-/// What this node's state has for a pull.
-pub(crate) enum PullProspect {
-    NoSuchGroup,
-    /// A commit would deliver, or would bring the search further.
-    Worthwhile,
-    Nothing(Box<Prospect>),
-}
-
 impl Replica {
-    pub(crate) fn pull_prospect(&self, key: &Key) -> PullProspect {
+    /// Returns what a pull must wait for, or `None` if a commit would deliver or would bring the search further.
+    pub(crate) fn pull_obstacle(&self, key: &Key) -> Result<Option<Prospect>, GroupRefusal> {
         let state = self.state.read();
         let Some(group) = state.consumers.get(key) else {
             // The request switches the log format, which converts the group.
-            let is_old = state.groups.get(&key.topic, &key.name).is_some();
-            return if is_old {
-                PullProspect::Worthwhile
-            } else {
-                PullProspect::NoSuchGroup
-            };
+            let old = state.groups.get(&key.topic, &key.name);
+            return old
+                .map(|_| None)
+                .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
         };
         let prospect = Prospect::of(self, &state, key, group, Wanted::records(1, 0));
-        if prospect.has_work()
+        let is_worthwhile = prospect.has_work()
             || prospect.plan.is_unfinished
             || group.has_overdue(prospect.now_ms)
             || group.overlooks_pulls(prospect.now_ms)
-            || prospect.plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH
-        {
-            return PullProspect::Worthwhile;
-        }
-        PullProspect::Nothing(prospect.into())
+            || prospect.plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH;
+        Ok((!is_worthwhile).then_some(prospect))
     }
 }

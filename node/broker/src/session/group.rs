@@ -11,8 +11,9 @@ use wiber_protocol::{
 };
 use wiber_state::Key;
 
-pub use self::feed::{FeedError, MemberFeed, MemberNews, OnSend};
+pub use self::feed::{FeedError, MemberFeed, MemberNews};
 use super::{AccessError, Session};
+pub use crate::delivery::OnSend;
 use crate::{
     broker::{GroupRefusal, Joined, Joining},
     delivery::{self, Job, Pulled},

@@ -20,7 +20,7 @@ use crate::{
     observe::counters::{Counters, count_many},
     platform::pauses::share_thread,
     replica::{Replica, leader::Leader},
-    write::{PublishResult, Stamper, Submission},
+    write::Stamper,
 };
 
 /// One commit fulfils at most this many tasks, and takes no further one once their messages have this size.
@@ -119,9 +119,7 @@ impl Scheduler {
             sleep(PERIOD).await;
             return result;
         }
-        let (submission, committed) = Submission::new(term, records);
-        replica.publisher.lead(submission).await;
-        let outcomes = ApiError::unless_committed(committed.await.unwrap_or(PublishResult::Unknown))?;
+        let outcomes = ApiError::unless_committed(replica.publisher.commit(term, records).await)?;
         if !rollups.is_empty() {
             replica.await_rollups(&rollups).await;
         }

@@ -18,7 +18,7 @@ use wiber_protocol::{record::Record, stream_op::DeliveryRequest};
 use wiber_state::{Grant, Selector, Wanted};
 
 use super::{
-    Demand, NatsConsumer, Wants,
+    Demand, Ending, NatsConsumer, Wants,
     grants::{DeliveryError, Grants, LEADER_TIMEOUT},
     pace::Pace,
 };
@@ -115,7 +115,7 @@ impl NatsConsumer {
                 return;
             }
             if !self.is_local {
-                self.receivers.fail();
+                self.receivers.end(Ending::Failure);
             }
             if error != last_error {
                 let (stream, name) = self.names();

@@ -54,9 +54,6 @@ pub trait Receivers: Any + Send + Sync {
     /// than the pull, which holds for the first `current_for`. Returns false if a pull must wait for such a state.
     fn end_empty(&self, added: u64, current_for: u64) -> bool;
 
-    /// Tells the pulls that do not wait that this node cannot deliver.
-    fn fail(&self);
-
     /// Notifies [`NatsConsumer::demand_signal`] whenever the pull with this number may have lost its client. `None` ends that.
     fn watch(&self, consumer: &NatsConsumer, serial: Option<u64>);
 
@@ -66,11 +63,16 @@ pub trait Receivers: Any + Send + Sync {
     /// Forgets the pulls whose clients have left. Returns whether any pull was waiting before.
     fn forget_abandoned(&self) -> bool;
 
-    /// Ends all pulls because the consumer is deleted.
-    fn close(&self);
+    fn end(&self, reason: Ending);
+}
 
-    /// Ends all pulls because the node stops.
-    fn shut_down(&self);
+/// Why pulls end.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub enum Ending {
+    /// This node cannot deliver now. Only the pulls that do not wait end.
+    Failure,
+    Deletion,
+    Shutdown,
 }
 
 /// What the receivers of a consumer take now.

@@ -16,7 +16,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use super::{Broker, NatsPort, Receivers};
+use super::{Broker, Ending, NatsPort, Receivers};
 use crate::{jetstream::config::ConsumerConfig, replica::Replica};
 
 /// A NATS consumer on this node. A port gets it from [`crate::Session::consumer`].
@@ -161,7 +161,7 @@ impl NatsConsumer {
             all.remove(&self.key);
         }
         drop(all);
-        self.receivers.close();
+        self.receivers.end(Ending::Deletion);
     }
 
     pub fn change_local(&self, change: impl FnOnce(&mut Consumer)) {

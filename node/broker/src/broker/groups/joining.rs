@@ -6,7 +6,7 @@ use wiber_protocol::{
     line::SubscribeStart,
     rpc::PublishOutcome,
     work::GroupChanges,
-    work_op::{Joiner, WorkAction, WorkOutcome},
+    work_op::{Joiner, WorkAction},
 };
 use wiber_state::Key;
 
@@ -14,7 +14,7 @@ use super::{GroupRefusal, Groups, Route, effect, start_of_new};
 use crate::{
     delivery::{
         Feed, Membership,
-        compat::{self, JoinError, MemberHandle, MemberLimits, NewGroup},
+        compat::{self, MemberHandle, MemberLimits, NewGroup},
     },
     read::own_writes::OwnWrites,
     replica::{Replica, leader::Leader},
@@ -37,18 +37,6 @@ pub enum Joined {
     Member(Membership, Feed),
     /// The log has a format before 3.
     Coordinated(compat::Membership, MemberHandle),
-}
-
-impl From<JoinError> for GroupRefusal {
-    fn from(error: JoinError) -> Self {
-        match error {
-            JoinError::Full => Self::Refused(PublishOutcome::Work(WorkOutcome::TooManyMembers)),
-            JoinError::NotLeader => Self::NotLeader,
-            JoinError::TooManyGroups => Self::Refused(PublishOutcome::TooManyGroups),
-            JoinError::NoRoom => Self::NoRoom,
-            JoinError::Unknown => Self::Unknown,
-        }
-    }
 }
 
 impl Groups<'_> {

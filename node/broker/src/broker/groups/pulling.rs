@@ -3,15 +3,12 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
-use wiber_protocol::{
-    rpc::PublishOutcome,
-    work_op::{WorkAction, WorkOutcome},
-};
+use wiber_protocol::work_op::{WorkAction, WorkOutcome};
 use wiber_state::Key;
 
 use super::{GroupRefusal, Groups};
 use crate::{
-    delivery::{Pulled, prospect::Prospect, pulls::PullProspect},
+    delivery::{Pulled, prospect::Prospect},
     replica::Replica,
 };
 
@@ -30,7 +27,7 @@ impl Groups<'_> {
         give_up: impl Future<Output = ()>,
     ) -> Result<Option<Pulled>, GroupRefusal> {
         let mut give_up = pin!(give_up);
-        if !matches!(replica.pull_prospect(key), PullProspect::Worthwhile) {
+        if !matches!(replica.pull_obstacle(key), Ok(None)) {
             // An empty answer must not come from a node that is behind.
             replica.await_read_index().await?;
         }
@@ -67,22 +64,12 @@ impl Groups<'_> {
     ) -> Result<Result<Pulled, Prospect>, GroupRefusal> {
         let until = Instant::now() + SEARCH_TIME;
         while Instant::now() < until {
-            match replica.pull_prospect(key) {
-                PullProspect::NoSuchGroup => return Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup)),
-                PullProspect::Nothing(prospect) => return Ok(Err(*prospect)),
-                PullProspect::Worthwhile => {}
+            if let Some(prospect) = replica.pull_obstacle(key)? {
+                return Ok(Err(prospect));
             }
             let mut pulled = Pulled::new(replica, key);
-            pulled.may_hold = true;
-            let outcome = self
-                .change(
-                    key,
-                    WorkAction::Pull {
-                        token: pulled.token,
-                        max,
-                    },
-                )
-                .await;
+            let token = pulled.token;
+            let outcome = self.change(key, WorkAction::Pull { token, max }).await;
             pulled.may_hold = matches!(outcome, Ok(WorkOutcome::Done(1..)) | Err(GroupRefusal::Unknown));
             if outcome? != WorkOutcome::Done(0) && pulled.read().await? {
                 return Ok(Ok(pulled));

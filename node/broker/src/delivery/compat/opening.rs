@@ -5,15 +5,14 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp, GroupSettings},
-    record::Record,
     rpc::PublishOutcome,
 };
 
-use super::JoinError;
+use super::GroupRefusal;
 use crate::{
     replica::Replica,
     timings::COMMIT_TIMEOUT,
-    write::{PublishResult, Stamper, Submission},
+    write::{PublishResult, Stamper},
 };
 
 /// If other members change a group's settings at the same time, a member tries this many times to set its own. Then it
@@ -46,7 +45,7 @@ pub(crate) async fn open(
     (topic, group): (&str, &str),
     next_offset: u64,
     requested: NewGroup,
-) -> Result<(), JoinError> {
+) -> Result<(), GroupRefusal> {
     for _ in 0..MAX_CHANGES {
         let found = replica
             .state
@@ -69,22 +68,12 @@ pub(crate) async fn open(
             action,
         };
         let record = stamper.group_op(&stamper.moment(), Arc::from(topic), op);
-        let decided = timeout(COMMIT_TIMEOUT, decide(replica, term, record)).await;
-        if decided.unwrap_or(Err(JoinError::Unknown))? == PublishOutcome::TooManyGroups {
-            return Err(JoinError::TooManyGroups);
+        let result = timeout(COMMIT_TIMEOUT, replica.publisher.commit(term, vec![record])).await;
+        let outcomes = GroupRefusal::unless_committed(result.unwrap_or(PublishResult::Unknown))?;
+        if outcomes == [PublishOutcome::TooManyGroups] {
+            return Err(GroupRefusal::Refused(PublishOutcome::TooManyGroups));
         }
         // Another member may have changed or deleted the group, so check it again.
     }
     Ok(())
-}
-
-async fn decide(replica: &Replica, term: u64, record: Record) -> Result<PublishOutcome, JoinError> {
-    let (submission, result) = Submission::new(term, vec![record]);
-    replica.publisher.lead(submission).await;
-    match result.await {
-        Ok(PublishResult::Committed(outcomes)) => outcomes.first().copied().ok_or(JoinError::Unknown),
-        Ok(PublishResult::NotLeader) => Err(JoinError::NotLeader),
-        Ok(PublishResult::NoRoom) => Err(JoinError::NoRoom),
-        _ => Err(JoinError::Unknown),
-    }
 }

@@ -15,7 +15,7 @@ use super::{
 use crate::{
     delivery::letter::dead_letter,
     replica::Replica,
-    write::{PublishResult, Stamper, Submission},
+    write::{PublishResult, Stamper},
 };
 
 /// Once the dead letters of a submission have this total size in bytes, the remaining ones wait for a later plan.
@@ -92,9 +92,7 @@ impl Proposer {
         let result = if records.is_empty() || self.is_outdated(&self.replica.state.read()) {
             PublishResult::Committed(Vec::new())
         } else {
-            let (submission, result) = Submission::new(self.term, records);
-            self.replica.publisher.lead(submission).await;
-            result.await.unwrap_or(PublishResult::Unknown)
+            self.replica.publisher.commit(self.term, records).await
         };
         Proposed {
             plan,

@@ -20,11 +20,11 @@ use tokio::{
     sync::mpsc,
     time::{Instant, sleep, sleep_until},
 };
-use wiber_protocol::{group_report::GroupEventKind, rpc::PublishOutcome};
+use wiber_protocol::{group_report::GroupEventKind, rpc::PublishOutcome, work_op::WorkOutcome};
 
 use super::{
-    Assignment, Coordinators, JoinError, Key, MAX_MEMBERS, MemberChannel, MemberId, MembershipEnd, Request,
-    Running,
+    Assignment, Coordinators, GroupRefusal, Key, MAX_MEMBERS, MemberChannel, MemberId, MembershipEnd,
+    Request, Running,
     coordinator::{Coordinator, Plan},
     dead_letter_topic,
     proposal::{Proposed, Proposer, generation},
@@ -255,7 +255,8 @@ impl Task {
                 self.core.refund(member);
             }
             Request::Join { reply, .. } if self.members.len() >= MAX_MEMBERS => {
-                let _ = reply.send(Err(JoinError::Full));
+                let full = PublishOutcome::Work(WorkOutcome::TooManyMembers);
+                drop(reply.send(Err(GroupRefusal::Refused(full))));
             }
             Request::Join {
                 capacity,
@@ -275,7 +276,7 @@ impl Task {
                 self.had_members = true;
                 self.running.members.store(self.members.len(), Relaxed);
                 // If this answer cannot be sent, the member has already left. The next check then removes the member.
-                let _ = reply.send(Ok((id, self.core.history.unsent.clone())));
+                drop(reply.send(Ok((id, self.core.history.unsent.clone()))));
             }
             Request::Nack {
                 member,

@@ -36,18 +36,3 @@ impl Unsent {
         unsent.retain(|offset, delivery| group.deliveries(*offset) == *delivery);
     }
 }
-
-/// Travels with a page of records to the member's connection.
-pub struct Receipt {
-    pub(super) unsent: Unsent,
-    pub(super) records: Vec<DeliveredRecord>,
-}
-
-impl Receipt {
-    /// Notes that the records are being sent. From now on, their attempts are spent.
-    pub fn confirm(&self) {
-        for record in &self.records {
-            self.unsent.remove(*record);
-        }
-    }
-}

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::line::HandedOut;
 use wiber_state::{
-    Key, Query, Start,
+    Key,
     mutant::{self, Mutant},
 };
 
@@ -17,9 +17,6 @@ use crate::{
     read::fetch::FetchError,
     replica::Replica,
 };
-
-/// Maximum number of records to read from the log at once, including records for other members.
-const SPAN_OFFSETS: u64 = 64;
 
 pub(super) struct Assignments {
     replica: Arc<Replica>,
@@ -56,23 +53,13 @@ impl Assignments {
 
     /// Reads the next records that are still assigned to this member. Call it after [`News::Jobs`].
     pub(super) async fn read(&mut self, key: &Key) -> Result<JobPage, FetchError> {
-        let below = |end: u64| self.unread.partition_point(|assigned| assigned.offset < end);
-        let first = self.unread[0].offset;
-        let query = Query {
-            end: self.unread[below(first + SPAN_OFFSETS) - 1].offset + 1,
-            ..Query::new(&key.topic, Start::AtLeast(first))
-        };
-        let (page, rest) = self.replica.query(&query, PAGE_BYTES).await?;
-        let count = below(if page.is_empty() {
-            query.end
-        } else {
-            rest.next_offset()
-        });
-        let passed: Vec<_> = self.unread.drain(..count).collect();
+        let offsets: Vec<_> = self.unread.iter().map(|assigned| assigned.offset).collect();
+        let page = self.replica.load(key, &offsets, PAGE_BYTES).await?;
+        let passed: Vec<_> = self.unread.drain(..page.len()).collect();
         let (mut records, mut lines, state) = (Vec::new(), Vec::new(), self.replica.state.read());
         let group = state.groups.get(&key.topic, &key.name);
-        for assigned in &passed {
-            let Ok(at) = page.binary_search_by_key(&assigned.offset, |committed| committed.offset) else {
+        for (assigned, found) in passed.iter().zip(page) {
+            let Some(committed) = found else {
                 self.deleted.push(assigned.offset);
                 continue;
             };
@@ -83,11 +70,10 @@ impl Assignments {
                     group: Some((&key.name, assigned.delivery)),
                     late: false,
                 };
-                page[at].view().write_record_with(how, &mut lines);
-                records.push(page[at].clone());
+                committed.view().write_record_with(how, &mut lines);
+                records.push(committed);
             }
         }
-        let receipt = self.handle.receipt(&passed);
-        Ok((records, lines, Box::new(move || receipt.confirm())))
+        Ok((records, lines, self.handle.on_send(passed)))
     }
 }

@@ -8,7 +8,7 @@ use wiber_state::{Committed, Key};
 use super::compat::Assignments;
 use crate::{
     budget::output::Account,
-    delivery::{Feed, MembershipEnd, News},
+    delivery::{Feed, MembershipEnd, News, OnSend},
     observe::counters::count_many,
     platform::pauses::share_thread,
     read::fetch::FetchError,
@@ -17,9 +17,6 @@ use crate::{
 
 /// Maximum size of a page, in bytes of record bodies.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
-
-/// Must run when a page goes to the client. From then on, its delivery attempts are spent.
-pub type OnSend = Box<dyn FnOnce() + Send + Sync>;
 
 /// What a member has to be sent.
 pub enum MemberNews {
@@ -82,17 +79,13 @@ impl MemberFeed {
             Source::Member(feed) => feed,
             Source::Coordinated(assignments) => return assignments.read(&self.key).await,
         };
-        let (jobs, sending) = feed.read(PAGE_BYTES).await.inspect_err(|error| {
-            if !matches!(error, FetchError::Incomplete) {
-                feed.dismiss();
-            }
-        })?;
+        let (jobs, on_send) = feed.read(PAGE_BYTES).await?;
         let mut lines = Vec::new();
         for job in &jobs {
             job.write(&self.key.name, &mut lines);
         }
         let records = jobs.into_iter().map(|job| job.committed).collect();
-        Ok((records, lines, Box::new(move || sending.confirm())))
+        Ok((records, lines, on_send))
     }
 
     fn note(&self, first: &Committed, last: &Committed, count: usize) {

@@ -9,7 +9,7 @@ use wiber_protocol::{ids::RaftId, membership::Member, pattern::PatternMap};
 
 use super::{Message, Publisher, Standing};
 use crate::{
-    broker::{Broker, consumers::NatsPort},
+    broker::{Broker, consumers::{Ending, NatsPort}},
     platform::transport::Connection,
     rights::Rights,
     session::Session,
@@ -58,7 +58,7 @@ impl NatsNode {
     /// Ends the waiting pulls of all NATS consumers before the node stops, so that their clients ask again.
     pub fn end_pulls(&self) {
         for consumer in self.broker.consumers().all() {
-            consumer.receivers.shut_down();
+            consumer.receivers.end(Ending::Shutdown);
             consumer.demand_signal().notify_one();
         }
     }

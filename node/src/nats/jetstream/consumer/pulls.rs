@@ -2,11 +2,11 @@
 //!
 //! The requests take turns, one message each.
 
-use std::{collections::VecDeque, ops::Range, sync::Arc};
+use std::{collections::VecDeque, sync::Arc};
 
 use tokio::time::Instant;
 use wiber_broker::{
-    consumers::{Demand, FirstPull, Wants},
+    consumers::{Demand, Ending, FirstPull, Wants},
     jetstream::config::ConsumerConfig,
 };
 
@@ -40,9 +40,11 @@ impl Pulls {
         self.added += 1;
     }
 
-    /// Forgets the requests whose clients have unsubscribed or left.
-    pub(super) fn forget_abandoned(&mut self, router: &Router) {
+    /// Forgets the requests whose clients have unsubscribed or left. Returns whether any request was waiting before.
+    pub(super) fn forget_abandoned(&mut self, router: &Router) -> bool {
+        let was_waiting = !self.waiting.is_empty();
         self.waiting.retain(|pull| pull.backlog(router).is_some());
+        was_waiting
     }
 
     /// Ends the requests whose clients must not read all that a consumer with `config` delivers.
@@ -171,16 +173,18 @@ impl Pulls {
         self.waiting.front()
     }
 
-    /// Returns the lowest of `serials` whose request does not wait, and may be newer than this node's state.
-    pub(super) fn first_unconfirmed(&self, serials: Range<u64>) -> Option<u64> {
+    /// See [`wiber_broker::consumers::Receivers::end_empty`].
+    pub(super) fn end_empty(&mut self, router: &mut Router, added: u64, current_for: u64) -> bool {
         let unconfirmed = self
             .waiting
             .iter()
             .filter(|pull| pull.ends_when_empty && !pull.is_confirmed);
-        unconfirmed
-            .map(|pull| pull.serial)
-            .filter(|serial| serials.contains(serial))
-            .min()
+        let serials = unconfirmed.map(|pull| pull.serial);
+        let unsure = serials
+            .filter(|serial| (current_for..added).contains(serial))
+            .min();
+        self.end_impatient(router, unsure.unwrap_or(added), "404 No Messages");
+        unsure.is_none()
     }
 
     /// Ends those of the first `added` requests that do not wait.
@@ -194,18 +198,18 @@ impl Pulls {
         });
     }
 
-    pub(super) fn shut_down(&mut self, router: &mut Router) {
-        self.unbind();
-        self.waiting
-            .drain(..)
-            .for_each(|pull| pull.end(router, "409 Server Shutdown"));
-    }
-
-    pub(super) fn close(&mut self, router: &mut Router) {
-        self.is_closed = true;
+    pub(super) fn end(&mut self, router: &mut Router, reason: Ending) {
+        if reason == Ending::Failure {
+            return self.end_impatient(router, u64::MAX, "503");
+        }
+        self.is_closed |= reason == Ending::Deletion;
         self.unbind();
         for pull in self.waiting.drain(..) {
-            pull.tell(router, "409 Consumer Deleted", "", &[]);
+            if self.is_closed {
+                pull.tell(router, "409 Consumer Deleted", "", &[]);
+            } else {
+                pull.end(router, "409 Server Shutdown");
+            }
         }
     }
 

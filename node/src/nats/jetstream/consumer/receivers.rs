@@ -10,7 +10,7 @@ use tokio::{
 };
 use wiber_broker::{
     Session,
-    consumers::{Demand, NatsConsumer, Offer, Receivers},
+    consumers::{Demand, Ending, NatsConsumer, Offer, Receivers},
     jetstream::config::ConsumerConfig,
 };
 
@@ -189,17 +189,7 @@ impl Receivers for Waiting {
     }
 
     fn end_empty(&self, added: u64, current_for: u64) -> bool {
-        self.with(|inner, router| {
-            let unsure = inner.pulls.first_unconfirmed(current_for..added);
-            inner
-                .pulls
-                .end_impatient(router, unsure.unwrap_or(added), "404 No Messages");
-            unsure.is_none()
-        })
-    }
-
-    fn fail(&self) {
-        self.with(|inner, router| inner.pulls.end_impatient(router, u64::MAX, "503"));
+        self.with(|inner, router| inner.pulls.end_empty(router, added, current_for))
     }
 
     fn watch(&self, consumer: &NatsConsumer, serial: Option<u64>) {
@@ -223,18 +213,10 @@ impl Receivers for Waiting {
     }
 
     fn forget_abandoned(&self) -> bool {
-        self.with(|inner, router| {
-            let was_waiting = inner.pulls.len() > 0;
-            inner.pulls.forget_abandoned(router);
-            was_waiting
-        })
+        self.with(|inner, router| inner.pulls.forget_abandoned(router))
     }
 
-    fn close(&self) {
-        self.with(|inner, router| inner.pulls.close(router));
-    }
-
-    fn shut_down(&self) {
-        self.with(|inner, router| inner.pulls.shut_down(router));
+    fn end(&self, reason: Ending) {
+        self.with(|inner, router| inner.pulls.end(router, reason));
     }
 }
