@@ -113,7 +113,7 @@ pub struct Broker {
     /// Before log format 3, the coordinators of the consumer groups that have members on this node.
     coordinators: Arc<Coordinators>,
     pull_turns: Turns,
-    consumers: consumers::Consumers,
+    pub(crate) consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
     pub(crate) atomic_batches: Mutex<Batches>,
     input: MemoryBudget,

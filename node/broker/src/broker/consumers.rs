@@ -33,7 +33,7 @@ const MAX_LOCAL: usize = 10_000;
 
 /// The consumers that have a task on this node.
 #[derive(Default)]
-pub struct Consumers {
+pub(crate) struct Consumers {
     served: Mutex<BTreeMap<Key, Arc<NatsConsumer>>>,
     /// The port, and the token that ends the tasks.
     port: Mutex<Option<(Arc<dyn NatsPort>, CancellationToken)>>,
@@ -48,7 +48,7 @@ impl Consumers {
         self.served.lock().values().cloned().collect()
     }
 
-    pub fn local(&self, stream: &str, name: &str) -> Option<Arc<NatsConsumer>> {
+    pub(crate) fn local(&self, stream: &str, name: &str) -> Option<Arc<NatsConsumer>> {
         self.get(stream, name)
             .filter(|served| served.is_local && served.exists())
     }
@@ -58,7 +58,7 @@ impl Consumers {
         all.len() < MAX_LOCAL || all.values().filter(|served| served.is_local).count() < MAX_LOCAL
     }
 
-    pub fn local_names(&self, stream: &str) -> Vec<Arc<str>> {
+    pub(crate) fn local_names(&self, stream: &str) -> Vec<Arc<str>> {
         let served = self.served.lock();
         let of_stream = served
             .range(Key::nats(stream, "")..)
@@ -68,26 +68,22 @@ impl Consumers {
     }
 
     /// Returns the offset below which this node has found no new message for a consumer.
-    pub fn searched(&self, stream: &str, name: &str) -> u64 {
+    pub(crate) fn searched(&self, stream: &str, name: &str) -> u64 {
         self.get(stream, name)
             .and_then(|served| served.searched())
             .unwrap_or(0)
     }
 
     /// Counts the pulls that wait on this node.
-    pub fn waiting_pulls(&self, stream: &str, name: &str) -> usize {
+    pub(crate) fn waiting_pulls(&self, stream: &str, name: &str) -> usize {
         self.get(stream, name)
             .map_or(0, |served| served.receivers.count_pulls())
     }
 }
 
 impl Broker {
-    pub fn consumers(&self) -> &Consumers {
-        &self.consumers
-    }
-
     /// Returns a consumer, and starts its task if necessary. Ends the task of a deleted one.
-    pub fn consumer(self: &Arc<Self>, stream: &str, name: &str) -> Option<Arc<NatsConsumer>> {
+    pub(crate) fn consumer(self: &Arc<Self>, stream: &str, name: &str) -> Option<Arc<NatsConsumer>> {
         match self.consumers.get(stream, name) {
             Some(served) if served.exists() => return Some(served),
             Some(deleted) => deleted.end(),
@@ -99,7 +95,7 @@ impl Broker {
     }
 
     /// Creates a local consumer.
-    pub fn define_local(
+    pub(crate) fn define_local(
         self: &Arc<Self>,
         replica: &Arc<Replica>,
         (stream, name): (&str, &str),

@@ -77,7 +77,7 @@ impl Session {
         let Some(replica) = self.broker.replica() else {
             return Ok(());
         };
-        let local = self.broker.consumers().local(stream, name);
+        let local = self.broker.consumers.local(stream, name);
         let local = local.and_then(|local| local.with_state(|consumer| consumer.definition.clone()));
         let state = replica.state.read();
         let definition = local.or_else(|| Some(state.consumers.nats(stream, name)?.definition.clone()));

@@ -14,7 +14,7 @@ use wiber_state::Grant;
 use super::NatsConsumer;
 use crate::jetstream::config::ConsumerConfig;
 
-/// The NATS side of a node, see [`crate::Broker::attach_nats`].
+/// The NATS side of a node, see [`crate::NatsNode::attach`].
 pub trait NatsPort: Send + Sync {
     /// Returns an empty list of receivers for a further consumer.
     fn receivers(self: Arc<Self>) -> Box<dyn Receivers>;

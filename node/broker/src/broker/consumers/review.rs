@@ -29,7 +29,7 @@ impl Drop for Attached {
 impl Broker {
     /// Lets NATS consumers deliver through `port`, and sends it advisories and republished messages, until `stop` is
     /// cancelled.
-    pub fn attach_nats(self: &Arc<Self>, port: Arc<dyn NatsPort>, stop: &CancellationToken) {
+    pub(crate) fn attach_nats(self: &Arc<Self>, port: Arc<dyn NatsPort>, stop: &CancellationToken) {
         *self.consumers.port.lock() = Some((port.clone(), stop.clone()));
         let attached = Attached(self.clone());
         spawn_until(stop, async move {
@@ -40,7 +40,7 @@ impl Broker {
     }
 
     /// Ends the tasks of deleted consumers, and starts those of push consumers, which wait for a subscriber.
-    pub async fn review_consumers(self: &Arc<Self>, replica: &Replica) {
+    pub(crate) async fn review_consumers(self: &Arc<Self>, replica: &Replica) {
         for served in self.consumers.all() {
             match served.with_state(|consumer| consumer.revision) {
                 None => served.end(),

@@ -154,7 +154,7 @@ impl NatsConsumer {
     }
 
     /// Ends the task, and tells the waiting clients. This deletes a local consumer.
-    pub fn end(self: &Arc<Self>) {
+    pub(crate) fn end(self: &Arc<Self>) {
         self.ended.cancel();
         let mut all = self.broker.consumers.served.lock();
         if all.get(&self.key).is_some_and(|known| Arc::ptr_eq(known, self)) {
@@ -164,7 +164,7 @@ impl NatsConsumer {
         self.receivers.end(Ending::Deletion);
     }
 
-    pub fn change_local(&self, change: impl FnOnce(&mut Consumer)) {
+    pub(crate) fn change_local(&self, change: impl FnOnce(&mut Consumer)) {
         if let Some(local) = &mut self.own.lock().local {
             change(local);
         }
@@ -186,7 +186,7 @@ impl NatsConsumer {
     }
 
     /// Looks at the consumer's state. Returns `None` if the consumer is deleted.
-    pub fn with_state<T>(&self, look: impl FnOnce(&Consumer) -> T) -> Option<T> {
+    pub(crate) fn with_state<T>(&self, look: impl FnOnce(&Consumer) -> T) -> Option<T> {
         self.look(&self.own.lock(), |consumer, _| look(consumer))
     }
 

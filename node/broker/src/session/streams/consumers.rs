@@ -41,7 +41,7 @@ impl<'a> Stream<'a> {
         name: &str,
         look: impl FnOnce(&Consumer) -> T,
     ) -> Result<T, ApiError> {
-        if let Some(local) = self.session.broker.consumers().local(self.name, name) {
+        if let Some(local) = self.session.broker.consumers.local(self.name, name) {
             return local.with_state(look).ok_or(ApiError::NO_CONSUMER);
         }
         let state = self.replica.state();
@@ -164,7 +164,7 @@ impl<'a> Stream<'a> {
         definition: ConsumerDefinition,
         replaces: u64,
     ) -> Result<(), ApiError> {
-        let consumers = &self.session.broker.consumers();
+        let consumers = &self.session.broker.consumers;
         if let Some(local) = consumers.local(self.name, name) {
             local.change_local(|consumer| consumer.redefine(consumer.revision + 1, definition.into()));
             return Ok(());
@@ -232,7 +232,7 @@ fn may_lose_messages(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
 impl ManagedConsumer<'_> {
     pub async fn delete(self) -> Result<(), ApiError> {
         let (stream, broker) = (self.stream, &self.stream.session.broker);
-        if let Some(local) = broker.consumers().local(stream.name, self.name) {
+        if let Some(local) = broker.consumers.local(stream.name, self.name) {
             local.end();
         } else {
             stream.change_consumer(self.name, ConsumerOp::Delete).await?;
@@ -273,7 +273,7 @@ impl ManagedConsumer<'_> {
         }
         let floor = stream.with_consumer(name, |consumer| consumer.ack_floor.1)?;
         let offset = sequence.unwrap_or(floor + 1).min(u64::MAX / 2);
-        match stream.session.broker.consumers().local(stream.name, name) {
+        match stream.session.broker.consumers.local(stream.name, name) {
             Some(local) => local.change_local(|consumer| consumer.reset(consumer.revision + 1, offset)),
             None => {
                 stream

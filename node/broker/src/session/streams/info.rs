@@ -77,7 +77,7 @@ impl Session {
 impl Stream<'_> {
     pub async fn info(&self) -> Result<StreamInfo, ApiError> {
         let (config, _) = self.config()?;
-        let local_consumers = self.session.broker.consumers().local_names(self.name).len();
+        let local_consumers = self.session.broker.consumers.local_names(self.name).len();
         let is_replicated = !self.replica.other_members().is_empty();
         let mut info = {
             let state = self.replica.state();
@@ -127,7 +127,7 @@ impl Stream<'_> {
     }
 
     pub fn consumer_names(&self) -> Result<Vec<Arc<str>>, ApiError> {
-        let mut names = self.session.broker.consumers().local_names(self.name);
+        let mut names = self.session.broker.consumers.local_names(self.name);
         let state = self.replica.state();
         state.streams.get(self.name).ok_or(ApiError::NO_STREAM)?;
         let replicated = state.consumers.of_topic(Key::nats(self.name, ""));
@@ -137,7 +137,7 @@ impl Stream<'_> {
     }
 
     pub async fn consumer_info(&self, name: &str) -> Result<ConsumerInfo, ApiError> {
-        let consumers = &self.session.broker.consumers();
+        let consumers = &self.session.broker.consumers;
         let (searched, waiting_pulls) = (
             consumers.searched(self.name, name),
             consumers.waiting_pulls(self.name, name),

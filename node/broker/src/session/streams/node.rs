@@ -9,7 +9,10 @@ use wiber_protocol::{ids::RaftId, membership::Member, pattern::PatternMap};
 
 use super::{Message, Publisher, Standing};
 use crate::{
-    broker::{Broker, consumers::{Ending, NatsPort}},
+    broker::{
+        Broker,
+        consumers::{Ending, NatsPort},
+    },
     platform::transport::Connection,
     rights::Rights,
     session::Session,
@@ -57,7 +60,7 @@ impl NatsNode {
 
     /// Ends the waiting pulls of all NATS consumers before the node stops, so that their clients ask again.
     pub fn end_pulls(&self) {
-        for consumer in self.broker.consumers().all() {
+        for consumer in self.broker.consumers.all() {
             consumer.receivers.end(Ending::Shutdown);
             consumer.demand_signal().notify_one();
         }

@@ -83,7 +83,7 @@ impl Publisher {
             acks.push((receipt.offset, ack));
             return None;
         }
-        if broker.consumers().local(stream, consumer).is_some() {
+        if broker.consumers.local(stream, consumer).is_some() {
             return Some(Answer::Accepted);
         }
         let Some(replica) = broker
