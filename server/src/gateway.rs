@@ -23,7 +23,6 @@ use crate::{
     node_login::{self, NodeLoginError},
     reach::{Https, Keyring, ReachOptions, TokenCommand, TokenError},
     request,
-    service::Service,
     supervisor::{Launcher, NodesStarted, Supervisor, is_this_machine},
     ws::Sockets,
 };
@@ -216,17 +215,11 @@ impl Gateway {
         let player = Player::new(faults, client.clone());
         let messages = Messages::new(client, cluster.clone());
         let sockets = Sockets::new(max_connections, self.ping_interval, closing.clone());
-        let service = Arc::new(Service {
-            cluster: cluster.clone(),
-            supervisor: supervisor.clone(),
-            messages: messages.clone(),
-        });
         let state = request::GatewayState {
             trends: crate::trends::Trends::start(cluster.clone(), &closing),
             sample: crate::sample::Sample::new(closing.clone()).into(),
             commit: self.commit,
             player: player.clone(),
-            service,
             cluster,
             supervisor: supervisor.clone(),
             messages,

@@ -12,7 +12,6 @@
 //! | [`trace`] | keeps the nodes' trace events, and tells from them the way of a message and the steps of an election |
 //! | [`activity`], [`invariants`] | keep each node's recent times, and check the nodes' reports against each other |
 //! | [`messages`] | publishes and reads messages through the client library |
-//! | [`service`] | offers all of this to the HTTP API and to the page's server functions |
 //! | [`http`], [`ws`] | the HTTP routes and the WebSocket routes |
 //! | [`reach`] | the address, the public URL and the tokens with which other machines reach the gateway |
 //! | [`request`] | what these routes share: handler state, parameters, error answers |
@@ -47,7 +46,7 @@ mod program;
 mod reach;
 mod request;
 mod sample;
-mod service;
+
 mod supervisor;
 mod tail;
 mod trace;

@@ -11,7 +11,7 @@ use std::{path::PathBuf, sync::Arc};
 
 use axum::extract::FromRef;
 use leptos::config::LeptosOptions;
-use wiber_api::service::ClusterService;
+
 use wiber_app::PageFiles;
 
 use crate::{cluster::Cluster, faults::Player, messages::Messages, supervisor::Supervisor};
@@ -28,7 +28,7 @@ pub(crate) use self::{
 pub(crate) struct GatewayState {
     /// The commit that the gateway was built from.
     pub(crate) commit: &'static str,
-    pub(crate) service: Arc<dyn ClusterService>,
+
     pub(crate) cluster: Cluster,
     pub(crate) supervisor: Supervisor,
     pub(crate) messages: Messages,

@@ -61,7 +61,6 @@ async fn publish(
     PathOf(convo): PathOf<String>,
     JsonBody(request): JsonBody<PublishRequest>,
 ) -> Result<Json<PublishReport>, ApiError> {
-    // `gateway.service` is not used here, because its errors have no separate field for the message's id.
     Ok(Json(gateway.messages.publish(&convo, request).await?))
 }
 
@@ -102,5 +101,5 @@ async fn history_page<const STRICT: bool>(
     QueryOf(query): QueryOf<HistoryQuery<STRICT>>,
 ) -> Result<Json<HistoryPage>, ApiError> {
     let count = usize::try_from(query.count).unwrap_or(usize::MAX);
-    Ok(Json(gateway.service.history(convo, count).await?))
+    Ok(Json(gateway.messages.history(&convo, count).await?))
 }

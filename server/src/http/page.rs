@@ -3,8 +3,6 @@
 //! A path that is neither a file nor a page gets the status 404. Browsers get the app's "not found" page with it, and
 //! scripts get a JSON error.
 
-use std::sync::Arc;
-
 use axum::{
     Router,
     extract::{Request, State},
@@ -20,7 +18,7 @@ use leptos::{
 use leptos_axum::{
     LeptosRoutes as _, ResponseOptions, generate_route_list, render_app_to_stream_with_context,
 };
-use wiber_api::service::ClusterService;
+
 use wiber_app::{App, foot::GatewayCommit, rest::Answers, shell};
 
 use super::{
@@ -43,12 +41,12 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
     let options = gateway.leptos.clone();
     let files = gateway.page_files.clone();
     let no_file = Router::new().fallback(not_found).with_state(gateway.clone());
-    let (service, commit) = (Arc::clone(&gateway.service), gateway.commit);
+    let state = gateway.clone();
     Router::new()
         .leptos_routes_with_context(
             gateway,
             generate_route_list(App),
-            move || provide_page_contexts(&service, commit),
+            move || provide_page_contexts(&state),
             move || shell(options.clone(), &files),
         )
         .route_layer(from_fn_with_state(api, super::page_data::complete))
@@ -56,10 +54,10 @@ pub(super) fn routes(gateway: &GatewayState, api: Router) -> Router<GatewayState
         .fallback_service(site::service(no_file))
 }
 
-/// Gives the app's components and server functions access to `service`, and sets the page's content security policy.
-fn provide_page_contexts(service: &Arc<dyn ClusterService>, commit: &'static str) {
-    provide_context(GatewayCommit(commit));
-    provide_service(service);
+/// Gives the app's components and server functions access to the cluster, and sets the page's content security policy.
+fn provide_page_contexts(gateway: &GatewayState) {
+    provide_context(GatewayCommit(gateway.commit));
+    provide_service(gateway);
     provide_prefix();
     if let Some(answers) = use_context().and_then(|mut parts: Parts| parts.extensions.remove::<Answers>()) {
         provide_context(answers);
@@ -80,10 +78,10 @@ async fn not_found(State(gateway): State<GatewayState>, request: Request) -> Res
     if request.method() != Method::GET || !accepts.is_some_and(|accept| accept.contains("text/html")) {
         return no_such_path(request.uri().path()).into_response();
     }
-    let (service, commit) = (Arc::clone(&gateway.service), gateway.commit);
+    let state = gateway.clone();
     let options = gateway.leptos.clone();
     let render = render_app_to_stream_with_context(
-        move || provide_page_contexts(&service, commit),
+        move || provide_page_contexts(&state),
         move || shell(options.clone(), &gateway.page_files),
     );
     let mut response = render(request).await;

@@ -28,8 +28,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[400])
 }
 
-async fn start_cluster(State(gateway): State<GatewayState>) -> Result<Json<StartReport>, ApiError> {
-    Ok(Json(gateway.service.start_cluster().await?))
+async fn start_cluster(State(gateway): State<GatewayState>) -> Json<StartReport> {
+    Json(gateway.supervisor.start_all().await)
 }
 
 async fn act_without_params(
@@ -58,7 +58,7 @@ pub(super) async fn act(
             return Err(ApiError::new(StatusCode::NOT_FOUND, detail));
         }
     };
-    Ok(Json(gateway.service.act(id, action).await?))
+    Ok(Json(gateway.supervisor.act(id, action).await?))
 }
 
 /// One node in the answer of `GET /cluster/nodes`. Existing scripts use the first four fields.
@@ -77,7 +77,7 @@ struct NodeLine {
 }
 
 async fn nodes(State(gateway): State<GatewayState>) -> Json<Vec<NodeLine>> {
-    let lines = gateway.service.view().nodes.into_iter().map(|node| NodeLine {
+    let lines = gateway.cluster.view().nodes.into_iter().map(|node| NodeLine {
         running: node.process.is_running(),
         role: node
             .status
@@ -99,7 +99,7 @@ async fn nodes(State(gateway): State<GatewayState>) -> Json<Vec<NodeLine>> {
 }
 
 async fn cluster(State(gateway): State<GatewayState>, _: QueryOf<NoParams>) -> Json<ClusterView> {
-    Json(gateway.service.view())
+    Json(gateway.cluster.view())
 }
 
 /// Returns the error answer for an unknown path.

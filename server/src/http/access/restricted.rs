@@ -15,10 +15,10 @@ use wiber_api::{
 use wiber_protocol::status::{ClockFault, InjectedFault};
 
 use super::require;
-use crate::reach::Grant;
+use crate::{faults, members, own_cluster::OwnCluster, reach::Grant, request::GatewayState};
 
-/// Gives the app `service`, restricted to the role of the current request. Also gives it the role of the user's token.
-pub(in crate::http) fn provide_service(service: &Arc<dyn ClusterService>) {
+/// Gives the app its service, restricted to the role of the current request. Also gives it the role of the user's token.
+pub(in crate::http) fn provide_service(gateway: &GatewayState) {
     let extensions = use_context::<Parts>()
         .map(|parts| parts.extensions)
         .unwrap_or_default();
@@ -26,25 +26,25 @@ pub(in crate::http) fn provide_service(service: &Arc<dyn ClusterService>) {
         provide_context(grant.role);
     }
     provide_context::<Arc<dyn ClusterService>>(Arc::new(Restricted {
-        service: Arc::clone(service),
+        gateway: gateway.clone(),
         role: extensions.get().copied().unwrap_or(UserRole::Look),
     }));
 }
 
 struct Restricted {
-    service: Arc<dyn ClusterService>,
+    gateway: GatewayState,
     role: UserRole,
 }
 
 impl Restricted {
-    /// Makes the call if the user has the role `needed`.
-    fn require<'a, T: 'a>(
+    /// Runs `call` if the user has the role `needed`.
+    fn require<'a, T>(
         &self,
         needed: UserRole,
-        call: impl FnOnce() -> ServiceFuture<'a, T>,
+        call: impl Future<Output = Result<T, ServiceError>> + Send + 'a,
     ) -> ServiceFuture<'a, T> {
         match require(self.role, needed) {
-            Ok(()) => call(),
+            Ok(()) => Box::pin(call),
             Err(denied) => Box::pin(async move { Err(ServiceError::Forbidden(denied.to_string())) }),
         }
     }
@@ -52,30 +52,42 @@ impl Restricted {
 
 impl ClusterService for Restricted {
     fn view(&self) -> ClusterView {
-        self.service.view()
+        self.gateway.cluster.view()
     }
 
     fn start_cluster(&self) -> ServiceFuture<'_, StartReport> {
-        self.require(UserRole::Operate, || self.service.start_cluster())
+        self.require(UserRole::Operate, async {
+            Ok(self.gateway.supervisor.start_all().await)
+        })
     }
 
     fn act(&self, node: String, action: NodeAction) -> ServiceFuture<'_, ActionReport> {
-        self.require(UserRole::Operate, || self.service.act(node, action))
+        self.require(UserRole::Operate, self.gateway.supervisor.act(node, action))
     }
 
     fn change_members(&self, change: MemberChange) -> ServiceFuture<'_, MembersReport> {
-        self.require(UserRole::Operate, || self.service.change_members(change))
+        self.require(UserRole::Operate, async move {
+            members::change(&self.gateway.cluster, &self.gateway.supervisor, &change).await
+        })
     }
 
     fn clock_fault(&self, node: String, fault: ClockFault) -> ServiceFuture<'_, InjectedFault> {
-        self.require(UserRole::Operate, || self.service.clock_fault(node, fault))
+        self.require(UserRole::Operate, async move {
+            let spec = self.gateway.supervisor.running_spec(&node)?;
+            OwnCluster::of(&self.gateway.cluster.view()).check(&spec)?;
+            faults::inject(&spec, &fault).await
+        })
     }
 
     fn publish(&self, convo: String, request: PublishRequest) -> ServiceFuture<'_, PublishReport> {
-        self.require(UserRole::Publish, || self.service.publish(convo, request))
+        self.require(UserRole::Publish, async move {
+            Ok(self.gateway.messages.publish(&convo, request).await?)
+        })
     }
 
     fn history(&self, convo: String, count: usize) -> ServiceFuture<'_, HistoryPage> {
-        self.require(UserRole::Publish, || self.service.history(convo, count))
+        self.require(UserRole::Publish, async move {
+            self.gateway.messages.history(&convo, count).await
+        })
     }
 }
