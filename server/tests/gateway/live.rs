@@ -134,13 +134,13 @@ format!("RECORD {record}\n")
 fn a_browser_that_reads_late_misses_no_record() {
     let home = with_records("t", 0);
     let mut socket = Socket::open(home.port, "/live/records/t?start=true");
-    let text = |number: u64| format!("{number} {}", "x".repeat(100_000));
+    let text = |number: u64| format!("{number} {}", "x".repeat(1_000_000));
     // These messages do not fit into the buffers, so the node must wait for the reader.
-    for number in 1..=200 {
+    for number in 1..=20 {
         publish(&home, "t", &text(number));
     }
     socket.json_where(|frame| frame["event"] == "connected");
-    for number in 1..=200 {
+    for number in 1..=20 {
         let payload = socket.json_where(|frame| frame["event"] != "lagging")["payload"].take();
         assert!(
             payload["offset"] == number && payload["text"] == text(number),

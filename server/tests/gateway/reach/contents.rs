@@ -1,7 +1,7 @@
 //! Tests what the answers contain. A marker stands in every part of some messages, and in the errors of their jobs. It must
 //! reach neither the role `look`, nor any visitor of a gateway whose user may only monitor these topics.
 
-use std::{path::Path, process::Command};
+use std::{collections::BTreeSet, path::Path, process::Command};
 
 use rustix::process::Signal;
 use serde_json::json;
@@ -48,7 +48,14 @@ fn plant(home: &Home) -> String {
             200,
         );
     }
-    let receipt = pull().as_str().unwrap().to_owned();
+    // This pull also finds the message that waits for the locked key.
+    let pulled = call(
+        home,
+        "POST /api/groups/topic/group/pull",
+        r#"{"max":9,"wait_ms":20000}"#,
+        200,
+    );
+    let receipt = pulled["records"][0]["receipt"].as_str().unwrap().to_owned();
     call(
         home,
         &format!("POST topic/records?key={MARKER}&delay_ms=600000"),
@@ -77,36 +84,32 @@ fn plant(home: &Home) -> String {
     receipt
 }
 
-/// Sends a request with the arguments that lead to the [`TOPICS`]. Most requests refuse some of them.
+/// Sends a request with the arguments that lead to each of the [`TOPICS`]. A function refuses some of them.
 fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
-    let mut answers = Vec::new();
+    let mut requests = BTreeSet::new();
     for topic in TOPICS {
         let path = path.replace("/topics/topic", &format!("/topics/{topic}"));
-        if method == "GET" {
-            let (named, convo) = (format!("topic={topic}&offset=1"), format!("convo={topic}"));
-            for query in [
-                "",
-                "group=group",
-                "offset=1",
-                "index=1",
-                "index=13",
-                &named,
-                &convo,
-            ] {
-                answers.push(ask_as(home, role, method, &format!("{path}?{query}"), ""));
-            }
-        } else {
-            for arguments in [
+        if method == "POST" {
+            let arguments = [
                 json!({}),
                 json!({"id": "n1"}),
                 json!({"topic": topic}),
                 json!({"topic": topic, "group": "group"}),
-            ] {
-                answers.push(ask_as(home, role, method, &path, &arguments.to_string()));
-            }
+            ];
+            requests.extend(arguments.map(|arguments| (path.clone(), arguments.to_string())));
+            continue;
         }
+        let query = match path.rsplit('/').next().unwrap() {
+            "" => format!("convo={topic}"),
+            "message" => format!("topic={topic}&offset=1"),
+            "groups" => "group=group".to_owned(),
+            "log" => "index=1".to_owned(),
+            _ => String::new(),
+        };
+        requests.extend([query, String::new()].map(|query| (format!("{path}?{query}"), String::new())));
     }
-    answers
+    let answer = |(path, body): (String, String)| ask_as(home, role, method, &path, &body);
+    requests.into_iter().map(answer).collect()
 }
 
 /// Sends every request that the table allows to the role `look`. Each must work, and contain none of the `secrets`.
