@@ -167,6 +167,7 @@ impl Broker {
         let rates = Arc::new(Rates::new(self.local.clock.clone()));
         let machine = StateMachine {
             state: state.clone(),
+            log: store.clone(),
             index: index.clone(),
             watermarks: watermarks.clone(),
             deliveries: deliveries.clone(),

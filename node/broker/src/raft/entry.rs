@@ -49,6 +49,11 @@ impl LogEntry {
         }
     }
 
+    /// Returns whether the entry has its bytes, as every entry does that was read from the log.
+    pub(crate) fn is_encoded(&self) -> bool {
+        self.encoded.is_some()
+    }
+
     /// Encodes the entry and stores its bytes for later calls of [`Self::encode`].
     #[must_use]
     pub(crate) fn encoded(mut self) -> Self {

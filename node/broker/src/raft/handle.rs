@@ -36,7 +36,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The Raft engine of one replica. Clones share the engine.
 #[derive(Clone)]
-pub(crate) struct Raft(pub(super) Engine, Arc<Confirmations>);
+pub(crate) struct Raft(pub(super) Engine, LeadershipWatch, Arc<Confirmations>);
 
 /// The reason why a request to the engine failed: the engine refused the request or has stopped.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -78,8 +78,9 @@ impl Raft {
         state_machine: StateMachine,
     ) -> anyhow::Result<Self> {
         let confirmations = network.confirmations.clone();
-        let engine = Engine::new(own.0, config(timings)?, network, log, state_machine);
-        Ok(Self(engine.await?, confirmations))
+        let engine = Engine::new(own.0, config(timings)?, network, log, state_machine).await?;
+        let leadership = LeadershipWatch::start(&engine);
+        Ok(Self(engine, leadership, confirmations))
     }
 
     pub(crate) async fn stop(&self) -> Result<(), EngineError> {
@@ -96,7 +97,7 @@ impl Raft {
     }
 
     pub(crate) fn watch_leadership(&self) -> LeadershipWatch {
-        LeadershipWatch::new(self.0.server_metrics(), self.0.metrics())
+        self.1.clone()
     }
 
     /// Returns whether the log has an entry or this node has already voted. Then [`Self::initialize`] does nothing.
@@ -192,8 +193,6 @@ impl Raft {
     /// Allows or forbids the engine to start elections after its own timeouts. [`Self::campaign`] is always allowed.
     pub(crate) fn allow_elections(&self, are_allowed: bool) {
         self.0.runtime_config().elect(are_allowed);
-        // The engine's timer is only needed for elections. It would wake an idle node 50 times a second.
-        self.0.runtime_config().tick(are_allowed);
     }
 
     /// Sends a heartbeat to every follower if this node leads. The engine sends none by itself, except for
@@ -205,12 +204,12 @@ impl Raft {
     /// Asks a majority whether this node still leads. A strong read may be answered once the returned log entry is
     /// applied. `max_wait` limits the wait for answers beyond those that the engine has counted.
     pub(crate) async fn read_index(&self, max_wait: Duration) -> Result<LogId, EngineError> {
-        let read = self.1.ticket();
+        let read = self.2.ticket();
         let at = self.engines_read_index().await?;
         if !mutant::is_broken(Mutant::ReadConfirmedEarly) {
             let (own, membership) = self.state(|state| (RaftId(*self.0.node_id()), state.membership()));
             // The entry has the leader's term, because it is not older than the leader's first entry.
-            let confirmed = self.1.await_majority(own, at.term, read, &membership);
+            let confirmed = self.2.await_majority(own, at.term, read, &membership);
             let confirmed = tokio::time::timeout(max_wait, confirmed).await;
             confirmed.map_err(|_| EngineError::new("no majority answered"))?;
         }

@@ -6,7 +6,7 @@
 mod damage;
 
 use std::{
-    collections::VecDeque,
+    collections::{BTreeMap, VecDeque},
     fmt::Debug,
     io,
     ops::{Bound, RangeBounds},
@@ -17,6 +17,7 @@ use bytes::{BufMut, Bytes, BytesMut};
 use futures_util::Stream;
 use openraft::{
     OptionalSend, RaftLogReader,
+    entry::RaftEntry,
     storage::{IOFlushed, LogState, RaftLogStorage},
 };
 use parking_lot::RwLock;
@@ -45,8 +46,11 @@ use crate::{observe::trace::Trace, platform::runtime, rpc::names::Names};
 /// Maximum size of the entries in one `AppendEntries` request, in bytes. A single entry may be larger, because a
 /// request has at least one entry.
 pub(crate) const APPEND_BYTES: usize = 1 << 20;
-/// Maximum size of the log entries that the engine reads at once in order to apply them, in bytes.
+/// Maximum size of the log entries that are read at once in order to apply them, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
+/// Of a longer range that is to be applied, only this many entries at the end are named to the engine. It needs the last
+/// entry, and those whose proposers wait.
+pub(super) const NAMED_ENTRIES: u64 = 4096;
 
 /// The replicated log as the engine's log store. Clones share the log.
 #[derive(Clone)]
@@ -62,6 +66,9 @@ struct Shared {
     committed: RwLock<Option<LogId>>,
     /// The sizes of the newest entries, at most [`TAIL_ENTRIES`]. The dashboard uses them to draw the end of the log.
     tail: RwLock<VecDeque<EntryMark>>,
+    /// The memberships that this node has appended as the leader and not applied. The engine answers their proposers
+    /// with the content of the entry.
+    proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
 }
@@ -81,6 +88,7 @@ impl LogStore {
             vote: RwLock::new(vote),
             committed: RwLock::new(committed),
             tail: RwLock::new(VecDeque::new()),
+            proposed_memberships: RwLock::default(),
             lost_from: recovered.lost.map(|lost| lost.from),
             bound: LostBound::of(recovered.lost),
         };
@@ -192,10 +200,10 @@ impl LogStore {
         runtime::blocking(move || log.read(from, to, max_bytes)).await?
     }
 
-    /// Waits until the entries are intact.
-    async fn read(&self, from: u64, to: u64, max_bytes: usize) -> io::Result<Vec<LogEntry>> {
+    /// Reads the entries `from..to`, and stops after [`APPLY_BYTES`]. Waits until the entries are intact.
+    pub(super) async fn read(&self, from: u64, to: u64) -> io::Result<Vec<LogEntry>> {
         loop {
-            if let Some(entries) = self.try_read(from, to, max_bytes).await? {
+            if let Some(entries) = self.try_read(from, to, APPLY_BYTES).await? {
                 return Ok(entries);
             }
         }
@@ -226,7 +234,7 @@ impl RaftLogReader<TypeConfig> for LogStore {
         let (mut next, to) = self.bounds(&range);
         let mut entries = Vec::new();
         while next < to {
-            let segment = self.read(next, to, APPLY_BYTES).await?;
+            let segment = self.read(next, to).await?;
             let Some(last) = segment.last() else { break };
             next = last.log_id.index() + 1;
             entries.extend(segment);
@@ -259,6 +267,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(self.try_read(start, end, APPEND_BYTES).await?.unwrap_or_default())
     }
 
+    /// Names the entries that are to be applied, without their content. The engine collects the whole stream and reads
+    /// ahead, with no limit in bytes. So [`super::StateMachine`] reads the entries itself.
     async fn entries_stream<RB>(
         &mut self,
         range: RB,
@@ -266,18 +276,13 @@ impl RaftLogReader<TypeConfig> for LogStore {
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
     {
-        let (mut next, to) = self.bounds(&range);
-        let store = self.clone();
-        async_stream::try_stream! {
-            while next < to {
-                let segment = store.read(next, to, APPLY_BYTES).await?;
-                let Some(last) = segment.last() else { break };
-                next = last.log_id.index() + 1;
-                for entry in segment {
-                    yield entry;
-                }
-            }
-        }
+        let (from, to) = self.bounds(&range);
+        let named = (from.max(to.saturating_sub(NAMED_ENTRIES))..to).filter_map(|index| {
+            let log_id = LogId::new_term_index(self.log.term_of(index)?, index);
+            let membership = self.shared.proposed_memberships.write().remove(&log_id);
+            Some(Ok(membership.unwrap_or_else(|| LogEntry::new_blank(log_id))))
+        });
+        futures_util::stream::iter(named)
     }
 }
 
@@ -338,7 +343,14 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         I: IntoIterator<Item = LogEntry> + OptionalSend,
         I::IntoIter: OptionalSend,
     {
-        let entries: Vec<LogEntry> = entries.into_iter().map(LogEntry::encoded).collect();
+        let entries = entries.into_iter().map(|entry| {
+            if !entry.is_encoded() && entry.get_membership().is_some() {
+                let mut proposed = self.shared.proposed_memberships.write();
+                proposed.insert(entry.log_id, entry.clone());
+            }
+            entry.encoded()
+        });
+        let entries: Vec<LogEntry> = entries.collect();
         let mut waiting = Vec::with_capacity(entries.len());
         for entry in entries.iter().map(LogEntry::encode) {
             raise_version_for(&self.log, &entry);

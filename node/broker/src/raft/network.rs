@@ -1,6 +1,7 @@
 //! Connects the Raft engine to the other nodes.
 //!
-//! Heartbeats and votes may take the engine's whole time limit (`hard_ttl`). The engine itself ends them after that.
+//! Heartbeats and votes are ended here after the engine's time limit (`hard_ttl`). The engine itself would wait for ever,
+//! and send no further heartbeat meanwhile.
 //!
 //! Without a connection to the peer, a request fails with `Unreachable`. Then the engine waits before it tries again.
 

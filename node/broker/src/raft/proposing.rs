@@ -3,6 +3,7 @@
 use futures_util::FutureExt;
 use openraft::{
     alias::OneshotReceiverOf,
+    async_runtime::WatchReceiver,
     errors::{ClientWriteError, ForwardReason},
     impls::ProgressResponder,
     raft::ClientWriteResult,
@@ -88,6 +89,6 @@ impl Raft {
 
     /// Returns whether `term` is still the latest term that this node knows.
     pub(crate) fn votes_in(&self, term: u64) -> bool {
-        self.watch_leadership().voted_term() == term
+        self.0.server_metrics().borrow_watched().vote.leader_id.term == term
     }
 }

@@ -1,10 +1,9 @@
 //! Read access to the state of the Raft engine, in the protocol's types.
 
-use std::{collections::BTreeSet, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-use openraft::{
-    Instant, ServerState, alias::WatchReceiverOf, async_runtime::WatchReceiver, metrics::RaftServerMetrics,
-};
+use openraft::{Instant, ServerState, alias::WatchReceiverOf, async_runtime::WatchReceiver};
+use tokio::sync::watch;
 use wiber_protocol::{
     ids::{RaftId, Vote},
     membership::{Member, Membership},
@@ -13,8 +12,9 @@ use wiber_protocol::{
 
 use super::{
     convert::{from_membership, from_vote},
-    types::{LogId, Metrics, TypeConfig},
+    types::{Engine, LogId, Metrics, TypeConfig},
 };
+use crate::platform::runtime;
 
 /// Identifies a membership by the log entry that contains it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -203,49 +203,44 @@ impl RaftStateWatch {
 
 /// Waits for a new vote, leader, role or membership. A [`RaftStateWatch`] would also wake its task several times for every
 /// log entry.
-pub(crate) struct LeadershipWatch {
-    leadership: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
-    state: WatchReceiverOf<TypeConfig, Metrics>,
-    /// Whether a change was seen and not reported yet. This makes [`Self::changed`] safe to cancel.
-    is_changed: bool,
+#[derive(Clone)]
+pub(crate) struct LeadershipWatch(watch::Receiver<()>);
+
+/// Returns what a [`LeadershipWatch`] watches, from either kind of the engine's metrics.
+macro_rules! leadership {
+    ($receiver:expr) => {{
+        let of = $receiver.borrow_watched();
+        let memberships = [&of.membership_config, &of.committed_membership_config].map(Arc::clone);
+        (of.vote, of.state, of.current_leader, memberships)
+    }};
 }
 
 impl LeadershipWatch {
-    pub(super) fn new(
-        leadership: WatchReceiverOf<TypeConfig, RaftServerMetrics<TypeConfig>>,
-        state: WatchReceiverOf<TypeConfig, Metrics>,
-    ) -> Self {
-        Self {
-            leadership,
-            state,
-            is_changed: false,
-        }
+    /// Starts the task that wakes all clones. The engine's own watch also reports each append that a follower receives.
+    pub(super) fn start(engine: &Engine) -> Self {
+        let (mut server, mut state) = (engine.server_metrics(), engine.metrics());
+        let (changed, watch) = watch::channel(());
+        runtime::spawn(async move {
+            let mut reported = None;
+            while server.changed().await.is_ok() {
+                if reported == Some(leadership!(server)) {
+                    continue;
+                }
+                // The engine reports the leadership first. Another thread can see it before the rest of the state.
+                loop {
+                    reported = Some(leadership!(server));
+                    if reported == Some(leadership!(state)) || state.changed().await.is_err() {
+                        break;
+                    }
+                }
+                changed.send_replace(());
+            }
+        });
+        Self(watch)
     }
 
     /// Waits until the engine's vote, leader, role or membership changes. [`RaftState`] then shows the change.
     pub(crate) async fn changed(&mut self) -> Result<(), EngineStopped> {
-        if !self.is_changed {
-            self.leadership.changed().await.map_err(|_| EngineStopped)?;
-            self.is_changed = true;
-        }
-        // The engine reports the leadership first. Another thread can see it before the rest of the state.
-        while !self.is_in_state() {
-            self.state.changed().await.map_err(|_| EngineStopped)?;
-        }
-        self.is_changed = false;
-        Ok(())
-    }
-
-    fn is_in_state(&self) -> bool {
-        let leadership = self.leadership.borrow_watched().clone();
-        let state = self.state.borrow_watched();
-        (state.vote, state.state, state.current_leader)
-            == (leadership.vote, leadership.state, leadership.current_leader)
-            && state.membership_config == leadership.membership_config
-    }
-
-    /// Returns the term of this node's latest vote.
-    pub(super) fn voted_term(&self) -> u64 {
-        self.leadership.borrow_watched().vote.leader_id.term
+        self.0.changed().await.map_err(|_| EngineStopped)
     }
 }

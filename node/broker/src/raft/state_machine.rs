@@ -1,7 +1,7 @@
 //! The Raft engine's state machine, on top of [`wiber_state::State`]. It decodes committed entries, applies them,
 //! and passes the results to publishers and subscribers.
 
-use std::{collections::BTreeMap, io, sync::Arc};
+use std::{collections::BTreeMap, io, sync::Arc, vec};
 
 use futures_util::{Stream, TryStreamExt};
 use openraft::{
@@ -21,7 +21,8 @@ use wiber_state::{
 
 use super::{
     convert,
-    log_store::{done, flushed},
+    entry::LogEntry,
+    log_store::{LogStore, done, flushed},
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
@@ -41,6 +42,7 @@ use crate::{
 #[derive(Clone)]
 pub(crate) struct StateMachine {
     pub state: Arc<RwLock<State>>,
+    pub log: LogStore,
     pub index: Arc<Index>,
     pub watermarks: Arc<Watermarks>,
     pub deliveries: Arc<Deliveries>,
@@ -68,6 +70,17 @@ fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, 
 }
 
 impl StateMachine {
+    /// Returns the entry after the last applied one. `read` keeps the entries below `end` that were read with it.
+    async fn next_stored(&self, read: &mut vec::IntoIter<LogEntry>, end: u64) -> io::Result<Entry> {
+        let next = self.state.read().applied.map_or(0, |at| at.index + 1);
+        if read.as_slice().is_empty() {
+            *read = self.log.read(next, end).await?.into_iter();
+        }
+        let entry = read.next().filter(|entry| entry.log_id.index() == next);
+        let missing = || io::Error::other(format!("the log lacks the committed entry {next}"));
+        Ok(entry.ok_or_else(missing)?.encode())
+    }
+
     async fn apply_one(&self, entry: &Entry) -> io::Result<Applied> {
         let at = entry.log_id;
         // An older version may have appended the entry, without knowing what it needs.
@@ -220,17 +233,32 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         ))
     }
 
-    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
+    /// An entry without bytes stands for all stored entries up to it, see [`LogStore`]'s `entries_stream`.
+    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        while let Some((entry, responder)) = entries.try_next().await? {
-            let applied = self.apply_one(&entry.encode()).await?;
-            if let Some(responder) = responder {
-                responder.send(applied);
+        let named: Vec<_> = entries.try_collect().await?;
+        let end = named.last().map_or(0, |(last, _)| last.log_id.index() + 1);
+        let mut read = Vec::new().into_iter();
+        for (named, mut responder) in named {
+            loop {
+                let entry = if named.is_encoded() {
+                    named.encode()
+                } else {
+                    self.next_stored(&mut read, end).await?
+                };
+                let applied = self.apply_one(&entry).await?;
+                let is_named = entry.log_id.index >= named.log_id.index();
+                if let Some(responder) = responder.take_if(|_| is_named) {
+                    responder.send(applied);
+                }
+                self.await_index_writer().await;
+                share_thread().await;
+                if is_named {
+                    break;
+                }
             }
-            self.await_index_writer().await;
-            share_thread().await;
         }
         Ok(())
     }

@@ -3,11 +3,11 @@
 //! The storage tests of `openraft` expect a snapshot to contain the latest state, but a node's own snapshots are older. So the tests use
 //! the state machine `SnapshotsLatest`.
 
-use std::{io, sync::Arc, time::Duration};
+use std::{io, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::Stream;
+use futures_util::{Stream, TryStreamExt};
 use openraft::{
-    OptionalSend, RaftSnapshotBuilder, StorageError,
+    OptionalSend, RaftLogReader, RaftSnapshotBuilder, StorageError,
     storage::{EntryResponder, RaftLogStorage, RaftStateMachine},
     testing::log::{StoreBuilder, Suite},
 };
@@ -19,14 +19,16 @@ use wiber_folder::atomic_file::OsFiles;
 use wiber_protocol::{
     config::NetworkKind,
     entry::{Entry, EntryKind},
-    ids::{GroupId, RaftId},
+    ids::{GroupId, RaftId, Vote},
     membership::Membership,
+    rpc::AppendRequest,
 };
 use wiber_state::{Snapshot, StateLimits};
 use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 
 use super::{
-    LogStore, Network, PeerCheck, Raft, StateMachine,
+    DecodedAppend, LogStore, Network, PeerCheck, Raft, StateMachine,
+    log_store::NAMED_ENTRIES,
     snapshot_data::SnapshotData,
     state_machine::to_engine,
     types::{self, LogId, SnapshotMeta, StoredMembership, TypeConfig},
@@ -74,6 +76,8 @@ impl RaftStateMachine<TypeConfig> for SnapshotsLatest {
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
+        // The suite applies entries that are not in the log.
+        let entries = entries.map_ok(|(entry, responder)| (entry.encoded(), responder));
         self.0.apply(entries).await
     }
 
@@ -122,6 +126,7 @@ impl StoreBuilder<TypeConfig, LogStore, SnapshotsLatest, TempDir> for Builder {
         let store = LogStore::new(log, &recovered, Arc::default(), trace.clone()).expect("a store");
         let machine = StateMachine {
             state: Arc::new(RwLock::new(opened.state)),
+            log: store.clone(),
             index: Arc::new(opened.index),
             watermarks: Arc::default(),
             deliveries: Arc::default(),
@@ -154,9 +159,7 @@ async fn the_log_and_the_state_machine_pass_the_engines_test_suite() {
     }
 }
 
-#[tokio::test]
-async fn committed_entries_are_never_truncated() {
-    let (_folder, mut store, _) = Builder.build().await.expect("a store");
+fn append_blanks(store: &LogStore, count: u64) {
     let entry = |index| {
         let log_id = wiber_protocol::ids::LogId { term: 1, index };
         let entry = Entry::encode(GroupId(0), log_id, EntryKind::Blank, (0, false), &[]);
@@ -166,8 +169,31 @@ async fn committed_entries_are_never_truncated() {
             bytes: entry.bytes().clone(),
         }
     };
-    let stored = store.log().append((0..10).map(entry).collect(), Box::new(|_| {}));
+    let stored = store
+        .log()
+        .append((0..count).map(entry).collect(), Box::new(|_| {}));
     stored.expect("a log that takes entries");
+}
+
+/// The engine keeps in memory what the stream returns. A node that is far behind must not load its whole log.
+#[tokio::test]
+async fn the_engine_gets_no_content_of_the_entries_to_apply_and_few_of_a_long_range() {
+    let (_folder, mut store, mut machine) = Builder.build().await.expect("a store");
+    append_blanks(&store, 2 * NAMED_ENTRIES);
+    let named: Vec<_> = store.entries_stream(..).await.try_collect().await.expect("a log");
+    assert!(named.iter().all(|entry| !entry.is_encoded()));
+    let indexes = named.iter().map(|entry| entry.log_id.index());
+    assert!(indexes.eq(NAMED_ENTRIES..2 * NAMED_ENTRIES));
+
+    let last_two = store.entries_stream(8..10).await.map_ok(|entry| (entry, None));
+    machine.0.apply(pin!(last_two)).await.expect("intact entries");
+    assert_eq!(machine.0.state.read().applied.map(|at| at.index), Some(9));
+}
+
+#[tokio::test]
+async fn committed_entries_are_never_truncated() {
+    let (_folder, mut store, _) = Builder.build().await.expect("a store");
+    append_blanks(&store, 10);
     let at = |index| Some(LogId::new_term_index(1, index));
     store.save_committed(at(5)).await.expect("a log");
     for refused in [None, at(0), at(4)] {
@@ -199,21 +225,48 @@ impl PeerCheck for NoCheck {
     }
 }
 
+/// Starts an engine with an empty log.
+async fn start(own: RaftId) -> (TempDir, Raft) {
+    let (folder, log, machine) = Builder.build().await.expect("a store");
+    let network = Network::new(Arc::new(links()), Arc::new(NoCheck), Duration::from_secs(1));
+    let timings = Timings::of(NetworkKind::Lan);
+    let raft = Raft::start(own, timings, network, log, machine.0).await;
+    (folder, raft.expect("an engine"))
+}
+
+/// The engine reports the time of each append together with the leadership.
+#[tokio::test]
+async fn only_a_new_leader_and_no_other_append_wakes_those_who_watch_the_leadership() {
+    let (_folder, raft) = start(RaftId(1)).await;
+    let mut leadership = raft.watch_leadership();
+    for (term, wakes) in [(1, true), (1, false), (2, true), (2, false)] {
+        let append = DecodedAppend::decode(AppendRequest {
+            vote: Vote {
+                term,
+                voted_for: RaftId(2),
+                committed: true,
+            },
+            prev: None,
+            leader_commit: None,
+            entries: Vec::new(),
+        });
+        raft.append(append.expect("no entries")).await.expect("an engine");
+        let follows = |state: super::RaftState<'_>| (state.vote().term == term).then_some(());
+        raft.watch().wait_for(follows).await.expect("an engine");
+        let mut woke = false;
+        while let Ok(changed) = tokio::time::timeout(Duration::from_millis(50), leadership.changed()).await {
+            changed.expect("an engine");
+            woke = true;
+        }
+        assert_eq!(woke, wakes, "in term {term}");
+    }
+}
+
 /// Regression: a member was removed while its new address was about to be stored, and so became a member again.
 #[tokio::test]
 async fn a_new_address_does_not_bring_a_removed_member_back() {
-    let (_folder, log, machine) = Builder.build().await.expect("a store");
-    let network = Network {
-        candidacy: Arc::default(),
-        confirmations: Arc::default(),
-        links: Arc::new(links()),
-        check: Arc::new(NoCheck),
-        append_timeout: Duration::from_secs(1),
-    };
     let (own, moved) = (RaftId(1), RaftId(2));
-    let timings = Timings::of(NetworkKind::Lan);
-    let raft = Raft::start(own, timings, network, log, machine.0).await;
-    let raft = raft.expect("an engine");
+    let (_folder, raft) = start(own).await;
     let founding = Membership {
         voter_sets: vec![[own].into()],
         members: [(own, at("n1"))].into(),

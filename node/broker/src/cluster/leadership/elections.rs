@@ -31,7 +31,7 @@ fn may_elect(replica: &Replica, now_us: u64) -> bool {
     }
     match replica.raft.state(|state| state.leader()) {
         None => return true,
-        // A leader starts no election. This also stops the engine's timer.
+        // Otherwise a leader whose handover is slow would compete with its successor.
         Some(leader) if leader == replica.own => return false,
         Some(_) => {}
     }
