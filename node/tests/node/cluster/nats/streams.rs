@@ -1,28 +1,21 @@
 //! Tests what streams do by themselves, over restarts and without a client on the leader.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use super::*;
 
 #[test]
 fn messages_age_while_the_cluster_is_down_but_the_records_of_topics_do_not() {
-    const AGE: Duration = Duration::from_secs(20);
+    const AGE: Duration = Duration::from_mins(10);
     let mut cluster = start();
     let mut client = Client::of(&cluster, 0);
     client.add_stream("S", json!({ "max_age": AGE.as_nanos() }));
-    assert!(
-        cluster
-            .conn(0)
-            .ask("PUBLISH t 1 --ttl 20000\nx")
-            .starts_with("OK")
-    );
+    let publish = format!("PUBLISH t 1 --ttl {}\nx", AGE.as_millis());
+    assert!(cluster.conn(0).ask(&publish).starts_with("OK"));
     client.request("S", "", "old");
-    let stored = Instant::now();
     cluster.kill_all();
-    wait_for("the age has passed", TIMEOUT, || {
-        (stored.elapsed() > AGE).then_some(())
-    });
-    (0..3).for_each(|at| cluster.start_node(at));
+    let downtime_ms = (2 * AGE).as_millis().to_string();
+    (0..3).for_each(|at| cluster.start_node_with(at, &["--clock-skew-ms", &downtime_ms, "--allow-faults"]));
     let mut client = Client::of(&cluster, cluster.wait_for_leader());
     assert_eq!(client.request("S", "", "new")["seq"], 2);
     client.await_state("S", [1, 2]);
