@@ -4,6 +4,7 @@
 
 mod format_1;
 pub(crate) mod format_2;
+pub(crate) mod format_3;
 
 use std::{fs, path::Path};
 
@@ -58,7 +59,7 @@ fn read_topic(conn: &mut Conn, topic: &str, from: u64) -> Vec<Value> {
 
 /// Returns the consumer groups that the command `GROUPS` lists.
 #[track_caller]
-fn groups(conn: &mut Conn) -> Vec<Value> {
+pub(crate) fn groups(conn: &mut Conn) -> Vec<Value> {
     conn.send("GROUPS\n");
     let mut groups = Vec::new();
     loop {

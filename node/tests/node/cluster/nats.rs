@@ -11,13 +11,13 @@ use serde_json::{Value, json};
 use crate::support::{TIMEOUT, cluster::Cluster, conn::Conn, wait_for};
 
 /// A NATS client whose messages have no line breaks.
-struct Client {
+pub(super) struct Client {
     conn: Conn,
     info: Value,
 }
 
 impl Client {
-    fn of(cluster: &Cluster, at: usize) -> Self {
+    pub(super) fn of(cluster: &Cluster, at: usize) -> Self {
         let mut conn = wait_for("an open port", TIMEOUT, || {
             Conn::connect(cluster.nats_address(at)).ok()
         });
@@ -59,18 +59,18 @@ impl Client {
         serde_json::from_str(&answer).unwrap_or_else(|_| panic!("{line} {answer}"))
     }
 
-    fn api(&mut self, name: &str, body: &Value) -> Value {
+    pub(super) fn api(&mut self, name: &str, body: &Value) -> Value {
         let answer = self.request(&format!("$JS.API.{name}"), "", &body.to_string());
         assert!(answer["error"].is_null(), "{name}: {answer}");
         answer
     }
 
-    fn add_stream(&mut self, name: &str, mut config: Value) {
+    pub(super) fn add_stream(&mut self, name: &str, mut config: Value) {
         config["name"] = json!(name);
         self.api(&format!("STREAM.CREATE.{name}"), &config);
     }
 
-    fn add_consumer(&mut self, stream: &str, name: &str, mut config: Value) {
+    pub(super) fn add_consumer(&mut self, stream: &str, name: &str, mut config: Value) {
         config["durable_name"] = json!(name);
         self.api(
             &format!("CONSUMER.CREATE.{stream}.{name}"),

@@ -1,14 +1,22 @@
-//! Tests a rolling upgrade: nodes of a release are replaced one by one while messages are published.
+//! Tests a rolling upgrade: nodes of a release are replaced one by one while messages are published. Until the switch of
+//! the log format, they can go back in the same way.
 
 mod from_format_1;
 mod members;
+mod served;
 
-use std::{env, path::PathBuf};
+use std::{
+    collections::BTreeMap,
+    env, fs,
+    path::{Path, PathBuf},
+};
 
-use self::members::Members;
+use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
+
+use self::{members::Members, served::Served};
 use crate::{
     cluster::{addresses, assert_complete},
-    released::format_2,
+    released::{format_2, format_3},
     support::{NODE, TIMEOUT, cluster::Cluster, publisher::Publishers, rows::rows, wait_for},
 };
 
@@ -16,6 +24,22 @@ fn released() -> PathBuf {
     env::var_os("WIBER_RELEASED_NODE")
         .expect("WIBER_RELEASED_NODE names a released node")
         .into()
+}
+
+/// Returns the newest log format that the released node reads.
+fn released_format() -> u32 {
+    let format = env::var("WIBER_RELEASED_FORMAT").ok();
+    let format = format.and_then(|format| format.parse().ok());
+    format.expect("WIBER_RELEASED_FORMAT is the released node's newest log format")
+}
+
+/// Configures `count` nodes, with NATS ports if the release knows them.
+fn configured(count: usize) -> Cluster {
+    let cluster = Cluster::of(count);
+    if released_format() >= 2 {
+        cluster.open_nats_ports();
+    }
+    cluster
 }
 
 /// Waits until the publishers have published `more` further messages.
@@ -27,35 +51,77 @@ fn await_messages(publishers: &Publishers, more: usize) {
     });
 }
 
-/// Replaces the three released nodes of a cluster one by one under load, and kills the leader after each step. Then
-/// switches the log format.
-fn upgrade_under_load(cluster: &mut Cluster) {
-    let (old, new) = (released(), PathBuf::from(NODE));
-    let mut binaries = [&old; 3];
-    let publishers = Publishers::start(3, addresses(cluster, 3), "t");
-    let members = Members::start(&addresses(cluster, 3));
-    // One node goes back to the release in between, because operators do that, too.
-    for (at, binary) in [(0, &new), (1, &new), (1, &old), (1, &new), (2, &new)] {
-        await_messages(&publishers, 300);
+/// Publishes more than an index segment covers, so that each node writes one with a checkpoint.
+fn fill_index_segment(cluster: &Cluster) {
+    let text = "x".repeat(1_000_000);
+    for id in 0..75 {
+        cluster.await_answer(0, &format!("PUB large --id large-{id} {text}"), "OK ");
+    }
+}
+
+/// Returns the index segments of a node.
+fn index_segments(cluster: &Cluster, at: usize) -> BTreeMap<PathBuf, Vec<u8>> {
+    let files = fs::read_dir(cluster.node_folder(at).join("index")).expect("a folder");
+    let paths = files.map(|file| file.expect("a file").path());
+    let segments = paths.filter(|path| path.extension().is_some_and(|suffix| suffix == "part"));
+    let read = |path: PathBuf| Some((path.clone(), fs::read(path).ok()?));
+    segments.filter_map(read).collect()
+}
+
+/// Replaces the nodes, which run `from`, one by one under load. Kills the leader after each step.
+fn replace_nodes(cluster: &mut Cluster, from: &Path, to: &Path, publishers: &Publishers, members: &Members) {
+    for at in 0..3 {
+        await_messages(publishers, 200);
         cluster.stop(at);
-        binaries[at] = binary;
-        cluster.use_binary(binary);
+        cluster.use_binary(to);
         cluster.start_node(at);
         cluster.wait_for_leader();
-        await_messages(&publishers, 300);
+        await_messages(publishers, 200);
         members.await_progress();
         // The killed node may be old or new, and so may the next leader.
         let killed = cluster.wait_for_leader();
-        cluster.use_binary(binaries[killed]);
+        cluster.use_binary(if killed <= at { to } else { from });
         cluster.kill(killed);
         cluster.wait_for_leader();
         cluster.start_node(killed);
         cluster.wait_for_leader();
     }
     members.await_progress();
-    // This request needs log format 3, so it converts the groups.
-    cluster.await_answer(0, "GROUP t g --set --backoff 1", "OK group_set");
-    await_messages(&publishers, 300);
+}
+
+/// Takes the three released nodes of a cluster forward, back and forward again, and then switches the log format. Each
+/// version continues with what the versions before it have served.
+fn upgrade_under_load(cluster: &mut Cluster) {
+    let (old, new) = (&released(), Path::new(NODE));
+    let publishers = Publishers::start(3, addresses(cluster, 3), "t");
+    let members = Members::start(&addresses(cluster, 3));
+    let mut served = Served::default();
+    served.check_and_add(cluster);
+
+    replace_nodes(cluster, old, new, &publishers, &members);
+    served.check_and_add(cluster);
+    let before = [0, 1, 2].map(|at| index_segments(cluster, at).len());
+    fill_index_segment(cluster);
+    let written = [0, 1, 2].map(|at| {
+        wait_for("a new index segment", TIMEOUT, || {
+            Some(index_segments(cluster, at)).filter(|segments| segments.len() > before[at])
+        })
+    });
+    cluster.await_log_format(released_format());
+
+    replace_nodes(cluster, new, old, &publishers, &members);
+    served.check_and_add(cluster);
+    // The first release cannot read later index segments, and rebuilds them from the log.
+    if released_format() > 1 {
+        let kept = [0, 1, 2].map(|at| index_segments(cluster, at));
+        assert!(kept == written, "the release has rebuilt index segments");
+    }
+
+    replace_nodes(cluster, old, new, &publishers, &members);
+    cluster.await_log_format(released_format());
+    cluster.switch_format();
+    served.check_and_add(cluster);
+    await_messages(&publishers, 200);
     let acknowledged = publishers.stop();
     let history = cluster.settled_history("t");
     assert_complete(&rows(&history), &acknowledged);
@@ -67,10 +133,42 @@ fn upgrade_under_load(cluster: &mut Cluster) {
 #[test]
 #[ignore = "needs a released node: ./dev upgrade"]
 fn released_and_new_nodes_carry_a_load_together() {
-    let mut cluster = Cluster::of(3);
+    let mut cluster = configured(3);
     cluster.use_binary(released());
     cluster.start();
     upgrade_under_load(&mut cluster);
+    if released_format() < NEWEST_LOG_FORMAT {
+        cluster.stop(0);
+        cluster.use_binary(released());
+        cluster.start_node(0);
+        assert!(!cluster.wait_for_exit(0).success());
+        cluster.await_log_line(0, &format!("format version {NEWEST_LOG_FORMAT}"));
+    }
+}
+
+#[test]
+#[ignore = "needs a released node: ./dev upgrade"]
+fn a_released_node_opens_a_cut_log_that_uses_nothing_new() {
+    let mut cluster = configured(1);
+    cluster.configure("retention: { max_bytes: 1MiB }\n");
+    cluster.start_node_with(0, &["--first-log-format", &released_format().to_string()]);
+    cluster.wait_for_leader();
+    cluster.await_log_format(released_format());
+    let mut served = Served::default();
+    served.check_and_add(&cluster);
+    fill_index_segment(&cluster);
+    wait_for("retention cuts the log", TIMEOUT, || {
+        (cluster.status(0)?["first_log_index"] != 0).then_some(())
+    });
+    let before = cluster.settled_history("large");
+    cluster.stop(0);
+    cluster.use_binary(released());
+    cluster.start();
+    assert!(
+        cluster.settled_history("large") == before,
+        "the records have changed"
+    );
+    served.check_and_add(&cluster);
 }
 
 #[test]
@@ -79,4 +177,12 @@ fn from_format_2_keys_streams_and_pending_deliveries_survive_the_upgrade() {
     let mut cluster = Cluster::open_released_with(format_2::ARCHIVE, &released());
     upgrade_under_load(&mut cluster);
     format_2::check(&cluster);
+}
+
+#[test]
+#[ignore = "needs a released node: ./dev upgrade"]
+fn from_format_3_running_jobs_and_parked_keys_survive_the_upgrade() {
+    let mut cluster = Cluster::open_released_with(format_3::ARCHIVE, &released());
+    upgrade_under_load(&mut cluster);
+    format_3::check(&cluster);
 }

@@ -18,7 +18,7 @@ use crate::support::{
 pub(crate) const ARCHIVE: &str = "df23b53e-format2.tar.xz";
 
 /// The archive has everything twice: behind a cut by cleaning, and in the log's tail with names that end in `2`.
-const ENDINGS: [&str; 2] = ["", "2"];
+pub(super) const ENDINGS: [&str; 2] = ["", "2"];
 
 #[test]
 fn the_folders_of_df23b53e_are_kept() {
@@ -30,6 +30,13 @@ fn the_groups_and_consumers_of_df23b53e_continue_in_log_format_3() {
     let cluster = Cluster::open_released(ARCHIVE);
     cluster.await_answer(0, "GROUP jobs workers --set --backoff 1", "OK group_set");
     assert_eq!(cluster.status(0).expect("a status")["log_format"], 3);
+    check(&cluster);
+}
+
+#[test]
+fn the_folders_of_df23b53e_are_kept_in_the_newest_log_format() {
+    let cluster = Cluster::open_released(ARCHIVE);
+    cluster.switch_format();
     check(&cluster);
 }
 
@@ -46,12 +53,21 @@ fn a_new_backup_of_the_folders_of_df23b53e_is_restored() {
 
 /// Compares each node's answers with those of the release, then continues to work with the data.
 pub(crate) fn check(cluster: &Cluster) {
-    let expected = fs::read(unpack_released(ARCHIVE).path().join("expected.json")).expect("a file");
-    let expected: Value = serde_json::from_slice(&expected).expect("JSON");
+    check_against(cluster, &expected_json(ARCHIVE), 17);
+}
+
+pub(super) fn expected_json(archive: &str) -> Value {
+    let expected = fs::read(unpack_released(archive).path().join("expected.json")).expect("a file");
+    serde_json::from_slice(&expected).expect("JSON")
+}
+
+/// Like [`check`], for any archive that has this data among its `topics`.
+pub(super) fn check_against(cluster: &Cluster, expected: &Value, topics: usize) {
+    assert_eq!(expected["topics"].as_object().expect("topics").len(), topics);
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     for at in cluster.running() {
         let mut conn = cluster.conn(at);
-        check_topics(&mut conn, &expected);
+        check_topics(&mut conn, expected);
         check_groups(&mut conn, &expected["groups"]);
         runtime.block_on(async { check_streams(&connect(cluster, at).await, &expected["nats"]).await });
     }
@@ -63,7 +79,7 @@ pub(crate) fn check(cluster: &Cluster) {
 
 /// Checks that `found` has every key of `expected` with the same value. Later versions may add keys.
 #[track_caller]
-fn assert_includes(found: &Value, expected: &Value) {
+pub(crate) fn assert_includes(found: &Value, expected: &Value) {
     match expected.as_object() {
         Some(keys) => (keys.iter()).for_each(|(key, value)| {
             if value.is_object() {
@@ -85,9 +101,7 @@ fn sha256(bytes: &[u8]) -> String {
 }
 
 fn check_topics(conn: &mut Conn, expected: &Value) {
-    let topics = expected["topics"].as_object().expect("topics");
-    assert_eq!(topics.len(), 17);
-    for (name, topic) in topics {
+    for (name, topic) in expected["topics"].as_object().expect("topics") {
         let answer = conn.ask(&format!("TOPICS {name}"));
         let found = answer.strip_prefix("TOPIC ").expect(&answer);
         assert_includes(&serde_json::from_str(found).expect("JSON"), topic);
@@ -118,8 +132,12 @@ fn check_groups(conn: &mut Conn, expected: &Value) {
                 .all(|key| of[key] == group[key])
         })
     };
+    let count = expected.as_object().expect("groups").len();
     let found = wait_for("all groups are listed", TIMEOUT, || {
-        Some(groups(conn)).filter(|all| all.len() == 6 && all.iter().all(is_current))
+        let mut all = groups(conn);
+        // The tests of upgrades add groups.
+        all.retain(|group| !group["topic"].as_str().expect("a name").starts_with("served"));
+        Some(all).filter(|all| all.len() == count && all.iter().all(is_current))
     });
     for group in found {
         let name = ["topic", "group"].map(|key| group[key].as_str().expect("a name"));
@@ -150,7 +168,7 @@ fn continue_topics(cluster: &Cluster, ending: &str) {
     );
 }
 
-async fn connect(cluster: &Cluster, at: usize) -> Context {
+pub(super) async fn connect(cluster: &Cluster, at: usize) -> Context {
     let client = async_nats::connect(cluster.nats_address(at).to_string()).await;
     let mut context = jetstream::new(client.expect("a client"));
     context.set_timeout(TIMEOUT);
@@ -203,21 +221,20 @@ async fn check_streams(context: &Context, expected: &Value) {
 /// Checks that each consumer continues behind its pending deliveries, and that the work queue deletes what is done.
 async fn continue_streams(context: &Context, ending: &str) {
     for (stream, consumer, next, left) in [("ORDERS", "billing", 13, 30), ("WORK", "w", 5, 5)] {
-        let mut stream = context
-            .get_stream(format!("{stream}{ending}"))
-            .await
-            .expect("a stream");
-        let consumer: PullConsumer = stream.get_consumer(consumer).await.expect("a consumer");
-        let mut messages = consumer
-            .fetch()
-            .max_messages(1)
-            .messages()
-            .await
-            .expect("a request");
-        let message = messages.try_next().await.expect("an answer").expect("a message");
-        let info = message.info().expect("metadata");
-        assert_eq!((info.stream_sequence, info.delivered), (next, 1));
-        message.double_ack().await.expect("a confirmation");
-        assert_eq!(stream.info().await.expect("an answer").state.messages, left);
+        acknowledge_next(context, &format!("{stream}{ending}"), consumer, next, left).await;
     }
+}
+
+/// Acknowledges the next message of a consumer, which must have the sequence `next`. The stream must then have `left`
+/// messages.
+pub(super) async fn acknowledge_next(context: &Context, stream: &str, consumer: &str, next: u64, left: u64) {
+    let mut stream = context.get_stream(stream).await.expect("a stream");
+    let consumer: PullConsumer = stream.get_consumer(consumer).await.expect("a consumer");
+    let messages = consumer.fetch().max_messages(1).messages().await;
+    let message = messages.expect("a request").try_next().await;
+    let message = message.expect("an answer").expect("a message");
+    let info = message.info().expect("metadata");
+    assert_eq!((info.stream_sequence, info.delivered), (next, 1));
+    message.double_ack().await.expect("a confirmation");
+    assert_eq!(stream.info().await.expect("an answer").state.messages, left);
 }

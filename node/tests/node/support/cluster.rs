@@ -8,7 +8,7 @@ use std::{
 };
 
 use tempfile::TempDir;
-use wiber_protocol::config::ClusterConfig;
+use wiber_protocol::{config::ClusterConfig, upkeep::NEWEST_LOG_FORMAT};
 
 use super::{NODE, TIMEOUT, conn::Conn, node_id, wait_for};
 
@@ -112,6 +112,29 @@ impl Cluster {
     pub(crate) fn publish_surely(&self, topic: &str, id: &str) {
         let command = format!("PUB {topic} --id {id} message");
         self.await_answer(self.wait_for_leader(), &command, "OK ");
+    }
+
+    /// Switches to the newest log format, and waits until every running node has it.
+    #[track_caller]
+    pub(crate) fn switch_format(&self) {
+        let request = serde_json::json!({ "log_format": NEWEST_LOG_FORMAT }).to_string();
+        wait_for("the leader switches the log format", TIMEOUT, || {
+            let answer = self.post(self.leader()?, "/switch-format", &request);
+            answer.filter(|(code, _)| *code == 200)
+        });
+        self.await_log_format(NEWEST_LOG_FORMAT);
+    }
+
+    /// Waits until every running node reports this log format. The first release reports none.
+    #[track_caller]
+    pub(crate) fn await_log_format(&self, format: u32) {
+        for at in self.running() {
+            wait_for(
+                &format!("{} has log format {format}", node_id(at)),
+                TIMEOUT,
+                || (self.status(at)?["log_format"].as_u64().unwrap_or(1) == u64::from(format)).then_some(()),
+            );
+        }
     }
 
     /// Cuts or heals all links of the node `at`.

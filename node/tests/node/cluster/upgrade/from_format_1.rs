@@ -7,7 +7,7 @@ use std::{
 };
 
 use super::released;
-use crate::support::{NODE, TIMEOUT, cluster::Cluster, wait_for};
+use crate::support::{NODE, cluster::Cluster};
 
 /// Returns the files of a data folder, without those that every start writes before it opens the log.
 fn files(folder: &Path) -> BTreeMap<PathBuf, Vec<u8>> {
@@ -63,24 +63,4 @@ fn a_released_node_prevents_format_2_and_neither_opens_nor_joins_it() {
     fs::remove_dir_all(cluster.node_folder(0)).expect("a folder");
     cluster.start_node(0);
     cluster.await_log_line(0, "this cluster uses log format 2");
-}
-
-#[test]
-#[ignore = "needs a released node: ./dev upgrade"]
-fn a_released_node_opens_a_cut_log_that_uses_nothing_new() {
-    let mut cluster = Cluster::of(1);
-    cluster.configure("retention: { max_bytes: 1MiB }\n");
-    cluster.start_node_with(0, &["--first-log-format", "1"]);
-    cluster.wait_for_leader();
-    for id in 0..75 {
-        cluster.await_answer(0, &format!("PUB t --id {id} {}", "x".repeat(1_000_000)), "OK ");
-    }
-    wait_for("retention cuts the log", TIMEOUT, || {
-        (cluster.status(0)?["first_log_index"] != 0).then_some(())
-    });
-    let before = cluster.settled_history("t");
-    cluster.stop(0);
-    cluster.use_binary(released());
-    cluster.start();
-    assert!(cluster.settled_history("t") == before, "the records have changed");
 }

@@ -1,0 +1,147 @@
+//! Uses every setting of groups, topics and streams that the release serves. None of these requests may switch the log
+//! format, and each version must find what another one has stored.
+
+use serde_json::{Value, json};
+
+use super::released_format;
+use crate::{
+    cluster::nats::Client,
+    released::{format_2::assert_includes, groups},
+    support::{TIMEOUT, cluster::Cluster, rows::record, wait_for},
+};
+
+/// What was served so far. Each round has its own topics.
+#[derive(Default)]
+pub(super) struct Served {
+    rounds: usize,
+    /// The receipt of the job that the last round has left running.
+    receipt: Option<String>,
+}
+
+impl Served {
+    /// Checks the earlier rounds and finishes the running job. Then serves another round.
+    pub(super) fn check_and_add(&mut self, cluster: &Cluster) {
+        cluster.settled_history("t");
+        for round in 0..self.rounds {
+            check(cluster, round);
+        }
+        let (round, format) = (self.rounds, released_format());
+        if let Some(receipt) = self.receipt.take() {
+            let topic = format!("served.kept.{}", round - 1);
+            wait_for("the running job is finished", TIMEOUT, || {
+                let mut conn = cluster.conn(0);
+                conn.check(
+                    &format!("BATCH 1 --ack {topic} g --receipt {receipt}"),
+                    "OK batch 1",
+                );
+                let answer = conn.ask(&format!("PUBLISH served.done 1 --id done-{round}\nx"));
+                assert!(!answer.starts_with("ERR receipt_expired"), "{answer}");
+                answer.starts_with("OK ").then_some(())
+            });
+        }
+        add_group(cluster, &format!("served.jobs.{round}"));
+        if format >= 2 {
+            add_topic(cluster, &format!("served.kept.{round}"));
+            let (name, [stream, consumer]) = (format!("served{round}"), nats_settings());
+            let mut client = Client::of(cluster, 0);
+            client.add_stream(&name, stream);
+            client.add_consumer(&name, "c", consumer);
+        }
+        if format >= 3 {
+            self.receipt = Some(start_job(cluster, &format!("served.kept.{round}")));
+        }
+        self.rounds += 1;
+    }
+}
+
+fn add_group(cluster: &Cluster, topic: &str) {
+    for job in 0..2 {
+        cluster.await_answer(0, &format!("PUB {topic} --id {topic}-{job} x"), "OK ");
+    }
+    let subscribe = format!("SUBSCRIBE {topic} --group g --ack-timeout 3600000 --max-deliveries 7");
+    cluster.await_answer(0, &subscribe, "OK subscribed");
+    cluster.await_answer(0, &format!("GROUP {topic} g --seek 3"), "OK group_moved");
+}
+
+fn add_topic(cluster: &Cluster, topic: &str) {
+    for command in [
+        format!("TOPIC {topic} --create --max-records 5 --discard new --keep-per-key 2 --description kept"),
+        format!("TOPIC {topic} --set --max-age 3600000 --max-bytes 1000 --deny-delete yes"),
+        format!("PUBLISH {topic} 1 --id {topic}-1 --key a.1 --ttl 3600000\nx"),
+        format!("PUBLISH {topic} 1 --id {topic}-2 --key a.2 --delay 3600000\nx"),
+    ] {
+        cluster.await_answer(0, &command, "OK ");
+    }
+}
+
+/// Returns the settings of a stream and of its consumer.
+fn nats_settings() -> [Value; 2] {
+    let hour = 3_600_000_000_000_u64;
+    let mut stream = json!({ "max_msgs": 9, "max_bytes": 9000, "max_msgs_per_subject": 3, "discard": "new" });
+    let mut consumer =
+        json!({ "ack_policy": "explicit", "ack_wait": hour, "max_deliver": 4, "max_ack_pending": 6 });
+    if released_format() >= 3 {
+        stream["retention"] = json!("interest");
+        stream["max_age"] = json!(hour);
+        consumer["backoff"] = json!([hour, 2 * hour]);
+        consumer["metadata"] = json!({ "wiber.order": "key", "wiber.dead_letters": "true" });
+    }
+    [stream, consumer]
+}
+
+/// Makes a group for workers, and returns the receipt of its first job.
+fn start_job(cluster: &Cluster, topic: &str) -> String {
+    for settings in [
+        "--start --order key --backoff 1000,60000 --ack-timeout 3600000",
+        "--on-exhausted hold --keys a.> --max-deliveries 9",
+    ] {
+        cluster.await_answer(0, &format!("GROUP {topic} g --set {settings}"), "OK group_set");
+    }
+    let job = record(&cluster.conn(0).ask(&format!("PULL {topic} g --wait 10000")));
+    job["receipt"].as_str().expect("a receipt").to_owned()
+}
+
+fn check(cluster: &Cluster, round: usize) {
+    let (jobs, kept) = (format!("served.jobs.{round}"), format!("served.kept.{round}"));
+    for at in cluster.running() {
+        let group = groups(&mut cluster.conn(at))
+            .into_iter()
+            .find(|group| group["topic"] == jobs);
+        let expected = json!({ "next_offset": 3, "ack_timeout_ms": 3_600_000, "max_deliveries": 7 });
+        assert_includes(&group.expect("a group"), &expected);
+        if released_format() < 2 {
+            continue;
+        }
+        let expected = json!({ "settings": {
+            "max_age_ms": 3_600_000, "max_bytes": 1000, "max_records": 5, "discard": "new", "keep_per_key": 2,
+            "deny_delete": true, "description": "kept",
+        }});
+        assert_includes(
+            &answer(cluster, at, &format!("TOPICS {kept}"), "TOPIC "),
+            &expected,
+        );
+        let mut client = Client::of(cluster, at);
+        let names = [
+            format!("STREAM.INFO.served{round}"),
+            format!("CONSUMER.INFO.served{round}.c"),
+        ];
+        for (name, expected) in names.iter().zip(nats_settings()) {
+            assert_includes(&client.api(name, &json!({}))["config"], &expected);
+        }
+    }
+    if released_format() >= 3 {
+        let expected = json!({
+            "created": false, "ack_timeout_ms": 3_600_000, "max_deliveries": 9, "backoff_ms": [1000, 60_000],
+            "order": "key", "on_exhausted": "hold", "keys": "a.>",
+        });
+        let settings = answer(cluster, 0, &format!("GROUP {kept} g --set"), "OK group_set ");
+        assert_includes(&settings, &expected);
+    }
+}
+
+/// Repeats a command until its answer begins with `prefix`, and returns the JSON behind that.
+fn answer(cluster: &Cluster, at: usize, command: &str, prefix: &str) -> Value {
+    wait_for(&format!("`{prefix}` to `{command}`"), TIMEOUT, || {
+        serde_json::from_str(cluster.conn(at).ask(command).strip_prefix(prefix)?).ok()
+    })
+}

@@ -1,0 +1,145 @@
+//! The data of cb5e3030, which has log format 3: that of [`super::format_2`], and jobs in every state. The archive's
+//! `expected.json` holds what that release answered, and the receipts of the running jobs.
+
+use async_nats::jetstream::Context;
+use serde_json::{Value, json};
+
+use super::{
+    format_2::{ENDINGS, acknowledge_next, assert_includes, check_against, connect, expected_json},
+    restored_from, restored_from_file,
+};
+use crate::support::{
+    cluster::{Cluster, unpack_released},
+    conn::Conn,
+    rows::record,
+};
+
+pub(crate) const ARCHIVE: &str = "cb5e3030-format3.tar.xz";
+
+#[test]
+fn the_folders_of_cb5e3030_are_kept_and_stay_in_their_log_format() {
+    let cluster = Cluster::open_released(ARCHIVE);
+    check(&cluster);
+    cluster.await_log_format(3);
+}
+
+#[test]
+fn the_folders_of_cb5e3030_are_kept_in_the_newest_log_format() {
+    let cluster = Cluster::open_released(ARCHIVE);
+    cluster.switch_format();
+    check(&cluster);
+}
+
+#[test]
+fn a_backup_by_cb5e3030_is_restored() {
+    let unpacked = unpack_released(ARCHIVE);
+    let cluster = restored_from_file(&unpacked.path().join("backup.wiber"), 3);
+    check_with(&cluster, acknowledge_by_offset);
+}
+
+#[test]
+fn a_new_backup_of_the_folders_of_cb5e3030_is_restored_after_the_switch() {
+    let cluster = Cluster::open_released(ARCHIVE);
+    cluster.switch_format();
+    check_with(&restored_from(cluster, 3), acknowledge_by_offset);
+}
+
+/// Compares each node's answers with those of the release, then continues to work with the data.
+pub(crate) fn check(cluster: &Cluster) {
+    check_with(cluster, finish);
+}
+
+/// `end_job` ends the running job of a topic, and gets its receipt.
+fn check_with(cluster: &Cluster, end_job: fn(&mut Conn, &str, &str)) {
+    let expected = expected_json(ARCHIVE);
+    let answers = &expected["answers"];
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    for at in cluster.running() {
+        runtime.block_on(async { check_streams(&connect(cluster, at).await, &answers["nats 3"]).await });
+    }
+    check_against(cluster, answers, 29);
+    for ending in ENDINGS {
+        let (topic, receipt) = (format!("bills{ending}"), &expected["receipts"][ending]);
+        let mut conn = cluster.conn(cluster.wait_for_leader());
+        let answer = conn.ask(&format!("GROUP {topic} pay --set"));
+        let settings = serde_json::from_str(answer.strip_prefix("OK group_set ").expect(&answer));
+        assert_includes(&settings.expect("JSON"), &answers[&topic]["config"]);
+        assert_eq!(pull(&mut conn, &topic), [""; 0], "every key is locked");
+        end_job(&mut conn, &topic, receipt.as_str().expect("a receipt"));
+        continue_jobs(&mut conn, &topic);
+        runtime.block_on(async {
+            let context = connect(cluster, 0).await;
+            // The consumer `a` has acknowledged this message already, so the stream deletes it.
+            acknowledge_next(&context, &format!("NEWS{ending}"), "b", 4, 8).await;
+            // The first message is a dead letter, and the key of the second one is locked.
+            acknowledge_next(&context, &format!("KEYED{ending}"), "c", 3, 6).await;
+        });
+    }
+}
+
+/// The keys of `expected` are streams, and streams followed by a consumer.
+async fn check_streams(context: &Context, expected: &Value) {
+    for (name, expected) in expected.as_object().expect("streams") {
+        let (kind, request) = if name.contains(' ') {
+            ("CONSUMER", json!({}))
+        } else {
+            ("STREAM", json!({ "subjects_filter": ">" }))
+        };
+        let subject = format!("{kind}.INFO.{}", name.replace(' ', "."));
+        let info: Value = context.request(subject, &request).await.expect("an answer");
+        assert_includes(&info["config"], &expected[0]);
+        if kind == "STREAM" {
+            assert_includes(&info["state"], &expected[1]);
+            continue;
+        }
+        let found = json!([
+            expected[0],
+            info["delivered"]["stream_seq"],
+            info["ack_floor"]["stream_seq"],
+            info["num_ack_pending"],
+            info["num_pending"],
+            info["paused"],
+        ]);
+        assert_eq!(&found, expected, "{name}");
+    }
+}
+
+fn finish(conn: &mut Conn, topic: &str, receipt: &str) {
+    conn.check(
+        &format!("BATCH 1 --ack {topic} pay --receipt {receipt}"),
+        "OK batch 1",
+    );
+    let answer = conn.ask(&format!("PUBLISH paid.{topic} 2 --id {topic}-1\nok"));
+    assert!(
+        answer.starts_with(&format!("OK published {topic}-1 1 ")),
+        "{answer}"
+    );
+}
+
+/// A restored cluster is another cluster, so it takes no receipt of the first one.
+fn acknowledge_by_offset(conn: &mut Conn, topic: &str, receipt: &str) {
+    let answer = conn.ask(&format!("ACK {topic} pay --receipt {receipt}"));
+    assert!(answer.starts_with("ERR receipt_expired"), "{answer}");
+    conn.check(&format!("ACK {topic} pay 1"), &format!("OK acked {topic} pay 1"));
+}
+
+/// Each of three keys has two jobs. The first job of one key is done by now, that of the next waits for a retry, and that
+/// of the last is a dead letter which parks its key.
+fn continue_jobs(conn: &mut Conn, topic: &str) {
+    assert_eq!(pull(conn, topic), ["running 2"]);
+    let answer = conn.ask(&format!("REDRIVE {topic} pay --all"));
+    assert!(answer.starts_with(r#"OK redriven {"count":1"#), "{answer}");
+    assert_eq!(pull(conn, topic), ["parked 1"]);
+}
+
+/// Returns the texts of the jobs that the group `pay` delivers now.
+fn pull(conn: &mut Conn, topic: &str) -> Vec<String> {
+    let mut texts = Vec::new();
+    let mut line = conn.ask(&format!("PULL {topic} pay --max 10"));
+    while line.starts_with("RECORD ") {
+        texts.push(record(&line)["text"].as_str().expect("a text").to_owned());
+        line = conn.line();
+    }
+    assert_eq!(line, format!("OK pulled {}", texts.len()));
+    texts
+}
