@@ -21,5 +21,5 @@ mod retention;
 mod security;
 mod status;
 mod terminal;
-mod up;
+mod up_with_gateway;
 mod work;

@@ -103,7 +103,7 @@ fn idle_strangers_do_not_lock_users_out() {
 }
 
 #[test]
-fn the_gateway_is_a_user_of_the_nodes() {
+fn rights_hold_with_gateway_as_a_user_of_the_nodes() {
     let mut cluster = Cluster::of(1);
     cluster.secure(STRICT);
     cluster.edit_config("monitor: true", "monitor: true, publish: [lobby]");
