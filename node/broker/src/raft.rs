@@ -4,7 +4,6 @@
 mod append_stream;
 mod candidacy;
 mod commit_notices;
-mod confirmations;
 mod convert;
 mod entry;
 mod founding;

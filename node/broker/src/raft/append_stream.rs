@@ -68,7 +68,7 @@ pub(super) fn answers<C: PeerCheck>(
         let mut in_flight = FuturesOrdered::new();
         let mut open = true;
         loop {
-            let (last, (term, ticket), answer) = tokio::select! {
+            let (last, answer) = tokio::select! {
                 biased;
                 Some(answer) = in_flight.next(), if !in_flight.is_empty() => answer,
                 request = input.next(), if open && in_flight.len() < APPEND_WINDOW => {
@@ -82,7 +82,6 @@ pub(super) fn answers<C: PeerCheck>(
                         yield Err(failed(&error));
                         return;
                     }
-                    let sent = (request.vote.leader_id.term, peer.confirmations.ticket());
                     let reply = link.send(peer.append(request), Some(peer.target)).await;
                     if last.is_some() && mutant::is_broken(Mutant::AckBeforeQuorum) {
                         runtime::spawn(reply);
@@ -94,7 +93,7 @@ pub(super) fn answers<C: PeerCheck>(
                             Ok(answer) => answer,
                             Err(_) => Err(link.timed_out(max_wait)),
                         };
-                        (last, sent, answer)
+                        (last, answer)
                     });
                     continue;
                 }
@@ -102,9 +101,6 @@ pub(super) fn answers<C: PeerCheck>(
             };
             match answer {
                 Ok(Response::Append(reply)) => {
-                    if !matches!(reply, AppendReply::HigherVote(_)) {
-                        peer.confirmations.note(peer.target, term, ticket);
-                    }
                     let result = result(&reply);
                     let ends = result.is_err();
                     let is_partial = matches!(&result, Ok(stored) if *stored < last);

@@ -3,7 +3,6 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
-    sync::Arc,
     time::Duration,
 };
 
@@ -23,7 +22,6 @@ use wiber_state::mutant::{self, Mutant};
 
 use super::{
     LogStore, Network, PeerCheck, StateMachine, config,
-    confirmations::Confirmations,
     convert::{self, from_log_id},
     state::{EngineStopped, LeadershipWatch, MembershipId, RaftState, RaftStateWatch},
     types::{Engine, Metrics, Proposal, TypeConfig},
@@ -36,7 +34,7 @@ const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(10);
 
 /// The Raft engine of one replica. Clones share the engine.
 #[derive(Clone)]
-pub(crate) struct Raft(pub(super) Engine, LeadershipWatch, Arc<Confirmations>);
+pub(crate) struct Raft(pub(super) Engine, LeadershipWatch);
 
 /// The reason why a request to the engine failed: the engine refused the request or has stopped.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -77,10 +75,9 @@ impl Raft {
         log: LogStore,
         state_machine: StateMachine,
     ) -> anyhow::Result<Self> {
-        let confirmations = network.confirmations.clone();
         let engine = Engine::new(own.0, config(timings)?, network, log, state_machine).await?;
         let leadership = LeadershipWatch::start(&engine);
-        Ok(Self(engine, leadership, confirmations))
+        Ok(Self(engine, leadership))
     }
 
     pub(crate) async fn stop(&self) -> Result<(), EngineError> {
@@ -202,22 +199,14 @@ impl Raft {
     }
 
     /// Asks a majority whether this node still leads. A strong read may be answered once the returned log entry is
-    /// applied. `max_wait` limits the wait for answers beyond those that the engine has counted.
-    pub(crate) async fn read_index(&self, max_wait: Duration) -> Result<LogId, EngineError> {
-        let read = self.2.ticket();
-        let at = self.engines_read_index().await?;
-        if !mutant::is_broken(Mutant::ReadConfirmedEarly) {
-            let (own, membership) = self.state(|state| (RaftId(*self.0.node_id()), state.membership()));
-            // The entry has the leader's term, because it is not older than the leader's first entry.
-            let confirmed = self.2.await_majority(own, at.term, read, &membership);
-            let confirmed = tokio::time::timeout(max_wait, confirmed).await;
-            confirmed.map_err(|_| EngineError::new("no majority answered"))?;
-        }
-        Ok(at)
-    }
-
-    async fn engines_read_index(&self) -> Result<LogId, EngineError> {
-        match self.0.get_read_log_id(ReadPolicy::ReadIndex).await {
+    /// applied.
+    pub(crate) async fn read_index(&self) -> Result<LogId, EngineError> {
+        let policy = if mutant::is_broken(Mutant::ReadConfirmedEarly) {
+            ReadPolicy::LeaseRead
+        } else {
+            ReadPolicy::ReadIndex
+        };
+        match self.0.get_read_log_id(policy).await {
             Ok((read_log_id, _)) => Ok(from_log_id(read_log_id.log_id())),
             Err(RaftError::APIError(LinearizableReadError::QuorumNotEnough(_))) => {
                 Err(EngineError::new("no majority answered"))

@@ -26,9 +26,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    Candidacy, append_stream,
-    confirmations::Confirmations,
-    convert,
+    Candidacy, append_stream, convert,
     snapshot_data::SnapshotData,
     types::{LogId, Snapshot, TypeConfig, Vote},
 };
@@ -78,7 +76,6 @@ pub(crate) struct Network<C> {
     pub links: Arc<Links>,
     pub check: Arc<C>,
     pub candidacy: Arc<Candidacy>,
-    pub(super) confirmations: Arc<Confirmations>,
     /// See [`crate::timings::Timings::append`].
     pub append_timeout: Duration,
 }
@@ -89,7 +86,6 @@ impl<C> Network<C> {
             links,
             check,
             candidacy: Arc::default(),
-            confirmations: Arc::default(),
             append_timeout,
         }
     }
@@ -103,7 +99,6 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
             link: self.links.to(node),
             check: self.check.clone(),
             candidacy: self.candidacy.clone(),
-            confirmations: self.confirmations.clone(),
             target: RaftId(target),
             append_timeout: self.append_timeout,
             is_heartbeat: false,
@@ -124,7 +119,6 @@ pub(crate) struct Peer<C> {
     pub(super) link: Link,
     pub(super) check: Arc<C>,
     candidacy: Arc<Candidacy>,
-    pub(super) confirmations: Arc<Confirmations>,
     pub(super) target: RaftId,
     append_timeout: Duration,
     /// Whether this connection sends heartbeats, which need not wait for earlier appends.

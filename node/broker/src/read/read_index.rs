@@ -131,7 +131,7 @@ impl Replica {
         if self.heartbeats_paused.load(Ordering::Relaxed) {
             return Err(ReadIndexError::Failed("no majority answered".to_owned()));
         }
-        let confirmed = self.raft.read_index(self.timings.lease()).await;
+        let confirmed = self.raft.read_index().await;
         confirmed.map_err(|error| ReadIndexError::Failed(error.to_string()))
     }
 
