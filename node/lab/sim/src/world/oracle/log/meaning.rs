@@ -99,7 +99,7 @@ impl Inner {
             },
             Change::Cut(_) | Change::Nothing | Change::Membership(_) => {}
         }
-        if self.reference.log_format() == 3 {
+        if self.reference.log_format() >= 3 {
             self.audit(world, stored.index);
             self.shop.audit(world, &self.reference);
         }
@@ -121,7 +121,7 @@ impl Inner {
                 continue;
             }
             if records[0].extras().work_op.is_some()
-                || (records[0].group_op.is_some() && self.reference.log_format() == 3)
+                || (records[0].group_op.is_some() && self.reference.log_format() >= 3)
             {
                 self.work(world, at, records, own);
                 continue;
