@@ -260,6 +260,14 @@ fn outcomes() -> Vec<PublishOutcome> {
     ]
 }
 
+/// Released nodes must read these frames. A new kind of frame gets a test of its own.
+#[test]
+fn the_bytes_of_the_frames_do_not_change() {
+    let header = header();
+    let frames = samples().into_iter().flat_map(|body| Frame { header, body }.encode());
+    assert_eq!(crc32c::crc32c(&frames.collect::<Vec<_>>()), 1);
+}
+
 #[test]
 fn every_body_decodes_to_itself() {
     for body in samples() {

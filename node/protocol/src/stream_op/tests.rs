@@ -129,6 +129,7 @@ fn changes_and_messages_are_decoded_as_they_were_encoded() {
         clock_ms: 1,
         records: records.collect(),
     };
+    assert_eq!(crc32c::crc32c(&batch.encode()), 2, "the bytes of log format 3");
     assert_ne!(batch.encode_for(4), batch.encode());
     assert_eq!(Batch::decode(batch.encode_for(4)), Ok(batch.clone()));
     assert_eq!(Batch::decode(batch.encode()), Ok(batch));

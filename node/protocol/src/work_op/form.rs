@@ -290,6 +290,7 @@ mod tests {
         ];
         let answers = verdicts.map(|verdict| WorkAction::Answer { receipt, verdict });
         let leaves = partings.map(|parting| WorkAction::Leave { token: 8, parting });
+        let mut released = BytesMut::new();
         for action in others.into_iter().chain(answers).chain(leaves) {
             let (op, mut out) = (
                 WorkOp {
@@ -298,12 +299,14 @@ mod tests {
                 },
                 BytesMut::new(),
             );
+            op.put(&mut released, 3);
             op.put(&mut out, 3);
             op.put(&mut out, TAGGED_FORMAT);
             let mut reader = Reader::new(out.freeze());
             assert_eq!(WorkOp::read(&mut reader), Ok(op.clone()));
             assert_eq!((WorkOp::read(&mut reader), reader.remaining()), (Ok(op), 0));
         }
+        assert_eq!(crc32c::crc32c(&released), 3, "the bytes of log format 3");
         let expiries = [Expiry::Done, Expiry::Redelivered, Expiry::Remade, Expiry::Foreign];
         let others = [
             WorkOutcome::Done(300),
