@@ -3,7 +3,11 @@
 //! Fixed-size integers are little-endian. Counts, lengths and list indexes are LEB128 varints. Whatever the bytes
 //! contain, decoding never panics, and never allocates memory for more list items than the input has bytes.
 
+mod wire;
+
 use bytes::{Buf, BufMut, Bytes, BytesMut};
+
+pub use self::wire::{Compact, Fixed, Variants, Wire};
 
 /// An error in encoded bytes. `what` names the field that could not be decoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

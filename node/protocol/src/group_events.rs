@@ -1,10 +1,8 @@
 //! The newest events of a consumer group, so that people can see where the records of a lost member went. A first
 //! delivery and its acknowledgement add nothing.
 
-use bytes::BytesMut;
-
 use crate::{
-    codec::{DecodeError, Reader, put_option, put_optional_text, put_varint, put_varints},
+    codec::Compact,
     group_report::{GroupEvent, GroupEventKind as Kind, OffsetRange},
 };
 
@@ -15,20 +13,17 @@ const MAX_EVENTS: usize = 24;
 const MAX_RANGES: usize = 8;
 /// An event also takes the records to which the same happens within this time.
 const MERGE_MS: i64 = 2_000;
-/// The kinds in the order of their declaration.
-const KINDS: [Kind; 7] = [
-    Kind::Joined,
-    Kind::Left,
-    Kind::TookOver,
-    Kind::TimedOut,
-    Kind::Nacked,
-    Kind::Redelivered,
-    Kind::DeadLettered,
-];
 
 /// A bounded list of events, oldest first.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Events(pub Vec<GroupEvent>);
+
+crate::wire! { Compact:
+    struct Events { 0 }
+    struct GroupEvent { kind, number, at_ms, member, address, from, count, offsets }
+    enum Kind [Joined, Left, TookOver, TimedOut, Nacked, Redelivered, DeadLettered]
+    struct OffsetRange { first, last }
+}
 
 impl Events {
     /// Notes that a member joined, or that it left with the records `held`.
@@ -84,48 +79,6 @@ impl Events {
             self.0.remove(oldest);
         }
         self.0.push(GroupEvent { number, ..event });
-    }
-
-    pub fn put(&self, out: &mut BytesMut) {
-        put_varint(out, self.0.len() as u64);
-        for event in &self.0 {
-            put_varints(
-                out,
-                &[event.kind as u64, event.number, event.at_ms.cast_unsigned()],
-            );
-            put_option(out, event.member);
-            put_optional_text(out, event.address.as_deref());
-            put_option(out, event.from);
-            put_varints(out, &[event.count, event.offsets.len() as u64]);
-            for range in &event.offsets {
-                put_varints(out, &[range.first, range.last]);
-            }
-        }
-    }
-
-    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let range = |reader: &mut Reader| {
-            Ok(OffsetRange {
-                first: reader.varint("event offset")?,
-                last: reader.varint("event offset")?,
-            })
-        };
-        let events = reader.list("group events", |reader| {
-            Ok(GroupEvent {
-                kind: KINDS
-                    .get(usize::from(reader.u8("event kind")?))
-                    .copied()
-                    .unwrap_or_default(),
-                number: reader.varint("event number")?,
-                at_ms: reader.varint("event time")?.cast_signed(),
-                member: reader.option("event member")?,
-                address: reader.optional_text("event address")?,
-                from: reader.option("event member")?,
-                count: reader.varint("event count")?,
-                offsets: reader.list("event offsets", range)?,
-            })
-        });
-        events.map(Self)
     }
 }
 

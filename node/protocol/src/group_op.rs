@@ -16,22 +16,16 @@ use std::ops::RangeInclusive;
 
 use bytes::{BufMut, Bytes, BytesMut};
 
-use crate::codec::{DecodeError, Reader, put_bytes, put_varint, varint_len};
+use crate::{
+    codec::{Compact, DecodeError, Reader, Variants, put_bytes, varint_len},
+    put, wire, wire_with,
+};
 
 /// Maximum length of a consumer group's name, in bytes. Like a topic name, the name has no white space or control
 /// characters.
 pub const MAX_GROUP_BYTES: usize = 64;
 /// Maximum number of offset ranges in one action.
 pub const MAX_OP_RANGES: usize = 1_024;
-
-const CREATE: u8 = 0;
-const CONFIGURE: u8 = 1;
-const DELETE: u8 = 2;
-const DELIVER: u8 = 3;
-const ACK: u8 = 4;
-const DEAD_LETTER: u8 = 5;
-const SEEK: u8 = 6;
-const SKIP: u8 = 7;
 
 /// The redelivery settings of a consumer group.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -98,35 +92,34 @@ pub enum GroupAction {
     },
 }
 
+wire! { Compact:
+    struct GroupSettings { ack_timeout_ms, max_deliveries }
+    enum GroupAction {
+        0 => Create { settings, next_offset },
+        1 => Configure { settings },
+        2 => Delete,
+        3 => Deliver { offsets },
+        4 => Ack { offsets },
+        5 => DeadLetter { topic, offset },
+        6 => Seek { next_offset },
+        7 => Skip { next_offset },
+    }
+}
+
+wire_with!(
+    Compact,
+    RangeInclusive<u64>,
+    |range, out| put!(out, *range.start(), range.end().saturating_sub(*range.start())),
+    |reader, what| reader
+        .get(what)
+        .map(|(first, more): (u64, u64)| first..=first.saturating_add(more))
+);
+
 impl GroupOp {
     pub fn put(&self, out: &mut BytesMut) {
-        out.put_u8(self.tag());
+        out.put_u8(self.action.tag());
         put_bytes(out, self.group.as_bytes());
-        match &self.action {
-            GroupAction::Create {
-                next_offset,
-                settings,
-            } => {
-                put_settings(out, *settings);
-                put_varint(out, *next_offset);
-            }
-            GroupAction::Configure { settings } => put_settings(out, *settings),
-            GroupAction::Delete => {}
-            GroupAction::Deliver { offsets } | GroupAction::Ack { offsets } => {
-                put_varint(out, offsets.len() as u64);
-                for range in offsets {
-                    put_varint(out, *range.start());
-                    put_varint(out, range.end().saturating_sub(*range.start()));
-                }
-            }
-            GroupAction::DeadLetter { topic, offset } => {
-                put_bytes(out, topic.as_bytes());
-                put_varint(out, *offset);
-            }
-            GroupAction::Seek { next_offset } | GroupAction::Skip { next_offset } => {
-                put_varint(out, *next_offset);
-            }
-        }
+        self.action.put_fields(out);
     }
 
     /// Returns the number of bytes that [`Self::put`] writes.
@@ -158,79 +151,10 @@ impl GroupOp {
         let mut reader = Reader::new(bytes);
         let tag = reader.u8("group action")?;
         let group = reader.string("group name")?;
-        let action = match tag {
-            CREATE => GroupAction::Create {
-                settings: read_settings(&mut reader)?,
-                next_offset: reader.varint("group offset")?,
-            },
-            CONFIGURE => GroupAction::Configure {
-                settings: read_settings(&mut reader)?,
-            },
-            DELETE => GroupAction::Delete,
-            DELIVER => GroupAction::Deliver {
-                offsets: read_ranges(&mut reader)?,
-            },
-            ACK => GroupAction::Ack {
-                offsets: read_ranges(&mut reader)?,
-            },
-            DEAD_LETTER => GroupAction::DeadLetter {
-                topic: reader.string("dead letter topic")?,
-                offset: reader.varint("dead letter offset")?,
-            },
-            SEEK => GroupAction::Seek {
-                next_offset: reader.varint("group offset")?,
-            },
-            SKIP => GroupAction::Skip {
-                next_offset: reader.varint("group offset")?,
-            },
-            other => {
-                return Err(DecodeError::Unknown {
-                    what: "group action",
-                    found: u64::from(other),
-                });
-            }
-        };
+        let action = GroupAction::read_fields(tag, &mut reader)?;
         reader.finish("group op")?;
         Ok(Self { group, action })
     }
-
-    fn tag(&self) -> u8 {
-        match self.action {
-            GroupAction::Create { .. } => CREATE,
-            GroupAction::Configure { .. } => CONFIGURE,
-            GroupAction::Delete => DELETE,
-            GroupAction::Deliver { .. } => DELIVER,
-            GroupAction::Ack { .. } => ACK,
-            GroupAction::DeadLetter { .. } => DEAD_LETTER,
-            GroupAction::Seek { .. } => SEEK,
-            GroupAction::Skip { .. } => SKIP,
-        }
-    }
-}
-
-fn put_settings(out: &mut BytesMut, settings: GroupSettings) {
-    put_varint(out, settings.ack_timeout_ms);
-    put_varint(out, u64::from(settings.max_deliveries));
-}
-
-fn read_settings(reader: &mut Reader) -> Result<GroupSettings, DecodeError> {
-    let ack_timeout_ms = reader.varint("group ack timeout")?;
-    let max_deliveries = reader.varint_u32("group max deliveries")?;
-    Ok(GroupSettings {
-        ack_timeout_ms,
-        max_deliveries,
-    })
-}
-
-fn read_ranges(reader: &mut Reader) -> Result<Vec<RangeInclusive<u64>>, DecodeError> {
-    let count = reader.count("group ranges")?;
-    let mut ranges = Vec::with_capacity(count.min(MAX_OP_RANGES));
-    for _ in 0..count {
-        let first = reader.varint("group range")?;
-        let more = reader.varint("group range length")?;
-        ranges.push(first..=first.saturating_add(more));
-    }
-    Ok(ranges)
 }
 
 /// Ends the name under which a NATS consumer is listed as a group. No group has such a name, because of the space.

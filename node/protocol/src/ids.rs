@@ -4,6 +4,8 @@ use std::{fmt, str::FromStr};
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de::Error as _};
 
+use crate::codec::{Compact, Fixed};
+
 /// The id of a Raft group. Today there is only one group. Frames and entries carry the id, so that groups can be added
 /// later.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -89,3 +91,11 @@ pub struct Vote {
     pub voted_for: RaftId,
     pub committed: bool,
 }
+
+crate::wire! { Fixed:
+    struct RaftId { 0 }
+    struct ClusterId { 0 }
+    struct LogId { term, index }
+    struct Vote { term, voted_for, committed }
+}
+crate::wire! { Compact: struct LogId { term, index } }

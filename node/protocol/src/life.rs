@@ -65,3 +65,9 @@ pub enum LifeStepKind {
     Redriven,
     Dropped,
 }
+
+crate::wire! { crate::codec::Compact:
+    enum LifeStepKind [
+        Delivered, Acknowledged, Produced, Nacked, Rejected, TimedOut, MemberLeft, Unsent, DeadLettered, Redriven, Dropped,
+    ]
+}

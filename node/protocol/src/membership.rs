@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use bytes::{BufMut, Bytes, BytesMut};
+use bytes::{Bytes, BytesMut};
 use serde::{Deserialize, Serialize};
 
 use crate::{
-    codec::{DecodeError, Reader, put_bytes, put_varint},
+    codec::{DecodeError, Fixed, Reader, Wire},
     ids::RaftId,
 };
 
@@ -30,25 +30,12 @@ pub struct Membership {
     pub members: BTreeMap<RaftId, Member>,
 }
 
-impl Membership {
-    /// Appends the encoded membership.
-    pub fn put(&self, out: &mut BytesMut) {
-        put_varint(out, self.voter_sets.len() as u64);
-        for set in &self.voter_sets {
-            put_varint(out, set.len() as u64);
-            for id in set {
-                out.put_u64_le(id.0);
-            }
-        }
-        put_varint(out, self.members.len() as u64);
-        for (id, member) in &self.members {
-            out.put_u64_le(id.0);
-            put_bytes(out, member.name.as_bytes());
-            put_bytes(out, member.host.as_bytes());
-            out.put_u16_le(member.port);
-        }
-    }
+crate::wire! { Fixed:
+    struct Member { name, host, port }
+    struct Membership { voter_sets, members }
+}
 
+impl Membership {
     /// Returns whether a majority of each set of voters `agrees`.
     pub fn is_majority(&self, agrees: impl Fn(RaftId) -> bool) -> bool {
         self.voter_sets
@@ -62,33 +49,10 @@ impl Membership {
         out.freeze()
     }
 
-    /// Decodes a membership from the front of `reader`.
-    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let mut voter_sets = Vec::new();
-        for _ in 0..reader.count("voter sets")? {
-            let mut set = BTreeSet::new();
-            for _ in 0..reader.count("voters")? {
-                set.insert(RaftId(reader.u64("voter")?));
-            }
-            voter_sets.push(set);
-        }
-        let mut members = BTreeMap::new();
-        for _ in 0..reader.count("members")? {
-            let id = RaftId(reader.u64("member id")?);
-            let member = Member {
-                name: reader.string("member name")?,
-                host: reader.string("member host")?,
-                port: reader.u16("member port")?,
-            };
-            members.insert(id, member);
-        }
-        Ok(Self { voter_sets, members })
-    }
-
     /// Decodes a membership that spans all of `bytes`.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(bytes);
-        let membership = Self::read(&mut reader)?;
+        let membership = Self::read(&mut reader, "membership")?;
         reader.finish("membership")?;
         Ok(membership)
     }

@@ -13,7 +13,6 @@
 //! requests for the old one.
 
 mod body;
-mod fields;
 #[cfg(test)]
 mod tests;
 mod wire;
@@ -28,7 +27,7 @@ pub use body::{
 };
 
 use crate::{
-    codec::{DecodeError, Reader},
+    codec::{DecodeError, Reader, Variants},
     event::{Leg, RpcKind},
     ids::{ClusterId, GroupId, RaftId},
 };
@@ -116,8 +115,8 @@ impl Frame {
         out.put_u64_le(header.rpc_id);
         out.put_u64_le(header.lamport);
         match &self.body {
-            Body::Request(request) => request.put(&mut out),
-            Body::Response(response) => response.put(&mut out),
+            Body::Request(request) => request.put_fields(&mut out),
+            Body::Response(response) => response.put_fields(&mut out),
         }
         out.freeze()
     }
@@ -127,17 +126,11 @@ impl Frame {
         let mut reader = Reader::new(bytes);
         let version = reader.u8("frame version")?;
         if version != VERSION {
-            return Err(DecodeError::Unknown {
-                what: "frame version",
-                found: u64::from(version),
-            });
+            return Err(DecodeError::unknown("frame version", version));
         }
         let flags = reader.u8("frame flags")?;
         if flags & !(FLAG_RESPONSE | FLAG_TRACED) != 0 {
-            return Err(DecodeError::Unknown {
-                what: "frame flags",
-                found: u64::from(flags),
-            });
+            return Err(DecodeError::unknown("frame flags", flags));
         }
         let kind = reader.u8("frame kind")?;
         let group = GroupId(reader.u32("frame group")?);
@@ -147,9 +140,9 @@ impl Frame {
         let rpc_id = reader.u64("frame rpc id")?;
         let lamport = reader.u64("frame lamport")?;
         let body = if flags & FLAG_RESPONSE == 0 {
-            Body::Request(Request::read(kind, &mut reader)?)
+            Body::Request(Request::read_fields(kind, &mut reader)?)
         } else {
-            Body::Response(Response::read(kind, &mut reader)?)
+            Body::Response(Response::read_fields(kind, &mut reader)?)
         };
         reader.finish("frame")?;
         let traced = flags & FLAG_TRACED != 0;

@@ -184,7 +184,7 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<Audit>,
-    /// The format of the log, 1 to 3. Like the next two fields, it is `null` until the node has opened its log, and for
+    /// The format of the log, from 1. Like the next two fields, it is `null` until the node has opened its log, and for
     /// nodes of older versions.
     pub log_format: Option<u32>,
     /// On a leader, a newer log format that every member reads.

@@ -18,7 +18,7 @@ use std::ffi::OsString;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::{
-    codec::{DecodeError, Reader, put_varint, put_varints},
+    codec::{Compact, DecodeError, Reader, Wire, put_varint, put_varints},
     entry::{Entry, EntryKind},
     record::{Batch, Origin, Record, Skimmed},
 };
@@ -119,21 +119,9 @@ impl ClusterLimits {
         tracked_records: 0,
         delayed_records: 0,
     };
-
-    pub fn put(self, out: &mut BytesMut) {
-        for limit in [self.topics, self.tracked_records, self.delayed_records] {
-            put_varint(out, limit);
-        }
-    }
-
-    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            topics: reader.varint("topic limit")?,
-            tracked_records: reader.varint("tracked record limit")?,
-            delayed_records: reader.varint("delayed record limit")?,
-        })
-    }
 }
+
+crate::wire! { Compact: struct ClusterLimits { topics, tracked_records, delayed_records } }
 
 impl Upkeep {
     pub fn encode(self) -> Bytes {
@@ -170,9 +158,9 @@ impl Upkeep {
     pub fn decode(payload: Bytes) -> Result<Self, DecodeError> {
         let mut reader = Reader::new(payload);
         let step = match reader.u8("upkeep step")? {
-            LIMITS => Self::Limits(ClusterLimits::read(&mut reader)?),
-            FORMAT_3 => Self::Format(3, ClusterLimits::read(&mut reader)?),
-            LATER_FORMAT => Self::Format(read_format(&mut reader)?, ClusterLimits::read(&mut reader)?),
+            LIMITS => Self::Limits(reader.get("limits")?),
+            FORMAT_3 => Self::Format(3, reader.get("limits")?),
+            LATER_FORMAT => Self::Format(read_format(&mut reader)?, reader.get("limits")?),
             EXPIRE => Self::Expire {
                 last_index: reader.varint("expiry index")?,
             },
@@ -273,7 +261,7 @@ fn read_places(reader: &mut Reader) -> Result<(u64, u64, Vec<CopyPlace>), Decode
     let first_index = reader.varint("chunk start")?;
     let last_index = reader.varint("chunk end")?;
     let places = reader.list("chunk records", |reader| {
-        let mut origin = Origin::read(reader)?;
+        let mut origin = Origin::read(reader, "origin")?;
         origin.log_index = origin.log_index.wrapping_add(first_index);
         Ok(CopyPlace {
             origin,

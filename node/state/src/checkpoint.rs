@@ -9,9 +9,10 @@ use super::{
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
+    codec::{Compact, DecodeError, Reader, Wire, put_option, put_varint},
     ids::LogId,
     membership::Membership,
+    put,
     upkeep::{ClusterLimits, read_format},
 };
 
@@ -51,6 +52,8 @@ pub struct Checkpoint {
     pub sweeps: Option<Sweeps>,
 }
 
+wiber_protocol::wire! { Compact: struct TopicEnd { name, high_watermark, last_log_index } }
+
 impl Checkpoint {
     pub fn log_format(&self) -> u32 {
         self.format.map_or(1, |(number, _)| number)
@@ -72,28 +75,14 @@ impl Checkpoint {
             None => VERSION,
         };
         out.put_u8(version);
-        put_log_id(out, self.applied);
-        put_log_id(out, self.membership.0);
+        put!(out, self.applied, self.membership.0);
         self.membership.1.put(out);
-        put_log_id(out, self.cut);
-        put_varint(out, self.lamport);
-        put_varint(out, self.clock_ms);
-        put_varint(out, self.record_count);
+        put!(out, self.cut, self.lamport, self.clock_ms, self.record_count);
         if let Some(ends) = ends {
-            put_varint(out, ends.len() as u64);
-            for topic in ends {
-                put_bytes(out, topic.name.as_bytes());
-                put_varint(out, topic.high_watermark);
-                put_varint(out, topic.last_log_index);
-            }
+            put!(out, ends.to_vec());
         } else {
-            put_option(out, self.cut_entry);
-            put_varint(out, self.uncleaned);
-            put_varint(out, self.copied_bytes);
-            out.put_u8(u8::from(self.format.is_some()));
-            if let Some((_, limits)) = self.format {
-                limits.put(out);
-            }
+            let limits = self.format.map(|(_, limits)| limits);
+            put!(out, self.cut_entry, self.uncleaned, self.copied_bytes, limits);
         }
         self.groups.put(out);
         self.producers.encode(out);
@@ -125,12 +114,12 @@ impl Checkpoint {
         ) {
             return Err(DecodeError::unknown("checkpoint version", version));
         }
-        let applied = read_log_id(reader, "applied position")?;
-        let set_by = read_log_id(reader, "membership position")?;
+        let applied = reader.get("applied position")?;
+        let set_by = reader.get("membership position")?;
         let mut checkpoint = Self {
             applied,
-            membership: (set_by, Membership::read(reader)?),
-            cut: read_log_id(reader, "retention cut")?,
+            membership: (set_by, Membership::read(reader, "membership")?),
+            cut: reader.get("retention cut")?,
             lamport: reader.varint("checkpoint lamport")?,
             clock_ms: reader.varint("checkpoint clock")?,
             record_count: reader.varint("checkpoint records")?,
@@ -138,21 +127,12 @@ impl Checkpoint {
         };
         let (mut ends, mut number, mut limits) = (None, 2, None);
         if version == VERSION_WITH_ENDS {
-            ends = Some(reader.list("checkpoint topics", |reader| {
-                Ok(TopicEnd {
-                    name: reader.string("topic name")?.into(),
-                    high_watermark: reader.varint("topic high watermark")?,
-                    last_log_index: reader.varint("topic last index")?,
-                })
-            })?);
+            ends = Some(reader.get("checkpoint topics")?);
         } else {
             checkpoint.cut_entry = reader.option("cut entry")?;
             checkpoint.uncleaned = reader.varint("first uncleaned entry")?;
             checkpoint.copied_bytes = reader.varint("copied bytes")?;
-            limits = reader
-                .flag("log format")?
-                .then(|| ClusterLimits::read(reader))
-                .transpose()?;
+            limits = reader.get("limits")?;
         }
         checkpoint.groups = Groups::read(reader)?;
         checkpoint.producers = Forgotten::read(reader)?;
@@ -172,22 +152,4 @@ impl Checkpoint {
         checkpoint.format = limits.map(|limits| (number, limits));
         Ok((checkpoint, ends))
     }
-}
-
-fn put_log_id(out: &mut BytesMut, log_id: Option<LogId>) {
-    out.put_u8(u8::from(log_id.is_some()));
-    if let Some(log_id) = log_id {
-        put_varint(out, log_id.term);
-        put_varint(out, log_id.index);
-    }
-}
-
-fn read_log_id(reader: &mut Reader, what: &'static str) -> Result<Option<LogId>, DecodeError> {
-    if !reader.flag(what)? {
-        return Ok(None);
-    }
-    Ok(Some(LogId {
-        term: reader.varint(what)?,
-        index: reader.varint(what)?,
-    }))
 }

@@ -12,7 +12,7 @@ use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_varint, put_varints, unzigzag, zigzag},
+    codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_option, put_varint, unzigzag, zigzag},
     record::Origin,
 };
 
@@ -41,6 +41,8 @@ pub struct Delta {
     pub(super) topics: Bytes,
 }
 
+wiber_protocol::wire! { Compact: struct Age { last_index, bytes, clock_ms, lamport } }
+
 impl Delta {
     /// Returns the approximate memory use in bytes.
     pub(super) fn size_bytes(&self) -> usize {
@@ -61,10 +63,7 @@ impl Delta {
             LongIds::put_changes(out, &self.long_ids);
         }
         put_option(out, self.expired);
-        put_varint(out, self.ages.len() as u64);
-        for age in &self.ages {
-            put_varints(out, &[age.last_index, age.bytes, age.clock_ms, age.lamport]);
-        }
+        self.ages.put(out);
         put_varint(out, self.chunks.len() as u64);
         for (last_index, chunk) in &self.chunks {
             put_varint(out, *last_index);
@@ -98,14 +97,7 @@ impl Delta {
             leader_tasks,
             long_ids,
             expired,
-            ages: reader.list("ages", |reader| {
-                Ok(Age {
-                    last_index: reader.varint("age index")?,
-                    bytes: reader.varint("age bytes")?,
-                    clock_ms: reader.varint("age clock")?,
-                    lamport: reader.varint("age lamport")?,
-                })
-            })?,
+            ages: reader.get("ages")?,
             chunks: reader.list("chunks", |reader| {
                 let last_index = reader.varint("chunk end")?;
                 let place = reader.option("chunk start")?.zip(reader.option("chunk entry")?);
@@ -119,11 +111,7 @@ impl Delta {
                 ))
             })?,
             delayed: reader.list("delayed records", |reader| {
-                let name = (
-                    reader.string("delayed topic")?.into(),
-                    reader.string("delayed id")?.into(),
-                );
-                Ok((name, read_waiting(reader)?))
+                Ok((reader.get("delayed record")?, read_waiting(reader)?))
             })?,
             topics: reader.bytes("topics")?,
         })
@@ -154,7 +142,7 @@ fn read_waiting(reader: &mut Reader) -> Result<Option<Waiting>, DecodeError> {
     };
     Ok(Some(Waiting {
         due,
-        origin: Origin::read(reader)?,
+        origin: Origin::read(reader, "delayed record")?,
         bytes: reader.varint("delayed bytes")?,
         content: reader.u64("delayed content")?,
     }))

@@ -9,7 +9,7 @@
 use bytes::{Bytes, BytesMut};
 
 use crate::{
-    codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, zigzag},
+    codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     stream_op::{StreamMessage, StreamOp, Timing},
     topic_op::TopicAction,
     work_op::WorkOp,
@@ -74,19 +74,7 @@ pub struct Extras {
     pub work_op: Option<Box<WorkOp>>,
 }
 
-impl Origin {
-    pub fn put(self, out: &mut BytesMut) {
-        put_varint(out, self.log_index);
-        put_varint(out, self.ordinal.into());
-    }
-
-    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            log_index: reader.varint("origin index")?,
-            ordinal: reader.varint_u32("origin position")?,
-        })
-    }
-}
+crate::wire! { Compact: struct Origin { log_index, ordinal } }
 
 impl Extras {
     /// The extras of a record that has none.
@@ -196,7 +184,7 @@ impl Extras {
             message.put(out);
         }
         if let Some(op) = &self.stream_op {
-            op.put(out, format);
+            op.put_for(out, format);
         }
         if let Some(op) = &self.work_op {
             op.put(out, format);
@@ -222,13 +210,13 @@ impl Extras {
             ttl_ms,
             with_next: has(WITH_NEXT),
             delay: delay.or(at),
-            releases: has(RELEASES).then(|| Origin::read(reader)).transpose()?,
+            releases: has(RELEASES).then(|| reader.get("released record")).transpose()?,
             topic_op: has(TOPIC_OP).then(|| TopicAction::read(reader)).transpose()?,
             stream_message: has(STREAM_MESSAGE)
                 .then(|| StreamMessage::read(reader))
                 .transpose()?,
             stream_op: has(STREAM_OP)
-                .then(|| StreamOp::read(reader).map(Box::new))
+                .then(|| reader.get("stream action").map(Box::new))
                 .transpose()?,
             work_op: has(WORK_OP)
                 .then(|| WorkOp::read(reader).map(Box::new))

@@ -1,6 +1,7 @@
 use proptest::prelude::*;
 
 use super::*;
+use crate::codec::Wire as _;
 use crate::{
     config::NetworkKind,
     ids::{LogId, Vote},
@@ -264,8 +265,10 @@ fn outcomes() -> Vec<PublishOutcome> {
 #[test]
 fn the_bytes_of_the_frames_do_not_change() {
     let header = header();
-    let frames = samples().into_iter().flat_map(|body| Frame { header, body }.encode());
-    assert_eq!(crc32c::crc32c(&frames.collect::<Vec<_>>()), 1);
+    let frames = samples()
+        .into_iter()
+        .flat_map(|body| Frame { header, body }.encode());
+    assert_eq!(crc32c::crc32c(&frames.collect::<Vec<_>>()), 3_733_559_298);
 }
 
 #[test]
@@ -336,16 +339,14 @@ fn an_older_version_takes_a_pinned_node_for_one_that_reads_no_newer_format() {
             is_pinned: true,
         };
         let mut out = BytesMut::new();
-        fields::put_hello(
-            &mut out,
-            &Hello {
-                max_format,
-                ..parts().hello
-            },
-        );
+        let hello = Hello {
+            max_format,
+            ..parts().hello
+        };
+        hello.put(&mut out);
         // An older version neither reads nor sends the last three fields.
         out.truncate(out.len() - 9);
-        let older = fields::read_hello(&mut Reader::new(out.freeze())).unwrap();
+        let older = Hello::read(&mut Reader::new(out.freeze()), "hello").unwrap();
         assert_eq!(
             (older.max_format.format, older.max_format.is_pinned),
             (seen, false)

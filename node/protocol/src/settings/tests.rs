@@ -59,7 +59,7 @@ proptest! {
         prop_assert_eq!(&serde_json::from_value::<GroupConfig>(answer).unwrap().settings(), &settings);
 
         let definition = ConsumerDefinition { settings, later_timeouts_ms: vec![7], ..ConsumerDefinition::default() };
-        prop_assert_eq!(ConsumerDefinition::read(&mut encoded(|out| definition.put(out, TAGGED_FORMAT))), Ok(definition));
+        prop_assert_eq!(encoded(|out| definition.put_for(out, TAGGED_FORMAT)).get("definition"), Ok(definition));
 
         let request = WorkRequest::Set { start: SubscribeStart::New, changes };
         let command = Command::Work(WorkCommand { topic: "t", group: "g", request });

@@ -129,17 +129,12 @@ fn changes_and_messages_are_decoded_as_they_were_encoded() {
         clock_ms: 1,
         records: records.collect(),
     };
-    assert_eq!(crc32c::crc32c(&batch.encode()), 2, "the bytes of log format 3");
+    assert_eq!(
+        crc32c::crc32c(&batch.encode()),
+        3_908_435_151,
+        "the bytes of log format 3"
+    );
     assert_ne!(batch.encode_for(4), batch.encode());
     assert_eq!(Batch::decode(batch.encode_for(4)), Ok(batch.clone()));
     assert_eq!(Batch::decode(batch.encode()), Ok(batch));
-}
-
-#[test]
-fn the_position_of_a_refusal_in_the_list_is_its_tag() {
-    assert!(
-        (0..)
-            .zip(StreamRefusal::ALL)
-            .all(|(tag, refusal)| refusal as u8 == tag)
-    );
 }

@@ -1,8 +1,6 @@
 //! The fields of a NATS message that concern its expiry or a schedule. They need log format 3.
 
-use bytes::{BufMut, BytesMut};
-
-use crate::codec::{DecodeError, Reader, put_option, put_optional_text, put_varints};
+use crate::codec::Compact;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Timing {
@@ -51,37 +49,9 @@ impl Life {
     pub const ALL: [Self; 4] = [Self::Plain, Self::Alone, Self::Marker, Self::Lasting];
 }
 
-impl LeaderTaskKind {
-    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        reader.variant("duty", &[Self::Schedule, Self::Marker, Self::Advisory])
-    }
-}
-
-impl Timing {
-    pub(super) fn put(&self, out: &mut BytesMut) {
-        out.put_u8(self.life as u8);
-        put_option(out, self.due_us.map(i64::cast_unsigned));
-        put_optional_text(out, self.ends_schedule.as_deref());
-        out.put_u8(self.fulfils.is_some().into());
-        if let Some(Fulfilment { kind, number, serial }) = self.fulfils {
-            put_varints(out, &[kind as u64, number, serial]);
-        }
-    }
-
-    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            life: reader.variant("life", &Life::ALL)?,
-            due_us: reader.option("due time")?.map(u64::cast_signed),
-            ends_schedule: reader.optional_text("ended schedule")?,
-            fulfils: if reader.flag("fulfils a duty")? {
-                Some(Fulfilment {
-                    kind: LeaderTaskKind::read(reader)?,
-                    number: reader.varint("duty")?,
-                    serial: reader.varint("duty")?,
-                })
-            } else {
-                None
-            },
-        })
-    }
+crate::wire! { Compact:
+    struct Timing { life, due_us, ends_schedule, fulfils }
+    enum Life [Plain, Alone, Marker, Lasting]
+    struct Fulfilment { kind, number, serial }
+    enum LeaderTaskKind [Schedule, Marker, Advisory]
 }

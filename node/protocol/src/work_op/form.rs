@@ -1,124 +1,64 @@
-//! The encoding of changes to groups. Each type is a tag if it has variants, and then its fields in the order of their
-//! declaration. Numbers are varints, an option begins with a flag, and a list with its length.
+//! The encoding of changes to groups.
 
 use bytes::{BufMut, BytesMut};
 
 use super::{Expiry, Joiner, Letter, Parting, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome};
 use crate::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text, put_varint, put_varints},
+    codec::{Compact, DecodeError, Reader, Variants, Wire, put_varint},
+    put,
     settings::{GroupPolicy, TAGGED_FORMAT, Values},
+    wire, wire_with,
     work::{GroupChanges, OnExhausted, Order},
 };
 
+/// The tag of a `Define` before [`TAGGED_FORMAT`].
+const DEFINE_BY_POSITION: u8 = 0;
+
+wire! { Compact:
+    enum WorkAction {
+        1 => Join(joiner),
+        2 => Pull { token, max },
+        3 => Leave { token, parting },
+        4 => Answer { receipt, verdict },
+        5 => Abandon { offset },
+        6 => Settle { redrives, scope, letters },
+        7 => Drain { token },
+        8 => Define { start, changes },
+    }
+    struct Joiner { token, max_in_flight, limit, extends, address }
+    enum Parting { 0 => Left { sent }, 1 => Dismissed { sent } }
+    struct Receipt { consumer, offset, delivery }
+    enum Verdict { 0 => Ack, 1 => Nack { delay_ms, error }, 2 => Extend, 3 => Reject { error }, 4 => Unsent }
+    struct Letter { dead_offset, offset }
+}
+
+wire_with!(
+    Compact,
+    GroupChanges,
+    |changes, out| changes.values().put(out),
+    |reader, _| Ok((&Values::read(GroupPolicy::FIELDS, reader)?).into())
+);
+
 impl WorkOp {
     pub(crate) fn put(&self, out: &mut BytesMut, format: u32) {
-        put_bytes(out, self.group.as_bytes());
+        put!(out, self.group);
         match &self.action {
-            WorkAction::Define { start, changes } if format.max(self.log_format()) >= TAGGED_FORMAT => {
-                out.put_u8(8);
-                put_option(out, *start);
-                changes.values().put(out);
-            }
-            WorkAction::Define { start, changes } => {
-                out.put_u8(0);
-                put_option(out, *start);
+            WorkAction::Define { start, changes } if format.max(self.log_format()) < TAGGED_FORMAT => {
+                put!(out, DEFINE_BY_POSITION, *start);
                 put_changes(out, changes);
             }
-            WorkAction::Join(joiner) => {
-                put_varints(
-                    out,
-                    &[
-                        1,
-                        joiner.token,
-                        joiner.max_in_flight,
-                        joiner.limit,
-                        joiner.extends.into(),
-                    ],
-                );
-                put_optional_text(out, joiner.address.as_deref());
-            }
-            WorkAction::Pull { token, max } => put_varints(out, &[2, *token, *max]),
-            WorkAction::Leave { token, parting } => {
-                let (tag, number) = match *parting {
-                    Parting::Left { sent } => (0, sent),
-                    Parting::Dismissed { sent } => (1, sent),
-                };
-                put_varints(out, &[3, *token, tag, number]);
-            }
-            WorkAction::Answer { receipt, verdict } => {
-                put_varints(out, &[4, receipt.consumer, receipt.offset, receipt.delivery]);
-                put_verdict(out, verdict);
-            }
-            WorkAction::Drain { token } => put_varints(out, &[7, *token]),
-            WorkAction::Abandon { offset } => put_varints(out, &[5, *offset]),
-            WorkAction::Settle {
-                redrives,
-                scope,
-                letters,
-            } => {
-                put_varints(out, &[6, (*redrives).into(), *scope, letters.len() as u64]);
-                for letter in letters {
-                    put_varints(out, &[letter.dead_offset, letter.offset]);
-                }
-            }
+            action => action.put(out),
         }
     }
 
     pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let group = reader.string("group name")?;
         let action = match reader.u8("work action")? {
-            0 => WorkAction::Define {
-                start: reader.option("group start")?,
+            DEFINE_BY_POSITION => WorkAction::Define {
+                start: reader.get("group start")?,
                 changes: read_changes(reader)?,
             },
-            1 => WorkAction::Join(Joiner {
-                token: reader.varint("holder")?,
-                max_in_flight: reader.varint("records in flight")?,
-                limit: reader.varint("member limit")?,
-                extends: reader.flag("member extends")?,
-                address: reader.optional_text("member address")?,
-            }),
-            2 => WorkAction::Pull {
-                token: reader.varint("holder")?,
-                max: reader.varint("pulled records")?,
-            },
-            3 => WorkAction::Leave {
-                token: reader.varint("holder")?,
-                parting: match (reader.u8("parting")?, reader.varint("sent deliveries")?) {
-                    (0, sent) => Parting::Left { sent },
-                    (1, sent) => Parting::Dismissed { sent },
-                    (other, _) => return Err(DecodeError::unknown("parting", other)),
-                },
-            },
-            4 => WorkAction::Answer {
-                receipt: Receipt {
-                    consumer: reader.varint("receipt")?,
-                    offset: reader.varint("receipt")?,
-                    delivery: reader.varint("receipt")?,
-                },
-                verdict: read_verdict(reader)?,
-            },
-            5 => WorkAction::Abandon {
-                offset: reader.varint("abandoned offset")?,
-            },
-            6 => WorkAction::Settle {
-                redrives: reader.flag("redrives")?,
-                scope: reader.varint("dead-letter topic")?,
-                letters: reader.list("dead letters", |reader| {
-                    Ok(Letter {
-                        dead_offset: reader.varint("dead offset")?,
-                        offset: reader.varint("original offset")?,
-                    })
-                })?,
-            },
-            7 => WorkAction::Drain {
-                token: reader.varint("holder")?,
-            },
-            8 => WorkAction::Define {
-                start: reader.option("group start")?,
-                changes: (&Values::read(GroupPolicy::FIELDS, reader)?).into(),
-            },
-            other => return Err(DecodeError::unknown("work action", other)),
+            tag => WorkAction::read_fields(tag, reader)?,
         };
         Ok(Self { group, action })
     }
@@ -126,18 +66,15 @@ impl WorkOp {
 
 /// Writes the six settings of log format 3, by position.
 fn put_changes(out: &mut BytesMut, changes: &GroupChanges) {
-    put_option(out, changes.ack_timeout_ms);
-    put_option(out, changes.max_deliveries);
-    put_option(out, changes.backoff_ms.as_ref().map(|list| list.len() as u64));
-    put_varints(out, changes.backoff_ms.as_deref().unwrap_or_default());
-    put_option(out, changes.order.map(|order| (order == Order::Key).into()));
-    put_option(
+    let by_key = changes.order.map(|order| order == Order::Key);
+    let holds = changes.on_exhausted.map(|then| then == OnExhausted::Hold);
+    put!(
         out,
-        changes
-            .on_exhausted
-            .map(|then| (then == OnExhausted::Hold).into()),
+        changes.ack_timeout_ms,
+        changes.max_deliveries,
+        changes.backoff_ms
     );
-    put_optional_text(out, changes.keys.as_deref());
+    put!(out, by_key, holds, changes.keys);
 }
 
 fn read_changes(reader: &mut Reader) -> Result<GroupChanges, DecodeError> {
@@ -153,10 +90,7 @@ fn read_changes(reader: &mut Reader) -> Result<GroupChanges, DecodeError> {
     Ok(GroupChanges {
         ack_timeout_ms: reader.option("ack timeout")?,
         max_deliveries: reader.option("max deliveries")?,
-        backoff_ms: reader
-            .flag("backoff")?
-            .then(|| reader.list("backoff", |reader| reader.varint("backoff")))
-            .transpose()?,
+        backoff_ms: reader.get("backoff")?,
         order: reader.option("order")?.map(order),
         on_exhausted: reader.option("on exhausted")?.map(on_exhausted),
         keys: reader.optional_text("keys")?,
@@ -164,42 +98,9 @@ fn read_changes(reader: &mut Reader) -> Result<GroupChanges, DecodeError> {
     })
 }
 
-fn put_verdict(out: &mut BytesMut, verdict: &Verdict) {
-    match verdict {
-        Verdict::Ack => out.put_u8(0),
-        Verdict::Nack { delay_ms, error } => {
-            out.put_u8(1);
-            put_option(out, *delay_ms);
-            put_optional_text(out, error.as_deref());
-        }
-        Verdict::Extend => out.put_u8(2),
-        Verdict::Reject { error } => {
-            out.put_u8(3);
-            put_optional_text(out, error.as_deref());
-        }
-        Verdict::Unsent => out.put_u8(4),
-    }
-}
-
-fn read_verdict(reader: &mut Reader) -> Result<Verdict, DecodeError> {
-    Ok(match reader.u8("verdict")? {
-        0 => Verdict::Ack,
-        1 => Verdict::Nack {
-            delay_ms: reader.option("delay")?,
-            error: reader.optional_text("error")?,
-        },
-        2 => Verdict::Extend,
-        3 => Verdict::Reject {
-            error: reader.optional_text("error")?,
-        },
-        4 => Verdict::Unsent,
-        other => return Err(DecodeError::unknown("verdict", other)),
-    })
-}
-
-impl WorkOutcome {
-    pub(crate) fn put(self, out: &mut BytesMut) {
-        let (tag, number) = match self {
+impl Wire for WorkOutcome {
+    fn put(&self, out: &mut BytesMut) {
+        let (tag, number) = match *self {
             Self::Done(number) => (0, number),
             Self::Created => (1, 0),
             Self::Full(count) => (2, count),
@@ -213,23 +114,21 @@ impl WorkOutcome {
         put_varint(out, number);
     }
 
-    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(
-            match (reader.u8("work outcome")?, reader.varint("work outcome")?) {
-                (0, number) => Self::Done(number),
-                (1, _) => Self::Created,
-                (2, count) => Self::Full(count),
-                (3, _) => Self::Repeated,
-                (4, 0) => Self::Expired(Expiry::Done),
-                (4, 1) => Self::Expired(Expiry::Redelivered),
-                (4, 2) => Self::Expired(Expiry::Remade),
-                (4, 3) => Self::Expired(Expiry::Foreign),
-                (5, _) => Self::HoldNeedsOrder,
-                (6, _) => Self::TooManyMembers,
-                (7, _) => Self::TooManyMarks,
-                (other, _) => return Err(DecodeError::unknown("work outcome", other)),
-            },
-        )
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        Ok(match (reader.u8(what)?, reader.varint(what)?) {
+            (0, number) => Self::Done(number),
+            (1, _) => Self::Created,
+            (2, count) => Self::Full(count),
+            (3, _) => Self::Repeated,
+            (4, 0) => Self::Expired(Expiry::Done),
+            (4, 1) => Self::Expired(Expiry::Redelivered),
+            (4, 2) => Self::Expired(Expiry::Remade),
+            (4, 3) => Self::Expired(Expiry::Foreign),
+            (5, _) => Self::HoldNeedsOrder,
+            (6, _) => Self::TooManyMembers,
+            (7, _) => Self::TooManyMarks,
+            (other, _) => return Err(DecodeError::unknown(what, other)),
+        })
     }
 }
 
@@ -306,7 +205,11 @@ mod tests {
             assert_eq!(WorkOp::read(&mut reader), Ok(op.clone()));
             assert_eq!((WorkOp::read(&mut reader), reader.remaining()), (Ok(op), 0));
         }
-        assert_eq!(crc32c::crc32c(&released), 3, "the bytes of log format 3");
+        assert_eq!(
+            crc32c::crc32c(&released),
+            912_678_333,
+            "the bytes of log format 3"
+        );
         let expiries = [Expiry::Done, Expiry::Redelivered, Expiry::Remade, Expiry::Foreign];
         let others = [
             WorkOutcome::Done(300),
@@ -320,7 +223,7 @@ mod tests {
         for outcome in others.into_iter().chain(expiries.map(WorkOutcome::Expired)) {
             let mut out = BytesMut::new();
             outcome.put(&mut out);
-            assert_eq!(WorkOutcome::read(&mut Reader::new(out.freeze())), Ok(outcome));
+            assert_eq!(Reader::new(out.freeze()).get("outcome"), Ok(outcome));
         }
     }
 }

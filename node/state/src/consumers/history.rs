@@ -4,40 +4,19 @@
 
 use std::{collections::VecDeque, sync::Arc};
 
-use bytes::BytesMut;
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_option, put_optional_text, put_varint, put_varints},
+    codec::Compact,
     life::{GroupLife, LifeStep, LifeStepKind as Kind},
 };
 
-use super::{
-    Consumer, Key, Source,
-    dispatch::Context,
-    form::{read_numbers, read_variant},
-};
-use crate::{
-    Topics,
-    mutant::{self, Mutant},
-};
+use super::{Consumer, Key, Source, dispatch::Context};
+use crate::Topics;
 
 /// A consumer keeps its share of [`ALL_STEPS`] of each sort, within these limits.
 const FEWEST_STEPS: usize = 4;
 const MOST_STEPS: usize = 1_024;
 const ALL_STEPS: usize = 32_768;
 const MAX_ERROR_BYTES: usize = 200;
-const KINDS: [Kind; 11] = [
-    Kind::Delivered,
-    Kind::Acknowledged,
-    Kind::Produced,
-    Kind::Nacked,
-    Kind::Rejected,
-    Kind::TimedOut,
-    Kind::MemberLeft,
-    Kind::Unsent,
-    Kind::DeadLettered,
-    Kind::Redriven,
-    Kind::Dropped,
-];
 
 /// See [`LifeStep`].
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -58,6 +37,11 @@ pub(super) struct History {
     forgotten_until_ms: Option<u64>,
 }
 
+wiber_protocol::wire! { Compact:
+    struct History { plain, failed, forgotten_until_ms }
+    struct Step { log_index, at_ms, offset, attempt, number, kind, text }
+}
+
 impl History {
     pub(super) fn len(&self) -> usize {
         self.plain.len() + self.failed.len()
@@ -73,56 +57,6 @@ impl History {
                 steps.shrink_to(2 * most);
             }
         }
-    }
-
-    pub(super) fn put(&self, out: &mut BytesMut) {
-        let left_out = if mutant::is_broken(Mutant::HistoryNotInCheckpoint) {
-            usize::MAX
-        } else {
-            0
-        };
-        for steps in [&self.plain, &self.failed].map(|steps| steps.iter().skip(left_out)) {
-            put_varint(out, steps.len() as u64);
-            for step in steps {
-                put_varints(
-                    out,
-                    &[
-                        step.log_index,
-                        step.at_ms,
-                        step.offset,
-                        step.attempt,
-                        step.number,
-                        step.kind as u64,
-                    ],
-                );
-                put_optional_text(out, step.text.as_deref());
-            }
-        }
-        put_option(out, self.forgotten_until_ms);
-    }
-
-    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let step = |reader: &mut Reader| {
-            let [log_index, at_ms, offset, attempt, number] = read_numbers(reader)?;
-            let (kind, text) = (
-                read_variant(reader, &KINDS)?,
-                reader.optional_text("text of a step")?.map(Into::into),
-            );
-            Ok(Step {
-                log_index,
-                at_ms,
-                offset,
-                kind,
-                attempt,
-                number,
-                text,
-            })
-        };
-        Ok(Self {
-            plain: reader.list("steps", step)?.into(),
-            failed: reader.list("steps", step)?.into(),
-            forgotten_until_ms: reader.option("end of the history")?,
-        })
     }
 
     /// Returns the steps from the entry `first_index` on. Earlier ones may concern a former topic of the same name.

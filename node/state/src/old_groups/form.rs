@@ -10,7 +10,7 @@
 use bytes::BytesMut;
 use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
-    group_op::GroupSettings,
+    put,
 };
 
 use super::{GroupState, Groups};
@@ -43,16 +43,14 @@ fn put_state(out: &mut BytesMut, state: &GroupState) {
     } else {
         0
     };
-    for number in [
-        state.settings.ack_timeout_ms,
-        u64::from(state.settings.max_deliveries),
+    put!(
+        out,
+        state.settings,
         state.next_offset,
         state.redelivered,
-        state.dead_letters,
-        (state.done.len() - left_out) as u64,
-    ] {
-        put_varint(out, number);
-    }
+        state.dead_letters
+    );
+    put!(out, (state.done.len() - left_out) as u64);
     for offset in state.done.iter().skip(left_out) {
         put_varint(out, offset - state.next_offset);
     }
@@ -64,10 +62,7 @@ fn put_state(out: &mut BytesMut, state: &GroupState) {
 }
 
 fn read_state(reader: &mut Reader) -> Result<GroupState, DecodeError> {
-    let settings = GroupSettings {
-        ack_timeout_ms: reader.varint("group ack timeout")?,
-        max_deliveries: reader.varint_u32("group max deliveries")?,
-    };
+    let settings = reader.get("group settings")?;
     let next_offset = reader.varint("group offset")?;
     let mut state = GroupState {
         redelivered: reader.varint("group redeliveries")?,

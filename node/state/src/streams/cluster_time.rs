@@ -6,11 +6,7 @@
 //!
 //! Until a term has such a record, each message is dated by its own node's clock. That record then corrects these dates.
 
-use bytes::{BufMut, BytesMut};
-use wiber_protocol::{
-    codec::{DecodeError, Reader, put_option, put_varints},
-    record::Record,
-};
+use wiber_protocol::{codec::Compact, record::Record};
 
 use super::Streams;
 use crate::{
@@ -41,6 +37,12 @@ pub(crate) struct ClusterTime {
     unsure_term: u64,
     term_index: u64,
     term_ms: u64,
+}
+
+wiber_protocol::wire! { Compact:
+    struct ClusterTime {
+        downtime_ms, term, lead_ms, is_synchronised, unsure_index, unsure_term, term_index, term_ms, guessed_lead_ms,
+    }
 }
 
 impl ClusterTime {
@@ -74,36 +76,6 @@ impl ClusterTime {
         let [least_ms, most_ms] = leads_ms(time_us, error_us, clock_ms);
         let is_close = |ms| (least_ms - LATE_MS..=most_ms + SET_BACK_MS).contains(&ms);
         self.lead_ms.is_some_and(is_close) && self.is_synchronised && !self.is_unsure()
-    }
-
-    pub(super) fn put(self, out: &mut BytesMut) {
-        put_varints(out, &[self.downtime_ms, self.term]);
-        put_option(out, self.lead_ms.map(i64::cast_unsigned));
-        out.put_u8(self.is_synchronised.into());
-        put_option(out, self.unsure_index);
-        put_varints(
-            out,
-            &[
-                self.unsure_term,
-                self.term_index,
-                self.term_ms,
-                self.guessed_lead_ms.cast_unsigned(),
-            ],
-        );
-    }
-
-    pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(Self {
-            downtime_ms: reader.varint("downtime")?,
-            term: reader.varint("term of the cluster time")?,
-            lead_ms: reader.option("cluster time")?.map(u64::cast_signed),
-            is_synchronised: reader.flag("cluster time is synchronised")?,
-            unsure_index: reader.option("first unsure entry")?,
-            unsure_term: reader.varint("unsure term")?,
-            term_index: reader.varint("unsure entry")?,
-            term_ms: reader.varint("unsure clock")?,
-            guessed_lead_ms: reader.varint("guessed cluster time")?.cast_signed(),
-        })
     }
 }
 

@@ -9,7 +9,8 @@
 
 use bytes::BytesMut;
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_varint, put_varints},
+    codec::{DecodeError, Reader, Wire, put_bytes, put_option, put_varint, put_varints},
+    put,
     stream_op::LeaderTaskKind,
 };
 
@@ -50,19 +51,15 @@ impl LeaderTasks {
                         AdvisoryKind::Naked => 2,
                         AdvisoryKind::Acknowledged(ms) => ms + 3,
                     };
-                    put_varints(
+                    put!(
                         out,
-                        &[
-                            kind,
-                            of.serial,
-                            of.grant.offset,
-                            of.grant.attempt,
-                            of.grant.sequence,
-                        ],
+                        kind,
+                        of.serial,
+                        of.grant.offset,
+                        of.grant.attempt,
+                        of.grant.sequence
                     );
-                    for text in [&*of.consumer.topic, &of.consumer.name, &of.reason] {
-                        put_bytes(out, text.as_bytes());
-                    }
+                    put!(out, of.consumer.topic, of.consumer.name, of.reason);
                 }
             }
         }
@@ -74,7 +71,7 @@ impl LeaderTasks {
         reader.list("duties", |reader| {
             let name = (
                 reader.string("stream of a duty")?.into(),
-                LeaderTaskKind::read(reader)?,
+                LeaderTaskKind::read(reader, "leader task")?,
                 reader.varint("duty")?,
             );
             let Some(serial) = reader.option("duty")? else {
