@@ -21,7 +21,11 @@ pub(super) struct Served {
 impl Served {
     /// Checks the earlier rounds and finishes the running job. Then serves another round.
     pub(super) fn check_and_add(&mut self, cluster: &Cluster) {
-        cluster.settled_history("t");
+        for at in cluster.running() {
+            wait_for("the node answers a strong read", TIMEOUT, || {
+                cluster.conn(at).reads_strongly("served").then_some(())
+            });
+        }
         for round in 0..self.rounds {
             check(cluster, round);
         }
