@@ -205,7 +205,7 @@ impl State {
             }
             Change::Upkeep(step) => {
                 self.upkeep
-                    .apply(step, log_id.index, entry_bytes, &mut self.topics, &mut self.index)
+                    .apply(step, log_id.index, entry_bytes, &mut self.topics, &mut self.index);
             }
         }
         self.walk_on();

@@ -131,7 +131,7 @@ impl State {
             let env = self.now().with(&self.topics);
             for key in self.consumers.busy(name).cloned().collect::<Vec<_>>() {
                 self.consumers.edit(&key, env, |consumer, context| {
-                    consumer.finish(offset, context.source)
+                    consumer.finish(offset, context.source);
                 });
             }
         }

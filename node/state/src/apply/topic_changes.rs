@@ -60,7 +60,7 @@ impl State {
         }
         match op {
             TopicAction::Create { settings, from_one } => {
-                self.create(log_index, name, settings, *from_one)?
+                self.create(log_index, name, settings, *from_one)?;
             }
             TopicAction::Set(changes) => {
                 let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;

@@ -43,7 +43,7 @@ fn record(topic: &str, set: impl FnOnce(&mut Extras)) -> Record {
 fn work(key: &Key, action: WorkAction) -> Record {
     let group = key.listed_name();
     record(&key.topic, |extras| {
-        extras.work_op = Some(Box::new(WorkOp { group, action }))
+        extras.work_op = Some(Box::new(WorkOp { group, action }));
     })
 }
 
@@ -517,7 +517,7 @@ impl RandomLog {
                 action,
             }),
             ..record(&key.dead_topic(), |extras| {
-                extras.key = row.and_then(|row| row.key()).map(Into::into)
+                extras.key = row.and_then(|row| row.key()).map(Into::into);
             })
         })
     }
@@ -537,7 +537,7 @@ impl RandomLog {
             ..StreamMessage::default()
         };
         Some(record("S", |extras| {
-            (extras.key, extras.stream_message) = (Some("s.task".into()), Some(message))
+            (extras.key, extras.stream_message) = (Some("s.task".into()), Some(message));
         }))
     }
 }
