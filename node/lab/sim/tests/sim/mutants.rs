@@ -215,7 +215,7 @@ fn a_history_that_a_restart_loses_is_detected() {
 
 #[test]
 fn a_tagged_setting_that_a_restart_loses_is_detected() {
-    is_detected(Broken::SettingNotInCheckpoint);
+    is_detected_as(Broken::SettingNotInCheckpoint, "other consumers");
 }
 
 #[test]

@@ -4,7 +4,7 @@ use serde_json::json;
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
 use super::{await_status, switch};
-use crate::support::{cluster::Cluster, node_id};
+use crate::support::{TIMEOUT, cluster::Cluster, node_id, wait_for};
 
 const PIN: &str = "WIBER_MAX_LOG_FORMAT";
 
@@ -38,8 +38,9 @@ fn a_pinned_follower_holds_back_the_founding_and_the_operator_also_while_it_is_d
 
     cluster.set_variable(2, PIN, "");
     cluster.start_node(2);
-    await_status(&cluster, "/open_log_format", &json!(NEWEST_LOG_FORMAT));
-    assert_eq!(switch(&cluster).0, 200);
+    wait_for("the switch succeeds", TIMEOUT, || {
+        (switch(&cluster).0 == 200).then_some(())
+    });
     await_status(&cluster, "/log_format", &json!(NEWEST_LOG_FORMAT));
 }
 
