@@ -309,7 +309,6 @@ impl Consumer {
     /// Adds a pending record to its place. The caller adds a held record to its holder, and a queued one to its lock.
     pub(super) fn put(&mut self, offset: u64, pending: Pending) {
         match pending.place {
-            Place::Waiting if mutant::breaks(Invariant::Schedules) => {}
             Place::Waiting => _ = self.schedule_of(&pending).insert((pending.due_ms, offset)),
             Place::Parked => _ = self.parked.insert(offset),
             Place::Held | Place::Queued => {}
@@ -322,7 +321,11 @@ impl Consumer {
     pub(super) fn change(&mut self, offset: u64, change: impl FnOnce(&mut Pending)) {
         if let Some(mut pending) = self.take(offset) {
             change(&mut pending);
+            let due = (pending.due_ms, offset);
             self.put(offset, pending);
+            if mutant::breaks(Invariant::Schedules) {
+                self.by_due.remove(&due);
+            }
         }
     }
 
