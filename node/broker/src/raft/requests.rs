@@ -88,7 +88,7 @@ impl Raft {
         self.0
             .append_entries(append.0)
             .await
-            .map(append_reply)
+            .map(|result| append_reply(&result))
             .map_err(stopped)
     }
 
@@ -99,7 +99,11 @@ impl Raft {
         appends: impl Stream<Item = DecodedAppend> + Send + 'static,
     ) -> impl Stream<Item = Result<AppendReply, EngineStopped>> + Send {
         let replies = self.0.stream_append(appends.map(|append| append.0));
-        replies.map(|reply| reply.map(append_reply).map_err(|_| EngineStopped))
+        replies.map(|reply| {
+            reply
+                .map(|result| append_reply(&result))
+                .map_err(|_| EngineStopped)
+        })
     }
 
     /// Replaces this node's state with the leader's snapshot `data`, which `chunk` describes. Returns this node's vote.
@@ -134,11 +138,11 @@ fn vote_request(from: &VoteRequest) -> openraft::raft::VoteRequest<TypeConfig> {
 }
 
 /// The frame has no place for the hint of a conflict. Without it, the leader finds the common entry by binary search.
-fn append_reply(result: AppendResult<TypeConfig>) -> AppendReply {
+fn append_reply(result: &AppendResult<TypeConfig>) -> AppendReply {
     match result {
         Ok(log_id) => AppendReply::Stored(from_log_ids(log_id.as_ref())),
-        Err(AppendError::Conflict { log_id, hint: _ }) => AppendReply::Conflict(from_log_id(&log_id)),
-        Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(from_vote(&vote)),
+        Err(AppendError::Conflict { log_id, hint: _ }) => AppendReply::Conflict(from_log_id(log_id)),
+        Err(AppendError::HigherVote(vote)) => AppendReply::HigherVote(from_vote(vote)),
     }
 }
 
