@@ -216,7 +216,7 @@ mod tests {
     /// Regression: a node with a full disk could not save its Lamport clock, and stopped.
     #[test]
     fn a_file_with_reserved_space_can_be_replaced_on_a_full_disk() {
-        let disk = wiber_storage::MemoryDisk::new();
+        let disk = wiber_memory_disk::MemoryDisk::new();
         let files = DiskFiles(Arc::new(disk.clone()));
         let path = Path::new("/small");
         files.replace(path, b"first").unwrap();
@@ -246,7 +246,7 @@ mod tests {
 
     #[test]
     fn an_incomplete_file_is_removed() {
-        let disk = wiber_storage::MemoryDisk::new();
+        let disk = wiber_memory_disk::MemoryDisk::new();
         let files = DiskFiles(Arc::new(disk.clone()));
         disk.set_free_bytes(Some(10));
         files

@@ -236,8 +236,8 @@ fn write_log(mut backup: backup::Reader<impl Read>, log: &Log, reserve_bytes: u6
 #[cfg(test)]
 mod tests {
     use bytes::Bytes;
+    use wiber_memory_disk::MemoryDisk;
     use wiber_protocol::{entry::Entry, ids::GroupId};
-    use wiber_storage::MemoryDisk;
 
     use wiber_protocol::entry::EntryKind;
 

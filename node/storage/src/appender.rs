@@ -109,7 +109,7 @@ mod tests {
     use proptest::prelude::*;
 
     use super::*;
-    use crate::{DiskOp, MemoryDisk};
+    use crate::memory_disk::{DiskOp, MemoryDisk};
 
     proptest! {
         /// The disk in memory refuses a direct write that is not aligned.

@@ -6,7 +6,7 @@
 use std::{io, path::Path, sync::Arc};
 
 /// The unit of direct writes, in bytes.
-pub(crate) const BLOCK_BYTES: usize = 4096;
+pub const BLOCK_BYTES: usize = 4096;
 
 /// A file system and a clock.
 pub trait Disk: Send + Sync {

@@ -83,7 +83,6 @@ mod gap;
 mod hot_tail;
 mod log;
 mod lost_tail;
-mod memory_disk;
 mod open_files;
 mod reader;
 #[cfg(unix)]
@@ -103,17 +102,24 @@ mod vote;
 mod writer;
 mod writer_thread;
 
+// Unit tests have their own copy of the trait `Disk`, so they need their own copy of the disk in memory, too.
+#[cfg(test)]
+extern crate self as wiber_storage;
+#[cfg(test)]
+#[allow(dead_code, unreachable_pub, reason = "the unit tests use only a part")]
+#[path = "../../lab/disk/src/lib.rs"]
+mod memory_disk;
+
 pub use crate::real_disk::RealDisk;
 pub use crate::{
     api::{Done, LogOptions, LogStats, MAX_VOTE_BYTES, NoObserver, Observer, Recovered},
     damage::read_closed,
-    disk::{Disk, DiskFile},
+    disk::{BLOCK_BYTES, Disk, DiskFile},
     entry::{MAX_ENTRY_BYTES, Mark, Stamp, StoredEntry},
     error::{Damage, OpenError},
     gap::{Gap, Patch},
     log::{Log, Scrubbed, is_damage},
     lost_tail::LostTail,
-    memory_disk::{DiskCounts, DiskOp, MemoryDisk},
     shared::{Command, QUEUE_BYTES, QUEUE_COMMANDS, UNFLUSHED_BYTES},
     writer::Writer,
 };

@@ -3,13 +3,14 @@
 use std::{path::Path, sync::Arc};
 
 use wiber_folder::{atomic_file::DiskFiles, identity::Identity};
+use wiber_memory_disk::MemoryDisk;
 use wiber_protocol::{
     config::{ClusterConfig, Limits, NetworkKind, Retention},
     membership::Member,
     upkeep::ClusterLimits,
 };
 use wiber_state::StateLimits;
-use wiber_storage::{LogOptions, MemoryDisk, Stamp};
+use wiber_storage::{LogOptions, Stamp};
 
 use super::{Broker, Start};
 use crate::{

@@ -197,7 +197,8 @@ mod tests {
     use std::path::Path;
 
     use wiber_folder::atomic_file::DiskFiles;
-    use wiber_storage::{LogOptions, MemoryDisk, NoObserver, Stamp, StoredEntry};
+    use wiber_memory_disk::MemoryDisk;
+    use wiber_storage::{LogOptions, NoObserver, Stamp, StoredEntry};
 
     use super::*;
 

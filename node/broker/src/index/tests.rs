@@ -12,6 +12,7 @@ mod unsynced;
 use std::{collections::BTreeMap, path::Path, sync::Arc};
 
 use proptest::prelude::*;
+use wiber_memory_disk::MemoryDisk;
 use wiber_protocol::{
     entry::{Cut, Entry, EntryKind},
     ids::GroupId,
@@ -19,7 +20,7 @@ use wiber_protocol::{
     rpc::PublishOutcome,
 };
 use wiber_state::{Change, Committed, Found, Job, State, StateLimits, WindowLimits, expand};
-use wiber_storage::{LogOptions, MemoryDisk, NoObserver, StoredEntry, Writer};
+use wiber_storage::{LogOptions, NoObserver, StoredEntry, Writer};
 
 use super::*;
 

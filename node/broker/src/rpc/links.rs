@@ -105,8 +105,8 @@ pub(crate) mod tests {
 
     use tokio::sync::watch;
     use wiber_folder::{atomic_file::DiskFiles, identity::Identity};
+    use wiber_memory_disk::MemoryDisk;
     use wiber_protocol::config::NetworkKind;
-    use wiber_storage::MemoryDisk;
 
     use super::*;
     use crate::{

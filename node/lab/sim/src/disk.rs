@@ -6,7 +6,8 @@ use std::{
     sync::Arc,
 };
 
-use wiber_storage::{Disk, DiskFile, DiskOp, MemoryDisk};
+use wiber_memory_disk::{DiskOp, MemoryDisk};
+use wiber_storage::{Disk, DiskFile};
 
 use crate::{
     count::Count,

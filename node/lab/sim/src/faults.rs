@@ -7,7 +7,7 @@
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use tokio::time::sleep;
-use wiber_storage::DiskOp;
+use wiber_memory_disk::DiskOp;
 
 use crate::{
     clients::Clients,

@@ -21,9 +21,9 @@ use wiber_broker::{
     clock::{ClusterClock, Lamport},
     platform::runtime::Process,
 };
+use wiber_memory_disk::{DiskOp, MemoryDisk};
 use wiber_protocol::config::ClusterConfig;
 use wiber_state::WindowLimits;
-use wiber_storage::{DiskOp, MemoryDisk};
 use wiber_time::clock_sync::Own;
 
 use self::damage::Damage;

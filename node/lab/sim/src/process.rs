@@ -11,7 +11,7 @@ use std::{
 use parking_lot::Mutex;
 use tokio::{sync::Notify, task::AbortHandle};
 use wiber_broker::platform::runtime::Process;
-use wiber_storage::DiskOp;
+use wiber_memory_disk::DiskOp;
 
 use crate::{count::Count, dice::Dice};
 

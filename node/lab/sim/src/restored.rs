@@ -13,8 +13,8 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
+use wiber_memory_disk::MemoryDisk;
 use wiber_protocol::{config::Retention, line::Reply};
-use wiber_storage::MemoryDisk;
 
 use crate::{
     clients::Wire,

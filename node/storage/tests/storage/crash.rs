@@ -5,7 +5,8 @@
 
 use bytes::Bytes;
 use proptest::prelude::*;
-use wiber_storage::{LogOptions, MemoryDisk, OpenError, StoredEntry};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::{LogOptions, OpenError, StoredEntry};
 
 use crate::support::{Acks, Driven, entry, options};
 

@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use wiber_storage::{Disk, LogOptions, MemoryDisk, RealDisk};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::{Disk, LogOptions, RealDisk};
 
 use crate::support::{Acks, Driven, RecordingObserver, entries, options};
 

@@ -4,7 +4,8 @@
 use std::{path::Path, sync::Arc};
 
 use bytes::Bytes;
-use wiber_storage::{DiskOp, Log, MemoryDisk, NoObserver};
+use wiber_memory_disk::{DiskOp, MemoryDisk};
+use wiber_storage::{Log, NoObserver};
 
 use crate::support::{Acks, Driven, RecordingObserver, entries, entry, options, waiting};
 

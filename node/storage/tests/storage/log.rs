@@ -9,7 +9,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use wiber_storage::{Log, MemoryDisk, NoObserver, RealDisk, StoredEntry};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::{Log, NoObserver, RealDisk, StoredEntry};
 
 use crate::support::{Acks, Driven, RecordingObserver, entries, entry, options, waiting};
 

@@ -1,6 +1,7 @@
 //! Tests the marks with which nodes compare their logs.
 
-use wiber_storage::{Log, Mark, MemoryDisk};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::{Log, Mark};
 
 use crate::support::{Acks, Driven, entries, entry, options};
 

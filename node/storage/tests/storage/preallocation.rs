@@ -3,7 +3,8 @@
 
 use std::path::{Path, PathBuf};
 
-use wiber_storage::{LogOptions, MemoryDisk};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::LogOptions;
 
 use crate::support::{DIR, Driven, entries, options};
 

@@ -7,7 +7,8 @@ use std::{
 };
 
 use bytes::Bytes;
-use wiber_storage::{Disk as _, LogOptions, MemoryDisk, OpenError, Stamp};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::{Disk as _, LogOptions, OpenError, Stamp};
 
 use crate::support::{Acks, DIR, Driven, STAMP, entries, entry, options};
 

@@ -2,7 +2,8 @@
 
 use std::{path::Path, sync::Arc};
 
-use wiber_storage::{Damage, Disk as _, Gap, LostTail, MemoryDisk, OpenError, Patch, is_damage, read_closed};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::{Damage, Disk as _, Gap, LostTail, OpenError, Patch, is_damage, read_closed};
 
 use crate::{
     recovery::{FRAME, Files, HEADER, disk_with, flushed_one_by_one, refused, segment, three_segments},

@@ -2,7 +2,8 @@
 
 use std::path::Path;
 
-use wiber_storage::{LogOptions, MemoryDisk, is_damage};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::{LogOptions, is_damage};
 
 use crate::support::{Driven, entries, options};
 

@@ -11,9 +11,10 @@ use std::{
     time::Duration,
 };
 
+use wiber_memory_disk::MemoryDisk;
 use wiber_storage::{
-    Disk, DiskFile, Done, Log, LogOptions, MemoryDisk, NoObserver, Observer, OpenError, Recovered, Stamp,
-    StoredEntry, Writer,
+    Disk, DiskFile, Done, Log, LogOptions, NoObserver, Observer, OpenError, Recovered, Stamp, StoredEntry,
+    Writer,
 };
 
 pub(crate) const DIR: &str = "/log";

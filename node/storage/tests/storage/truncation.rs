@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use wiber_storage::{MemoryDisk, StoredEntry};
+use wiber_memory_disk::MemoryDisk;
+use wiber_storage::StoredEntry;
 
 use crate::support::{Acks, Driven, entries, entry, options};
 

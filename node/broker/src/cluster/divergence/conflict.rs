@@ -137,11 +137,12 @@ mod tests {
 
     use bytes::Bytes;
     use wiber_folder::atomic_file::DiskFiles;
+    use wiber_memory_disk::MemoryDisk;
     use wiber_protocol::{
         entry::{Entry, EntryKind},
         ids::GroupId,
     };
-    use wiber_storage::{Log, LogOptions, MemoryDisk, NoObserver, Stamp, StoredEntry};
+    use wiber_storage::{Log, LogOptions, NoObserver, Stamp, StoredEntry};
 
     use super::*;
     use crate::{

@@ -1,6 +1,6 @@
 //! Tests a process that ends after it has renamed an index file, but before it has synced the directory.
 
-use wiber_storage::DiskOp;
+use wiber_memory_disk::DiskOp;
 
 use super::*;
 

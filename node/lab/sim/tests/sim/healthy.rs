@@ -7,6 +7,7 @@ use std::{
 };
 
 use wiber_broker::{Replica, platform::runtime};
+use wiber_memory_disk::DiskCounts;
 use wiber_protocol::pattern::Pattern;
 use wiber_sim::{
     clients::Wire,
@@ -15,7 +16,6 @@ use wiber_sim::{
     run::healthy,
 };
 use wiber_state::WindowLimits;
-use wiber_storage::DiskCounts;
 
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(7);
 

@@ -14,9 +14,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
+use wiber_storage::DiskFile;
 
 use self::files::MemoryFile;
-use crate::disk::DiskFile;
 
 /// A simulated disk. Clones share it.
 #[derive(Clone, Default)]
@@ -130,7 +130,7 @@ impl MemoryDisk {
         self.inner.lock().is_copy_on_write = is_copy_on_write;
     }
 
-    /// Decides whether [`crate::Disk::open_direct`] succeeds. At first it does not.
+    /// Decides whether [`wiber_storage::Disk::open_direct`] succeeds. At first it does not.
     pub fn offer_direct_writes(&self, is_offered: bool) {
         self.inner.lock().offers_direct_writes = is_offered;
     }

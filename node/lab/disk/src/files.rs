@@ -6,8 +6,9 @@ use std::{
     sync::Arc,
 };
 
+use wiber_storage::{BLOCK_BYTES, Disk, DiskFile};
+
 use super::{Change, Content, DiskOp, Inner, MemoryDisk, NameChange};
-use crate::disk::{BLOCK_BYTES, Disk, DiskFile};
 
 impl Disk for MemoryDisk {
     fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
