@@ -35,7 +35,7 @@ pub async fn stop_cluster() -> Result<Vec<ActionReport>, ApiError> {
         .view()
         .nodes
         .into_iter()
-        .filter(|node| node.start_refusal.is_none() && (node.live || node.process.is_running()))
+        .filter(|node| node.start_refusal.is_none() && node.runs())
         .map(|node| node.id)
         .collect();
     let stopping = running
@@ -127,6 +127,11 @@ pub struct ApiError {
 }
 
 impl ApiError {
+    /// Returns an error that the page itself has found, so it has no status.
+    pub fn new(detail: String) -> Self {
+        Self { detail, status: None }
+    }
+
     /// Returns true for a 4xx status or a full topic. The page does not retry such a publish request.
     pub fn is_refusal(&self) -> bool {
         matches!(self.status, Some(400..500 | 507))

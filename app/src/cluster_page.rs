@@ -7,7 +7,7 @@ mod dock;
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_query_map;
-use wiber_api::words::bytes;
+use wiber_api::{view::NodeView, words::bytes};
 
 use self::dock::dock;
 use crate::{
@@ -54,8 +54,8 @@ pub fn ClusterPage() -> impl IntoView {
                 </div>
             </div>
         </div>
-        {dock("timeline", |near| lazy::when(lazy::DockedTimeline, near))}
-        {dock("terminals", |near| lazy::when(lazy::DockedTerminals, near))}
+        {dock("timeline", lazy::when::<lazy::DockedTimeline>)}
+        {dock("terminals", lazy::when::<lazy::DockedTerminals>)}
     }
     .into_any()
 }
@@ -66,7 +66,7 @@ fn tour(on_tour: Memo<bool>) -> AnyView {
         <section class="tour" aria-label="The tour">
             <p class="tour-head"><i>"The tour"</i><a class="word" href=prefixed("/")>"leave"</a></p>
             <p class="tour-unavailable">"The tour needs JavaScript."</p>
-            {lazy::when(lazy::Tour, on_tour)}
+            {lazy::when::<lazy::Tour>(on_tour)}
         </section>
     }
     .into_any()
@@ -139,10 +139,7 @@ fn disk_and_ports() -> AnyView {
     let live = use_live();
     let text = memo(move || {
         let nodes = live.nodes();
-        let statuses = nodes
-            .iter()
-            .filter(|node| node.live)
-            .filter_map(|node| node.status.as_ref());
+        let statuses = nodes.iter().filter_map(NodeView::live_status);
         let disks = statuses.clone().filter_map(|status| {
             let disk = status.storage.disk?;
             Some((
@@ -178,10 +175,7 @@ fn Warnings(facts: Facts) -> impl IntoView {
     let live = use_live();
     let warnings = memo(move || {
         let nodes = live.nodes();
-        let statuses = nodes
-            .iter()
-            .filter(|node| node.live)
-            .filter_map(|node| node.status.as_ref());
+        let statuses = nodes.iter().filter_map(NodeView::live_status);
         let mut warnings: Vec<String> = facts.members.with(|members| {
             let no_part = statuses.filter_map(|status| members.why_no_part(status));
             no_part.collect()

@@ -54,7 +54,7 @@ pub fn ConversationPage() -> impl IntoView {
             .filter(|convo| !convo.trim().is_empty());
         asked
             .or_else(|| params.with(|params| params.get("convo")))
-            .unwrap_or_else(default_convo)
+            .unwrap_or_else(|| DEFAULT_CONVO.to_owned())
     });
     view! {
         <Title text=title_text(move || format!("{} · Wiber", convo.get())) />
@@ -80,7 +80,7 @@ pub fn Conversation() -> impl IntoView {
             .map(|convo| convo.trim().to_owned());
         named
             .filter(|convo| !convo.is_empty())
-            .unwrap_or_else(default_convo)
+            .unwrap_or_else(|| DEFAULT_CONVO.to_owned())
     });
     view! { <OneConversation convo /> }
 }
@@ -94,14 +94,9 @@ fn unavailable_reason(live: Live) -> Option<String> {
         return Some("No node of the cluster is running.".to_owned());
     }
     // A node with term 0 has just started, or waits for the cluster to form. It cannot answer yet.
-    let takes_part =
-        |node: &NodeView| node.live && node.status.as_ref().is_some_and(|status| status.term > 0);
+    let takes_part = |node: &NodeView| node.live_status().is_some_and(|status| status.term > 0);
     let may_be_asked = cfg!(feature = "ssr") || running.any(takes_part);
     (!may_be_asked).then(|| "No node of the cluster answers yet.".to_owned())
-}
-
-fn default_convo() -> String {
-    DEFAULT_CONVO.to_owned()
 }
 
 /// Shows the conversation `convo`. When `convo` changes, loads the new conversation and shows it instead.

@@ -39,13 +39,7 @@ pub fn ElectionPage() -> impl IntoView {
         let query = term.get().map(|term| format!("?term={}", encoded(&term)));
         format!("/api/trace/election{}", query.unwrap_or_default())
     });
-    let story = memo(move || {
-        loaded
-            .value
-            .get()
-            .and_then(|trace| trace.story)
-            .unwrap_or_default()
-    });
+    let story = memo(move || loaded.read(|trace| trace.story.clone()).unwrap_or_default());
     let elections = memo(move || loaded.value.get().unwrap_or_default().elections);
     let is_empty = derived(move || story.read().steps.is_empty());
     let headline = memo(move || match term.get() {

@@ -61,14 +61,7 @@ fn stage(studio: Studio) -> AnyView {
 
 fn how_to_allow(studio: Studio) -> AnyView {
     let allowing = crate::ui::parts::Operation::default();
-    let can_allow = move || {
-        studio
-            .report
-            .value
-            .read()
-            .as_ref()
-            .is_some_and(|report| report.can_allow)
-    };
+    let can_allow = move || studio.report.read(|report| report.can_allow);
     let allow = move |_| {
         allowing.start(async {
             crate::rest::send::<serde::de::IgnoredAny>("POST", "/api/faults/allow", None)
@@ -130,13 +123,4 @@ fn button(
         </button>
     }
     .into_any()
-}
-
-/// Moves the focus to the first match of `selector`, before the focused button is removed.
-fn focus(selector: &str) {
-    use leptos::{wasm_bindgen::JsCast as _, web_sys::HtmlElement};
-    if let Ok(Some(element)) = document().query_selector(selector) {
-        // If the element refuses the focus, the browser's default applies.
-        let _ = element.unchecked_into::<HtmlElement>().focus();
-    }
 }

@@ -29,7 +29,7 @@ use crate::{
 
 pub use self::{
     dead_letters::redrive_button,
-    headline::trouble,
+    headline::{messages, trouble},
     life::past,
     nats::stream_note,
     page::GroupPage,
@@ -80,7 +80,7 @@ impl Groups {
 
     /// Returns the default value while there is no report.
     fn read<T: Default>(self, read: impl FnOnce(&TopicGroups) -> T) -> T {
-        self.report.value.read().as_ref().map(read).unwrap_or_default()
+        self.report.read(read)
     }
 
     fn names(self) -> Vec<String> {

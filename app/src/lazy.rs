@@ -88,7 +88,7 @@ impl<P: Part> LazyRoute for Page<P> {
             P::NAME,
             P::download()
                 .await
-                .unwrap_or(|| shown_while::<P>(crate::reactive::memo(|| true))),
+                .unwrap_or(|| when::<P>(crate::reactive::memo(|| true))),
         )
     }
 }
@@ -102,19 +102,7 @@ fn named(name: &'static str, create: fn() -> AnyView) -> AnyView {
 }
 
 /// Shows the part `P` while `wanted` is true. The server renders nothing.
-pub fn when<P: Part>(_: P, wanted: Memo<bool>) -> AnyView {
-    shown_while::<P>(wanted)
-}
-
-/// Waits before another attempt to download a part.
-pub async fn retry_pause() {
-    #[cfg(feature = "hydrate")]
-    gloo_timers::future::TimeoutFuture::new(2_000).await;
-    #[cfg(not(feature = "hydrate"))]
-    std::future::pending::<()>().await;
-}
-
-fn shown_while<P: Part>(wanted: Memo<bool>) -> AnyView {
+pub fn when<P: Part>(wanted: Memo<bool>) -> AnyView {
     let create = RwSignal::new(None::<fn() -> AnyView>);
     Effect::new(move |_| {
         if wanted.get() {
@@ -135,6 +123,14 @@ fn shown_while<P: Part>(wanted: Memo<bool>) -> AnyView {
         }
     });
     (move || create.get().map(untrack)).into_any()
+}
+
+/// Waits before another attempt to download a part.
+pub async fn retry_pause() {
+    #[cfg(feature = "hydrate")]
+    gloo_timers::future::TimeoutFuture::new(2_000).await;
+    #[cfg(not(feature = "hydrate"))]
+    std::future::pending::<()>().await;
 }
 
 fn not_downloaded() -> AnyView {

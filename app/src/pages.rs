@@ -1,5 +1,6 @@
 //! The pages of the dashboard, and the links to them. Each link includes the gateway's prefix.
 
+use leptos_router::NavigateOptions;
 use wiber_api::words::encoded;
 
 use crate::prefix::prefixed;
@@ -50,4 +51,13 @@ pub fn message(topic: &str, offset: u64) -> String {
 /// The replay of the election that began `term`.
 pub fn election(term: u64) -> String {
     prefixed(&format!("/timeline/election?term={term}"))
+}
+
+/// Returns the options for going to a link of this module without scrolling to the top.
+pub fn in_place() -> NavigateOptions {
+    NavigateOptions {
+        resolve: false,
+        scroll: false,
+        ..NavigateOptions::default()
+    }
 }

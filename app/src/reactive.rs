@@ -53,3 +53,12 @@ pub fn each_name(
     }
     boxed(names, Arc::new(view))
 }
+
+/// Runs `task` until the current effect runs again or is dropped.
+#[cfg(feature = "hydrate")]
+pub fn spawn_until_cleanup(task: impl Future + 'static) {
+    let (task, handle) = futures_util::future::abortable(task);
+    // An error only means that the task was aborted.
+    leptos::task::spawn_local(async { _ = task.await });
+    on_cleanup(move || handle.abort());
+}

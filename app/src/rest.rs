@@ -70,9 +70,10 @@ pub fn listing_of(topic: &str) -> String {
 }
 
 fn parse<T: DeserializeOwned>(answer: &Answer) -> Result<T, ApiError> {
-    serde_json::from_str(successful(answer)?).map_err(|error| ApiError {
-        detail: format!("The gateway’s answer cannot be read: {error}. Reload the page."),
-        status: None,
+    serde_json::from_str(successful(answer)?).map_err(|error| {
+        ApiError::new(format!(
+            "The gateway’s answer cannot be read: {error}. Reload the page."
+        ))
     })
 }
 

@@ -28,7 +28,7 @@ struct List {
 impl List {
     /// Returns the default value while there is no answer.
     fn read<T: Default>(self, read: impl FnOnce(&Overview) -> T) -> T {
-        self.overview.value.read().as_ref().map(read).unwrap_or_default()
+        self.overview.read(read)
     }
 }
 

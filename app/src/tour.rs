@@ -6,10 +6,7 @@ mod progress;
 mod scenes;
 
 use leptos::{prelude::*, wasm_bindgen::JsCast, web_sys::HtmlElement};
-use leptos_router::{
-    NavigateOptions,
-    hooks::{use_navigate, use_query_map},
-};
+use leptos_router::hooks::{use_navigate, use_query_map};
 use progress::Progress;
 use scenes::{Scene, Step};
 use wiber_api::role::UserRole;
@@ -96,12 +93,7 @@ fn main_button(scene: Memo<Scene>, step: Memo<Step>, conversation: OpenConversat
         // A double click on "Next" must not kill a node.
         _ if event.detail() > 1 => {}
         Step::Done(_) => {
-            let options = NavigateOptions {
-                resolve: false,
-                scroll: false,
-                ..NavigateOptions::default()
-            };
-            navigate(&link_after(scene.get_untracked()), options);
+            navigate(&link_after(scene.get_untracked()), pages::in_place());
         }
         step => {
             if step == Step::Publish {

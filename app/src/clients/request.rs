@@ -25,10 +25,7 @@ pub(super) fn request() -> AnyView {
         reply.set(String::new());
         asking.start(async move {
             let answer = if subject.is_empty() {
-                return Err(crate::api::ApiError {
-                    detail: "Name a topic or a subject.".to_owned(),
-                    status: None,
-                });
+                return Err(crate::api::ApiError::new("Name a topic or a subject.".to_owned()));
             } else if is_nats {
                 let answer: NatsMessage = rest::send(
                     "POST",

@@ -8,15 +8,11 @@ use wiber_api::{
 };
 use wiber_protocol::status::{Outlook, Verdict};
 
-fn runs(node: &NodeView) -> bool {
-    node.live || node.process.is_running()
-}
-
 /// The buttons of a node, each as the action that it offers in the node's current state. No button is ever removed, so
 /// the focus stays where it is.
 pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
     |node| {
-        if runs(node) {
+        if node.runs() {
             NodeAction::Stop
         } else {
             NodeAction::Start
@@ -35,7 +31,7 @@ pub const BUTTONS: &[fn(&NodeView) -> NodeAction] = &[
 
 /// Returns false if `action` needs a process and the node has none.
 pub fn is_possible(action: NodeAction, node: &NodeView) -> bool {
-    runs(node) || matches!(action, NodeAction::Start | NodeAction::Restart)
+    node.runs() || matches!(action, NodeAction::Start | NodeAction::Restart)
 }
 
 /// Returns the label of the button for `action`.
@@ -74,7 +70,7 @@ pub fn consequence(action: NodeAction, node: &NodeView, summary: &ClusterSummary
     match action {
         _ if !is_possible(action, node) => format!("{id} does not run."),
         NodeAction::Start => after_start(id, summary),
-        NodeAction::Restart if !runs(node) => after_start(id, summary),
+        NodeAction::Restart if !node.runs() => after_start(id, summary),
         NodeAction::Stop => {
             let leadership = if is_replaced() {
                 ", hands leadership over"
@@ -164,7 +160,7 @@ mod tests {
     fn described(action: NodeAction, nodes: &[NodeView], id: &str) -> String {
         let view = cluster(nodes);
         let node = view.node(id).cloned().unwrap_or_default();
-        consequence(action, &node, &ClusterSummary::of(&view))
+        consequence(action, &node, &ClusterSummary::of_nodes(&view.nodes))
     }
 
     #[test]

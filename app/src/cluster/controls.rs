@@ -92,10 +92,7 @@ fn without_failures(report: &StartReport) -> Result<(), ApiError> {
     let each: Vec<String> = errors
         .map(|error| format!("{}: {}", error.node, error.error))
         .collect();
-    Err(ApiError {
-        detail: each.join(" "),
-        status: None,
-    })
+    Err(ApiError::new(each.join(" ")))
 }
 
 /// The buttons that start every stopped node and stop every running node.

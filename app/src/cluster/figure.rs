@@ -128,6 +128,17 @@ pub fn LogFigure(node: Memo<NodeView>, axis: Memo<Option<Axis>>) -> impl IntoVie
 
 type Drawn = Memo<Option<(Axis, NodeStatus)>>;
 
+/// Returns a part of the figure, which is empty while the node has no log.
+fn part<T: Default + PartialEq + Send + Sync + 'static>(
+    drawn: Drawn,
+    of: fn(&Axis, &NodeStatus) -> T,
+) -> Memo<T> {
+    memo(move || match &*drawn.read() {
+        Some((axis, status)) => of(axis, status),
+        None => T::default(),
+    })
+}
+
 /// The strip that shows the whole log, from the first retained entry to the last entry.
 #[component]
 fn Whole(node: Memo<NodeView>, drawn: Drawn) -> impl IntoView {
@@ -169,13 +180,7 @@ fn Whole(node: Memo<NodeView>, drawn: Drawn) -> impl IntoView {
 /// The bars of the log entries, one SVG path for each [`EntryState`]. When the window moves by a step, the bars slide.
 #[component]
 fn Bars(drawn: Drawn) -> impl IntoView {
-    let paths = memo(move || {
-        drawn
-            .read()
-            .as_ref()
-            .map(|(axis, status)| bars::paths(axis, status))
-            .unwrap_or_default()
-    });
+    let paths = part(drawn, bars::paths);
     // A new origin changes the coordinates of all bars. Create the bars again then, so that CSS does not animate the
     // change.
     let origin = memo(move || drawn.read().as_ref().map(|(axis, _)| bars::origin(axis)));
@@ -204,13 +209,7 @@ fn Bars(drawn: Drawn) -> impl IntoView {
 
 #[component]
 fn PositionMarks(drawn: Drawn) -> impl IntoView {
-    let marks = memo(move || {
-        drawn
-            .read()
-            .as_ref()
-            .map(|(axis, status)| marks::position_marks(axis, status))
-            .unwrap_or_default()
-    });
+    let marks = part(drawn, marks::position_marks);
     (0..POSITIONS.len())
         .map(|slot| {
             let mark = memo(move || marks.with(|marks| marks[slot].clone()));
@@ -222,13 +221,7 @@ fn PositionMarks(drawn: Drawn) -> impl IntoView {
 /// The labels for the match indexes of a leader's followers. Followers with the same match index share a label.
 #[component]
 fn MatchMarks(drawn: Drawn) -> impl IntoView {
-    let marks = memo(move || {
-        drawn
-            .read()
-            .as_ref()
-            .map(|(axis, status)| marks::match_marks(axis, status))
-            .unwrap_or_default()
-    });
+    let marks = part(drawn, marks::match_marks);
     // One element for each follower, so that none is created or removed while the match indexes move.
     let slots = memo(move || match &*drawn.read() {
         Some((_, status)) if status.role == Role::Leader => status.peers.len(),

@@ -20,11 +20,10 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
     let summary = ClusterSummary::of_nodes(nodes);
     let denial = nodes.iter().find_map(|node| node.denial.as_deref());
     if let Some(denial) = denial.filter(|_| summary.live.is_empty()) {
-        return Headline {
-            clauses: vec![vec![coloured("The nodes refuse the gateway", Colour::Alarm)]],
-            explanation: denial.to_owned(),
-            ..Headline::default()
-        };
+        return Headline::new(
+            vec![vec![coloured("The nodes refuse the gateway", Colour::Alarm)]],
+            denial,
+        );
     }
     let mut headline = if summary.nodes.is_empty() {
         unknown()
@@ -39,7 +38,6 @@ pub fn headline(nodes: &[NodeView], records_per_s: f64) -> Headline {
     } else {
         judged(nodes, &summary, records_per_s)
     };
-    headline.invites_start = summary.running.is_empty() && !summary.nodes.is_empty();
     for (state, one, many) in NOTES {
         let names = in_state(nodes, state);
         if !names.is_empty() {
@@ -122,11 +120,7 @@ fn nothing_runs(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
     } else {
         "Once started, the nodes elect a leader and accept messages within about a second."
     };
-    Headline {
-        clauses: vec![clause],
-        explanation: explanation.into(),
-        ..Headline::default()
-    }
+    Headline::new(vec![clause], explanation)
 }
 
 /// Returns the headline that states the cluster's verdict.
@@ -156,14 +150,13 @@ fn judged(nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> H
         ),
         _ => return electing(nodes, summary),
     };
-    Headline {
-        clauses: vec![
+    Headline::new(
+        vec![
             vec![coloured(alarm, Colour::Alarm), plain(" "), plain(what)],
             alive_clause(summary),
         ],
-        explanation: explanation.to_owned(),
-        ..Headline::default()
-    }
+        explanation,
+    )
 }
 
 fn led(leader: &str, nodes: &[NodeView], summary: &ClusterSummary, records_per_s: f64) -> Headline {
@@ -190,7 +183,6 @@ fn led(leader: &str, nodes: &[NodeView], summary: &ClusterSummary, records_per_s
             "nothing to commit".to_owned()
         }),
         explanation,
-        ..Headline::default()
     }
 }
 
@@ -198,18 +190,11 @@ fn led(leader: &str, nodes: &[NodeView], summary: &ClusterSummary, records_per_s
 /// `None` if no new cluster is being formed.
 fn waits_for(nodes: &[NodeView]) -> Option<Vec<String>> {
     let mut missing: Option<Vec<String>> = None;
-    for node in nodes.iter().filter(|node| node.live) {
-        if let Some(Formation::Waiting { missing: theirs }) =
-            node.status.as_ref().map(|status| &status.formation)
-        {
+    for status in nodes.iter().filter_map(NodeView::live_status) {
+        if let Formation::Waiting { missing: theirs } = &status.formation {
             let all = missing.get_or_insert_default();
-            all.extend(
-                theirs
-                    .iter()
-                    .filter(|id| !all.contains(id))
-                    .cloned()
-                    .collect::<Vec<_>>(),
-            );
+            let new: Vec<_> = theirs.iter().filter(|id| !all.contains(id)).cloned().collect();
+            all.extend(new);
         }
     }
     missing
@@ -221,14 +206,11 @@ fn forming(missing: &[String], summary: &ClusterSummary) -> Headline {
     } else {
         vec![plain(format!("Waiting for {} to form a cluster", list(missing)))]
     };
-    Headline {
-        clauses: vec![first, alive_clause(summary)],
-        explanation:
-            "A cluster forms only after every configured node has answered that it has no data, so that one \
-                configuration never forms two clusters."
-                .into(),
-        ..Headline::default()
-    }
+    Headline::new(
+        vec![first, alive_clause(summary)],
+        "A cluster forms only after every configured node has answered that it has no data, so that one \
+                configuration never forms two clusters.",
+    )
 }
 
 fn electing(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
@@ -252,15 +234,14 @@ fn electing(nodes: &[NodeView], summary: &ClusterSummary) -> Headline {
             plain(format!(" {verb} for votes in term {}", summary.term)),
         ]
     };
-    Headline {
-        clauses: vec![clause, alive_clause(summary)],
-        explanation: format!(
+    Headline::new(
+        vec![clause, alive_clause(summary)],
+        format!(
             "{} of {} votes win the election. Publishes wait for a leader.",
             count_word_capital(summary.majority()),
             count_word(summary.voters)
         ),
-        ..Headline::default()
-    }
+    )
 }
 
 /// Returns the headline while the page has no connection to the gateway. `last` is the last known state.
@@ -269,10 +250,8 @@ pub fn gateway_lost(last: &ClusterSummary) -> Headline {
         Some(leader) => format!("{leader} led term {} when last seen", last.term),
         None => "no node led when last seen".to_owned(),
     };
-    Headline {
-        clauses: vec![vec![coloured("Gateway lost", Colour::Alarm)], vec![plain(known)]],
-        explanation: "The nodes work without the gateway and may still run, but this page cannot see them."
-            .into(),
-        ..Headline::default()
-    }
+    Headline::new(
+        vec![vec![coloured("Gateway lost", Colour::Alarm)], vec![plain(known)]],
+        "The nodes work without the gateway and may still run, but this page cannot see them.",
+    )
 }

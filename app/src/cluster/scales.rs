@@ -112,14 +112,7 @@ pub fn LatencyAxis() -> impl IntoView {
 /// one has been measured.
 #[component]
 pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl IntoView {
-    let clock = memo(move || {
-        node.with(|node| {
-            node.status
-                .as_ref()
-                .filter(|_| node.live)
-                .map(|status| status.clock.clone())
-        })
-    });
+    let clock = memo(move || node.read().live_status().map(|status| status.clock.clone()));
     let interval = memo(move || {
         clock.read().as_ref().and_then(|clock| {
             let (offset, bound) = (clock.offset_ms?, clock.error_bound_ms.unwrap_or(0.0));
@@ -179,7 +172,7 @@ struct Latency {
 }
 
 fn latencies(node: &NodeView) -> Vec<Latency> {
-    let Some(status) = node.status.as_ref().filter(|_| node.live) else {
+    let Some(status) = node.live_status() else {
         return Vec::new();
     };
     let ms = |us: Option<u64>| us.map(|us| f64::from(u32::try_from(us).unwrap_or(u32::MAX)) / 1_000.0);

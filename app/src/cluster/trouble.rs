@@ -3,7 +3,7 @@
 use wiber_api::view::NodeView;
 use wiber_protocol::status::{ClockState, NodeStatus};
 
-fn statuses(nodes: &[NodeView]) -> impl Iterator<Item = &NodeStatus> {
+pub fn statuses(nodes: &[NodeView]) -> impl Iterator<Item = &NodeStatus> {
     nodes
         .iter()
         .filter(|node| node.takes_part())

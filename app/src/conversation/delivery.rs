@@ -72,14 +72,6 @@ pub struct Unconfirmed {
     pub sent: u32,
 }
 
-/// The next message to send from the outbox.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ToSend {
-    pub message_id: String,
-    pub sender: String,
-    pub text: String,
-}
-
 impl Delivery {
     /// Returns true once the cluster has acknowledged or refused the message.
     pub fn is_final(&self) -> bool {

@@ -94,12 +94,7 @@ pub(super) fn other_conversation(convo: String) -> AnyView {
                 wiber_api::words::encoded(&other.value())
             );
             // The address already contains the path prefix.
-            let options = leptos_router::NavigateOptions {
-                resolve: false,
-                scroll: false,
-                ..Default::default()
-            };
-            navigate(&address, options);
+            navigate(&address, crate::pages::in_place());
         }
     };
     view! {

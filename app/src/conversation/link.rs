@@ -3,23 +3,24 @@
 
 use futures_util::{
     StreamExt,
-    future::{Either, abortable, select},
+    future::{Either, select},
 };
 use gloo_net::websocket::{Message, futures::WebSocket};
 use gloo_timers::future::TimeoutFuture;
 use leptos::{prelude::*, task::spawn_local};
-use serde::Deserialize;
+use serde::{Deserialize, de::Error as _};
 use wiber_api::{service::MessageView, words::encoded};
 
 use super::{
     Context,
-    delivery::ToSend,
+    delivery::Outgoing,
     keep::persist_outbox,
     state::{Arrival, Connected, QueueError, Transcript},
     unavailable_reason,
 };
 use crate::{
     api,
+    reactive::spawn_until_cleanup,
     reconnect::{Backoff, Link, open},
 };
 
@@ -30,19 +31,10 @@ const PUBLISH_TIMEOUT_MS: u32 = 10_000;
 /// The interval at which the page requests the history again while no node answers, in milliseconds.
 const HISTORY_RETRY_MS: u32 = 500;
 
-/// A frame that the gateway sends on the WebSocket of a conversation.
+/// A frame that the gateway sends on the WebSocket of a conversation. It is a struct and not a tagged enum, because
+/// parsing a struct needs less code and memory.
 #[derive(Deserialize)]
-#[serde(try_from = "FlatFrame")]
-enum TopicFrame {
-    Connected { next_offset: u64 },
-    Message { payload: Box<MessageView> },
-    Disconnected { detail: String },
-}
-
-/// The fields of a [`TopicFrame`]. The page parses this struct and not the enum, because parsing the struct needs less
-/// code and memory.
-#[derive(Deserialize)]
-struct FlatFrame {
+struct TopicFrame {
     event: TopicEvent,
     next_offset: Option<u64>,
     payload: Option<Box<MessageView>>,
@@ -56,22 +48,6 @@ enum TopicEvent {
     Connected,
     Message,
     Disconnected,
-}
-
-impl TryFrom<FlatFrame> for TopicFrame {
-    type Error = &'static str;
-
-    fn try_from(flat: FlatFrame) -> Result<Self, &'static str> {
-        Ok(match flat.event {
-            TopicEvent::Connected => Self::Connected {
-                next_offset: flat.next_offset.ok_or("no next offset")?,
-            },
-            TopicEvent::Message => Self::Message {
-                payload: flat.payload.ok_or("no payload")?,
-            },
-            TopicEvent::Disconnected => Self::Disconnected { detail: flat.detail },
-        })
-    }
 }
 
 /// The next step after a frame from the WebSocket was handled.
@@ -97,12 +73,7 @@ pub(super) fn keep_current(context: Context) {
         if context.live.hidden() {
             return;
         }
-        let (task, handle) = abortable(stay_connected(context));
-        spawn_local(async move {
-            // An error only means that the conversation was hidden or removed from the page.
-            let _ = task.await;
-        });
-        on_cleanup(move || handle.abort());
+        spawn_until_cleanup(stay_connected(context));
     });
 }
 
@@ -184,7 +155,7 @@ async fn read_frames(socket: WebSocket, context: Context, backoff: &mut Backoff)
             let Ok(Message::Text(text)) = message else {
                 return NextStep::Reconnect;
             };
-            match serde_json::from_str(&text).map(|frame| handle_frame(frame, context)) {
+            match serde_json::from_str(&text).and_then(|frame| handle_frame(frame, context)) {
                 Ok(NextStep::Continue) => backoff.reset(),
                 Ok(then) => return then,
                 Err(error) => leptos::logging::warn!("unreadable frame on /live/topic: {error}"),
@@ -195,33 +166,32 @@ async fn read_frames(socket: WebSocket, context: Context, backoff: &mut Backoff)
     NextStep::Reconnect
 }
 
-fn handle_frame(frame: TopicFrame, context: Context) -> NextStep {
-    match frame {
-        TopicFrame::Connected { next_offset } => {
+fn handle_frame(frame: TopicFrame, context: Context) -> serde_json::Result<NextStep> {
+    let (transcript, missing) = (context.transcript, serde_json::Error::missing_field);
+    Ok(match frame.event {
+        TopicEvent::Connected => {
+            let next_offset = frame.next_offset.ok_or_else(|| missing("next_offset"))?;
             context.stalled.set(None);
             context.link.set(Link::Live);
-            match context
-                .transcript
-                .try_update(|transcript| transcript.connected(next_offset))
-            {
+            match transcript.try_update(|transcript| transcript.connected(next_offset)) {
                 Some(Connected::HistoryReplaced) => NextStep::ReloadHistory,
                 _ => NextStep::Continue,
             }
         }
-        TopicFrame::Message { payload } => match context
-            .transcript
-            .try_update(|transcript| transcript.receive(*payload))
-        {
-            Some(Arrival::Gap { .. }) => NextStep::Reconnect,
-            Some(Arrival::HistoryReplaced { .. }) => NextStep::ReloadHistory,
-            _ => NextStep::Continue,
-        },
-        TopicFrame::Disconnected { detail } => {
+        TopicEvent::Message => {
+            let message = frame.payload.ok_or_else(|| missing("payload"))?;
+            match transcript.try_update(|transcript| transcript.receive(*message)) {
+                Some(Arrival::Gap { .. }) => NextStep::Reconnect,
+                Some(Arrival::HistoryReplaced { .. }) => NextStep::ReloadHistory,
+                _ => NextStep::Continue,
+            }
+        }
+        TopicEvent::Disconnected => {
             context.link.set(Link::Live);
-            context.stalled.set(Some(detail));
+            context.stalled.set(Some(frame.detail));
             NextStep::Continue
         }
-    }
+    })
 }
 
 /// Moves the text of the input field to the outbox and starts sending.
@@ -276,7 +246,7 @@ fn send_all(context: Context) {
     });
 }
 
-async fn send(message: ToSend, context: Context) {
+async fn send(message: Outgoing, context: Context) {
     let id = message.message_id.clone();
     let Some(convo) = context.convo.try_get_value() else {
         return;

@@ -13,7 +13,7 @@ use std::{
 use wiber_api::{service::MessageView, words::grouped};
 use wiber_protocol::record::MAX_BODY_BYTES;
 
-use super::delivery::{Delivery, Outgoing, OwnDelivery, Stored, ToSend, Unconfirmed, read_status};
+use super::delivery::{Delivery, Outgoing, OwnDelivery, Stored, Unconfirmed, read_status};
 
 /// Maximum number of stored messages that the page keeps. Beyond that, the oldest message is dropped.
 pub const MESSAGES_KEPT: usize = 500;
@@ -211,25 +211,19 @@ impl Transcript {
 
     /// Returns the oldest unconfirmed message, which the caller has to send now. Only one message is sent at a time, so
     /// that the cluster stores them in order. `now_us` is a monotonic time in microseconds.
-    pub fn send_next(&mut self, now_us: u64) -> Option<ToSend> {
+    pub fn send_next(&mut self, now_us: u64) -> Option<Outgoing> {
         let next = self
             .outbox
             .iter_mut()
             .find(|outgoing| !outgoing.delivery.is_final())?;
-        if next.first_sent_us.is_none() {
-            next.first_sent_us = Some(now_us);
-        }
+        next.first_sent_us.get_or_insert(now_us);
         next.sent += 1;
         if let Delivery::Unknown { sent, .. } = &mut next.delivery {
             *sent = next.sent;
         } else {
             next.delivery = Delivery::Sending;
         }
-        Some(ToSend {
-            message_id: next.message_id.clone(),
-            sender: next.sender.clone(),
-            text: next.text.clone(),
-        })
+        Some(next.clone())
     }
 
     /// Handles the cluster's answer to a publish request, for example `OK published <id> <offset> <lamport>`. If the

@@ -1,7 +1,7 @@
 //! The diagram of the nodes and their links. Nodes are links; the keyboard reaches the arrows through the panel.
 
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
-use leptos_router::{NavigateOptions, hooks::use_navigate};
+use leptos_router::hooks::use_navigate;
 use wiber_api::{
     node_state::NodeState,
     view::NodeView,
@@ -17,6 +17,7 @@ use super::{
 use crate::{
     cluster::icons::state_icon,
     markup::shown,
+    pages::in_place,
     reactive::{derived, each_name, memo},
     ui::percent,
 };
@@ -34,14 +35,7 @@ pub(super) fn diagram(studio: Studio) -> AnyView {
             .split(' ')
             .filter_map(|place| ids.get(place.parse::<usize>().ok()?));
         if let (Some(from), Some(to)) = (ends.next(), ends.next()) {
-            navigate(
-                &address(from, to),
-                NavigateOptions {
-                    resolve: false,
-                    scroll: false,
-                    ..NavigateOptions::default()
-                },
-            );
+            navigate(&address(from, to), in_place());
         }
     };
     view! {
@@ -95,7 +89,7 @@ fn note(node: &NodeView, model: &Model) -> String {
     if clock != 0 {
         lines.push(ahead_or_behind(clock.into()));
     }
-    match node.status.as_ref().filter(|_| node.live) {
+    match node.live_status() {
         Some(status) if status.leader.is_none() => lines.push("hears no leader".to_owned()),
         Some(status) if lines.is_empty() => lines.push(format!("term {}", status.term)),
         _ => {}

@@ -10,13 +10,14 @@ use wiber_api::{
 };
 
 use super::{
-    button, focus, forecast,
+    button, forecast,
     model::{Model, Outlook},
     studio::Studio,
 };
 use crate::{
     reactive::{derived, each_name, memo},
     rest::Loaded,
+    ui::controls::focus,
     ui::{
         ErrorNote,
         headline::{Clauses, Headline, Piece, coloured, plain},
@@ -42,10 +43,7 @@ fn headline(model: &Model, term: u64) -> Headline {
         ],
         None => vec![coloured("no leader", Colour::Candidate)],
     };
-    Headline {
-        clauses: vec![vec![plain(broken)], leadership],
-        ..Headline::default()
-    }
+    Headline::new(vec![vec![plain(broken)], leadership], "")
 }
 
 /// Returns the clause about the invariants, or `None` before the first check.

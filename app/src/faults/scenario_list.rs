@@ -4,13 +4,16 @@ use leptos::{ev::SubmitEvent, prelude::*};
 use wiber_api::faults::Scenario;
 
 use super::{
-    button, focus,
+    button,
     saved::{self, MAX_SAVED},
     scenarios::{self, Offer},
     section,
     studio::Studio,
 };
-use crate::reactive::{derived, each_name, memo};
+use crate::{
+    reactive::{derived, each_name, memo},
+    ui::controls::focus,
+};
 
 /// The saved scenarios, and the result of their last change.
 #[derive(Clone, Copy)]

@@ -155,8 +155,8 @@ async fn heal() -> Result<(), ApiError> {
     if not_healed.is_empty() {
         return Ok(());
     }
-    Err(ApiError {
-        detail: format!("Not everything is healed. {}", not_healed.join(" ")),
-        status: None,
-    })
+    Err(ApiError::new(format!(
+        "Not everything is healed. {}",
+        not_healed.join(" ")
+    )))
 }

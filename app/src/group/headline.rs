@@ -17,7 +17,7 @@ pub(super) fn has_dead_letters(group: &GroupReport) -> bool {
     )
 }
 
-pub(super) fn messages(count: u64) -> String {
+pub fn messages(count: u64) -> String {
     counted(count, "message", "messages")
 }
 

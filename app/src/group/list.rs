@@ -59,9 +59,7 @@ pub fn GroupListPage() -> impl IntoView {
     let list = rest::load::<GroupList>(Refresh::Seconds(2), move || {
         format!("/api/overview/groups?filter={}", encoded(filter.read().trim()))
     });
-    let text = move |read: fn(&GroupList) -> String| {
-        memo(move || list.value.read().as_ref().map(read).unwrap_or_default())
-    };
+    let text = move |read: fn(&GroupList) -> String| memo(move || list.read(read));
     let count = memo(move || {
         list.value
             .read()
@@ -74,14 +72,7 @@ pub fn GroupListPage() -> impl IntoView {
             format!(" · {} attention", counted(list.trouble_count, "needs", "need")),
         )
     });
-    let rows = memo(move || {
-        list.value
-            .read()
-            .iter()
-            .flat_map(|list| &list.groups)
-            .map(row)
-            .collect()
-    });
+    let rows = memo(move || list.read(|list| list.groups.iter().map(row).collect()));
     let nothing = text(|list| {
         if list.count == 0 {
             "No group yet. Try: wiber sub --group mine lobby"

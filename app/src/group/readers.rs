@@ -1,7 +1,7 @@
 //! The figure "Who has read how far": a row for each group, on one scale.
 
 use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
-use leptos_router::{NavigateOptions, hooks::use_navigate};
+use leptos_router::hooks::use_navigate;
 use wiber_api::{
     sort::sort_by_key,
     words::{counted, grouped},
@@ -185,14 +185,9 @@ fn list_row(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
     });
     let (navigate, href) = (use_navigate(), memo(move || pages::topic(&groups.topic.get())));
     let open = move |event| {
-        let options = NavigateOptions {
-            resolve: false,
-            scroll: false,
-            ..NavigateOptions::default()
-        };
         navigate(
             &format!("{}?offset={}", href.get(), clicked_offset(groups, &event)),
-            options,
+            pages::in_place(),
         );
     };
     view! {

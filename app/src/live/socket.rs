@@ -3,11 +3,11 @@
 
 use futures_util::{
     StreamExt,
-    future::{Either, abortable, join, select},
+    future::{Either, join, select},
 };
 use gloo_net::websocket::{Message, futures::WebSocket};
 use gloo_timers::future::TimeoutFuture;
-use leptos::{prelude::*, task::spawn_local};
+use leptos::prelude::*;
 use wiber_api::{
     live::{
         codec::{Decoder, PageFrame},
@@ -18,7 +18,7 @@ use wiber_api::{
 
 use super::{Connection, Live};
 use crate::{
-    reactive::memo,
+    reactive::{memo, spawn_until_cleanup},
     reconnect::{Backoff, socket_url},
 };
 
@@ -35,12 +35,7 @@ pub(super) fn keep_current(live: Live) {
             return live.connection.set(Connection::Rendered);
         }
         let path = format!("/live/page?trace={}", with_trace.get());
-        let (tasks, handle) = abortable(join(stay_connected(live, path), tick(live)));
-        spawn_local(async {
-            // The tasks end only when they are aborted.
-            let _ = tasks.await;
-        });
-        on_cleanup(move || handle.abort());
+        spawn_until_cleanup(join(stay_connected(live, path), tick(live)));
     });
 }
 

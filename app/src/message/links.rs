@@ -6,7 +6,7 @@ use leptos_router::{
     hooks::{use_location, use_navigate},
 };
 
-use crate::{prefix::prefixed, reactive::derived};
+use crate::{pages::in_place, prefix::prefixed, reactive::derived};
 
 /// The address and the text of a link.
 pub(crate) type Link = Option<(String, String)>;
@@ -35,10 +35,8 @@ pub(crate) fn use_replace_query() -> Callback<String> {
     Callback::new(move |query: String| {
         if path.get_untracked() == own {
             let options = NavigateOptions {
-                resolve: false,
                 replace: true,
-                scroll: false,
-                ..NavigateOptions::default()
+                ..in_place()
             };
             untrack(|| navigate(&format!("{own}?{query}"), options));
         }

@@ -1,10 +1,7 @@
 //! The log entries and the segments around the index in the page's URL.
 
 use leptos::{ev::SubmitEvent, html, prelude::*};
-use leptos_router::{
-    NavigateOptions,
-    hooks::{use_navigate, use_query_map},
-};
+use leptos_router::hooks::{use_navigate, use_query_map};
 use wiber_api::words::{bytes, counted, duration, encoded};
 use wiber_protocol::log_page::{LogPage, PAGE_ENTRIES};
 
@@ -110,12 +107,7 @@ fn index_form(id: Memo<String>, index: Memo<Option<u64>>) -> AnyView {
         let index = input
             .get_untracked()
             .and_then(|input| parse_index(&input.value()));
-        let options = NavigateOptions {
-            resolve: false,
-            scroll: false,
-            ..NavigateOptions::default()
-        };
-        navigate(&address(&id.get_untracked(), index), options);
+        navigate(&address(&id.get_untracked(), index), pages::in_place());
     };
     view! {
         <form class="small" on:submit=submit>

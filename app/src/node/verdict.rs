@@ -10,7 +10,10 @@ use wiber_api::{
 use wiber_protocol::status::{self, NodeStatus, Outlook, Role};
 
 use super::in_ms;
-use crate::ui::headline::{Headline, coloured, plain};
+use crate::{
+    cluster::trouble::statuses,
+    ui::headline::{Headline, coloured, plain},
+};
 
 /// A network is slow if every round trip takes this long, and [`SLOW_FACTOR`] times as long as between other nodes.
 const SLOW_ROUND_TRIP_MS: f64 = 20.0;
@@ -25,15 +28,10 @@ pub(super) fn headline(
     activity: Option<&ActivityReport>,
     outvoted: &[String],
 ) -> Headline {
-    let of = |clauses, explanation| Headline {
-        clauses,
-        explanation,
-        ..Headline::default()
-    };
     let summary = ClusterSummary::of_nodes(nodes);
     let Some(node) = nodes.iter().find(|node| node.id == id) else {
         let explanation = format!("The gateway knows {}, but no “{id}”.", list(&summary.nodes));
-        return of(vec![vec![plain("There is no such node")]], explanation);
+        return Headline::new(vec![vec![plain("There is no such node")]], explanation);
     };
     let state = NodeState::of(node);
     let name = coloured(id, state.colour());
@@ -47,7 +45,7 @@ pub(super) fn headline(
         (NodeState::Learner, Some(status)) => ("copies the log in".to_owned(), status),
         _ => {
             let verb = if state == NodeState::Failed { "has" } else { "is" };
-            return of(
+            return Headline::new(
                 vec![vec![name, plain(format!(" {verb} {}", state.word()))]],
                 absence(node, nodes),
             );
@@ -84,7 +82,7 @@ pub(super) fn headline(
     if !faults.is_empty() {
         explanation = format!("{explanation} Injected: {}.", list(&faults));
     }
-    of(
+    Headline::new(
         vec![
             vec![name, plain(format!(" {role} term {}", status.term))],
             vec![verdict],
@@ -201,13 +199,6 @@ fn disk(
     ))
 }
 
-fn live_statuses(nodes: &[NodeView]) -> impl Iterator<Item = &NodeStatus> {
-    nodes
-        .iter()
-        .filter(|node| node.takes_part())
-        .filter_map(|node| node.status.as_ref())
-}
-
 /// Uses the round trips of the clock probes, because followers send each other nothing else.
 fn network(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     let fastest = |from: &NodeStatus| {
@@ -216,7 +207,7 @@ fn network(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
     };
     let (own, others) = (
         fastest(status)?,
-        live_statuses(nodes).filter_map(fastest).reduce(f64::min)?,
+        statuses(nodes).filter_map(fastest).reduce(f64::min)?,
     );
     let why = format!(
         "Its fastest round trip takes {} ms, against {} ms between other nodes.",
@@ -228,8 +219,7 @@ fn network(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
 
 /// Takes both positions from the leader's report, so that they belong to one moment.
 fn lag(status: &NodeStatus, nodes: &[NodeView]) -> Option<Trouble> {
-    let leader =
-        live_statuses(nodes).find(|other| other.role == Role::Leader && other.term == status.term)?;
+    let leader = statuses(nodes).find(|other| other.role == Role::Leader && other.term == status.term)?;
     let own = leader.peers.iter().find(|peer| peer.raft_id == status.raft_id)?;
     if let Some(ms) = own.last_ack_ms.filter(|ms| leader.is_silence(*ms)) {
         return Some((

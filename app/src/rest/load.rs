@@ -39,6 +39,11 @@ impl<T: Send + Sync> Loaded<T> {
     pub fn reload(self) {
         self.reloads.try_update(|count| *count += 1);
     }
+
+    /// Returns a part of the document, or the default while there is none.
+    pub fn read<R: Default>(self, read: impl FnOnce(&T) -> R) -> R {
+        self.value.read().as_ref().map(read).unwrap_or_default()
+    }
 }
 
 /// Requests `path`, and again whenever it changes. An empty path requests nothing. If the server has rendered the page,

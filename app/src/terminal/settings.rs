@@ -7,7 +7,11 @@ use leptos_router::{
 };
 use wiber_api::words::grouped;
 
-use crate::reactive::{derived, memo};
+use crate::{
+    pages::in_place,
+    reactive::{derived, memo},
+    ui::parts::parameter,
+};
 
 /// The numbers of lines that a terminal can keep.
 const LENGTHS: [usize; 3] = [200, DEFAULT_LENGTH, 10_000];
@@ -23,29 +27,21 @@ pub(super) struct Settings {
     change: Callback<(&'static str, String)>,
 }
 
-fn pairs(query: &str) -> Vec<(String, String)> {
-    serde_urlencoded::from_str(query).unwrap_or_default()
-}
-
 impl Settings {
     pub(super) fn from_url() -> Self {
         let (location, navigate) = (use_location(), use_navigate());
         let (path, query) = (location.pathname, location.search);
-        let value = move |name: &str| {
-            let found = pairs(&query.get()).into_iter().find(|(key, _)| key == name);
-            found.unwrap_or_default().1
-        };
+        let value = move |name: &str| parameter(&query.get(), name);
         let change = Callback::new(move |(name, value): (&'static str, String)| {
-            let mut pairs = pairs(&query.get_untracked());
+            let mut pairs: Vec<(String, String)> =
+                serde_urlencoded::from_str(&query.get_untracked()).unwrap_or_default();
             pairs.retain(|(key, _)| key != name);
             pairs.extend((!value.is_empty()).then(|| (name.to_owned(), value)));
             let query = serde_urlencoded::to_string(pairs).expect("pairs of strings can be encoded");
             // The browser's back button leaves the full screen.
             let options = NavigateOptions {
-                resolve: false,
-                scroll: false,
                 replace: name != "full",
-                ..NavigateOptions::default()
+                ..in_place()
             };
             navigate(
                 format!("{}?{query}", path.get_untracked()).trim_end_matches('?'),

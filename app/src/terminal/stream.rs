@@ -1,14 +1,17 @@
 //! The WebSocket of a terminal. It is open only while the tab is visible.
 
-use futures_util::{StreamExt, future::abortable};
+use futures_util::StreamExt;
 use gloo_net::websocket::{Message, futures::WebSocket};
 use gloo_timers::future::TimeoutFuture;
-use leptos::{prelude::*, task::spawn_local};
+use leptos::prelude::*;
 use serde::Deserialize;
 use wiber_api::words::encoded;
 
 use super::screen::Screen;
-use crate::reconnect::{Backoff, Link, socket_url};
+use crate::{
+    reactive::spawn_until_cleanup,
+    reconnect::{Backoff, Link, socket_url},
+};
 
 /// A frame from the gateway. The event `lines` has `lines`, and the others have a `detail`.
 #[derive(Deserialize)]
@@ -28,12 +31,7 @@ pub(super) fn keep_connected(screen: Screen) {
         if screen.live.hidden() {
             screen.link.set(Link::Idle);
         } else {
-            let (task, handle) = abortable(stay_connected(screen, length, before != Some(length)));
-            spawn_local(async move {
-                // An error only means that the task was aborted, which closes its socket.
-                let _ = task.await;
-            });
-            on_cleanup(move || handle.abort());
+            spawn_until_cleanup(stay_connected(screen, length, before != Some(length)));
         }
         length
     });

@@ -47,7 +47,8 @@ impl Cell {
                 || ("–".to_owned(), String::new()),
                 |(offset_ms, bound_ms)| offset_parts(offset_ms, bound_ms),
             ),
-            truth: written(peer.truth_ms.map(|ms| format!("actual {}", actual_offset(ms)))),
+            // The actual offset has no error bound, because it is known exactly.
+            truth: written(peer.truth_ms.map(|ms| format!("actual {}", signed(ms, 3)))),
             delay: written(peer.delay_ms.map(|ms| format!("rtt {}", millis(ms)))),
             drift: written(drift_words(peer.drift_ppm, peer.drift_bound_ppm)),
             age: written(peer.age_ms.map(|ms| format!("{} ago", age(ms)))),
@@ -55,11 +56,6 @@ impl Cell {
             title: title(peer),
         }
     }
-}
-
-/// Formats the actual offset with three decimals. It has no error bound, because it is known exactly.
-fn actual_offset(ms: f64) -> String {
-    signed(ms, 3)
 }
 
 /// Formats a clock drift with its error bound: `+0.1 ± 0.3 ppm`. Returns `None` if the drift is not known.

@@ -200,8 +200,7 @@ fn reference_node<'a>(nodes: &[&'a NodeView]) -> Option<(&'a NodeView, &'a Clock
         .iter()
         .rev()
         .copied()
-        .filter(|node| node.live)
-        .filter_map(|node| Some((node, &node.status.as_ref()?.clock)))
+        .filter_map(|node| Some((node, &node.live_status()?.clock)))
         .max_by_key(|(node, clock)| rank(node, clock))
 }
 
@@ -223,8 +222,7 @@ fn outvoted(nodes: &[&NodeView], reference: &ClockStatus) -> Vec<Falseticker> {
 }
 
 fn clock_of(node: &NodeView, reference: Option<&ReferenceView<'_>>) -> Clock {
-    let own = node.status.as_ref().map(|status| &status.clock);
-    let live = own.filter(|_| node.live);
+    let live = node.live_status().map(|status| &status.clock);
     let is_reference = reference.is_some_and(|reference| reference.id == node.id);
     let measured =
         reference.and_then(|reference| reference.clock.peers.iter().find(|peer| peer.id == node.id));

@@ -16,11 +16,8 @@ use crate::{
 
 /// Returns true if the node accepts clock faults.
 pub fn are_allowed(node: &NodeView) -> bool {
-    node.live
-        && node
-            .status
-            .as_ref()
-            .is_some_and(|status| status.clock.faults_allowed)
+    node.live_status()
+        .is_some_and(|status| status.clock.faults_allowed)
 }
 
 #[component]

@@ -36,8 +36,7 @@ const STARTUP_MS: u64 = 5_000;
 fn has_just_started(nodes: &[NodeView]) -> bool {
     nodes
         .iter()
-        .filter(|node| node.live)
-        .filter_map(|node| node.status.as_ref())
+        .filter_map(NodeView::live_status)
         .any(|status| status.uptime_ms < STARTUP_MS)
 }
 
@@ -45,8 +44,7 @@ fn has_just_started(nodes: &[NodeView]) -> bool {
 pub fn largest_bound_ms(nodes: &[NodeView]) -> Option<f64> {
     nodes
         .iter()
-        .filter(|node| node.live)
-        .filter_map(|node| node.status.as_ref()?.clock.error_bound_ms)
+        .filter_map(|node| node.live_status()?.clock.error_bound_ms)
         .reduce(f64::max)
 }
 
@@ -58,11 +56,10 @@ fn nothing_runs(summary: &ClusterSummary) -> Headline {
             count_word_capital(count)
         ),
     };
-    Headline {
-        clauses: vec![vec![plain(clause)]],
-        explanation: "Running nodes compare their clocks. The offsets are known within a second after the cluster starts.".into(),
-        ..Headline::default()
-    }
+    Headline::new(
+        vec![vec![plain(clause)]],
+        "Running nodes compare their clocks. The offsets are known within a second after the cluster starts.",
+    )
 }
 
 fn known_to(nodes: &[NodeView]) -> Vec<Piece> {
@@ -107,11 +104,7 @@ fn agreed(nodes: &[NodeView], clocks: &Clocks) -> Headline {
             with_verb(&offline, "is", "are")
         );
     }
-    Headline {
-        clauses,
-        explanation,
-        ..Headline::default()
-    }
+    Headline::new(clauses, explanation)
 }
 
 fn outvoted(nodes: &[NodeView], clocks: &Clocks) -> Headline {
@@ -150,27 +143,25 @@ fn outvoted(nodes: &[NodeView], clocks: &Clocks) -> Headline {
     } else {
         "Check the time service there."
     };
-    Headline {
-        clauses: vec![clause, known_to(nodes)],
-        explanation: format!(
+    Headline::new(
+        vec![clause, known_to(nodes)],
+        format!(
             "{} the wrong time. {advice} Messages keep their order, and their corrected time follows the clocks that agree.",
             with_verb(&names, "has", "have")
         ),
-        ..Headline::default()
-    }
+    )
 }
 
 fn measuring(clocks: &Clocks) -> Headline {
     let reference = clocks.reference.as_deref().unwrap_or_default();
-    Headline {
-        clauses: vec![vec![plain(format!(
+    Headline::new(
+        vec![vec![plain(format!(
             "Measuring: {reference} reaches {} of {} clocks so far",
             clocks.reachable,
             clocks.clocks.len()
         ))]],
-        explanation: "The nodes have just started and are measuring each other's clocks.".into(),
-        ..Headline::default()
-    }
+        "The nodes have just started and are measuring each other's clocks.",
+    )
 }
 
 fn unsynchronised(clocks: &Clocks) -> Headline {
@@ -185,16 +176,14 @@ fn unsynchronised(clocks: &Clocks) -> Headline {
         .clock(reference)
         .and_then(|clock| clock.reason.as_deref())
         .unwrap_or_default();
-    Headline {
-        clauses: vec![vec![coloured("Unsynchronised:", Colour::Alarm), plain(rest)]],
-        explanation: format!(
-            "{} Until a majority of clocks agrees, the times of messages may be wrong by any amount. Their order and safety do not depend on clocks.",
-            with_full_stop(reason)
-        )
-        .trim_start()
-        .to_owned(),
-        ..Headline::default()
-    }
+    let explanation = format!(
+        "{} Until a majority of clocks agrees, the times of messages may be wrong by any amount. Their order and safety do not depend on clocks.",
+        with_full_stop(reason)
+    );
+    Headline::new(
+        vec![vec![coloured("Unsynchronised:", Colour::Alarm), plain(rest)]],
+        explanation.trim_start(),
+    )
 }
 
 fn with_verb(names: &[&str], one: &str, many: &str) -> String {

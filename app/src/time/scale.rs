@@ -52,10 +52,6 @@ impl Scale {
         }
     }
 
-    pub fn reach_ms(self) -> f64 {
-        self.reach_ms
-    }
-
     /// Returns the position of an offset, in percent of the width. An offset that is too large for the figure is placed
     /// at the edge.
     pub fn x(self, ms: f64) -> f64 {
@@ -152,7 +148,7 @@ mod tests {
     #[test]
     fn microseconds_stay_readable_beside_five_seconds() {
         let scale = Scale::of(&[agrees(0.026), agrees(0.019), other(5_000.1)], None);
-        assert!((scale.reach_ms() - 0.05).abs() < 1e-9);
+        assert!((scale.reach_ms - 0.05).abs() < 1e-9);
         assert!(!scale.holds(5_000.0));
         assert!((scale.x(5_000.0) - 100.0).abs() < 1e-9);
         assert!((scale.x(-5_000.0)).abs() < 1e-9);

@@ -88,10 +88,7 @@ pub fn selected(state: State) -> AnyView {
     let close = move || {
         state.select(None);
         // The button disappears, so the focus returns to the diagram.
-        #[cfg(feature = "hydrate")]
-        if let Ok(Some(diagram)) = document().query_selector(".timeline .diagram") {
-            let _ = wasm_bindgen::JsCast::unchecked_into::<web_sys::HtmlElement>(diagram).focus();
-        }
+        crate::ui::controls::focus(".timeline .diagram");
     };
     view! {
         <p class="vh" role="status">{title}</p>

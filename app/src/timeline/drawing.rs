@@ -9,7 +9,7 @@ mod messages;
 
 use std::{collections::BTreeMap, fmt::Write as _};
 
-use wiber_api::sort::sort_by_key;
+use wiber_api::{sort::sort_by_key, words::real};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::Role,
@@ -17,7 +17,7 @@ use wiber_protocol::{
 
 use super::{
     address::{Address, Moment},
-    figure::{Figure, LaneLine, Marks, Spot, to_px},
+    figure::{Figure, LaneLine, Marks, Spot},
     labels::{LabelLayout, Rect},
     lanes::{Lane, LaneState, names, stretches},
     marks::Mark,
@@ -150,7 +150,7 @@ impl Drawing<'_> {
         let arrows = self.arrows();
         let last_y = self.heights.lane_y(self.lanes.len().saturating_sub(1));
         let spots = self.spots();
-        let mut layout = LabelLayout::new(to_px(self.width));
+        let mut layout = LabelLayout::new(real(self.width));
         for y in (0..self.lanes.len())
             .map(|lane| self.heights.lane_y(lane))
             .chain([self.heights.clients_y])
@@ -201,7 +201,7 @@ impl Drawing<'_> {
     /// Returns where the trace's event number `place` (from 0) is drawn, or `None` if it is not drawn.
     fn point(&self, place: usize) -> Option<(f64, f64)> {
         let lane = self.lane_of(&self.trace.events[place].node)?;
-        Some((to_px(self.xs[place]), to_px(self.heights.lane_y(lane))))
+        Some((real(self.xs[place]), real(self.heights.lane_y(lane))))
     }
 
     fn relation(&self, place: usize) -> Option<Relation> {

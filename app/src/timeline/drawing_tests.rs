@@ -355,3 +355,15 @@ proptest! {
         prop_assert_eq!(drawn(&events, &Address { at, ..Address::default() }).spots, live.spots);
     }
 }
+
+impl writing::Label {
+    /// Returns the rectangle that the label covers.
+    fn rect(&self) -> Rect {
+        Rect {
+            x: self.x,
+            y: self.y - writing::BASELINE,
+            width: writing::width(&self.word, &self.number),
+            height: writing::LINE_HEIGHT,
+        }
+    }
+}

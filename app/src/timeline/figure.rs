@@ -167,9 +167,3 @@ impl Figure {
 pub(super) fn rounded(px: f64) -> i64 {
     px.round() as i64
 }
-
-/// Converts a whole number of pixels to `f64`.
-#[expect(clippy::cast_precision_loss, reason = "2^52 pixels are a wide figure")]
-pub(super) fn to_px(px: i64) -> f64 {
-    px as f64
-}

@@ -3,6 +3,8 @@
 //! Older labels are placed before newer ones of the same importance, so most labels stay in place when new events
 //! arrive.
 
+use wiber_api::words::real;
+
 /// A rectangle in the diagram, in pixels.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub struct Rect {
@@ -111,7 +113,7 @@ impl LabelLayout {
 
     /// Marks the lane at the vertical position `y` as occupied, over the whole width of the diagram.
     pub fn occupy_lane(&mut self, y: i64) {
-        self.lanes.push(super::figure::to_px(y));
+        self.lanes.push(real(y));
     }
 
     pub fn add_line(&mut self, line: Line) {

@@ -3,8 +3,10 @@
 
 use std::borrow::Cow;
 
+use wiber_api::words::real;
+
 use super::{
-    figure::{Band, Cone, DrawnArrow, Figure, StubEnd, rounded, to_px},
+    figure::{Band, Cone, DrawnArrow, Figure, StubEnd, rounded},
     lanes::LaneState,
     marks::{Mark, circle},
     trace::{EventId, Relation},
@@ -138,7 +140,7 @@ fn lanes<'a>(figure: &'a Figure, items: &mut Vec<Item<'a>>) {
             if stretch.state == LaneState::Down && stretch.from > 0 {
                 items.push(path(
                     "mark gone",
-                    Mark::Fault.path(to_px(stretch.from + 7), to_px(lane.y)),
+                    Mark::Fault.path(real(stretch.from + 7), real(lane.y)),
                 ));
             }
         }

@@ -3,11 +3,11 @@
 use std::sync::Arc;
 
 use leptos::prelude::*;
+use wiber_api::words::real;
 
 use super::{
     address::Moment,
     controls::choice,
-    figure::to_px,
     history::{HISTORY_MS, Recorded, elections},
     state::State,
 };
@@ -42,7 +42,7 @@ pub fn scrubber(state: State) -> AnyView {
     let marks = move || {
         // Leptos misses a change of `start_ms` if it first checks `won`, which depends on it and stays equal.
         let start_ms = start_ms.get();
-        let left = |at_ms: i64| percent((to_px(at_ms - start_ms) * 100.0 / to_px(HISTORY_MS)).min(100.0));
+        let left = |at_ms: i64| percent((real(at_ms - start_ms) * 100.0 / real(HISTORY_MS)).min(100.0));
         let marks = won
             .get()
             .into_iter()

@@ -139,12 +139,7 @@ impl State {
 
     /// Returns whether the gateway has dropped a part of the events at the shown moment.
     pub fn is_thinned(self) -> bool {
-        let before_us = self
-            .history
-            .value
-            .read()
-            .as_ref()
-            .and_then(|history| history.thinned_before_us);
+        let before_us = self.history.read(|history| history.thinned_before_us);
         self.address.read().at.is_some_and(|at| Some(at.us()) < before_us)
     }
 

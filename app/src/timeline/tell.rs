@@ -1,6 +1,6 @@
 //! Describes events and messages in words. Pure functions.
 
-use wiber_api::words::{NBSP, age, counted, grouped, millis};
+use wiber_api::words::{NBSP, age, counted, grouped, millis, real};
 use wiber_protocol::{
     event::{EventKind, Leg, RpcKind, RpcMessage, TraceEvent},
     status::Role,
@@ -163,10 +163,7 @@ pub fn with_node_names(text: &str, names: &[(String, String)]) -> String {
 pub fn span(us: i64) -> String {
     let sign = if us < 0 { "−" } else { "" };
     if us.abs() < 1_000_000 {
-        format!(
-            "{sign}{}{NBSP}ms",
-            millis(super::figure::to_px(us.abs()) / 1_000.0)
-        )
+        format!("{sign}{}{NBSP}ms", millis(real(us.abs()) / 1_000.0))
     } else {
         format!("{sign}{}", age((us.unsigned_abs() + 50_000) / 100_000 * 100))
     }

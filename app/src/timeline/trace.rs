@@ -8,7 +8,7 @@
 //! alone proves nothing.
 
 use std::{
-    collections::{HashMap, HashSet, hash_map::Entry},
+    collections::{HashMap, HashSet},
     fmt,
     str::FromStr,
 };
@@ -215,10 +215,7 @@ type Neighbours = Vec<Option<usize>>;
 fn lanes(events: &[&TraceEvent]) -> (Neighbours, Neighbours) {
     let mut lanes: HashMap<&str, Vec<usize>> = HashMap::new();
     for (place, event) in events.iter().enumerate() {
-        match lanes.entry(event.node.as_str()) {
-            Entry::Occupied(lane) => lane.into_mut().push(place),
-            Entry::Vacant(lane) => _ = lane.insert(vec![place]),
-        }
+        lanes.entry(event.node.as_str()).or_default().push(place);
     }
     let (mut before, mut after) = (vec![None; events.len()], vec![None; events.len()]);
     for lane in lanes.values_mut() {

@@ -1,13 +1,16 @@
 //! Places the texts in the diagram: labels on the arrows, notes beside the lanes, and numbers below the axis. Pure.
 
-use wiber_api::{sort::sort_by_key, words::grouped};
+use wiber_api::{
+    sort::sort_by_key,
+    words::{grouped, real},
+};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::Role,
 };
 
 use super::{
-    figure::{DrawnArrow, Spot, Tick, to_px},
+    figure::{DrawnArrow, Spot, Tick},
     labels::{Candidate, LabelLayout, Rect},
     scale::{Axis, Places},
     tell::{role_in, short_lamport, with_node_names},
@@ -17,9 +20,9 @@ use super::{
 const WORD_PX: f64 = 6.2;
 /// The average width of a character in the monospace font at 11 px, in pixels.
 const NUMBER_PX: f64 = 6.7;
-const LINE_HEIGHT: f64 = 14.0;
+pub(super) const LINE_HEIGHT: f64 = 14.0;
 /// The distance from the top of a label to the baseline of its text, in pixels.
-const BASELINE: f64 = 11.0;
+pub(super) const BASELINE: f64 = 11.0;
 /// Minimum distance between two numbers below the axis, in pixels.
 const TICK_SPACE_PX: f64 = 48.0;
 /// Maximum length of a note beside a lane, in characters. The rest of a longer note is replaced by an ellipsis.
@@ -58,20 +61,8 @@ pub struct Label {
     pub faint: bool,
 }
 
-impl Label {
-    /// Returns the rectangle that the label covers.
-    pub fn rect(&self) -> Rect {
-        Rect {
-            x: self.x,
-            y: self.y - BASELINE,
-            width: width(&self.word, &self.number),
-            height: LINE_HEIGHT,
-        }
-    }
-}
-
 #[expect(clippy::cast_precision_loss, reason = "a few characters")]
-fn width(word: &str, number: &str) -> f64 {
+pub(super) fn width(word: &str, number: &str) -> f64 {
     let space = if word.is_empty() || number.is_empty() {
         0.0
     } else {
@@ -247,8 +238,8 @@ pub fn ticks(places: &Places<'_>, axis: Axis, right: i64) -> Vec<Tick> {
     let mut free_from = 0.0;
     let mut ticks = Vec::new();
     for &(value, x) in &places.columns {
-        if to_px(x) - half >= free_from && half <= to_px(right - x) {
-            free_from = to_px(x) + half + TICK_SPACE_PX;
+        if real(x) - half >= free_from && half <= real(right - x) {
+            free_from = real(x) + half + TICK_SPACE_PX;
             ticks.push(Tick {
                 x,
                 text: tick_text(value, axis),

@@ -62,10 +62,7 @@ pub(super) fn table(topic: Topic) -> AnyView {
         });
     });
     let next = text(move || {
-        page.value
-            .read()
-            .as_ref()
-            .and_then(|page| page.next_after.clone())
+        page.read(|page| page.next_after.clone())
             .map(|key| {
                 topic.href(&Place {
                     key,
@@ -74,14 +71,7 @@ pub(super) fn table(topic: Topic) -> AnyView {
             })
             .unwrap_or_default()
     });
-    let rows = memo(move || {
-        page.value
-            .read()
-            .iter()
-            .flat_map(|page| &page.records)
-            .map(row)
-            .collect()
-    });
+    let rows = memo(move || page.read(|page| page.records.iter().map(row).collect()));
     let content = vec![
         stale_note(page.error, memo(move || page.value.read().is_some())),
         sheet(

@@ -14,7 +14,7 @@ use wiber_protocol::line::RecordDetails;
 use super::{
     body::{hex_dump, indented, is_json, visible},
     browser,
-    controls::{button, link, note, only_if, text},
+    controls::{button, link, note, text},
     facts::facts,
     list::Feed,
     place::Place,
@@ -27,6 +27,7 @@ use crate::{
     reactive::memo,
     rest::{Refresh, load},
     ui::glossary::{Word, explained},
+    ui::parts::text_if,
 };
 
 /// Of a larger body, only this many bytes are shown until the user asks for all.
@@ -136,7 +137,7 @@ fn message(topic: Topic, composer: Composer, record: Arc<RecordDetails>) -> AnyV
     let (body, facts) = (body(topic, record.clone()), facts(topic, &record));
     let follow = pages::message(&record.topic, record.offset);
     let redrive = crate::group::redrive_button(&record);
-    let again = only_if(!record.ends_key && redrive.is_none(), "Publish again…");
+    let again = text_if(!record.ends_key && redrive.is_none(), "Publish again…");
     view! {
         {body}
         {facts}
@@ -179,15 +180,15 @@ fn body(topic: Topic, record: Arc<RecordDetails>) -> AnyView {
         }
     };
     let rest = text(move || {
-        only_if(
+        text_if(
             size > limit.get(),
-            &format!("These are the first {}. Show all", bytes(FIRST_BYTES as u64)),
+            format!("These are the first {}. Show all", bytes(FIRST_BYTES as u64)),
         )
     });
     view! {
         <div class="topic-tabs">
             {tabs}
-            <span class="qq small">{only_if(binary, "binary, ") + &bytes(size as u64)}</span>
+            <span class="qq small">{text_if(binary, "binary, ") + &bytes(size as u64)}</span>
             {copy}
             <a class="word" download=file_name href=file>"download"</a>
         </div>

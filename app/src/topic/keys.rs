@@ -159,7 +159,7 @@ impl Editor {
             _ => Vec::new(),
         };
         self.operation.start(async move {
-            let key = key.map_err(|detail| ApiError { detail, status: None })?;
+            let key = key.map_err(ApiError::new)?;
             let ttl_ms = edited
                 .as_ref()
                 .filter(|_| !deletes)
@@ -184,13 +184,9 @@ impl Editor {
             )
             .await;
             self.values.reload();
-            stored.map_err(|error| match (error.status, expected) {
-                (Some(409), 0) => ApiError {
-                    detail: EXISTS.to_owned(),
-                    ..error
-                },
-                (Some(409), _) => ApiError {
-                    detail: CHANGED.to_owned(),
+            stored.map_err(|error| match error.status {
+                Some(409) => ApiError {
+                    detail: if expected == 0 { EXISTS } else { CHANGED }.to_owned(),
                     ..error
                 },
                 _ => error,
@@ -280,10 +276,7 @@ pub(super) fn table(topic: Topic) -> AnyView {
     };
     let next = text(move || {
         values
-            .value
-            .read()
-            .as_ref()
-            .and_then(|page| page.next)
+            .read(|page| page.next)
             .map(|next| topic.href(&place(Start::From(next), topic.listed.get().search)))
             .unwrap_or_default()
     });

@@ -10,7 +10,7 @@ use wiber_api::{
 use wiber_protocol::{line::TopicDetails, status::Outlook};
 
 use super::{
-    controls::{button, is_empty, only_if, text},
+    controls::{button, is_empty, text},
     manage::Change,
     state::Topic,
 };
@@ -19,6 +19,7 @@ use crate::{
     live::Connection,
     prefix::prefixed,
     role::may,
+    ui::parts::text_if,
     ui::{headline::separator, title_text, trend::spark},
 };
 
@@ -40,7 +41,7 @@ pub(super) fn lede(topic: Topic) -> AnyView {
     let gloss = text(move || match (problem(topic), &*topic.details.read()) {
         (Some((_, explanation)), _) => explanation,
         (None, Some(details)) => contents(details) + &group::stream_note(topic.groups),
-        (None, None) => only_if(
+        (None, None) => text_if(
             topic.is_unknown(),
             "It was deleted, or never had a message. The first message creates it.",
         ),
@@ -49,7 +50,7 @@ pub(super) fn lede(topic: Topic) -> AnyView {
         if topic.is_unknown() {
             "Create…".to_owned()
         } else {
-            only_if(topic.details.read().is_some(), "Settings…")
+            text_if(topic.details.read().is_some(), "Settings…")
         }
     });
     let settings = may(UserRole::Operate)
@@ -86,7 +87,7 @@ fn clause(class: &'static str, text: Signal<String>) -> AnyView {
 
 /// Returns a clause and an explanation if the page cannot show the present state of the topic.
 pub(super) fn problem(topic: Topic) -> Option<(&'static str, String)> {
-    let old = only_if(
+    let old = text_if(
         topic.details.read().is_some(),
         " The page shows what it last knew.",
     );

@@ -24,12 +24,13 @@ use self::{
     window::Line,
 };
 use super::{
-    controls::{is_empty, note, only_if, text},
+    controls::{is_empty, note, text},
     place::Start,
 };
 use crate::{
     markup::shown,
     reactive::{derived, memo},
+    ui::parts::text_if,
 };
 
 pub(super) use self::feed::Feed;
@@ -140,9 +141,9 @@ fn scroller(feed: Feed, finder: Finder) -> AnyView {
     let nothing = text(move || {
         let window = feed.window.read();
         match window.stored.end {
-            _ if !window.is_loaded() => only_if(feed.failed.read().is_none(), "Loading…"),
+            _ if !window.is_loaded() => text_if(feed.failed.read().is_none(), "Loading…"),
             1 => "Nothing is published yet. The first message will appear here.".to_owned(),
-            _ => only_if(window.rows.is_empty(), "No message here."),
+            _ => text_if(window.rows.is_empty(), "No message here."),
         }
     });
     view! {

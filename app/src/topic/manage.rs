@@ -11,12 +11,13 @@ use wiber_api::{
 use wiber_protocol::{settings::TopicPolicy, topic_op::Discard};
 
 use super::{
-    controls::{button, fact, is_empty, note, only_if, text},
+    controls::{button, fact, is_empty, note, text},
     state::Topic,
 };
 use crate::{
     reactive::{derived, memo},
     role::may,
+    ui::parts::text_if,
     ui::values::{exact_size, exact_span, further},
 };
 
@@ -42,7 +43,7 @@ pub(super) fn overview(topic: Topic) -> AnyView {
     let may_operate = may(UserRole::Operate);
     let refusal = text(move || {
         if may_operate {
-            only_if(
+            text_if(
                 settings.get().is_some_and(|settings| settings.deny_delete),
                 "The settings protect this topic from purge and delete.",
             )
@@ -126,7 +127,7 @@ fn in_words(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'st
             "keep for",
             settings
                 .max_age_ms
-                .map_or_else(|| only_if(retention.is_none(), "ever"), exact_span),
+                .map_or_else(|| text_if(retention.is_none(), "ever"), exact_span),
         ),
         (
             "keep at most",
@@ -143,7 +144,7 @@ fn in_words(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'st
                 |count| format!("the newest {}", grouped(count)),
             ),
         ),
-        ("when full", only_if(!limits.is_empty(), when_full)),
+        ("when full", text_if(!limits.is_empty(), when_full)),
     ];
     facts.extend(further(&settings.chosen()));
     facts.retain(|(_, value)| !value.is_empty());
@@ -160,7 +161,7 @@ fn commands(name: &str) -> String {
     } else {
         format!("'{}'", name.replace('\'', r"'\''"))
     };
-    let name = only_if(name.starts_with('-'), "-- ") + &quoted;
+    let name = text_if(name.starts_with('-'), "-- ") + &quoted;
     format!("wiber pub {name} hello\nwiber sub {name}\nwiber sub --group mine {name}\nwiber history {name}")
 }
 

@@ -14,10 +14,10 @@ use wiber_api::words::{bytes, counted, list};
 use self::composer::Phase;
 use super::{
     browser,
-    controls::{button, checkbox, field, is_empty, link, note, only_if, text},
+    controls::{button, checkbox, field, is_empty, link, note, text},
     place::Place,
 };
-use crate::reactive::derived;
+use crate::{reactive::derived, ui::parts::text_if};
 
 pub(super) use self::composer::Composer;
 
@@ -35,7 +35,7 @@ pub(super) fn form(composer: Composer) -> AnyView {
             .iter()
             .filter(|field| !field.read().is_empty())
             .count();
-        format!("options{}", only_if(set > 0, &format!(" ({set} set)")))
+        format!("options{}", text_if(set > 0, format!(" ({set} set)")))
     });
     view! {
         <form class="topic-publish needs-wasm" aria-label="Publish" on:submit=submit>
@@ -135,9 +135,9 @@ fn contents(composer: Composer) -> AnyView {
             );
         }
         let count = text.lines().count() as u64;
-        only_if(
+        text_if(
             count > 1,
-            &format!(
+            format!(
                 "One message of {}, {}.",
                 counted(count, "line", "lines"),
                 bytes(text.len() as u64)
@@ -150,9 +150,9 @@ fn contents(composer: Composer) -> AnyView {
             .iter()
             .map(|file| format!("{} ({})", file.name, bytes(file.bytes.len() as u64)))
             .collect();
-        only_if(
+        text_if(
             !names.is_empty(),
-            &format!("Each file becomes one message: {}.", list(&names)),
+            format!("Each file becomes one message: {}.", list(&names)),
         )
     });
     let line = |text: Signal<String>, control: AnyView| view! { <p class="topic-line" hidden=is_empty(text)><span>{text}</span>{control}</p> };
@@ -174,9 +174,9 @@ fn result(composer: Composer, is_interrupted: Signal<bool>) -> AnyView {
     });
     let progress = text(move || {
         let outbox = composer.outbox.read();
-        only_if(
+        text_if(
             composer.phase.get() == Phase::Sending && !outbox.stored.is_empty(),
-            &outbox.progress(),
+            outbox.progress(),
         )
     });
     let error = text(move || match composer.phase.get() {
@@ -185,12 +185,12 @@ fn result(composer: Composer, is_interrupted: Signal<bool>) -> AnyView {
     });
     let stored = text(move || {
         let offset = composer.outbox.read().stored.last().and_then(|last| last.offset);
-        only_if(
+        text_if(
             composer.phase.get() == Phase::Done,
-            &composer.topic.href(&Place::default().selecting(offset)),
+            composer.topic.href(&Place::default().selecting(offset)),
         )
     });
-    let give_up = text(move || only_if(is_interrupted.get(), "give up, and edit it as a new message"));
+    let give_up = text(move || text_if(is_interrupted.get(), "give up, and edit it as a new message"));
     view! {
         <div class="topic-line">
             <div role="status">{note("q", status)}{note("alarm", error)}</div>

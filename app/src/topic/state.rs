@@ -2,7 +2,6 @@
 
 use leptos::{prelude::*, wasm_bindgen::JsValue};
 use leptos_router::{
-    NavigateOptions,
     hooks::{use_location, use_navigate},
     location::Url,
 };
@@ -106,14 +105,7 @@ impl Topic {
             changed: RwSignal::default(),
             path,
             navigate: Callback::new(move |url: String| {
-                navigate(
-                    &url,
-                    NavigateOptions {
-                        resolve: false,
-                        scroll: false,
-                        ..NavigateOptions::default()
-                    },
-                );
+                navigate(&url, pages::in_place());
             }),
         };
         if name.read_value().contains(['%', '\\']) {

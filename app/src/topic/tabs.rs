@@ -26,7 +26,7 @@ pub(super) fn tabs(topic: Topic, messages: impl Fn() -> AnyView + Send + Sync + 
             })
     };
     let links = ["messages", "keys", "delayed"].into_iter().map(|tab| {
-        let href = topic.href(&Place { tab: super::controls::only_if(tab != "messages" || is_store || is_bucket, tab), ..Place::default() });
+        let href = topic.href(&Place { tab: crate::ui::parts::text_if(tab != "messages" || is_store || is_bucket, tab), ..Place::default() });
         let label = if is_store && tab == "keys" { "files" } else { tab };
         view! { <a class="word" href=href hidden=derived(move || !is_offered(tab)) aria-current=text(move || (shown.get() == tab).to_string())>{label}</a> }
     });

@@ -48,10 +48,8 @@ fn field(list: List, filter: Memo<String>) -> AnyView {
         if typed.try_get_untracked().as_deref() == Some(text) {
             let query = list.query.get_untracked();
             let options = NavigateOptions {
-                resolve: false,
                 replace: !query.filter.is_empty(),
-                scroll: false,
-                ..NavigateOptions::default()
+                ..pages::in_place()
             };
             navigate(&href(text.trim(), query.sort, ""), options);
         }

@@ -79,11 +79,6 @@ pub(crate) fn is_empty(text: Signal<String>) -> Signal<bool> {
     derived(move || text.read().is_empty())
 }
 
-/// Returns `text` if `condition` holds, or else the empty text that hides a control.
-pub(crate) fn only_if(condition: bool, text: &str) -> String {
-    if condition { text.to_owned() } else { String::new() }
-}
-
 /// Focuses the first element that matches `selector`, if there is one.
 pub(crate) fn focus(selector: &str) {
     use leptos::{wasm_bindgen::JsCast as _, web_sys::HtmlElement};

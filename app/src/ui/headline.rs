@@ -24,11 +24,17 @@ pub struct Headline {
     /// The clause about the commit rate. It changes several times a second, so [`Headline::plain_text`] omits it.
     pub commit_rate: Option<String>,
     pub explanation: String,
-    /// Whether the page offers to start the cluster. It does if nodes are configured and none of them runs.
-    pub invites_start: bool,
 }
 
 impl Headline {
+    pub fn new(clauses: Vec<Vec<Piece>>, explanation: impl Into<String>) -> Self {
+        Self {
+            clauses,
+            commit_rate: None,
+            explanation: explanation.into(),
+        }
+    }
+
     /// Returns the clauses as plain text, for the title of the browser window and for screen readers.
     pub fn plain_text(&self) -> String {
         let clauses: Vec<String> = self
@@ -57,11 +63,10 @@ pub fn coloured(text: impl Into<String>, colour: Colour) -> Piece {
 
 /// Returns the headline for the case that no nodes are known.
 pub fn unknown() -> Headline {
-    Headline {
-        clauses: vec![vec![plain("No nodes are known")]],
-        explanation: "The gateway has not sent a list of nodes.".into(),
-        ..Headline::default()
-    }
+    Headline::new(
+        vec![vec![plain("No nodes are known")]],
+        "The gateway has not sent a list of nodes.",
+    )
 }
 
 /// Returns the headline for the case that processes run, but the gateway receives no events from any node.
@@ -71,27 +76,27 @@ pub fn no_status(nodes: &[NodeView]) -> Headline {
         .concat();
     let frozen = in_state(nodes, NodeState::Frozen);
     if !frozen.is_empty() {
-        return Headline {
-            clauses: vec![vec![
+        return Headline::new(
+            vec![vec![
                 coloured("Frozen:", Colour::Alarm),
                 plain(format!(" {}", list(&frozen))),
             ]],
-            explanation: "A frozen node does nothing until it is resumed.".into(),
-            ..Headline::default()
-        };
+            "A frozen node does nothing until it is resumed.",
+        );
     }
     if starting.is_empty() {
-        return Headline {
-            clauses: vec![vec![coloured("Not responding:", Colour::Alarm), plain(format!(" {}", list(&in_state(nodes, NodeState::Unresponsive))))]],
-            explanation: "The processes run, but their events do not reach the gateway. The page shows their last known status.".into(),
-            ..Headline::default()
-        };
+        return Headline::new(
+            vec![vec![
+                coloured("Not responding:", Colour::Alarm),
+                plain(format!(" {}", list(&in_state(nodes, NodeState::Unresponsive)))),
+            ]],
+            "The processes run, but their events do not reach the gateway. The page shows their last known status.",
+        );
     }
-    Headline {
-        clauses: vec![vec![plain(format!("Starting {}", list(&starting)))]],
-        explanation: "The nodes are opening their logs and connecting to each other.".into(),
-        ..Headline::default()
-    }
+    Headline::new(
+        vec![vec![plain(format!("Starting {}", list(&starting)))]],
+        "The nodes are opening their logs and connecting to each other.",
+    )
 }
 
 /// Renders the clauses of a headline, separated by dots. Where possible, lines break only between clauses.

@@ -2,7 +2,7 @@
 
 use wiber_protocol::status::{Formation, MemberList, MemberStatus, Outlook, Quorum, Role, Standing, Verdict};
 
-use crate::view::{ClusterView, NodeView, ProcessState, newest_members};
+use crate::view::{NodeView, ProcessState, newest_members};
 
 /// A text colour. Each colour has the same meaning on every page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -165,10 +165,6 @@ pub struct ClusterSummary {
 }
 
 impl ClusterSummary {
-    pub fn of(view: &ClusterView) -> Self {
-        Self::of_nodes(&view.nodes)
-    }
-
     pub fn of_nodes(nodes: &[NodeView]) -> Self {
         let names = |keep: fn(&NodeView) -> bool| -> Vec<String> {
             let kept = nodes.iter().filter(|node| keep(node));
@@ -194,8 +190,8 @@ impl ClusterSummary {
             alive,
             lost,
             live: names(|node| node.live),
-            running: names(is_running),
-            startable: names(|node| !is_running(node) && node.start_refusal.is_none()),
+            running: names(NodeView::runs),
+            startable: names(|node| !node.runs() && node.start_refusal.is_none()),
             leader: leader.map(|leader| leader.id.clone()),
             term: leader
                 .or_else(|| taking_part().max_by_key(|status| status.term))
@@ -231,17 +227,13 @@ fn quorum_of(nodes: &[NodeView]) -> Quorum {
     for node in nodes {
         // A process with another data folder keeps the member of its name from running.
         let takes_no_part = node.live && (node.deposed || !node.standing.takes_part());
-        if node.frozen || node.repair.is_some() || takes_no_part || !is_running(node) {
+        if node.frozen || node.repair.is_some() || takes_no_part || !node.runs() {
             down.push(node.id.as_str());
         } else if node.live {
             statuses.extend(&node.status);
         }
     }
     Quorum::of(&members, &statuses, &down)
-}
-
-fn is_running(node: &NodeView) -> bool {
-    node.live || node.process.is_running()
 }
 
 #[cfg(test)]
@@ -272,11 +264,14 @@ mod tests {
 
     #[test]
     fn the_majority_counts_voters_and_not_live_nodes() {
-        let summary = ClusterSummary::of(&cluster(&[
-            live("n1", Role::Follower, 7),
-            live("n2", Role::Leader, 7),
-            gone("n3", false),
-        ]));
+        let summary = ClusterSummary::of_nodes(
+            &cluster(&[
+                live("n1", Role::Follower, 7),
+                live("n2", Role::Leader, 7),
+                gone("n3", false),
+            ])
+            .nodes,
+        );
         assert_eq!(
             (summary.majority(), summary.has_quorum(), summary.verdict.may_fail),
             (2, true, 0)
@@ -286,21 +281,27 @@ mod tests {
             (vec!["n3".into()], vec!["n3".into()])
         );
 
-        let alone = ClusterSummary::of(&cluster(&[
-            live("n1", Role::Candidate, 8),
-            gone("n2", false),
-            gone("n3", false),
-        ]));
+        let alone = ClusterSummary::of_nodes(
+            &cluster(&[
+                live("n1", Role::Candidate, 8),
+                gone("n2", false),
+                gone("n3", false),
+            ])
+            .nodes,
+        );
         assert!(!alone.has_quorum());
     }
 
     #[test]
     fn of_two_leaders_the_one_with_the_higher_term_counts() {
-        let summary = ClusterSummary::of(&cluster(&[
-            live("n1", Role::Leader, 6),
-            live("n2", Role::Leader, 7),
-            gone("n3", true),
-        ]));
+        let summary = ClusterSummary::of_nodes(
+            &cluster(&[
+                live("n1", Role::Leader, 6),
+                live("n2", Role::Leader, 7),
+                gone("n3", true),
+            ])
+            .nodes,
+        );
         assert_eq!(summary.leader.as_deref(), Some("n2"));
         assert_eq!(summary.term, 7);
     }

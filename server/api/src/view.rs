@@ -96,10 +96,19 @@ pub struct NodeView {
 impl NodeView {
     /// Returns the node's role; `None` if the node is not live or is a deposed leader.
     pub fn live_role(&self) -> Option<Role> {
-        self.status
-            .as_ref()
-            .filter(|_| self.live && !self.deposed)
+        self.live_status()
+            .filter(|_| !self.deposed)
             .map(|status| status.role)
+    }
+
+    /// Returns the node's status, unless it is out of date.
+    pub fn live_status(&self) -> Option<&NodeStatus> {
+        self.status.as_ref().filter(|_| self.live)
+    }
+
+    /// Returns whether the node reports, or at least has a process.
+    pub fn runs(&self) -> bool {
+        self.live || self.process.is_running()
     }
 
     /// Drops the topics and groups of the status. The pages get them from the REST API.
@@ -114,16 +123,7 @@ impl NodeView {
     pub fn takes_part(&self) -> bool {
         self.live && self.standing.takes_part()
     }
-}
 
-/// Returns a node's recent round trip to a peer. Followers exchange nothing but clock probes, so the round trips of their
-/// own requests are old.
-pub fn round_trip_ms(status: &NodeStatus, peer: &wiber_protocol::status::PeerStatus) -> Option<f64> {
-    let probed = status.clock.peers.iter().find(|probed| probed.id == peer.id);
-    (peer.last_ack_ms.and(peer.rtt_ms)).or_else(|| probed?.delay_ms)
-}
-
-impl NodeView {
     pub fn spec(&self) -> NodeSpec {
         NodeSpec {
             id: self.id.clone(),
@@ -134,8 +134,15 @@ impl NodeView {
 
     /// Returns the node's address and its current status, for a [`Census`].
     pub fn answer(&self) -> (NodeSpec, Option<&NodeStatus>) {
-        (self.spec(), self.status.as_ref().filter(|_| self.live))
+        (self.spec(), self.live_status())
     }
+}
+
+/// Returns a node's recent round trip to a peer. Followers exchange nothing but clock probes, so the round trips of their
+/// own requests are old.
+pub fn round_trip_ms(status: &NodeStatus, peer: &wiber_protocol::status::PeerStatus) -> Option<f64> {
+    let probed = status.clock.peers.iter().find(|probed| probed.id == peer.id);
+    (peer.last_ack_ms.and(peer.rtt_ms)).or_else(|| probed?.delay_ms)
 }
 
 /// Returns the newest membership that any of the nodes knows. `None` if no cluster has formed yet.

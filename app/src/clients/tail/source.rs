@@ -1,9 +1,9 @@
 //! Gets the messages of a tail. Runs only in the browser, and only while the page is visible.
 
-use futures_util::{StreamExt as _, future::abortable};
+use futures_util::StreamExt as _;
 use gloo_net::websocket::{Message, futures::WebSocket};
 use gloo_timers::future::TimeoutFuture;
-use leptos::{prelude::*, task::spawn_local};
+use leptos::prelude::*;
 use serde::Deserialize;
 use wiber_api::{preview::excerpt, words::encoded};
 use wiber_protocol::{
@@ -16,6 +16,7 @@ use crate::{
     live::use_live,
     markup::Markup,
     pages,
+    reactive::spawn_until_cleanup,
     reconnect::socket_url,
     rest::{self, Body},
     ui::sheet::anchor,
@@ -35,7 +36,7 @@ pub(super) fn keep_following(tail: Tail) {
     let live = use_live();
     Effect::new(move |_| {
         let (pattern, is_nats) = tail.followed.get().filter(|_| !live.hidden() && !live.paused())?;
-        let (task, handle) = abortable(async move {
+        spawn_until_cleanup(async move {
             tail.state.set("Connecting…".to_owned());
             let end = if is_nats {
                 tail.of_subjects(pattern).await
@@ -45,9 +46,6 @@ pub(super) fn keep_following(tail: Tail) {
             tail.state.set(end);
             tail.followed.set(None);
         });
-        // An error only means that the task was aborted.
-        spawn_local(async { _ = task.await });
-        on_cleanup(move || handle.abort());
         Some(())
     });
 }

@@ -5,7 +5,7 @@
 //!
 //! Positions are percentages, because the server does not know the width of the figure.
 
-use wiber_api::view::NodeView;
+use wiber_api::{view::NodeView, words::real};
 use wiber_protocol::status::{Formation, NodeStatus, Role};
 
 /// Maximum number of log entries that are shown as bars. It must not exceed `TAIL_ENTRIES`, the number of entries that
@@ -176,9 +176,8 @@ pub fn signed(index: u64) -> i64 {
     i64::try_from(index).unwrap_or(i64::MAX)
 }
 
-#[expect(clippy::cast_precision_loss, reason = "a position on the screen")]
 fn percent(part: i64, whole: i64) -> f64 {
-    100.0 * part as f64 / whole as f64
+    100.0 * real(part) / real(whole)
 }
 
 #[cfg(test)]

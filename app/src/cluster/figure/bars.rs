@@ -6,6 +6,7 @@
 
 use std::fmt::Write;
 
+use wiber_api::words::real;
 use wiber_protocol::status::NodeStatus;
 
 use super::axis::{Axis, STEP, signed};
@@ -85,7 +86,7 @@ pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 5] {
         .filter(|mark| signed(mark.index) > axis.lo - STEP && signed(mark.index) <= axis.hi())
     {
         let height = height(mark.records, axis.full_bar_records);
-        let left = to_f64(signed(mark.index) - 1 - origin) + GAP / 2.0;
+        let left = real(signed(mark.index) - 1 - origin) + GAP / 2.0;
         let state = EntryState::of(mark.index, status);
         let path = &mut paths[state as usize];
         let width = 1.0 - GAP;
@@ -101,11 +102,6 @@ pub fn paths(axis: &Axis, status: &NodeStatus) -> [String; 5] {
 fn height(records: u32, full: u32) -> f64 {
     let share = f64::from(records) / f64::from(full.max(1));
     STUB_HEIGHT + (BAR_HEIGHT - STUB_HEIGHT) * share.min(1.0)
-}
-
-#[expect(clippy::cast_precision_loss, reason = "at most a few thousand")]
-fn to_f64(number: i64) -> f64 {
-    number as f64
 }
 
 #[cfg(test)]

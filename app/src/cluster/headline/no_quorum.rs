@@ -36,14 +36,13 @@ pub(super) fn no_quorum(nodes: &[NodeView], summary: &ClusterSummary) -> Headlin
         [alone] => format!(", and reads return what {alone} has applied, which may be stale"),
         _ => ", and reads return what the live nodes have applied, which may be stale".to_owned(),
     };
-    Headline {
-        clauses: vec![clause, alive_clause(summary)],
-        explanation: format!(
+    Headline::new(
+        vec![clause, alive_clause(summary)],
+        format!(
             "{} Until then, publishes are refused{reads}.",
             remedy(nodes, summary)
         ),
-        ..Headline::default()
-    }
+    )
 }
 
 /// Returns how to regain a majority. Why a running node does not count is told below the log.

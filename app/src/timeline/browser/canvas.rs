@@ -3,10 +3,11 @@
 use leptos::prelude::*;
 use wasm_bindgen::{JsCast, JsValue};
 use web_sys::{CanvasRenderingContext2d, HtmlCanvasElement, Path2d};
+use wiber_api::words::real;
 
 use super::{
     super::{
-        figure::{Figure, rounded, to_px},
+        figure::{Figure, rounded},
         scene::{Item, NUMBER_CLASS, NUMBER_GAP_PX, Shape, scene},
         state::State,
     },
@@ -46,7 +47,7 @@ pub(super) fn keep_painted(state: State, canvas: HtmlCanvasElement) {
 fn paint(canvas: &HtmlCanvasElement, figure: &Figure, pens: &mut Pens) -> Result<(), JsValue> {
     let ratio = window().device_pixel_ratio();
     let [width, height] =
-        [figure.width, figure.height].map(|px| u32::try_from(rounded(to_px(px) * ratio)).unwrap_or(0));
+        [figure.width, figure.height].map(|px| u32::try_from(rounded(real(px) * ratio)).unwrap_or(0));
     if (canvas.width(), canvas.height()) != (width, height) {
         canvas.set_width(width);
         canvas.set_height(height);
@@ -54,7 +55,7 @@ fn paint(canvas: &HtmlCanvasElement, figure: &Figure, pens: &mut Pens) -> Result
     let context: CanvasRenderingContext2d =
         canvas.get_context("2d")?.ok_or("no 2d context")?.unchecked_into();
     context.set_transform(ratio, 0.0, 0.0, ratio, 0.0, 0.0)?;
-    context.clear_rect(0.0, 0.0, to_px(figure.width), to_px(figure.height));
+    context.clear_rect(0.0, 0.0, real(figure.width), real(figure.height));
     context.set_line_join("round");
     // The numbers of the labels come last, because a change of the font is slow.
     let mut numbers = Vec::new();
@@ -66,9 +67,9 @@ fn paint(canvas: &HtmlCanvasElement, figure: &Figure, pens: &mut Pens) -> Result
                 Shape::Path(path) => paint_path(&context, pen, path)?,
                 Shape::Arrow(arrow) => paint_path(&context, pen, &arrow.path)?,
                 Shape::Text { x, y, word, number } => {
-                    let end = paint_text(&context, pen, word, to_px(*x), to_px(*y))?;
+                    let end = paint_text(&context, pen, word, real(*x), real(*y))?;
                     if !number.is_empty() {
-                        numbers.push((*number, end + to_px(NUMBER_GAP_PX), to_px(*y)));
+                        numbers.push((*number, end + real(NUMBER_GAP_PX), real(*y)));
                     }
                 }
             }

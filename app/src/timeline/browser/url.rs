@@ -9,7 +9,7 @@ use leptos_router::{
 };
 
 use super::super::{address::Address, state::State};
-use crate::prefix::prefixed;
+use crate::{pages::in_place, prefix::prefixed};
 
 /// While the user moves the diagram, the URL and the loaded events follow at this interval. Browsers limit how often a
 /// page may change its URL.
@@ -60,10 +60,8 @@ fn sync_url(state: State) {
             navigate(
                 &prefixed(&path),
                 NavigateOptions {
-                    resolve: false,
-                    scroll: false,
                     replace,
-                    ..NavigateOptions::default()
+                    ..in_place()
                 },
             );
         }

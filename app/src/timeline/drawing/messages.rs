@@ -1,11 +1,12 @@
 //! Draws the messages: arrows between nodes, half arrows for messages of which only one end is known, and arrows from
 //! and to clients.
 
+use wiber_api::words::real;
 use wiber_protocol::event::{EventKind, TraceEvent};
 
 use super::{
     super::{
-        figure::{DrawnArrow, Hops, Stub, StubEnd, to_px},
+        figure::{DrawnArrow, Hops, Stub, StubEnd},
         labels::Line,
         marks::{Mark, Point, arrow_path},
         tell::{arrow_word, kind_name, leg_name},
@@ -73,7 +74,7 @@ impl Drawing<'_> {
         let event = self.trace.events[place];
         let (x, y) = self.point(place)?;
         let peer = self.lane_of(event.peer.as_deref()?)?;
-        let towards = (to_px(self.heights.lane_y(peer)) - y).signum() * to_px(self.heights.gap) * 0.36;
+        let towards = (real(self.heights.lane_y(peer)) - y).signum() * real(self.heights.gap) * 0.36;
         if event.kind == EventKind::Receive {
             let path = arrow_path(Line {
                 from: (x - 8.0, y + towards),
@@ -120,7 +121,7 @@ impl Drawing<'_> {
 
     pub(super) fn hops(&self) -> Option<Hops> {
         let (mut lines, mut ends) = (String::new(), String::new());
-        let clients_y = to_px(self.heights.clients_y);
+        let clients_y = real(self.heights.clients_y);
         for (place, event) in self.trace.events.iter().enumerate() {
             let Some((x, y)) = self.point(place) else {
                 continue;

@@ -11,10 +11,11 @@ use super::{
 use crate::{
     reactive::derived,
     topic::{
-        controls::{button, link, named_field, only_if, text},
+        controls::{button, link, named_field, text},
         lede::problem,
         place::{Place, Start},
     },
+    ui::parts::text_if,
 };
 
 pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
@@ -55,9 +56,9 @@ pub(super) fn tools(feed: Feed, finder: Finder) -> AnyView {
         );
     };
     let all = text(move || {
-        only_if(
+        text_if(
             topic.listed.get() != Place::default(),
-            &topic.href(&Place::default()),
+            topic.href(&Place::default()),
         )
     });
     view! {
@@ -90,7 +91,7 @@ pub(super) fn tail_state(feed: Feed) -> String {
 pub(super) fn caption(feed: Feed, finder: Finder) -> String {
     let (window, place) = (feed.window.read(), feed.opened.read());
     let count = window.rows.len() as u64;
-    let of_key = only_if(!place.key.is_empty(), &format!(" of the key “{}”", place.key));
+    let of_key = text_if(!place.key.is_empty(), format!(" of the key “{}”", place.key));
     if finder.is_local.get() {
         let needle = finder.needle.read();
         let found = window.rows.iter().filter(|row| row.contains(&needle)).count();
@@ -116,7 +117,7 @@ pub(super) fn caption(feed: Feed, finder: Finder) -> String {
             counted(feed.skipped.get(), "offset", "offsets")
         )
     } else {
-        let only = only_if(!of_key.is_empty(), &format!("Only those{of_key}. "));
+        let only = text_if(!of_key.is_empty(), format!("Only those{of_key}. "));
         format!(
             "{only}The newest is at the end. Times in {}.",
             feed.topic.zone.get().name()

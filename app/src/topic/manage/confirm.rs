@@ -17,9 +17,10 @@ use crate::{
     rest::{self, Body},
     topic::{
         browser::new_producer,
-        controls::{button, checkbox, field, note, only_if, text},
+        controls::{button, checkbox, field, note, text},
         state::Topic,
     },
+    ui::parts::text_if,
     ui::values::{label, parse_count, parse_setting, shown},
 };
 
@@ -54,7 +55,7 @@ fn form(topic: Topic, change: Change) -> AnyView {
             .as_ref()
             .is_some_and(|status| status.log_format >= Some(2))
     });
-    let upgrade = only_if(
+    let upgrade = text_if(
         !has_format_2,
         "This uses log format 2. Wiber’s first release cannot open the data afterwards.",
     );
@@ -164,7 +165,7 @@ fn settings_form(details: Option<TopicDetails>) -> Form {
         Some([_, on]) => (setting, Input::Checkbox(RwSignal::new(value == on))),
         None => (
             setting,
-            Input::Text(RwSignal::new(only_if(!value.is_null(), &shown(setting, &value)))),
+            Input::Text(RwSignal::new(text_if(!value.is_null(), shown(setting, &value)))),
         ),
     };
     let mut inputs: Vec<_> = old.unwrap_or_default().all().0.into_iter().map(input).collect();

@@ -1,10 +1,13 @@
 //! The request for a change of a topic, together with its consequence in words.
 
 use serde_json::{Map, Value};
-use wiber_api::words::{bytes, counted, grouped};
+use wiber_api::words::{bytes, grouped};
 use wiber_protocol::{line::TopicDetails, settings::TopicPolicy, topic_op::Discard};
 
-use crate::ui::values::{exact_size, exact_span};
+use crate::{
+    group::messages,
+    ui::values::{exact_size, exact_span},
+};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Plan {
@@ -13,10 +16,6 @@ pub(super) struct Plan {
     pub(super) path: &'static str,
     pub(super) body: Option<Map<String, Value>>,
     pub(super) consequence: String,
-}
-
-fn messages(count: u64) -> String {
-    counted(count, "message", "messages")
 }
 
 pub(super) fn delete(topic: &TopicDetails) -> Plan {

@@ -3,7 +3,8 @@
 use serde::{Deserialize, Serialize};
 
 /// The error of an operation on the cluster. Each variant has its own HTTP status and contains a sentence for the user.
-#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
+#[error("{}", self.detail())]
 #[serde(tag = "kind", content = "detail", rename_all = "snake_case")]
 pub enum ServiceError {
     /// 404: the configuration has no node with this name.
@@ -52,11 +53,3 @@ impl ServiceError {
         }
     }
 }
-
-impl std::fmt::Display for ServiceError {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.write_str(self.detail())
-    }
-}
-
-impl std::error::Error for ServiceError {}

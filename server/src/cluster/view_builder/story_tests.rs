@@ -128,10 +128,13 @@ fn a_leader_that_is_cut_off_is_deposed_by_a_winner_and_not_by_a_candidate() {
     story.report(0, Role::Leader, 1, 10);
     story.report(1, Role::Candidate, 2, 10);
     assert_eq!(story.state(0), NodeState::Leader);
-    assert_eq!(ClusterSummary::of(story.builder.view()).term, 1);
+    assert_eq!(ClusterSummary::of_nodes(&story.builder.view().nodes).term, 1);
     story.report(1, Role::Leader, 2, 10);
     assert_eq!(story.state(0), NodeState::Deposed);
-    assert_eq!(ClusterSummary::of(story.builder.view()).alive, ["n1", "n2"]);
+    assert_eq!(
+        ClusterSummary::of_nodes(&story.builder.view().nodes).alive,
+        ["n1", "n2"]
+    );
 }
 
 #[test]
