@@ -52,9 +52,8 @@ pub(crate) struct NodeAnswer<T> {
 
 /// Asks all nodes for their status, and keeps the latest answer of each.
 pub(crate) struct StatusBoard<T> {
-    specs: Vec<NodeSpec>,
-    /// Whether `specs` come from a configuration. Then a node must report the name that it has there, and members that
-    /// are not in `specs` are asked, too.
+    /// Whether the nodes come from a configuration. Then a node must report the name that it has there, and members
+    /// that the configuration lacks are asked, too.
     is_configured: bool,
     latest: Vec<NodeAnswer<T>>,
     /// The requests in flight, at most one for each node.
@@ -70,7 +69,6 @@ impl<T: StatusDocument> StatusBoard<T> {
             is_asked: Vec::new(),
             requests: JoinSet::new(),
             is_configured,
-            specs: Vec::new(),
         };
         for spec in specs {
             board.add(spec);
@@ -81,11 +79,10 @@ impl<T: StatusDocument> StatusBoard<T> {
     fn add(&mut self, spec: NodeSpec) {
         self.latest.push(NodeAnswer {
             id: spec.id.clone(),
-            spec: spec.clone(),
+            spec,
             result: Err("no answer yet".to_owned()),
         });
         self.is_asked.push(false);
-        self.specs.push(spec);
     }
 
     /// Adds the members that are not in the configuration. Nodes of older versions do not report their addresses.
@@ -97,7 +94,7 @@ impl<T: StatusDocument> StatusBoard<T> {
             .collect();
         let members = T::newest_members(&statuses).filter(|_| self.is_configured);
         for member in members.unwrap_or_default().0 {
-            if !member.host.is_empty() && self.specs.iter().all(|spec| spec.id != member.id) {
+            if !member.host.is_empty() && self.latest.iter().all(|node| node.spec.id != member.id) {
                 self.add(NodeSpec {
                     id: member.id,
                     host: member.host,
@@ -122,14 +119,14 @@ impl<T: StatusDocument> StatusBoard<T> {
     pub(crate) async fn refresh_until(&mut self, within: Duration, enough: impl Fn(&T) -> bool) {
         let until = Instant::now() + within;
         let mut asked = 0;
-        while asked < self.specs.len() {
-            for (at, spec) in self.specs.iter().enumerate().skip(asked) {
+        while asked < self.latest.len() {
+            for (at, node) in self.latest.iter().enumerate().skip(asked) {
                 if !std::mem::replace(&mut self.is_asked[at], true) {
                     self.requests
-                        .spawn(ask_node(at, spec.clone(), self.is_configured));
+                        .spawn(ask_node(at, node.spec.clone(), self.is_configured));
                 }
             }
-            asked = self.specs.len();
+            asked = self.latest.len();
             while let Ok(Some(done)) = timeout_at(until, self.requests.join_next()).await {
                 let (at, node) = done.expect("asking neither panics nor is cancelled");
                 self.is_asked[at] = false;

@@ -21,7 +21,7 @@ use std::{
 use wiber_protocol::lock::{LOCK_FILE, LockHolder, MAX_LOCK_BYTES, StartedBy};
 
 use crate::{
-    atomic_file::{at, sync_folder},
+    atomic_file::{at, is_full, sync_folder},
     in_place,
 };
 
@@ -216,9 +216,7 @@ fn take_lock(folder: &Path, holder: &LockHolder) -> Result<File, DataDirError> {
     };
     let written = match write(&mut file) {
         // The node starts on a full disk, too, because it can still answer reads. Only the gateway misses the text.
-        Err(error) if matches!(error.kind(), ErrorKind::StorageFull | ErrorKind::QuotaExceeded) => {
-            file.set_len(0)
-        }
+        Err(error) if is_full(&error) => file.set_len(0),
         written => written,
     };
     written.map_err(|e| at(&path, "cannot write", &e))?;

@@ -28,8 +28,11 @@ use crate::{atomic_file::AtomicFiles, data_dir::REBUILD};
 const VERSION: u32 = 1;
 
 /// The identity of one data folder.
-#[derive(Clone, Debug, PartialEq, Eq)]
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct Identity {
+    /// The version of the file's format.
+    pub version: u32,
     /// The node id in `cluster.yaml` that the folder belongs to.
     pub name: String,
     /// The node's Raft id. It is random, never 0, and generated when the folder is created.
@@ -44,6 +47,8 @@ pub struct Identity {
     /// votes.
     pub log_started: bool,
     /// Set if the cluster began on the log of an earlier cluster.
+    // Released versions do not know this field, so it is written only when it is needed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
     pub continued_log: Option<ContinuedLog>,
 }
 
@@ -99,31 +104,10 @@ pub enum IdentityError {
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct IdentityFile {
-    identity: Fields,
+    identity: Identity,
     /// The CRC-32C of `identity` as compact JSON, in hexadecimal. It detects a damaged Raft id, with which the node
     /// would vote as another node.
     checksum: String,
-}
-
-#[derive(Serialize, Deserialize)]
-#[serde(deny_unknown_fields)]
-struct Fields {
-    version: u32,
-    name: String,
-    raft_id: RaftId,
-    cluster_id: Option<ClusterId>,
-    founding: Option<Membership>,
-    awaited: Vec<Member>,
-    log_started: bool,
-    // Released versions do not know this field, so it is written only when it is needed.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
-    continued_log: Option<ContinuedLog>,
-}
-
-impl Fields {
-    fn checksum(&self) -> Result<String, serde_json::Error> {
-        Ok(format!("{:08x}", crc32c::crc32c(&serde_json::to_vec(self)?)))
-    }
 }
 
 impl Identity {
@@ -138,6 +122,7 @@ impl Identity {
             return Ok(identity);
         }
         let identity = Self {
+            version: VERSION,
             name: name.to_owned(),
             raft_id: RaftId(rng.next_u64().max(1)),
             cluster_id: None,
@@ -180,6 +165,7 @@ impl Identity {
     ) -> Self {
         let raft_id = RaftId(rng.next_u64().max(1));
         Self {
+            version: VERSION,
             name: own.name.clone(),
             raft_id,
             cluster_id: Some(cluster_id),
@@ -208,18 +194,12 @@ impl Identity {
         Ok(files.replace(path, &self.to_json().map_err(io::Error::from)?)?)
     }
 
+    fn checksum(&self) -> Result<String, serde_json::Error> {
+        Ok(format!("{:08x}", crc32c::crc32c(&serde_json::to_vec(self)?)))
+    }
+
     fn to_json(&self) -> Result<Vec<u8>, serde_json::Error> {
-        let identity = Fields {
-            version: VERSION,
-            name: self.name.clone(),
-            raft_id: self.raft_id,
-            cluster_id: self.cluster_id,
-            founding: self.founding.clone(),
-            awaited: self.awaited.clone(),
-            log_started: self.log_started,
-            continued_log: self.continued_log,
-        };
-        let checksum = identity.checksum()?;
+        let (identity, checksum) = (self.clone(), self.checksum()?);
         let mut text = serde_json::to_vec_pretty(&IdentityFile { identity, checksum })?;
         text.push(b'\n');
         Ok(text)
@@ -227,36 +207,18 @@ impl Identity {
 
     fn parse(bytes: &[u8]) -> Result<Self, String> {
         let file: IdentityFile = serde_json::from_slice(bytes).map_err(|e| e.to_string())?;
-        let fields = file.identity;
-        if fields.version != VERSION {
+        let identity = file.identity;
+        if identity.version != VERSION {
             return Err(format!(
                 "version is {}, this program knows {VERSION}",
-                fields.version
+                identity.version
             ));
         }
-        let expected = fields.checksum().map_err(|e| e.to_string())?;
+        let expected = identity.checksum().map_err(|e| e.to_string())?;
         if file.checksum != expected {
             return Err(format!("checksum is `{}`, expected `{expected}`", file.checksum));
         }
-        let Fields {
-            name,
-            raft_id,
-            cluster_id,
-            founding,
-            awaited,
-            log_started,
-            continued_log,
-            ..
-        } = fields;
-        Ok(Self {
-            name,
-            raft_id,
-            cluster_id,
-            founding,
-            awaited,
-            log_started,
-            continued_log,
-        })
+        Ok(identity)
     }
 }
 

@@ -1,8 +1,17 @@
 //! The errors of opening a log.
 
-use std::{io, path::PathBuf};
+use std::{
+    io,
+    path::{Path, PathBuf},
+};
 
-use crate::{failure::Failure, gap::Gap, lost_tail::LostTail};
+use crate::{
+    entry::Stamp,
+    failure::Failure,
+    format::{HeaderError, Mismatch, NEWEST_VERSION},
+    gap::Gap,
+    lost_tail::LostTail,
+};
 
 /// The reason why a log could not be opened. The failed attempt did not change the files, unless the error is
 /// [`Self::Io`]: then it may have changed some of them.
@@ -64,6 +73,35 @@ impl From<Failure> for OpenError {
             op: failure.op,
             file: failure.file,
             source: failure.source,
+        }
+    }
+}
+
+pub(crate) fn damaged(file: &Path, position: u64, mismatch: Mismatch) -> OpenError {
+    OpenError::Damaged {
+        file: file.to_owned(),
+        position,
+        expected: mismatch.expected,
+        found: mismatch.found,
+        damage: None,
+    }
+}
+
+impl HeaderError {
+    /// Returns what is wrong with a torn header. Fails if the header is intact, because then this log cannot use `file`.
+    pub(crate) fn into_torn(self, file: &Path, expected: Stamp) -> Result<Mismatch, OpenError> {
+        match self {
+            Self::Torn(mismatch) => Ok(mismatch),
+            Self::Version(found) => Err(OpenError::UnknownVersion {
+                file: file.to_owned(),
+                expected: NEWEST_VERSION,
+                found,
+            }),
+            Self::Stamp(found) => Err(OpenError::WrongStamp {
+                file: file.to_owned(),
+                expected: expected.to_string(),
+                found: found.to_string(),
+            }),
         }
     }
 }

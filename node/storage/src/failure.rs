@@ -2,18 +2,13 @@
 
 use std::{io, path::Path};
 
-#[derive(Debug)]
+#[derive(Debug, thiserror::Error)]
+#[error("{op} {}: {source}", file.display())]
 pub(crate) struct Failure {
     pub(crate) op: &'static str,
     pub(crate) file: std::path::PathBuf,
     pub(crate) source: io::Error,
     waits_for_space: bool,
-}
-
-impl std::fmt::Display for Failure {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        write!(f, "{} {}: {}", self.op, self.file.display(), self.source)
-    }
 }
 
 impl Failure {

@@ -23,6 +23,7 @@ use crate::{
     disk::Disk,
     entry::StoredEntry,
     error::OpenError,
+    failure::with_context,
     recovery::{Plan, examine},
     repair::apply_plan,
     shared::{Phase, Shared, Task},
@@ -61,11 +62,7 @@ impl Log {
     ) -> Result<(Log, Recovered), OpenError> {
         let (log, writer, recovered) = Self::open_driven(dir, options, disk, observer)?;
         log.inner.shared.lock().has_thread = true;
-        let thread = writer_thread::start(writer).map_err(|source| OpenError::Io {
-            op: "start the writer thread for",
-            file: dir.to_owned(),
-            source,
-        })?;
+        let thread = with_context("start the writer thread for", dir, writer_thread::start(writer))?;
         *log.inner.thread.lock() = Some(thread);
         Ok((log, recovered))
     }
@@ -85,11 +82,7 @@ impl Log {
             });
         }
         if !options.must_exist {
-            disk.create_dir_all(dir).map_err(|source| OpenError::Io {
-                op: "create",
-                file: dir.to_owned(),
-                source,
-            })?;
+            with_context("create", dir, disk.create_dir_all(dir))?;
         }
         let plan = examine(dir, &options, &*disk)?;
         if options.must_exist && matches!(plan, Plan::Blank { .. }) {
@@ -112,7 +105,7 @@ impl Log {
             committed: ready.committed,
             start: ready.start,
             lost: recovered.lost,
-            flushed_end: ready.tail.end_index,
+            flushed_end: ready.tail.end.index,
             tail: ready.tail,
             terms,
             next_segment_id: ready.next_segment_id,

@@ -17,7 +17,7 @@ use crate::{
     api::{LogOptions, Recovered},
     disk::Disk,
     entry::Stamp,
-    error::OpenError,
+    error::{OpenError, damaged},
     format::{Mismatch, SEGMENT_HEADER_BYTES},
     scan::Scanned,
     segment::{Segment, parse_name, segment_path},
@@ -67,16 +67,6 @@ pub(crate) struct Resume {
 fn io(op: &'static str, file: &Path) -> impl FnOnce(std::io::Error) -> OpenError {
     let file = file.to_owned();
     move |source| OpenError::Io { op, file, source }
-}
-
-fn damaged(file: &Path, position: u64, mismatch: Mismatch) -> OpenError {
-    OpenError::Damaged {
-        file: file.to_owned(),
-        position,
-        expected: mismatch.expected,
-        found: mismatch.found,
-        damage: None,
-    }
 }
 
 /// Examines the log in `dir`. A missing folder counts as an empty one.

@@ -129,7 +129,7 @@ impl Resuming<'_> {
             found.start_slots.version,
             found.recovered.purged,
             found.start.first_index,
-            tail.end_index,
+            tail.end.index,
             self.options.hot_tail_bytes,
             found.terms,
             found.segments,

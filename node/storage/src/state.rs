@@ -187,11 +187,11 @@ impl State {
 
     /// Records a flush: all entries of `tail` are now on disk.
     pub(crate) fn flushed(&mut self, tail: &Tail, index_points: &[(u64, u64)]) {
-        let flushed_end = tail.end_index;
+        let flushed_end = tail.end.index;
         if let Some(segment) = self.segments.last_mut() {
             assert_eq!(segment.id, tail.id, "the last segment is the one that is written");
             (segment.len_bytes, segment.end_index) = (tail.len_bytes(), flushed_end);
-            segment.end_hash = tail.prefix_hash;
+            segment.end_hash = tail.end.prefix_hash;
             for (index, position) in index_points {
                 segment.add_index_point(*index, *position);
             }
@@ -229,14 +229,10 @@ impl State {
     }
 
     pub(crate) fn stats(&self) -> LogStats {
-        let flushes = self.flush_times.summary();
         LogStats {
             segments: self.segments.len(),
             bytes: self.segments.iter().map(|segment| segment.len_bytes).sum(),
-            fsync_count: flushes.count,
-            fsync_p50_us: flushes.p50_us,
-            fsync_p99_us: flushes.p99_us,
-            fsync_max_us: flushes.max_us,
+            ..self.flush_times.summary()
         }
     }
 }

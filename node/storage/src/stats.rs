@@ -1,5 +1,7 @@
 //! The durations of the last flushes, with percentiles.
 
+use crate::api::LogStats;
+
 /// The number of flushes that the percentiles cover.
 const WINDOW: usize = 1024;
 
@@ -9,16 +11,6 @@ pub(crate) struct FlushTimes {
     /// replaces the oldest.
     recent_us: Vec<u64>,
     count: u64,
-}
-
-/// Percentiles of the durations of the last 1,024 flushes, in microseconds. `count` is the number of all flushes,
-/// including older ones.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct FlushSummary {
-    pub(crate) count: u64,
-    pub(crate) p50_us: u64,
-    pub(crate) p99_us: u64,
-    pub(crate) max_us: u64,
 }
 
 impl FlushTimes {
@@ -31,7 +23,8 @@ impl FlushTimes {
         }
     }
 
-    pub(crate) fn summary(&self) -> FlushSummary {
+    /// Returns the statistics of the flushes. The other fields are 0.
+    pub(crate) fn summary(&self) -> LogStats {
         let mut sorted = self.recent_us.clone();
         sorted.sort_unstable();
         // The result is the shortest duration that covers `percent` % of the flushes.
@@ -39,11 +32,12 @@ impl FlushTimes {
             let at = (sorted.len() * percent).div_ceil(100).saturating_sub(1);
             sorted.get(at).copied().unwrap_or(0)
         };
-        FlushSummary {
-            count: self.count,
-            p50_us: rank(50),
-            p99_us: rank(99),
-            max_us: rank(100),
+        LogStats {
+            fsync_count: self.count,
+            fsync_p50_us: rank(50),
+            fsync_p99_us: rank(99),
+            fsync_max_us: rank(100),
+            ..LogStats::default()
         }
     }
 }
@@ -55,7 +49,7 @@ mod tests {
     #[test]
     fn percentiles_cover_only_the_newest_flushes() {
         let mut times = FlushTimes::default();
-        assert_eq!(times.summary(), FlushSummary::default());
+        assert_eq!(times.summary(), LogStats::default());
         for _ in 0..WINDOW {
             times.add(1_000_000);
         }
@@ -64,11 +58,12 @@ mod tests {
         }
         assert_eq!(
             times.summary(),
-            FlushSummary {
-                count: 2048,
-                p50_us: 512,
-                p99_us: 1014,
-                max_us: 1024
+            LogStats {
+                fsync_count: 2048,
+                fsync_p50_us: 512,
+                fsync_p99_us: 1014,
+                fsync_max_us: 1024,
+                ..LogStats::default()
             }
         );
     }

@@ -43,12 +43,8 @@ pub(crate) struct Tail {
     index_points: Vec<(u64, u64)>,
     /// The size of all frames since the last sync.
     unsynced_bytes: u64,
-    /// The index after the last entry, buffered or written.
-    pub(crate) end_index: u64,
-    pub(crate) last_term: u64,
-    pub(crate) prefix_hash: u64,
-    /// The index of the first entry that `prefix_hash` covers, see [`SegmentHeader::chain_from`].
-    pub(crate) chain_from: u64,
+    /// The end after the last entry, buffered or written.
+    pub(crate) end: End,
 }
 
 /// Describes the end of the log. The header of the next segment stores these values.
@@ -57,6 +53,7 @@ pub(crate) struct End {
     pub(crate) index: u64,
     pub(crate) last_term: u64,
     pub(crate) prefix_hash: u64,
+    /// The index of the first entry that `prefix_hash` covers, see [`SegmentHeader::chain_from`].
     pub(crate) chain_from: u64,
 }
 
@@ -226,10 +223,7 @@ impl Tail {
             filled_bytes: segment.len_bytes,
             index_points: Vec::new(),
             unsynced_bytes: 0,
-            end_index: end.index,
-            last_term: end.last_term,
-            prefix_hash: end.prefix_hash,
-            chain_from: end.chain_from,
+            end,
         })
     }
 
@@ -238,15 +232,6 @@ impl Tail {
         let path = segment_path(dir, segment.base_index);
         let file = with_context("open", &path, disk.open(&path))?;
         Self::resume(disk, path, file, segment, end)
-    }
-
-    pub(crate) fn end(&self) -> End {
-        End {
-            index: self.end_index,
-            last_term: self.last_term,
-            prefix_hash: self.prefix_hash,
-            chain_from: self.chain_from,
-        }
     }
 
     pub(crate) fn file(&self) -> &Arc<dyn DiskFile> {
@@ -267,13 +252,13 @@ impl Tail {
 
     /// Adds the frame of the next entry to the buffer.
     pub(crate) fn stage(&mut self, entry: &StoredEntry, flushed_end: u64) -> Result<(), Failure> {
-        assert_eq!(entry.index, self.end_index, "the log refuses appends with a gap");
+        assert_eq!(entry.index, self.end.index, "the log refuses appends with a gap");
         assert!(
             flushed_end <= entry.index,
             "an entry is flushed only after it is written"
         );
         let entry_crc = crc32c::crc32c(&entry.bytes);
-        let prefix_hash = chain(self.prefix_hash, entry.index, entry.term, entry_crc);
+        let prefix_hash = chain(self.end.prefix_hash, entry.index, entry.term, entry_crc);
         let header = FrameHeader {
             entry_len: u32::try_from(entry.bytes.len()).unwrap_or(u32::MAX),
             index: entry.index,
@@ -295,9 +280,9 @@ impl Tail {
         self.appender.push(&entry.bytes);
         self.appender.push(&[0; 8][..padding_bytes]);
         self.unsynced_bytes += header.frame_bytes() as u64;
-        self.end_index = entry.index + 1;
-        self.last_term = entry.term;
-        self.prefix_hash = prefix_hash;
+        self.end.index = entry.index + 1;
+        self.end.last_term = entry.term;
+        self.end.prefix_hash = prefix_hash;
         if self.appender.pending_bytes() >= WRITE_CHUNK_BYTES {
             self.write_out(0)?;
         }

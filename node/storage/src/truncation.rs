@@ -26,7 +26,7 @@ impl Writer {
     /// first, and each deletion is durable before the next.
     pub(crate) fn truncate(&mut self, end_index: u64) -> Result<(), Failure> {
         let end_index = end_index.max(self.start.first_index);
-        if end_index < self.tail.end_index {
+        if end_index < self.tail.end.index {
             self.truncate_files(end_index)?;
             self.terms.truncate(end_index);
             self.flushed_end = end_index;
@@ -96,9 +96,9 @@ impl Writer {
         let start = Start {
             first_index,
             purged_term: Some(term),
-            log_end: self.tail.end_index,
+            log_end: self.tail.end.index,
         };
-        if first_index > self.tail.end_index {
+        if first_index > self.tail.end.index {
             return self.restart(start);
         }
         self.save_start(start)?;

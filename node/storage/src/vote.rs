@@ -15,7 +15,7 @@ use crate::{
     api::MAX_VOTE_BYTES,
     disk::{Disk, DiskFile},
     entry::Stamp,
-    error::OpenError,
+    error::{OpenError, damaged},
     failure::{Failure, with_context},
     format::{FIRST_VERSION, HeaderError, Mismatch, NEWEST_VERSION, check_crc, u32_at, u64_at, u128_at},
     lost_tail::LostTail,
@@ -98,13 +98,8 @@ impl Slots {
         stamp: Stamp,
     ) -> Result<(Self, Bytes), OpenError> {
         let path = dir.join(kind.file_name());
-        let io = |op, source| OpenError::Io {
-            op,
-            file: path.clone(),
-            source,
-        };
-        let file = disk.open(&path).map_err(|error| io("open", error))?;
-        let size = file.size_bytes().map_err(|error| io("size", error))?;
+        let file = with_context("open", &path, disk.open(&path))?;
+        let size = with_context("size", &path, file.size_bytes())?;
         let mut version = FIRST_VERSION;
         let mut newest: Option<((u64, bool), Bytes)> = None;
         let mut mismatch = Mismatch::new(format!("{FILE_BYTES} bytes"), format!("{size} bytes"));
@@ -114,7 +109,7 @@ impl Slots {
             if size < at + SLOT_BYTES as u64 {
                 continue;
             }
-            file.read_at(&mut bytes, at).map_err(|error| io("read", error))?;
+            with_context("read", &path, file.read_at(&mut bytes, at))?;
             // A copy counts as the next write, unless the original is valid, too.
             let decoded = decode(&bytes, kind, stamp);
             match decoded.map(|(sequence, payload)| ((sequence, position(sequence) == at), payload)) {
@@ -123,32 +118,12 @@ impl Slots {
                     version = u32_at(&bytes, VERSION_AT);
                 }
                 Ok(_) => {}
-                Err(HeaderError::Torn(found)) => mismatch = found,
-                Err(HeaderError::Version(found)) => {
-                    return Err(OpenError::UnknownVersion {
-                        file: path,
-                        expected: NEWEST_VERSION,
-                        found,
-                    });
-                }
-                Err(HeaderError::Stamp(found)) => {
-                    return Err(OpenError::WrongStamp {
-                        file: path,
-                        expected: stamp.to_string(),
-                        found: found.to_string(),
-                    });
-                }
+                Err(error) => mismatch = error.into_torn(&path, stamp)?,
             }
         }
         let Some(((sequence, is_original), payload)) = newest else {
             let expected = format!("at least one valid slot ({})", mismatch.expected);
-            return Err(OpenError::Damaged {
-                file: path,
-                position: 0,
-                expected,
-                found: mismatch.found,
-                damage: None,
-            });
+            return Err(damaged(&path, 0, Mismatch { expected, ..mismatch }));
         };
         Ok((
             Self {
@@ -288,12 +263,12 @@ impl Start {
 
     /// Decodes the record that [`Slots::open`] has returned with `slots`.
     pub(crate) fn read(slots: &Slots, bytes: &[u8]) -> Result<(Self, Option<LostTail>), OpenError> {
-        let start = Self::decode(bytes).ok_or_else(|| OpenError::Damaged {
-            file: slots.path.clone(),
-            position: 0,
-            expected: "the log's start".to_owned(),
-            found: format!("{bytes:02x?}"),
-            damage: None,
+        let start = Self::decode(bytes).ok_or_else(|| {
+            damaged(
+                &slots.path,
+                0,
+                Mismatch::new("the log's start", format!("{bytes:02x?}")),
+            )
         })?;
         Ok((start, LostTail::decode(&bytes[START_BYTES..])))
     }

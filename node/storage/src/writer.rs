@@ -106,10 +106,6 @@ impl Writer {
         !self.failed && !self.purged_files.is_empty()
     }
 
-    pub(crate) fn is_failed(&self) -> bool {
-        self.failed
-    }
-
     fn run(&mut self) -> Result<(), Failure> {
         let flushed = self.run_commands();
         if flushed.as_ref().is_err_and(|failure| !failure.waits_for_space()) {
@@ -155,7 +151,7 @@ impl Writer {
                 self.save_start(self.start)
             }
             Task::Roll => {
-                if self.tail.end_index > self.tail.header.base_index
+                if self.tail.end.index > self.tail.header.base_index
                     && !self.roll()?
                     && self.tail.spare_bytes() > self.options.reserve_bytes
                 {
@@ -173,9 +169,9 @@ impl Writer {
 
     fn append(&mut self, entries: &[StoredEntry]) -> Result<(), Failure> {
         // If the disk was full at the last attempt, the first entries are already staged.
-        let staged = entries.partition_point(|entry| entry.index < self.tail.end_index);
+        let staged = entries.partition_point(|entry| entry.index < self.tail.end.index);
         let entries = &entries[staged..];
-        if let Some(first) = entries.first().filter(|first| first.index != self.tail.end_index) {
+        if let Some(first) = entries.first().filter(|first| first.index != self.tail.end.index) {
             // Only an empty log can skip indexes. It then starts at this entry.
             self.flush_staged()?;
             self.restart(Start {
@@ -205,7 +201,7 @@ impl Writer {
     /// old segment.
     pub(crate) fn roll(&mut self) -> Result<bool, Failure> {
         let unused = self.tail.unused_reservation();
-        match self.open_segment(self.tail.end(), self.options.reserve_bytes) {
+        match self.open_segment(self.tail.end, self.options.reserve_bytes) {
             Ok(()) => {
                 unused.release()?;
                 let sealed = self.shared.lock().state.segments.iter().nth_back(1).cloned();
@@ -255,7 +251,7 @@ impl Writer {
     /// Syncs all staged frames, updates the shared state, and calls the callbacks of the appends.
     fn flush_staged(&mut self) -> Result<(), Failure> {
         if let Some((bytes, elapsed_us)) = self.tail.flush(&*self.disk, self.options.fill_bytes)? {
-            self.flushed_end = self.tail.end_index;
+            self.flushed_end = self.tail.end.index;
             let index_points = self.tail.take_index_points();
             {
                 let mut locked = self.shared.lock();

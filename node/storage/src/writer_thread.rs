@@ -14,7 +14,7 @@ fn run(mut guard: Guard) {
     let writer = &mut guard.0;
     while let Some(commands) = writer.shared.wait_and_take(writer.has_purged_files()) {
         writer.turn(commands);
-        if writer.is_failed() {
+        if writer.failed {
             break;
         }
     }

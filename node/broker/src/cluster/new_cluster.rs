@@ -302,6 +302,7 @@ mod tests {
             members: BTreeMap::new(),
         };
         let identity = Identity {
+            version: 1,
             name: "n1".to_owned(),
             raft_id: RaftId(1),
             cluster_id: None,

@@ -142,6 +142,7 @@ pub(crate) mod tests {
         let lamport = Lamport::open_threadless(Path::new("/lamport"), files.clone()).expect("a clock");
         let lamport = Arc::new(lamport);
         let identity = Identity {
+            version: 1,
             name: "n1".into(),
             raft_id: RaftId(1),
             cluster_id: None,

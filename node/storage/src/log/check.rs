@@ -222,7 +222,7 @@ impl Writer {
         self.shared.open_files.forget(segment.id);
         if segment.id == self.tail.id {
             // The tail keeps a copy of the file's last block, which may have been read with the damage.
-            self.tail = Tail::reopen(&*self.disk, &self.dir, &segment, self.tail.end())?;
+            self.tail = Tail::reopen(&*self.disk, &self.dir, &segment, self.tail.end)?;
         }
         Ok(())
     }

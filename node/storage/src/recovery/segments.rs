@@ -2,12 +2,12 @@
 
 use std::path::Path;
 
-use super::{damaged, io};
+use super::io;
 use crate::{
     disk::Disk,
     entry::Stamp,
-    error::{Damage, OpenError},
-    format::{FrameSeed, HeaderError, Mismatch, NEWEST_VERSION, SEGMENT_HEADER_BYTES, SegmentHeader},
+    error::{Damage, OpenError, damaged},
+    format::{FrameSeed, Mismatch, SEGMENT_HEADER_BYTES, SegmentHeader},
     gap::Gap,
     lost_tail::{LostTail, last_frame},
     scan::{Scanned, Window, flushed_end_after, is_zero_from, scan_frames},
@@ -149,17 +149,7 @@ impl Examiner<'_> {
         };
         match SegmentHeader::decode(&bytes, self.stamp) {
             Ok(header) => Ok((Ok(header), window)),
-            Err(HeaderError::Torn(mismatch)) => Ok((Err(mismatch), window)),
-            Err(HeaderError::Version(found)) => Err(OpenError::UnknownVersion {
-                file,
-                expected: NEWEST_VERSION,
-                found,
-            }),
-            Err(HeaderError::Stamp(found)) => Err(OpenError::WrongStamp {
-                file,
-                expected: self.stamp.to_string(),
-                found: found.to_string(),
-            }),
+            Err(error) => Ok((Err(error.into_torn(&file, self.stamp)?), window)),
         }
     }
 

@@ -77,19 +77,13 @@ impl fmt::Display for News {
             Self::ClockSet { by_ns } => {
                 write!(f, "this machine's clock was set {}", off(*by_ns, "ahead", "back"))
             }
-            Self::Discarded(name, Restart::NewRun) => write!(
-                f,
-                "discarded the measurements of {name}'s clock: its process restarted or its clock rate was changed"
-            ),
-            Self::Discarded(name, Restart::Jump) => write!(
-                f,
-                "discarded the measurements of {name}'s clock: its clock or this one jumped or stopped"
-            ),
-            Self::Discarded(name, Restart::NewRate) => {
-                write!(
-                    f,
-                    "discarded the measurements of {name}'s clock: the rate of its clock or of this one changed"
-                )
+            Self::Discarded(name, restart) => {
+                let why = match restart {
+                    Restart::NewRun => "its process restarted or its clock rate was changed",
+                    Restart::Jump => "its clock or this one jumped or stopped",
+                    Restart::NewRate => "the rate of its clock or of this one changed",
+                };
+                write!(f, "discarded the measurements of {name}'s clock: {why}")
             }
         }
     }
@@ -105,26 +99,16 @@ fn off(ns: i64, ahead: &str, behind: &str) -> String {
 
 /// Formats a duration in the unit that fits: `14 µs`, `250.0 ms`, `5.000 s`.
 pub fn span(ns: i64) -> String {
-    let size = ns.saturating_abs();
+    let (size, sign) = (ns.saturating_abs(), if ns < 0 { "-" } else { "" });
     // Milliseconds are rounded to one decimal.
     if size < MS {
         format!("{} µs", (ns + ns.signum() * US / 2) / US)
     } else if size < SECOND {
         let tenths = (ns + ns.signum() * MS / 20) / (MS / 10);
-        format!(
-            "{}{}.{} ms",
-            if ns < 0 { "-" } else { "" },
-            tenths.abs() / 10,
-            tenths.abs() % 10
-        )
+        format!("{sign}{}.{} ms", tenths.abs() / 10, tenths.abs() % 10)
     } else {
         let millis = ns / MS;
-        format!(
-            "{}{}.{:03} s",
-            if ns < 0 { "-" } else { "" },
-            millis.abs() / 1_000,
-            millis.abs() % 1_000
-        )
+        format!("{sign}{}.{:03} s", millis.abs() / 1_000, millis.abs() % 1_000)
     }
 }
 

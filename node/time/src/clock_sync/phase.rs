@@ -66,31 +66,22 @@ impl Phase {
 
     /// Returns why the node is unsynchronised in this phase. Returns `None` for the steady phase.
     pub(super) fn unsynchronised_reason(&self) -> Option<String> {
-        match self {
-            Self::Waiting { .. } => Some("waiting for a node to start cluster time".to_owned()),
-            Self::Steady { .. } => None,
-            Self::Leaving {
-                leave_reason: LeaveReason::Behind { by_ns },
-                ..
-            } => Some(format!(
-                "cluster time is about to be set ahead by {}",
-                span(*by_ns)
-            )),
-            Self::Leaving {
-                leave_reason: LeaveReason::Ahead { by_ns },
-                ..
-            } => Some(format!(
-                "cluster time is about to be set back by {}",
-                span(*by_ns)
-            )),
-            Self::Leaving {
-                leave_reason: LeaveReason::OffMajority { by_ns },
-                ..
-            } => Some(format!(
-                "about to adopt the majority's cluster time, which is {} away",
-                span(*by_ns)
-            )),
-        }
+        Some(match self {
+            Self::Waiting { .. } => "waiting for a node to start cluster time".to_owned(),
+            Self::Steady { .. } => return None,
+            Self::Leaving { leave_reason, .. } => match *leave_reason {
+                LeaveReason::Behind { by_ns } => {
+                    format!("cluster time is about to be set ahead by {}", span(by_ns))
+                }
+                LeaveReason::Ahead { by_ns } => {
+                    format!("cluster time is about to be set back by {}", span(by_ns))
+                }
+                LeaveReason::OffMajority { by_ns } => format!(
+                    "about to adopt the majority's cluster time, which is {} away",
+                    span(by_ns)
+                ),
+            },
+        })
     }
 }
 

@@ -40,16 +40,7 @@ pub fn render_process(page: &mut Page) {
 /// Returns the resident memory of this process.
 pub fn resident_bytes() -> Option<u64> {
     let status = fs::read_to_string("/proc/self/status").ok()?;
-    Some(
-        status
-            .split_once("VmRSS:")?
-            .1
-            .split_whitespace()
-            .next()?
-            .parse::<u64>()
-            .ok()?
-            << 10,
-    )
+    Some(number_after::<u64>(&status, "VmRSS:")? << 10)
 }
 
 fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
@@ -62,8 +53,8 @@ fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
         let help = "Processor time of the process, in seconds.";
         page.single(Kind::Counter, "process_cpu_seconds_total", help, user + kernel);
     }
-    let bytes = |key| Some(number_after(status, key)? * 1024.0);
-    let started = number_after(system, "btime").zip(seconds(22));
+    let bytes = |key| Some(number_after::<f64>(status, key)? * 1024.0);
+    let started = number_after::<f64>(system, "btime").zip(seconds(22));
     let gauges = [
         (
             "process_resident_memory_bytes",
@@ -94,7 +85,7 @@ fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
 }
 
 /// Returns the number in the line that starts with `key`.
-fn number_after(text: &str, key: &str) -> Option<f64> {
+fn number_after<T: std::str::FromStr>(text: &str, key: &str) -> Option<T> {
     let rest = text.lines().find_map(|line| line.strip_prefix(key))?;
     rest.split_whitespace().next()?.parse().ok()
 }
