@@ -318,12 +318,12 @@ fn another_clusters_log_is_refused() {
 fn a_later_format_version_is_refused() {
     let mut files = three_segments();
     let header = files.get_mut(&segment(6)).unwrap();
-    header[8] = 4;
+    header[8] = 99;
     let crc = crc32c::crc32c(&header[..124]);
     header[124..128].copy_from_slice(&crc.to_le_bytes());
     assert!(matches!(
         refused(&files),
-        OpenError::UnknownVersion { found: 4, .. }
+        OpenError::UnknownVersion { found: 99, .. }
     ));
 }
 
