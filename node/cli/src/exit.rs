@@ -2,11 +2,9 @@
 //!
 //! An error message is one line that starts with `wiber: `.
 
-use std::{fmt::Display, process::ExitCode};
+use std::{fmt::Display, io::Write as _, process::ExitCode};
 
 use wiber_protocol::text::controls_terminal;
-
-use crate::output::warn;
 
 /// The exit code for a wrong command line or configuration.
 const USAGE_ERROR: u8 = 2;
@@ -66,20 +64,26 @@ pub(crate) fn report(error: &anyhow::Error) -> ExitCode {
 
 /// Prints why the command line or the configuration is wrong; returns exit code 2.
 pub fn refuse(reason: impl Display) -> ExitCode {
-    warn(&reason.to_string());
+    print_error(reason);
     ExitCode::from(USAGE_ERROR)
 }
 
 /// Prints what failed; returns exit code 1.
 pub fn fail(reason: impl Display) -> ExitCode {
-    warn(&reason.to_string());
+    print_error(reason);
     ExitCode::FAILURE
 }
 
 /// Prints how far the command got before Ctrl-C interrupted it; returns exit code 130.
 pub fn interrupted(progress: impl Display) -> ExitCode {
-    warn(&format!("interrupted: {progress}"));
+    print_error(format!("interrupted: {progress}"));
     ExitCode::from(INTERRUPTED)
+}
+
+fn print_error(reason: impl Display) {
+    let line = format!("wiber: {}\n", one_line(&reason.to_string()));
+    // Ignore a write error: if stderr is closed, the exit code still reports the failure.
+    let _ = std::io::stderr().write_all(line.as_bytes());
 }
 
 /// Replaces every sequence of white space and control characters, line ends included, by one space. Removes them at the
