@@ -488,9 +488,10 @@ impl RandomLog {
             consumer.parked().next().map(|(letter, _)| letter),
         );
         let Some(offset) = due.map(|due| due.offset) else {
+            // The broker redrives no record that the topic has not had.
             let any = Letter {
                 dead_offset: self.offset(&key.dead_topic()),
-                offset: self.offset(topic),
+                offset: self.offset(topic).min(self.state.topics.high_watermark(topic)),
             };
             let scope = self.state.topics.get(&key.dead_topic())?.created_index;
             return Some(work(
