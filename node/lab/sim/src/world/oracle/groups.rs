@@ -238,7 +238,7 @@ impl Oracle {
         let is_done = |((topic, _), model): (&Name, &Model)| {
             let stored = inner.log.model.now(topic);
             (model.start..=stored.high_watermark).all(|offset| match inner.reference.log_format() {
-                3 => !model.owes(offset, stored),
+                3.. => !model.owes(offset, stored),
                 _ => model.is_done(offset) || model.ignores(offset, stored),
             })
         };
