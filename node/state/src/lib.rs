@@ -239,7 +239,9 @@ impl State {
         self.consumers.check()?;
         self.streams.check(&self.topics, &self.consumers)?;
         self.sweeps.check()?;
-        self.upkeep.chunks.check(self.upkeep.cut)?;
+        // A restored state knows its cut before it applies the entry that decided the cut.
+        let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
+        self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;
         self.index.check(self.next_index())
     }
 
