@@ -55,26 +55,25 @@ use crate::{
 };
 
 pub use self::{
-    groups::{GroupRefusal, Groups, Joined, Joining},
+    groups::{GroupRefusal, Joining},
     life::NotOpened,
     peers::Peer,
     start::Start,
+};
+pub(crate) use self::{
+    groups::{Groups, Joined},
     submit::{Pending, Route, Write},
 };
-
-/// Why a node that is starting serves no clients.
-pub const NOT_LOADED: &str = "this node has not loaded its log yet, or is not in a cluster";
-pub const NO_LEADER: &str = "this node reaches no leader with a majority";
 
 /// Why a node cannot answer a request now. Another node may.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Unavailable {
-    #[error("{NOT_LOADED}")]
+    #[error("this node has not loaded its log yet, or is not in a cluster")]
     NotLoaded,
     /// The node takes part in nothing, for this reason.
     #[error("{0}")]
     OutOfService(String),
-    #[error("{NO_LEADER}")]
+    #[error("this node reaches no leader with a majority")]
     NoLeader,
     /// No majority has confirmed that this node is current.
     #[error(transparent)]
@@ -126,17 +125,17 @@ pub struct Broker {
 
 impl Broker {
     /// Returns the replica, also of a node that is out of service. `None` until the node has opened its log.
-    pub fn replica(&self) -> Option<Arc<Replica>> {
+    pub(crate) fn replica(&self) -> Option<Arc<Replica>> {
         self.replica.get()
     }
 
     /// Waits until the node has opened its log.
-    pub async fn loaded(&self) -> Arc<Replica> {
+    pub(crate) async fn loaded(&self) -> Arc<Replica> {
         self.replica.filled().await
     }
 
     /// Returns the replica, or the reason why this node does not serve clients now.
-    pub fn serving(&self) -> Result<Arc<Replica>, Unavailable> {
+    pub(crate) fn serving(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
         let reason = replica.out_of_service();
         reason.map_or(Ok(replica), |reason| Err(Unavailable::OutOfService(reason)))
@@ -144,7 +143,7 @@ impl Broker {
 
     /// Returns the replica once it has applied everything that was committed before the call. Waits for a leader until
     /// `deadline`, but tries at least once.
-    pub async fn current(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
+    pub(crate) async fn current(&self, deadline: Instant) -> Result<Arc<Replica>, Unavailable> {
         loop {
             match self.try_current(deadline).await {
                 Err(_) if Instant::now() < deadline => sleep(LEADER_PAUSE).await,
@@ -166,7 +165,7 @@ impl Broker {
     }
 
     /// Waits until this node goes out of service. If it already is, waits until it has been in service again before.
-    pub async fn await_end_of_service(&self) {
+    pub(crate) async fn await_end_of_service(&self) {
         let mut service = self.loaded().await.out_of_service.subscribe();
         // The waits cannot fail, because the sender lives as long as the replica.
         drop(service.wait_for(|out| out.reason().is_none()).await);
@@ -180,27 +179,27 @@ impl Broker {
     }
 
     /// Returns the functions for consumer groups.
-    pub fn groups(&self) -> Groups<'_> {
+    pub(crate) fn groups(&self) -> Groups<'_> {
         Groups(self)
     }
 
     /// Returns the maker of this node's records.
-    pub fn stamper(&self) -> &Stamper {
+    pub(crate) fn stamper(&self) -> &Stamper {
         &self.stamper
     }
 
     /// Returns the budget for the input of all clients.
-    pub fn input(&self) -> &MemoryBudget {
+    pub(crate) fn input(&self) -> &MemoryBudget {
         &self.input
     }
 
     /// Returns the budget for the output that waits for all clients.
-    pub fn output(&self) -> &Arc<OutputBudget> {
+    pub(crate) fn output(&self) -> &Arc<OutputBudget> {
         &self.output
     }
 
     /// Returns the maximum size of a message body.
-    pub fn max_message_bytes(&self) -> usize {
+    pub(crate) fn max_message_bytes(&self) -> usize {
         self.max_message_bytes.load(Relaxed)
     }
 
@@ -233,32 +232,27 @@ impl Broker {
         &self.local.counters
     }
 
-    pub fn trace(&self) -> &Trace {
+    pub(crate) fn trace(&self) -> &Trace {
         &self.local.trace
     }
 
-    /// Returns the source of `/status`, `/readyz` and backups.
-    pub fn status(&self) -> Arc<dyn StatusSource> {
-        self.source.clone()
-    }
-
     /// Switches on the faults that the machine was prepared for.
-    pub fn allow_faults(&self) {
+    pub(crate) fn allow_faults(&self) {
         self.board.allow_faults();
     }
 
     /// Puts the address of the node's NATS port into its status.
-    pub fn show_nats(&self, address: Option<String>) {
+    pub(crate) fn show_nats(&self, address: Option<String>) {
         *self.board.nats.lock() = address;
         self.board.touch();
     }
 
-    pub fn nats_address(&self) -> Option<String> {
+    pub(crate) fn nats_address(&self) -> Option<String> {
         self.board.nats.lock().clone()
     }
 
     /// Notes that the node is about to stop. It is not ready from now on.
-    pub fn begin_lame_duck(&self) {
+    pub(crate) fn begin_lame_duck(&self) {
         self.board.is_lame_duck.store(true, Relaxed);
         self.show_nats(None);
     }

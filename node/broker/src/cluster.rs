@@ -5,5 +5,6 @@ pub(crate) mod leadership;
 pub(crate) mod membership;
 pub mod new_cluster;
 pub(crate) mod peer;
+mod refusal;
 pub(crate) mod repair;
 pub(crate) mod time;

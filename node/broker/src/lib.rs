@@ -1,4 +1,5 @@
-//! A Wiber node without its ports: it replicates the log, and writes, reads and delivers records. Start at [`Broker`].
+//! A Wiber node without its ports: it replicates the log, and writes, reads and delivers records. The program runs a [`Broker`], and
+//! gives each port only a [`Session`].
 //! `ARCHITECTURE.md` describes the path of a message through these modules.
 
 // The future that delivers for a NATS consumer nests more deeply than the default allows.
@@ -33,15 +34,14 @@ pub mod write;
 pub use wiber_state::{Committed, Key, Kind, StateLimits};
 
 pub use self::{
-    broker::{
-        Broker, GroupRefusal, Groups, Joined, Joining, NO_LEADER, NOT_LOADED, NotOpened, Peer, Pending,
-        Route, Start, Unavailable, Write, consumers,
-    },
+    broker::{Broker, GroupRefusal, Joining, NotOpened, Peer, Start, Unavailable, consumers},
     cluster::{
         membership::operator::{ChangeError, Operator},
         new_cluster,
     },
     replica::{Replica, leader::Leader},
+    report::backup::BackupError,
     session::*,
     timings::Timings,
+    upkeep::{cleaning::EraseError, log_format::SwitchError},
 };

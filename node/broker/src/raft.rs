@@ -29,7 +29,7 @@ use crate::timings::Timings;
 
 pub(crate) use candidacy::{Candidacy, ElectionCause};
 pub(crate) use founding::found_on;
-pub(crate) use handle::Raft;
+pub(crate) use handle::{EngineError, Raft};
 pub(crate) use log_store::{APPEND_BYTES, LogStore, term_of_vote};
 pub(crate) use network::{Network, PeerCheck};
 pub(crate) use proposing::{Decision, Proposed};

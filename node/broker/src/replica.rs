@@ -139,39 +139,35 @@ impl Replica {
         self.state.read()
     }
 
-    pub fn timings(&self) -> &'static Timings {
-        self.timings
-    }
-
     /// Returns a receiver that is notified when the topic changes.
-    pub fn watch_topic(&self, topic: &str) -> watch::Receiver<u64> {
+    pub(crate) fn watch_topic(&self, topic: &str) -> watch::Receiver<u64> {
         self.watermarks.topic(topic)
     }
 
     /// Returns why the cluster refuses a request that needs a newer log format.
-    pub fn format_refusal(&self, format: u32) -> String {
+    pub(crate) fn format_refusal(&self, format: u32) -> String {
         self.log_format.refusal(format)
     }
 
     /// Returns whether the log stays in a format before 3 until something needs that one.
-    pub fn keeps_older_format(&self) -> bool {
+    pub(crate) fn keeps_older_format(&self) -> bool {
         self.log_format.current() < 3 && !self.log_format.is_new()
     }
 
     /// Returns whether the log has this format, or every member is known to read it.
-    pub fn can_use_format(&self, format: u32) -> bool {
+    pub(crate) fn can_use_format(&self, format: u32) -> bool {
         self.log_format.current() >= format
             || self.log_format.is_new()
             || self.log_format.obstacle(format).is_none()
     }
 
     /// Returns whether local reads may begin, see [`Self::await_caught_up`].
-    pub fn is_caught_up(&self) -> bool {
+    pub(crate) fn is_caught_up(&self) -> bool {
         *self.caught_up.borrow()
     }
 
     /// Returns the cluster's id and its members by name, at the addresses that this node knows for them.
-    pub fn nodes(&self) -> Option<NodesLine> {
+    pub(crate) fn nodes(&self) -> Option<NodesLine> {
         let members: Vec<_> = self
             .raft
             .state(|state| state.members().map(|(_, member)| member.clone()).collect());
@@ -195,7 +191,10 @@ impl Replica {
     }
 
     /// Waits until [`Self::other_members`] differ from `known`. Returns `None` when the node stops.
-    pub async fn await_other_members(&self, known: &[(RaftId, Member)]) -> Option<Vec<(RaftId, Member)>> {
+    pub(crate) async fn await_other_members(
+        &self,
+        known: &[(RaftId, Member)],
+    ) -> Option<Vec<(RaftId, Member)>> {
         let mut leadership = self.raft.watch_leadership();
         loop {
             let members = self.other_members();
@@ -212,7 +211,7 @@ impl Replica {
     }
 
     /// Returns all voters and learners except this node.
-    pub fn other_members(&self) -> Vec<(RaftId, Member)> {
+    pub(crate) fn other_members(&self) -> Vec<(RaftId, Member)> {
         self.raft.state(|state| {
             let others = state.members().filter(|(id, _)| *id != self.own);
             others.map(|(id, member)| (id, member.clone())).collect()
@@ -232,7 +231,7 @@ impl Replica {
 
     /// Waits until the node has caught up after its start, or until a timeout (see [`Self::caught_up`]). Without this
     /// wait, local reads could miss acknowledged records.
-    pub async fn await_caught_up(&self) {
+    pub(crate) async fn await_caught_up(&self) {
         // The wait cannot fail, because the sender lives as long as the replica.
         drop(self.caught_up.subscribe().wait_for(|caught_up| *caught_up).await);
     }

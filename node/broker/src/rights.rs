@@ -166,7 +166,7 @@ impl Rights {
         self.check_topic(TopicRight::Subscribe, pattern)
     }
 
-    pub fn may_publish(&self, subject: &str) -> bool {
+    pub(crate) fn may_publish(&self, subject: &str) -> bool {
         match self {
             Self::All => true,
             Self::Of(user) => user.publish.contain(subject),
@@ -174,7 +174,7 @@ impl Rights {
     }
 
     /// Returns whether everything that `pattern` matches may be read.
-    pub fn may_subscribe(&self, pattern: &str) -> bool {
+    pub(crate) fn may_subscribe(&self, pattern: &str) -> bool {
         match self {
             Self::All => true,
             Self::Of(user) => user.subscribe.cover(pattern),
@@ -182,7 +182,7 @@ impl Rights {
     }
 
     /// Fails if `right` is missing for a topic that `pattern` matches.
-    pub fn check_topic(&self, right: TopicRight, pattern: &str) -> Result<(), Forbidden> {
+    pub(crate) fn check_topic(&self, right: TopicRight, pattern: &str) -> Result<(), Forbidden> {
         let Self::Of(user) = self else {
             return Ok(());
         };
@@ -191,7 +191,7 @@ impl Rights {
     }
 
     /// Fails if `right` is missing.
-    pub fn check_cluster(&self, right: ClusterRight) -> Result<(), Forbidden> {
+    pub(crate) fn check_cluster(&self, right: ClusterRight) -> Result<(), Forbidden> {
         let Self::Of(user) = self else {
             return Ok(());
         };
@@ -211,7 +211,7 @@ impl Rights {
     }
 
     /// Returns whether listings show this topic and its groups.
-    pub fn lists(&self, topic: &str) -> bool {
+    pub(crate) fn lists(&self, topic: &str) -> bool {
         match self {
             Self::All => true,
             Self::Of(user) => user.monitor || user.subscribe.contain(topic) || user.manage.contain(topic),

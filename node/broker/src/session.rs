@@ -23,7 +23,7 @@ use wiber_protocol::upkeep::ClusterLimits;
 pub use self::{
     access::AccessError,
     consumers::SubjectLimit,
-    controls::{BackupError, CleanError, Controls},
+    controls::{CleanError, Controls},
     following::Following,
     group::{FeedError, GroupError, MemberFeed, MemberNews, Membership, OnSend},
     reading::{ReadEnd, ReadError, Reading},
@@ -38,7 +38,13 @@ use crate::{
     rights::Rights,
 };
 
-/// A user's access to a node.
+/// A user's access to a node. No method leads back to the broker, the replica or the state:
+///
+/// ```compile_fail,E0616
+/// fn skip_the_check(session: &wiber_broker::Session) {
+///     session.broker.session(wiber_broker::rights::Rights::All);
+/// }
+/// ```
 #[derive(Clone)]
 pub struct Session {
     broker: Arc<Broker>,

@@ -47,6 +47,7 @@ pub struct GroupOptions {
     start: SubscribeStart,
     ack_timeout: Option<Duration>,
     max_deliveries: Option<u32>,
+    sets_once: bool,
     max_in_flight: Option<u32>,
     limit: Option<u64>,
 }
@@ -78,6 +79,14 @@ impl GroupOptions {
     #[must_use]
     pub fn max_deliveries(mut self, deliveries: u32) -> Self {
         self.max_deliveries = Some(deliveries);
+        self
+    }
+
+    /// Sends the timeout and the number of attempts only until the member has joined once. Otherwise a member that joins
+    /// again undoes what others have set meanwhile.
+    #[must_use]
+    pub fn set_once(mut self) -> Self {
+        self.sets_once = true;
         self
     }
 

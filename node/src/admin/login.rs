@@ -33,7 +33,7 @@ pub(super) async fn check(State(caller): State<Caller>, mut request: Request, ne
                 request.extensions_mut().insert(session);
                 next.run(request).await
             }
-            Err(reason) => refuse(StatusCode::UNAUTHORIZED, reason),
+            Err(reason) => refuse(StatusCode::UNAUTHORIZED, &reason.to_string()),
         }
     };
     if !caller.is_authenticated() {

@@ -8,7 +8,7 @@ use axum::{
 };
 use serde::Deserialize;
 use serde_json::json;
-use wiber_broker::Controls;
+use wiber_broker::{Controls, SwitchError};
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
 use super::{login::Operate, members::refuse, post::json_body};
@@ -41,10 +41,11 @@ async fn switch(
         return Err((StatusCode::BAD_REQUEST, reason));
     }
     let switched = controls.switch_format(log_format).await;
-    let reason = "this node does not lead with a majority: ask the leader that /members names";
-    let switched = switched.ok_or_else(|| (StatusCode::SERVICE_UNAVAILABLE, reason.to_owned()))?;
-    switched.map_err(|obstacle| {
-        let reason = format!("not every member is known to read log format {log_format}: {obstacle}");
-        (StatusCode::CONFLICT, reason)
+    switched.map_err(|error| match error {
+        SwitchError::NotLeading => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
+        SwitchError::Blocked(_) => {
+            let reason = format!("not every member is known to read log format {log_format}: {error}");
+            (StatusCode::CONFLICT, reason)
+        }
     })
 }

@@ -41,11 +41,16 @@ const MAX_AUTH_BYTES: usize = 512;
 /// A refused connection is closed after its client has sent so many more bytes.
 const MAX_DISCARDED_BYTES: u64 = 4 << 20;
 
-const NEEDS_TLS: &str =
-    "unauthorized: this node requires TLS; connect with the cluster's ca.pem (wiber: --tls-ca)";
-const NEEDS_LOGIN: &str =
-    "unauthorized: this node requires a user and a password (wiber: --user, --password-file)";
-const WRONG_LOGIN: &str = "unauthorized: wrong user or password; see `users` in this node's cluster.yaml";
+/// Why a caller gets no session.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub(crate) enum Unauthorized {
+    #[error("unauthorized: this node requires TLS; connect with the cluster's ca.pem (wiber: --tls-ca)")]
+    NeedsTls,
+    #[error("unauthorized: this node requires a user and a password (wiber: --user, --password-file)")]
+    NeedsLogin,
+    #[error("unauthorized: wrong user or password; see `users` in this node's cluster.yaml")]
+    WrongLogin,
+}
 
 /// The checks and the limit of one port.
 pub struct Gate {
@@ -86,14 +91,16 @@ pub(crate) struct Demands {
 }
 
 impl Caller {
-    /// Returns the caller's rights, or the text of the refusal.
-    async fn rights(&self, login: Login) -> Result<Rights, &'static str> {
+    /// Opens the caller's session.
+    pub(crate) async fn session(&self, login: Login) -> Result<Session, Unauthorized> {
         let rules = self.gate.access.rules();
         let ground = match (&rules.users, self.refusal(&rules)) {
-            (_, Some(NEEDS_TLS)) => Err(NEEDS_TLS),
-            (Some(users), _) if !matches!(login, Login::None) => {
-                users.log_in(&login).await.map(Ground::Login).ok_or(WRONG_LOGIN)
-            }
+            (_, Some(Unauthorized::NeedsTls)) => Err(Unauthorized::NeedsTls),
+            (Some(users), _) if !matches!(login, Login::None) => users
+                .log_in(&login)
+                .await
+                .map(Ground::Login)
+                .ok_or(Unauthorized::WrongLogin),
             (_, Some(reason)) => rules
                 .guest
                 .clone()
@@ -102,7 +109,7 @@ impl Caller {
                 .ok_or(reason),
             (_, None) => Ok(Ground::Trust),
         };
-        let ground = ground.inspect_err(|reason| self.gate.log_refusal(self.address, reason))?;
+        let ground = ground.inspect_err(|reason| self.gate.log_refusal(self.address, &reason.to_string()))?;
         let rights = match &ground {
             Ground::Trust => Rights::All,
             Ground::Guest(account) | Ground::Login(account) => account.rights(),
@@ -110,25 +117,21 @@ impl Caller {
         *self.ground.lock() = Some(ground);
         // The rules can change during a slow hash.
         if self.is_revoked() {
-            return Err(WRONG_LOGIN);
+            return Err(Unauthorized::WrongLogin);
         }
         self.authenticated.cancel();
-        Ok(rights)
-    }
-
-    /// Opens the caller's session, or returns the text of the refusal.
-    pub(crate) async fn session(&self, login: Login) -> Result<Session, &'static str> {
-        Ok(self.gate.broker.session(self.rights(login).await?))
+        Ok(self.gate.broker.session(rights))
     }
 
     /// Returns why the caller is refused without a password. `None` if it needs none.
-    fn refusal(&self, rules: &Rules) -> Option<&'static str> {
+    fn refusal(&self, rules: &Rules) -> Option<Unauthorized> {
         if rules.trusts(self.address, self.gate.access.is_nats) {
             None
         } else if rules.security.is_some() && !self.is_tls {
-            Some(NEEDS_TLS)
+            Some(Unauthorized::NeedsTls)
         } else {
-            (rules.users.is_some() && !rules.is_node(self.chain.as_deref())).then_some(NEEDS_LOGIN)
+            (rules.users.is_some() && !rules.is_node(self.chain.as_deref()))
+                .then_some(Unauthorized::NeedsLogin)
         }
     }
 
@@ -136,7 +139,7 @@ impl Caller {
         let rules = self.gate.access.rules();
         match (&*self.ground.lock(), self.refusal(&rules)) {
             (None, _) => false,
-            (_, Some(NEEDS_TLS)) => true,
+            (_, Some(Unauthorized::NeedsTls)) => true,
             (Some(Ground::Trust), refusal) => refusal.is_some(),
             (Some(Ground::Guest(account)), _) => rules
                 .guest
@@ -208,7 +211,7 @@ impl Gate {
     }
 
     /// Answers the TLS handshake if the client begins one, and runs `serve`. Returns `None` if the handshake fails, or if
-    /// the caller does not get [rights](Caller::rights) in time, or loses them.
+    /// the caller does not get a [session](Caller::session) in time, or loses it.
     pub(crate) async fn admit<F: Future>(
         self: &Arc<Self>,
         socket: TcpStream,

@@ -229,6 +229,11 @@ pub(super) async fn open(
         query.keep_group_settings(&gateway.messages, &pattern).await?;
     }
     if let Some((group, options)) = query.membership()? {
+        let options = if role < UserRole::Operate {
+            options.set_once()
+        } else {
+            options
+        };
         let (input, frames) = member::frames(&gateway.messages, &pattern, group, options)?;
         return sockets.open(upgrade, frames.map(Message::Text), Some(input));
     }

@@ -1,4 +1,4 @@
-//! A broker for the tests of the ports.
+//! What only tests and the simulation get of a broker.
 
 use std::{path::Path, sync::Arc};
 
@@ -21,6 +21,11 @@ use crate::{
 };
 
 impl Broker {
+    /// Returns the replica, for the oracles of the simulation.
+    pub fn inspect(&self) -> Option<Arc<crate::Replica>> {
+        self.replica()
+    }
+
     /// Returns the broker of the node n1, which has no cluster and never runs. Its reports come from `source`, if given.
     ///
     /// # Panics

@@ -18,7 +18,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, Kind, State};
 
-pub use self::joining::{Joined, Joining};
+pub(crate) use self::joining::Joined;
+pub use self::joining::Joining;
 use super::{Broker, Route, Write};
 pub use crate::delivery::refusal::GroupRefusal;
 use crate::{
@@ -32,7 +33,7 @@ const POST_PAUSE: Duration = Duration::from_millis(50);
 
 /// The consumer groups of a [`Broker`].
 #[derive(Clone, Copy)]
-pub struct Groups<'a>(pub(super) &'a Broker);
+pub(crate) struct Groups<'a>(pub(super) &'a Broker);
 
 fn exists(state: &State, key: &Key) -> bool {
     state.consumers.get(key).is_some()
@@ -42,7 +43,7 @@ fn exists(state: &State, key: &Key) -> bool {
 impl Groups<'_> {
     /// Returns the groups and NATS consumers of the matching topics, sorted by topic. Only the leader reports the number of
     /// members, so clients can tell that its list is the newest.
-    pub async fn lines(self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
+    pub(crate) async fn lines(self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
         let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
         self.adjusted_lines(
             replica,
@@ -85,7 +86,7 @@ impl Groups<'_> {
     }
 
     /// Creates a group at `start`, or changes its settings.
-    pub async fn set(
+    pub(crate) async fn set(
         self,
         replica: &Replica,
         key: &Key,
@@ -113,7 +114,7 @@ impl Groups<'_> {
     }
 
     /// Moves a group to the first record at or after a cluster time, and returns its offset.
-    pub async fn seek_since(
+    pub(crate) async fn seek_since(
         self,
         replica: &Replica,
         key: &Key,

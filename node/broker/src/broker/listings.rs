@@ -26,7 +26,7 @@ fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
 
 impl Broker {
     /// Lists the groups whose name or topic contains `filter`.
-    pub async fn group_list(&self, replica: &Replica, filter: &str) -> GroupList {
+    pub(crate) async fn group_list(&self, replica: &Replica, filter: &str) -> GroupList {
         let mut list = GroupList::default();
         let rank = |group: &ListedGroup| {
             (
@@ -67,7 +67,7 @@ impl Broker {
     }
 
     /// Ranks and searches all topics.
-    pub async fn overview(&self, replica: &Replica, query: OverviewQuery) -> Overview {
+    pub(crate) async fn overview(&self, replica: &Replica, query: OverviewQuery) -> Overview {
         let groups = self
             .groups()
             .adjusted_lines(replica, "", |_| true, count_open_letters)
@@ -84,7 +84,12 @@ impl Broker {
     }
 
     /// Describes the groups of a topic. With `group`, describes only that one, with its members and events.
-    pub async fn topic_groups(&self, replica: &Replica, topic: &str, group: Option<&str>) -> TopicGroups {
+    pub(crate) async fn topic_groups(
+        &self,
+        replica: &Replica,
+        topic: &str,
+        group: Option<&str>,
+    ) -> TopicGroups {
         let mut lines = self
             .groups()
             .adjusted_lines(replica, topic, |name| name == topic, |_, _, _| {})

@@ -71,7 +71,7 @@ impl Broker {
     }
 
     /// Opens a side connection to a member. Returns `None` unless the member is reachable and knows such connections.
-    pub async fn connect_side(&self, id: RaftId, member: &Member) -> io::Result<Option<Connection>> {
+    pub(crate) async fn connect_side(&self, id: RaftId, member: &Member) -> io::Result<Option<Connection>> {
         let connected = self.links.get(member).and_then(|link| link.connected());
         let connected =
             connected.filter(|connected| connected.frames() >= NATS_FRAMES && self.serving().is_ok());
@@ -86,7 +86,7 @@ impl Broker {
         Ok(Some(connection))
     }
 
-    pub fn timings(&self) -> &'static Timings {
+    pub(crate) fn timings(&self) -> &'static Timings {
         self.local.timings
     }
 }

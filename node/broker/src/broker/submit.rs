@@ -24,7 +24,7 @@ use crate::{
 
 /// Records that are committed together, in order.
 #[derive(Default)]
-pub struct Write {
+pub(crate) struct Write {
     pub records: Vec<Record>,
     /// What the records take from [`Broker::input`] until they have a result.
     pub memory: Option<OwnedSemaphorePermit>,
@@ -37,7 +37,7 @@ pub struct Write {
 
 /// To which leader records go.
 #[derive(Clone, Copy)]
-pub enum Route {
+pub(crate) enum Route {
     /// The one that this node knows now. This is for clients that look for another node after a refusal.
     Known,
     /// One that has a majority, and that this node hears and reaches. The records wait for it until this time.
@@ -48,7 +48,7 @@ pub enum Route {
 
 /// The result of submitted records, which may not be known yet. If it is dropped, records that are still in a queue are
 /// not stored.
-pub struct Pending {
+pub(crate) struct Pending {
     result: oneshot::Receiver<PublishResult>,
     submitted_at: Instant,
     deletions: Option<Box<Deletions>>,
@@ -67,7 +67,7 @@ struct Deletions {
 
 impl Broker {
     /// Queues records for the leader. The records of calls that follow each other keep their order.
-    pub async fn submit(&self, write: Write, route: Route) -> Pending {
+    pub(crate) async fn submit(&self, write: Write, route: Route) -> Pending {
         let (mut submission, result) = Submission::new(0, write.records);
         (submission.memory, submission.is_followed) = (write.memory, write.is_followed);
         let (mut submitted_at, mut deletions) = (Instant::now(), None);
@@ -150,7 +150,7 @@ impl Broker {
 impl Pending {
     /// Waits for the commit, and for the deletions and dead letters that the records ask for. Also returns how long the
     /// commit took.
-    pub async fn result(self) -> (PublishResult, Duration) {
+    pub(crate) async fn result(self) -> (PublishResult, Duration) {
         let result = timeout_at(self.submitted_at + COMMIT_TIMEOUT, self.result).await;
         let mut result = result.ok().and_then(Result::ok).unwrap_or(PublishResult::Unknown);
         let elapsed = self.submitted_at.elapsed();

@@ -14,7 +14,7 @@ use crate::{platform::pauses::share_thread, replica::Replica};
 const STEP: usize = 64;
 
 impl Replica {
-    pub async fn life(&self, topic: &str, offset: u64) -> Life {
+    pub(crate) async fn life(&self, topic: &str, offset: u64) -> Life {
         let origin = self.origin(topic, offset).await;
         let state = self.state.read();
 

@@ -21,7 +21,7 @@ pub struct ReceiptText {
 }
 
 impl Replica {
-    pub fn receipts(&self, topic: &str, group: &str) -> Receipts {
+    pub(crate) fn receipts(&self, topic: &str, group: &str) -> Receipts {
         let cluster = self
             .links
             .cluster_id()

@@ -14,16 +14,16 @@ use crate::platform::runtime;
 
 impl Histories {
     /// Returns the requested marks. An index after the last committed entry stands for that entry.
-    pub(crate) async fn answer(&self, request: HistoryRequest) -> Result<HistoryReply, String> {
+    pub(crate) async fn answer(&self, request: HistoryRequest) -> io::Result<HistoryReply> {
         if request.at.len() > MAX_LOG_MARKS {
             let (count, limit) = (request.at.len(), MAX_LOG_MARKS);
-            return Err(format!(
+            return Err(io::Error::other(format!(
                 "the request asks for {count} marks, the limit is {limit}"
-            ));
+            )));
         }
         let committed = self.log.committed();
         let marks = self.marks(request.at).await;
-        let marks = marks.map_err(|error| format!("cannot read the log: {error}"))?;
+        let marks = marks.map_err(|error| io::Error::other(format!("cannot read the log: {error}")))?;
         Ok(HistoryReply {
             committed,
             marks: marks.iter().map(|mark| mark.as_ref().map(to_message)).collect(),

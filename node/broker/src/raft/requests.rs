@@ -1,5 +1,7 @@
 //! Passes the requests of other nodes to the Raft engine and returns the answers in the protocol's types.
 
+use std::io;
+
 use bytes::Bytes;
 use futures_util::{Stream, StreamExt};
 use openraft::raft::{AppendError, AppendResult, TransferLeaderError, TransferLeaderRequest};
@@ -25,11 +27,11 @@ pub(crate) struct DecodedAppend(openraft::raft::AppendEntriesRequest<TypeConfig>
 
 impl DecodedAppend {
     /// Decodes the entries of `append`. Fails if an entry is damaged or cannot be decoded.
-    pub(crate) fn decode(append: AppendRequest) -> Result<Self, String> {
+    pub(crate) fn decode(append: AppendRequest) -> io::Result<Self> {
         let mut entries = Vec::with_capacity(append.entries.len());
         for bytes in append.entries {
-            let entry = Entry::decode(bytes).map_err(|error| error.to_string())?;
-            entries.push(LogEntry::from_encoded(entry).map_err(|error| error.to_string())?);
+            let entry = Entry::decode(bytes).map_err(io::Error::other)?;
+            entries.push(LogEntry::from_encoded(entry)?);
         }
         Ok(Self(openraft::raft::AppendEntriesRequest {
             vote: vote(append.vote),

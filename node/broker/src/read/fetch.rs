@@ -74,7 +74,7 @@ impl Replica {
 
     /// Selects records and reads them until they reach `max_bytes`. Also returns the unread rest of the selection. Returns
     /// no records only if none were selected.
-    pub async fn query(
+    pub(crate) async fn query(
         &self,
         query: &Query<'_>,
         max_bytes: usize,
@@ -88,7 +88,7 @@ impl Replica {
         }
     }
 
-    pub async fn select(&self, query: &Query<'_>) -> Result<Selection, FetchError> {
+    pub(crate) async fn select(&self, query: &Query<'_>) -> Result<Selection, FetchError> {
         let state = self.complete_state().await?;
         state.select(query).ok_or_else(|| FetchError::OutOfRange {
             start: state.topics.log_start_offset(query.topic),
@@ -98,7 +98,7 @@ impl Replica {
 
     /// Reads selected records until they reach `max_bytes`, and returns them with the unread rest. Stops before a record
     /// that was deleted after the selection and has left the log. The caller must then select again.
-    pub async fn read_selected(
+    pub(crate) async fn read_selected(
         &self,
         topic: &str,
         selection: Selection,

@@ -35,7 +35,7 @@ struct FirstNew {
 impl Replica {
     /// Starts to follow one topic, or all topics that match a pattern. With `kept`, a pattern's start may lie before what
     /// retention has deleted. `own` are the client's earlier writes, which do not count as new.
-    pub async fn follow(
+    pub(crate) async fn follow(
         self: &Arc<Self>,
         name: &str,
         start: SubscribeStart,
@@ -66,7 +66,7 @@ impl Replica {
     }
 
     /// Starts with the topic's table, or resumes it at the offset `from`, and then follows the topic.
-    pub async fn follow_table(
+    pub(crate) async fn follow_table(
         self: &Arc<Self>,
         topic: &str,
         from: Option<u64>,
@@ -82,7 +82,7 @@ impl Replica {
 
     /// Follows the new records of a topic, for clients that expect no refusal. On a node that is behind, they may get
     /// older records.
-    pub async fn follow_anyway(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
+    pub(crate) async fn follow_anyway(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
         let next = self.first_new(topic, own).await.offset;
         self.cursor(Followed::Topic(TopicCursor::new(self, topic.to_owned(), next)))
     }

@@ -12,7 +12,7 @@ pub(crate) const NAMES_PER_LOCK: usize = 1_024;
 
 impl Replica {
     /// Describes up to `limit` requested topics whose names sort after `after`. `pattern` shortens the search.
-    pub async fn topics(
+    pub(crate) async fn topics(
         &self,
         pattern: Option<&Pattern>,
         after: Option<&str>,

@@ -47,11 +47,11 @@ impl Replica {
     }
 
     /// Returns whether a leader is known, and, if that is this node, whether a majority answers it.
-    pub fn has_working_leader(&self) -> bool {
+    pub(crate) fn has_working_leader(&self) -> bool {
         !self.majority_lost.load(Relaxed) && self.leader() != Leader::Unknown
     }
 
-    pub fn leader_name(&self) -> Option<String> {
+    pub(crate) fn leader_name(&self) -> Option<String> {
         match self.leader() {
             Leader::Own { .. } => Some(self.links.hello().member.name),
             Leader::Other { member, .. } => Some(member.name),

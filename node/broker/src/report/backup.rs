@@ -18,6 +18,21 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The size of the log entries in one part of the stream, in bytes. Only one part is in memory at a time.
 const PART_BYTES: usize = 1 << 20;
 
+/// Why a backup does not begin.
+#[derive(Debug, thiserror::Error)]
+pub enum BackupError {
+    #[error(transparent)]
+    Forbidden(#[from] crate::rights::Forbidden),
+    #[error("this node is not in a cluster yet")]
+    NoCluster,
+    #[error("this node already makes {MAX_BACKUPS} backups; try again later")]
+    Busy,
+    #[error(transparent)]
+    Unconfirmed(#[from] crate::read::ReadIndexError),
+    #[error(transparent)]
+    Io(#[from] io::Error),
+}
+
 /// Counts a backup in [`Replica::backups`] until it is dropped.
 struct Running(Arc<Replica>);
 
@@ -46,23 +61,19 @@ pub(crate) async fn send(
     replica: Arc<Replica>,
     cluster_id: ClusterId,
     made_at_us: i64,
-) -> Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>, String> {
-    let Some(running) = Running::begin(replica) else {
-        return Err(format!(
-            "this node already makes {MAX_BACKUPS} backups; try again later"
-        ));
-    };
+) -> Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>, BackupError> {
+    let running = Running::begin(replica).ok_or(BackupError::Busy)?;
     let replica = running.0.clone();
     let deadline = tokio::time::Instant::now() + READ_INDEX_TIMEOUT;
     while let Err(error) = replica.await_read_index().await {
         if tokio::time::Instant::now() >= deadline {
-            return Err(error.to_string());
+            return Err(error.into());
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
     // The log has all entries after the snapshot. It keeps them, because `running` counts.
     let prepared = runtime::blocking(move || begin(&replica, cluster_id, made_at_us)).await;
-    let ((first, last), mut encoder, begin) = prepared.flatten().map_err(|error| error.to_string())?;
+    let ((first, last), mut encoder, begin) = prepared.flatten()?;
     Ok(try_stream! {
         let running = running;
         yield begin;

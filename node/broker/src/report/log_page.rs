@@ -16,7 +16,7 @@ use crate::{platform::runtime, replica::Replica};
 
 impl Replica {
     /// Describes the log around the entry `index`, without message bodies.
-    pub async fn log_page(self: Arc<Self>, index: u64) -> io::Result<LogPage> {
+    pub(crate) async fn log_page(self: Arc<Self>, index: u64) -> io::Result<LogPage> {
         runtime::blocking(move || read(&self, index)).await?
     }
 }

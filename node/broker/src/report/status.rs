@@ -39,7 +39,10 @@ use crate::{
     platform::{faults::Faults, runtime},
     raft::RaftState,
     replica::{Replica, ReplicaCell},
-    report::{backup, slowness},
+    report::{
+        backup::{self, BackupError},
+        slowness,
+    },
     rpc::{link::Local, links::Links, names::Names},
 };
 
@@ -375,10 +378,10 @@ impl StatusSource for StatusBoard {
         self.local.timings.ready
     }
 
-    fn backup(&self) -> Pin<Box<dyn Future<Output = Result<BackupParts, String>> + Send + '_>> {
+    fn backup(&self) -> Pin<Box<dyn Future<Output = Result<BackupParts, BackupError>> + Send + '_>> {
         Box::pin(async move {
             let (Some(replica), Some(formed)) = (self.replica.get(), self.local.identity.formed()) else {
-                return Err("this node is not in a cluster yet".to_owned());
+                return Err(BackupError::NoCluster);
             };
             let parts = backup::send(replica, formed.cluster_id, self.local.clock.wall_us()).await?;
             Ok(Box::pin(parts) as BackupParts)

@@ -83,7 +83,7 @@ fn can_limit(granted: &Pattern, stream: &str) -> bool {
 impl Rights {
     /// Returns whether some definition of streams could forbid `used`. If not, the streams need not be known.
     #[inline]
-    pub fn depends_on_streams(&self, used: SubjectUse<'_>) -> bool {
+    pub(crate) fn depends_on_streams(&self, used: SubjectUse<'_>) -> bool {
         let Self::Of(client) = self else {
             return false;
         };
@@ -96,7 +96,7 @@ impl Rights {
 
     /// Fails if the user is limited to other subjects in one of the `streams`. The right for
     /// the topic is checked elsewhere.
-    pub fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), Forbidden> {
+    pub(crate) fn check_subjects(&self, used: SubjectUse<'_>, streams: &Streams) -> Result<(), Forbidden> {
         let check = |topic, defined| self.check_in_stream(SubjectUse { topic, ..used }, defined);
         if used.is_indirect() {
             let mut reached = streams.iter().filter(|(name, _)| used.reaches(name));
@@ -107,7 +107,7 @@ impl Rights {
     }
 
     /// Like [`Self::check_subjects`], for the stream `used.topic`, whose subjects are `defined`.
-    pub fn check_in_stream(&self, used: SubjectUse<'_>, defined: &[Pattern]) -> Result<(), Forbidden> {
+    pub(crate) fn check_in_stream(&self, used: SubjectUse<'_>, defined: &[Pattern]) -> Result<(), Forbidden> {
         let Self::Of(client) = self else {
             return Ok(());
         };
@@ -130,7 +130,7 @@ impl Rights {
     }
 
     /// Like [`Self::check_subjects`], for using a NATS consumer with these `filters`. No filter stands for all subjects.
-    pub fn check_filters(
+    pub(crate) fn check_filters(
         &self,
         stream: &str,
         filters: &[Pattern],

@@ -7,8 +7,9 @@ use crate::{
     broker::Unavailable,
     clock::FaultError,
     cluster::membership::operator::Operator,
-    report::status::BackupParts,
+    report::{backup::BackupError, status::BackupParts},
     rights::{ClusterRight, Forbidden},
+    upkeep::{cleaning::EraseError, log_format::SwitchError},
 };
 
 /// The copies of one round of cleaning, and the file that it ends in.
@@ -16,15 +17,6 @@ const ROUND_BYTES: u64 = 128 << 20;
 
 /// The controls of a node, for a user who may operate the cluster.
 pub struct Controls(Session);
-
-/// Why a backup does not begin.
-#[derive(Debug, thiserror::Error)]
-pub enum BackupError {
-    #[error(transparent)]
-    Forbidden(#[from] Forbidden),
-    #[error("{0}")]
-    Unavailable(String),
-}
 
 /// Why deleted records do not leave the disks now.
 #[derive(Debug, thiserror::Error)]
@@ -35,8 +27,8 @@ pub enum CleanError {
     NoSpace { mib: u64 },
     #[error("this needs log format 3, but {0}")]
     OldFormat(String),
-    #[error("{0}")]
-    NotNow(&'static str),
+    #[error(transparent)]
+    NotNow(#[from] EraseError),
     #[error(transparent)]
     Io(#[from] std::io::Error),
 }
@@ -50,11 +42,7 @@ impl Session {
     /// Begins a backup, which contains all messages.
     pub async fn backup(&self) -> Result<BackupParts, BackupError> {
         self.rights.check_cluster(ClusterRight::Backup)?;
-        self.broker
-            .source
-            .backup()
-            .await
-            .map_err(BackupError::Unavailable)
+        self.broker.source.backup().await
     }
 }
 
@@ -103,12 +91,13 @@ impl Controls {
         Ok(left)
     }
 
-    /// Switches the log to a newer format. Returns the format before and after, or `None` unless this node leads.
-    pub async fn switch_format(&self, wanted: u32) -> Option<Result<(u32, u32), String>> {
+    /// Switches the log to a newer format. Returns the format before and after.
+    pub async fn switch_format(&self, wanted: u32) -> Result<(u32, u32), SwitchError> {
         self.0
             .broker
             .replica
-            .get()?
+            .get()
+            .ok_or(SwitchError::NotLeading)?
             .switch_format(wanted, "switch-format")
             .await
     }
@@ -122,10 +111,10 @@ impl Controls {
             let mib = needed.div_ceil(1 << 20);
             return Err(CleanError::NoSpace { mib });
         }
-        if let Some(Err(obstacle)) = replica.switch_format(3, "clean").await {
+        if let Err(SwitchError::Blocked(obstacle)) = replica.switch_format(3, "clean").await {
             return Err(CleanError::OldFormat(obstacle));
         }
-        replica.erase().await.map_err(CleanError::NotNow)
+        Ok(replica.erase().await?)
     }
 
     /// Returns the index of the first entry of which this node's files may have something.

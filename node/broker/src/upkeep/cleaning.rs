@@ -98,26 +98,37 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
+/// Why an erasure does not begin.
+#[derive(Debug, thiserror::Error)]
+pub enum EraseError {
+    #[error("{}", super::log_format::SwitchError::NotLeading)]
+    NotLeading,
+    #[error("the log does not have format 3 yet; try again")]
+    OldFormat,
+    #[error("the disk has no space for copies; free some")]
+    DiskFull,
+    #[error("a large deletion is still in progress; try again")]
+    Deleting,
+}
+
 impl Replica {
     /// Makes everything that is deleted by now leave the disks. That is done when [`Self::erased_before`] has reached the returned
     /// index on every member. Needs log format 3.
-    pub async fn erase(&self) -> Result<u64, &'static str> {
-        const NOT_LEADING: &str =
-            "this node does not lead with a majority: ask the leader that /members names";
+    pub async fn erase(&self) -> Result<u64, EraseError> {
         let Leader::Own { term } = self.leader() else {
-            return Err(NOT_LEADING);
+            return Err(EraseError::NotLeading);
         };
         if !self.log_format.has_applied(term) {
-            return Err(NOT_LEADING);
+            return Err(EraseError::NotLeading);
         }
         if self.log_format.current() < 3 {
-            return Err("the log does not have format 3 yet; try again");
+            return Err(EraseError::OldFormat);
         }
         if self.disk_space.is_full() {
-            return Err("the disk has no space for copies; free some");
+            return Err(EraseError::DiskFull);
         }
         if self.state.read().due_ms() == Some(0) {
-            return Err("a large deletion is still in progress; try again");
+            return Err(EraseError::Deleting);
         }
         let attempt = async {
             let _turn = self.copy_turn.acquire().await;
@@ -128,11 +139,11 @@ impl Replica {
             .await
             .ok()
             .flatten()
-            .ok_or(NOT_LEADING)
+            .ok_or(EraseError::NotLeading)
     }
 
     /// Returns the index of the first entry of which this node's files may have something.
-    pub async fn erased_before(&self) -> std::io::Result<u64> {
+    pub(crate) async fn erased_before(&self) -> std::io::Result<u64> {
         let log = self.log.log().clone();
         // The log is purged after the index.
         let purged = log.purged().map_or(0, |(_, index)| index);

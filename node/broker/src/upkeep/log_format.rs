@@ -60,24 +60,31 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
+/// Why an operator's command has not switched the log format.
+#[derive(Debug, thiserror::Error)]
+pub enum SwitchError {
+    #[error("this node does not lead with a majority: ask the leader that /members names")]
+    NotLeading,
+    /// Not every member is known to read the format, for this reason.
+    #[error("{0}")]
+    Blocked(String),
+}
+
 impl Replica {
-    /// Switches the cluster to a log format for an operator's `command`. Returns the format before and after, or what prevents
-    /// the switch. `None` unless this node leads with a majority.
-    pub async fn switch_format(
-        &self,
-        wanted: u32,
-        command: &'static str,
-    ) -> Option<Result<(u32, u32), String>> {
+    /// Switches the cluster to a log format for an operator's `command`. Returns the format before and after.
+    pub async fn switch_format(&self, wanted: u32, command: &'static str) -> Result<(u32, u32), SwitchError> {
         let Leader::Own { term } = self.leader() else {
-            return None;
+            return Err(SwitchError::NotLeading);
         };
         let (format, before) = (&self.log_format, self.log_format.current());
         match format.switch(term, wanted, &Cause::Operator(command)).await {
-            Switch::Done => Some(Ok((before, format.current()))),
-            Switch::Blocked => Some(Err(format
-                .obstacle(wanted)
-                .map_or_else(|| "try again".to_owned(), |obstacle| obstacle.to_string()))),
-            Switch::Undecided => None,
+            Switch::Done => Ok((before, format.current())),
+            Switch::Blocked => Err(SwitchError::Blocked(
+                format
+                    .obstacle(wanted)
+                    .map_or_else(|| "try again".to_owned(), |obstacle| obstacle.to_string()),
+            )),
+            Switch::Undecided => Err(SwitchError::NotLeading),
         }
     }
 }

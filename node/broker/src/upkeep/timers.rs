@@ -193,7 +193,7 @@ pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>)
 
 impl Replica {
     /// Lists the delayed records of a topic by id, behind the id `after`.
-    pub fn delayed_records(&self, topic: &str, after: &str, limit: usize) -> Vec<DelayedRecord> {
+    pub(crate) fn delayed_records(&self, topic: &str, after: &str, limit: usize) -> Vec<DelayedRecord> {
         let (now_ms, state) = (
             self.cluster_clock.moment().corrected_us / 1_000,
             self.state.read(),
@@ -217,7 +217,7 @@ impl Replica {
     }
 
     /// Reads a record that waits for its time.
-    pub async fn delayed_record(&self, topic: &str, id: &str) -> io::Result<Option<Record>> {
+    pub(crate) async fn delayed_record(&self, topic: &str, id: &str) -> io::Result<Option<Record>> {
         let origin = (self.state.read().delayed.get(&topic.into(), id)).map(|waiting| waiting.origin);
         let reader = self.live_reader();
         Ok(runtime::blocking(move || copies(&reader, origin.as_slice()))

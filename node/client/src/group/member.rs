@@ -224,6 +224,9 @@ impl MemberTask {
                 continue;
             }
             if let Some(event) = self.parse_event(line, spec, joined)? {
+                if *joined && self.options.sets_once {
+                    (self.options.ack_timeout, self.options.max_deliveries) = (None, None);
+                }
                 if let Detailed::Record(record) = &event {
                     self.origin.note_record(record);
                     self.options.limit = self.options.limit.map(|left| left.saturating_sub(1));

@@ -106,6 +106,28 @@ async fn a_member_follows_redirects_and_joins_the_next_leader() {
 }
 
 #[tokio::test]
+async fn a_member_that_sets_once_joins_again_without_settings() {
+    let node = FakeNode::start("n1").await;
+    let group = GroupOptions::new().max_deliveries(3).set_once();
+    let _member = client(&[&node.spec], options())
+        .join("t", "g", group)
+        .expect("a group");
+    for (join, answer) in [
+        ("SUBSCRIBE t --group g --max-deliveries 3", "ERR not_leader"),
+        (
+            "SUBSCRIBE t --group g --max-deliveries 3",
+            "OK subscribed t group g\nENDED t not_leader",
+        ),
+        ("SUBSCRIBE t --group g", "ENDED t no_group"),
+    ] {
+        let mut conn = node.accept().await;
+        conn.expect(join).await;
+        conn.send(answer).await;
+        conn.expect_end().await;
+    }
+}
+
+#[tokio::test]
 async fn a_new_group_starts_at_the_oldest_record_if_its_start_was_deleted() {
     let node = FakeNode::start("n1").await;
     let client = client(&[&node.spec], options());

@@ -196,7 +196,7 @@ impl Host {
     pub fn replica(&self) -> Option<Arc<wiber_broker::Replica>> {
         let running = self.running.lock().clone()?;
         let broker = running.broker.lock().clone()?;
-        broker.replica()
+        broker.inspect()
     }
 
     /// Returns the functions of the node's current process with which an operator changes the members.

@@ -165,6 +165,34 @@ fn no_port_imports_another_port() {
     }
 }
 
+/// Whoever has a `Broker` can open a session with all rights. Only the assembly of the node, the gate and the port for other
+/// nodes have one.
+#[test]
+fn a_port_for_clients_gets_only_sessions() {
+    let files = rust_files(&root().join("node/src"));
+    let of_ports = files.iter().filter(|path| {
+        let inner = path
+            .strip_prefix(root().join("node/src"))
+            .expect("a file of the crate");
+        let inner = inner.to_string_lossy();
+        let is_port = ["admin", "line", "nats", "time"]
+            .iter()
+            .any(|port| inner.starts_with(port));
+        // `pipes.rs` is the assembly for the simulation.
+        is_port && !inner.ends_with("tests.rs") && inner != "nats/pipes.rs"
+    });
+    let mut count = 0;
+    for path in of_ports {
+        let code = code(path);
+        let mut words = code.split(|letter: char| !letter.is_alphanumeric() && letter != '_');
+        let found = words.find(|word| ["Broker", "Replica", "Rights", "wiber_state"].contains(word));
+        assert_eq!(found, None, "{}", path.display());
+        assert!(!code.contains(".state()"), "{}", path.display());
+        count += 1;
+    }
+    assert!(count > 50, "{count}");
+}
+
 #[test]
 fn a_circle_is_found_through_lists_exports_and_relative_paths() {
     let source = tempfile::tempdir().expect("a temporary folder");

@@ -22,7 +22,7 @@ use wiber_state::{
 use super::NatsConsumer;
 use crate::{
     applied::deliveries::Mailbox,
-    broker::{GroupRefusal, NO_LEADER, Route, Unavailable},
+    broker::{GroupRefusal, Route, Unavailable},
     read::{ReadIndexError, fetch::FetchError},
     replica::{Replica, leader::Leader},
 };
@@ -41,7 +41,7 @@ pub(super) enum DeliveryError {
     Unavailable(#[from] Unavailable),
     #[error("cannot read the stream: {0}")]
     Unreadable(#[from] FetchError),
-    #[error("{NO_LEADER}, so nothing was stored")]
+    #[error("{}, so nothing was stored", Unavailable::NoLeader)]
     NoLeader,
     #[error("a node's disk is full, so nothing was stored")]
     DiskFull,

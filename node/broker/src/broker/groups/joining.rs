@@ -33,7 +33,7 @@ pub struct Joining {
 }
 
 /// A new member.
-pub enum Joined {
+pub(crate) enum Joined {
     Member(Membership, Feed),
     /// The log has a format before 3.
     Coordinated(compat::Membership, MemberHandle),
@@ -41,7 +41,7 @@ pub enum Joined {
 
 impl Groups<'_> {
     /// Creates the group or changes its settings, and joins it.
-    pub async fn join(
+    pub(crate) async fn join(
         self,
         replica: &Arc<Replica>,
         joining: Joining,

@@ -19,7 +19,7 @@ const EMPTY_PAUSE: Duration = Duration::from_millis(2);
 
 impl Groups<'_> {
     /// Takes up to `max` records. If there are none, waits for some until `give_up` completes, and then returns `None`.
-    pub async fn pull(
+    pub(crate) async fn pull(
         self,
         replica: &Arc<Replica>,
         key: &Key,

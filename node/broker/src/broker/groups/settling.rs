@@ -31,7 +31,7 @@ struct Settling<'a> {
 impl Groups<'_> {
     /// Redrives or drops those of `letters` whose offsets are `within` a range. If no group has the name in `key`, it
     /// means the NATS consumer.
-    pub async fn settle(
+    pub(crate) async fn settle(
         self,
         replica: &Replica,
         mut key: Key,

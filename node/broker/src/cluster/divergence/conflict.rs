@@ -11,6 +11,7 @@ use wiber_state::mutant::{self, Mutant};
 
 use super::monitor;
 use crate::{
+    cluster::refusal::Refusal,
     history::can_compare,
     raft::{APPEND_BYTES, LogStore, PeerCheck as _},
     replica::Replica,
@@ -79,15 +80,15 @@ pub(crate) async fn check_snapshot(
     replica: &Replica,
     chunk: &SnapshotChunk,
     from: RaftId,
-) -> Result<(), String> {
+) -> Result<(), Refusal> {
     let Some(last) = chunk.last else { return Ok(()) };
     let committed = replica.log.committed();
     if is_second_leader(replica, chunk.vote) {
-        return Err("this node knows another leader of this term".to_owned());
+        return Err(Refusal::SecondLeader);
     }
     if committed.is_some_and(|committed| contradicts(&replica.log, committed, last)) {
         replica.histories.note_conflict(from, last.index);
-        return Err(format!("this node has committed another entry {}", last.index));
+        return Err(Refusal::OtherEntry(last.index));
     }
     if let Some(mark) = monitor::mark_of(replica, from, last).await {
         replica.log.log().continue_chain(mark);

@@ -72,9 +72,18 @@ async fn watch(replica: &Replica, id: RaftId, member: &Member) {
     }
 }
 
+/// Why two logs could not be compared.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+enum CompareError {
+    Link(#[from] crate::rpc::link::LinkError),
+    Log(#[from] std::io::Error),
+    Engine(#[from] crate::raft::EngineError),
+}
+
 /// Compares the logs and stores the result, which admits messages to the member on this connection. Does nothing if the
 /// member is not connected.
-async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), String> {
+async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), CompareError> {
     let Some(connected) = link.connected() else {
         return Ok(());
     };
@@ -87,8 +96,7 @@ async fn look(replica: &Replica, link: &Link, id: RaftId) -> Result<(), String> 
     };
     if histories.connection(id) != Some(connected.number) && replica.raft.state(|state| state.is_leader()) {
         // The member may have restarted with an older data folder.
-        let told = replica.raft.allow_lost_entries(id).await;
-        told.map_err(|error| error.to_string())?;
+        replica.raft.allow_lost_entries(id).await?;
     }
     let comparison = Comparison {
         connection: connected.number,
@@ -119,7 +127,11 @@ async fn give_way(replica: &Replica, id: RaftId, committed: Option<LogId>) {
 }
 
 /// Compares the committed logs up to the lower of both committed positions. Also returns the peer's position.
-async fn compare(replica: &Replica, link: &Link, id: RaftId) -> Result<(Option<LogId>, Agreement), String> {
+async fn compare(
+    replica: &Replica,
+    link: &Link,
+    id: RaftId,
+) -> Result<(Option<LogId>, Agreement), CompareError> {
     let own = replica.log.durable_committed().unwrap_or(0);
     let mut answer = ask(replica, link, id, vec![own]).await?;
     let committed = answer.committed;
@@ -144,7 +156,7 @@ async fn first_difference(
     link: &Link,
     id: RaftId,
     mut differs: u64,
-) -> Result<u64, String> {
+) -> Result<u64, CompareError> {
     let mut same = None;
     for _ in 0..MAX_ROUNDS {
         let asked = between(same, differs);
@@ -184,12 +196,11 @@ impl Answer {
     }
 }
 
-async fn ask(replica: &Replica, link: &Link, id: RaftId, at: Vec<u64>) -> Result<Answer, String> {
+async fn ask(replica: &Replica, link: &Link, id: RaftId, at: Vec<u64>) -> Result<Answer, CompareError> {
     let reply = request(replica, link, id, at).await?;
     let theirs: Vec<_> = reply.marks.into_iter().flatten().collect();
     let indexes = theirs.iter().map(|mark| mark.log_id.index).collect();
-    let own = replica.histories.marks(indexes).await;
-    let own = own.map_err(|error| error.to_string())?;
+    let own = replica.histories.marks(indexes).await?;
     let (mut compared, mut covers_all) = (Vec::new(), true);
     for (own, theirs) in own.iter().zip(&theirs) {
         let Some(own) = own else { continue };
@@ -207,12 +218,17 @@ async fn ask(replica: &Replica, link: &Link, id: RaftId, at: Vec<u64>) -> Result
 }
 
 /// Asks the member `id` for marks of its committed log.
-async fn request(replica: &Replica, link: &Link, id: RaftId, at: Vec<u64>) -> Result<HistoryReply, String> {
+async fn request(
+    replica: &Replica,
+    link: &Link,
+    id: RaftId,
+    at: Vec<u64>,
+) -> Result<HistoryReply, CompareError> {
     let request = Request::History(HistoryRequest { at });
     let answered = link.call(request, Some(id), replica.timings.comparison).await;
-    match answered.map_err(|error| error.to_string())? {
+    match answered? {
         Response::History(reply) => Ok(reply),
-        _ => Err(link.mismatch().to_string()),
+        _ => Err(link.mismatch().into()),
     }
 }
 

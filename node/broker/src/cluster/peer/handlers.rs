@@ -26,6 +26,7 @@ use crate::{
         divergence::conflict,
         leadership::failover,
         membership::joining::Joining,
+        refusal::Refusal,
         repair::copies::{self, ClosedLog},
     },
     platform::runtime,
@@ -73,13 +74,13 @@ impl Handlers {
                         .await
                 }
             }
-            .unwrap_or_else(Response::Refused),
+            .unwrap_or_else(Response::from),
             request => match self.replica.get() {
                 Some(replica) => self
                     .member_request(&replica, request, from)
                     .await
-                    .unwrap_or_else(Response::Refused),
-                None => Response::Refused("this node is still starting".to_owned()),
+                    .unwrap_or_else(Response::from),
+                None => Refusal::Starting.into(),
             },
         }
     }
@@ -122,16 +123,16 @@ impl Handlers {
         replica: &Replica,
         request: Request,
         from: RaftId,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, Refusal> {
         if replica.stopping.load(Ordering::Relaxed) {
-            return Err("this node is stopping".to_owned());
+            return Err(Refusal::Stopping);
         }
         let own_vote = replica.raft.state(|state| state.vote());
         self.incoming.lock().forget_before(own_vote.term);
         if !matches!(request, Request::History(_))
             && let Some(reason) = replica.histories.refusal(from)
         {
-            return Err(reason);
+            return Err(Refusal::History(reason));
         }
         match request {
             Request::Heartbeat(append) => heartbeat(replica, append, from).await,
@@ -142,20 +143,12 @@ impl Handlers {
             Request::PreVote(vote) if replica.histories.outranks(vote.last) => {
                 Ok(Response::PreVote(denied(replica, own_vote)))
             }
-            Request::Vote(vote) => {
-                let reply = replica.raft.vote(&vote).await;
-                reply.map(Response::Vote).map_err(|error| error.to_string())
-            }
+            Request::Vote(vote) => Ok(Response::Vote(replica.raft.vote(&vote).await?)),
             Request::PreVote(vote) if vote.leadership_transfer => {
                 Ok(Response::PreVote(failover::answer(replica, &vote).await))
             }
-            Request::PreVote(vote) => {
-                let reply = replica.raft.pre_vote(&vote).await;
-                reply.map(Response::PreVote).map_err(|error| error.to_string())
-            }
-            Request::Transfer(_) if !replica.histories.may_lead() => {
-                Err("this node lacks a committed entry".to_owned())
-            }
+            Request::PreVote(vote) => Ok(Response::PreVote(replica.raft.pre_vote(&vote).await?)),
+            Request::Transfer(_) if !replica.histories.may_lead() => Err(Refusal::LacksEntry),
             Request::Transfer(transfer) => {
                 if transfer.to == replica.own {
                     let term = transfer.from_leader.term.saturating_add(1);
@@ -164,8 +157,7 @@ impl Handlers {
                         .candidacy
                         .note_cause(term, crate::raft::ElectionCause::Handover { leader });
                 }
-                let reply = replica.raft.accept_transfer(&transfer).await;
-                reply.map(Response::Transfer).map_err(|error| error.to_string())
+                Ok(Response::Transfer(replica.raft.accept_transfer(&transfer).await?))
             }
             Request::Snapshot(chunk) if chunk.vote.term < own_vote.term => Ok(Response::Snapshot(own_vote)),
             Request::Snapshot(chunk) => self.snapshot(replica, chunk, from).await,
@@ -183,16 +175,13 @@ impl Handlers {
             Request::DiskSpace { refuses_records } => {
                 Ok(replica.disk_space.answer(from, refuses_records, replica.timings))
             }
-            Request::History(history) => {
-                let reply = replica.histories.answer(history).await;
-                reply.map(Response::History)
-            }
+            Request::History(history) => Ok(Response::History(replica.histories.answer(history).await?)),
             Request::Probe(_)
             | Request::Join(_)
             | Request::Hello(_)
             | Request::Entries { .. }
             | Request::Append(_)
-            | Request::Forward(_) => Err("this request is handled elsewhere".to_owned()),
+            | Request::Forward(_) => Err(Refusal::Misdirected),
         }
     }
 
@@ -201,9 +190,9 @@ impl Handlers {
         replica: &Replica,
         chunk: SnapshotChunk,
         from: RaftId,
-    ) -> Result<Response, String> {
+    ) -> Result<Response, Refusal> {
         if !replica.log.log().has_disk_space() {
-            return Err("the disk is full".to_owned());
+            return Err(Refusal::DiskFull);
         }
         let whole = self.incoming.lock().take(from, &chunk)?;
         let Some(whole) = whole else {
@@ -215,16 +204,17 @@ impl Handlers {
         };
         conflict::check_snapshot(replica, &chunk, from).await?;
         make_room(replica, chunk.total_bytes).await?;
-        let vote = replica.raft.install_snapshot(&chunk, whole.freeze()).await;
-        vote.map(Response::Snapshot).map_err(|error| error.to_string())
+        Ok(Response::Snapshot(
+            replica.raft.install_snapshot(&chunk, whole.freeze()).await?,
+        ))
     }
 }
 
 /// Reserves disk space for a snapshot. Other errors than a full disk are reported when the snapshot is installed.
-async fn make_room(replica: &Replica, size_bytes: u64) -> Result<(), String> {
+async fn make_room(replica: &Replica, size_bytes: u64) -> Result<(), Refusal> {
     let index = replica.index.clone();
     match runtime::blocking(move || index.make_room(size_bytes)).await {
-        Ok(Err(error)) if is_full(&error) => Err("the disk is full".to_owned()),
+        Ok(Err(error)) if is_full(&error) => Err(Refusal::DiskFull),
         _ => Ok(()),
     }
 }
@@ -307,7 +297,7 @@ fn denied(replica: &Replica, vote: Vote) -> VoteReply {
     }
 }
 
-async fn heartbeat(replica: &Replica, append: AppendRequest, from: RaftId) -> Result<Response, String> {
+async fn heartbeat(replica: &Replica, append: AppendRequest, from: RaftId) -> Result<Response, Refusal> {
     if let Err(answer) = conflict::check_append(replica, &append, from).await {
         return Ok(answer);
     }
@@ -316,11 +306,7 @@ async fn heartbeat(replica: &Replica, append: AppendRequest, from: RaftId) -> Re
         // Count the heartbeat before the engine answers, because a slow disk can delay the answer.
         replica.heard_from_leader();
     }
-    let reply = replica
-        .raft
-        .append(request)
-        .await
-        .map_err(|error| error.to_string())?;
+    let reply = replica.raft.append(request).await?;
     if !matches!(reply, AppendReply::HigherVote(_)) {
         replica.heard_from_leader();
     }

@@ -12,6 +12,7 @@ use wiber_protocol::{
 use wiber_storage::{Disk, Gap, LogOptions, Patch, Stamp, StoredEntry};
 
 use crate::{
+    cluster::refusal::Refusal,
     platform::runtime,
     raft::APPEND_BYTES,
     replica::{Replica, leader::Leader},
@@ -133,7 +134,7 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Offer {
 }
 
 /// Answers [`Request::Entries`] from an open log. Fails if this node has the first entry and cannot read it.
-pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Response, String> {
+pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Response, Refusal> {
     let read = replica.log.stored(wanted.start, wanted.end, APPEND_BYTES).await;
     // Damage in a later entry must not hide the first one.
     let read = match read {
@@ -145,7 +146,7 @@ pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Resp
         }
         read => read,
     };
-    let mut entries = read.map_err(|error| error.to_string())?;
+    let mut entries = read?;
     if entries.first().is_some_and(|first| first.index != wanted.start) {
         entries.clear();
     }
@@ -165,13 +166,13 @@ pub(crate) struct ClosedLog {
 
 impl ClosedLog {
     /// Answers [`Request::Entries`]. Fails without entries, because it is unknown yet whether the log lacks them.
-    pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, String> {
+    pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, Refusal> {
         let Self { dir, disk } = self.clone();
         let read =
             runtime::blocking(move || wiber_storage::read_closed(&dir, stamp, &*disk, wanted, APPEND_BYTES));
-        let entries = read.await.flatten().map_err(|error| error.to_string())?;
+        let entries = read.await.flatten()?;
         if entries.is_empty() {
-            return Err("this node is still starting".to_owned());
+            return Err(Refusal::Starting);
         }
         Ok(Response::Entries(EntriesReply {
             leads: false,

@@ -28,13 +28,13 @@ impl Replica {
     /// Returns the topic's next offset if there is no such record yet.
     ///
     /// The result is approximate, because the records are not strictly sorted by cluster time.
-    pub async fn first_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
+    pub(crate) async fn first_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
         self.first_where(topic, 0, |record| record.record.corrected_us >= corrected_us)
             .await
     }
 
     /// Like [`Self::first_since`], but skips deleted records.
-    pub async fn first_stored_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
+    pub(crate) async fn first_stored_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
         let first = self.first_since(topic, corrected_us).await?;
         let state = self.state();
         let stored = state.topics.get(topic).and_then(|topic| topic.next_stored(first));

@@ -10,6 +10,7 @@ use wiber_protocol::status::{ClockFault, Fault, InjectedFault, NodeStatus, Role}
 use crate::{
     clock::FaultError,
     observe::{counters::Counters, trace::Trace},
+    report::backup::BackupError,
 };
 
 /// The state of a node.
@@ -44,8 +45,8 @@ pub trait StatusSource: Send + Sync + 'static {
         Err(FaultError::NotAllowed)
     }
     /// Begins a backup. Returns an error if the node cannot make one now.
-    fn backup(&self) -> Pin<Box<dyn Future<Output = Result<BackupParts, String>> + Send + '_>> {
-        Box::pin(async { Err("this node makes no backups".to_owned()) })
+    fn backup(&self) -> Pin<Box<dyn Future<Output = Result<BackupParts, BackupError>> + Send + '_>> {
+        Box::pin(async { Err(BackupError::NoCluster) })
     }
 }
 

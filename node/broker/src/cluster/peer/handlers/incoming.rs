@@ -3,6 +3,8 @@
 use bytes::BytesMut;
 use wiber_protocol::{ids::RaftId, rpc::SnapshotChunk};
 
+use crate::cluster::refusal::Refusal;
+
 /// Maximum size of a snapshot that a node accepts. With the default limits and the longest keys, a snapshot has less than
 /// 10 GiB. Memory is taken only for chunks that have arrived.
 const MAX_SNAPSHOT_BYTES: u64 = 64 << 30;
@@ -20,26 +22,22 @@ struct PartialSnapshot {
 impl Incoming {
     /// Adds the next chunk. Returns the whole snapshot after the last chunk. After an error, the leader must start
     /// again with the first chunk.
-    pub(super) fn take(
-        &mut self,
-        from: RaftId,
-        chunk: &SnapshotChunk,
-    ) -> Result<Option<BytesMut>, &'static str> {
+    pub(super) fn take(&mut self, from: RaftId, chunk: &SnapshotChunk) -> Result<Option<BytesMut>, Refusal> {
         let term = chunk.vote.term;
         let mut received = match self.0.take() {
             _ if chunk.offset == 0 => BytesMut::new(),
             Some(partial) if (partial.from, partial.term) == (from, term) => partial.received,
             other => {
                 self.0 = other;
-                return Err("the first chunk of the snapshot is missing");
+                return Err(Refusal::NoFirstChunk);
             }
         };
         let end = chunk.offset + chunk.data.len() as u64;
         if chunk.offset != received.len() as u64 || end > chunk.total_bytes {
-            return Err("a chunk of the snapshot is missing");
+            return Err(Refusal::MissingChunk);
         }
         if chunk.total_bytes > MAX_SNAPSHOT_BYTES {
-            return Err("the snapshot is too large");
+            return Err(Refusal::LargeSnapshot);
         }
         received.extend_from_slice(&chunk.data);
         if end == chunk.total_bytes {
