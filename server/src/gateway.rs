@@ -17,7 +17,6 @@ use crate::{
     connection_limits::{self, max_connections},
     faults::{Faults, Player},
     http::{self, leptos_options},
-    lifetime::LifetimeOptions,
     messages::Messages,
     node_events::spawn_readers,
     node_login::{self, NodeLoginError},
@@ -72,6 +71,16 @@ pub(crate) struct GatewayOptions {
     ping_interval: u64,
     #[command(flatten)]
     pub(crate) lifetime: LifetimeOptions,
+}
+
+#[derive(Clone, Copy, Debug, clap::Args)]
+pub(crate) struct LifetimeOptions {
+    /// Start the nodes of this machine at once
+    #[arg(long, env = "WIBER_START_NODES", value_parser = clap::builder::FalseyValueParser::new())]
+    pub start_nodes: bool,
+    /// Shut down when stdin is closed; for `wiber up`
+    #[arg(long, hide = true)]
+    pub until_stdin_closes: bool,
 }
 
 /// An error that prevents the gateway from starting. Its text is one line.

@@ -14,17 +14,10 @@ use tokio_util::sync::CancellationToken;
 use wiber_net::{hangup::Hangup, signals};
 use wiber_protocol::{address::host_and_port, config::NodeSpec};
 
-use crate::{gateway::Gateway, supervisor::NodesStarted};
-
-#[derive(Clone, Copy, Debug, clap::Args)]
-pub(crate) struct LifetimeOptions {
-    /// Start the nodes of this machine at once
-    #[arg(long, env = "WIBER_START_NODES", value_parser = clap::builder::FalseyValueParser::new())]
-    start_nodes: bool,
-    /// Shut down when stdin is closed; for `wiber up`
-    #[arg(long, hide = true)]
-    until_stdin_closes: bool,
-}
+use crate::{
+    gateway::{Gateway, LifetimeOptions},
+    supervisor::NodesStarted,
+};
 
 /// The signals that shut the gateway down. While this value exists, they do not end the process.
 pub(crate) struct Lifetime {

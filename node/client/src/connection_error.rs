@@ -2,12 +2,7 @@
 
 use std::{io, time::Duration};
 
-use wiber_protocol::{
-    denial,
-    line::{LineError, RecordLineError},
-};
-
-use crate::reasons::Reason;
+use wiber_protocol::line::{LineError, RecordLineError};
 
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ConnectionError {
@@ -48,23 +43,4 @@ pub(crate) enum ConnectionError {
     NodeUnused,
     #[error("the client was dropped")]
     ClientDropped,
-}
-
-impl ConnectionError {
-    /// Converts a node's error answer.
-    pub(crate) fn of_answer(line: &str) -> Self {
-        match Reason::said(line).to_string() {
-            text if denial::is_of_connection(&text) => Self::Denied(text),
-            text => Self::Refused(text),
-        }
-    }
-
-    /// Returns why a command was not sent.
-    pub(crate) fn unsent(&self) -> Reason {
-        match self {
-            Self::Denied(text) | Self::Refused(text) => Reason::Said(text.clone()),
-            Self::Connect(..) | Self::ClusterReplaced => Reason::Unreached(self.to_string()),
-            _ => Reason::Silent(self.to_string()),
-        }
-    }
 }

@@ -38,6 +38,25 @@ impl Reason {
     }
 }
 
+impl ConnectionError {
+    /// Converts a node's error answer.
+    pub(crate) fn of_answer(line: &str) -> Self {
+        match Reason::said(line).to_string() {
+            text if denial::is_of_connection(&text) => Self::Denied(text),
+            text => Self::Refused(text),
+        }
+    }
+
+    /// Returns why a command was not sent.
+    pub(crate) fn unsent(&self) -> Reason {
+        match self {
+            Self::Denied(text) | Self::Refused(text) => Reason::Said(text.clone()),
+            Self::Connect(..) | Self::ClusterReplaced => Reason::Unreached(self.to_string()),
+            _ => Reason::Silent(self.to_string()),
+        }
+    }
+}
+
 impl From<Failure> for Reason {
     fn from(failure: Failure) -> Self {
         match failure {

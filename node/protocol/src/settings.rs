@@ -26,6 +26,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 mod topic;
+mod values;
 
 use bytes::{BufMut, BytesMut};
 pub use serde_json::Value;
@@ -34,11 +35,9 @@ pub use self::{
     group::{GroupChanges, GroupConfig, GroupPolicy},
     kind::{ALL_KEYS, Kind, Unit},
     topic::{TopicChanges, TopicPolicy},
+    values::*,
 };
-use crate::{
-    codec::{DecodeError, Reader, put_varint},
-    line::LineError,
-};
+use crate::codec::{DecodeError, Reader, put_varint};
 
 /// The first log format in which the settings of groups and NATS consumers have tags. Those of topics always had them.
 pub const TAGGED_FORMAT: u32 = 4;
@@ -81,11 +80,6 @@ impl Field {
         label: "",
         placeholder: "",
     };
-
-    /// Returns the setting's own refusal, if it has one.
-    pub fn refusal(&self) -> Option<LineError> {
-        (!self.error.is_empty()).then_some(LineError::Usage(self.error))
-    }
 }
 
 /// Some settings with their values as JSON, for code that treats all settings alike.
@@ -95,13 +89,6 @@ impl Field {
 pub struct Values(pub Vec<(&'static Field, Value)>);
 
 impl Values {
-    /// Checks the type and the range of each value.
-    pub fn check(&self) -> Result<(), LineError> {
-        const BAD_VALUE: LineError = LineError::Usage("the value of a setting is out of its range");
-        let wrong = self.0.iter().find(|(field, value)| !field.kind.accepts(value));
-        wrong.map_or(Ok(()), |(field, _)| Err(field.refusal().unwrap_or(BAD_VALUE)))
-    }
-
     /// Returns the log format that added the newest of these settings, see [`Field::since`].
     pub fn log_format(&self) -> u32 {
         self.0.iter().map(|(field, _)| field.since).max().unwrap_or(0)

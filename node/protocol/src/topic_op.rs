@@ -12,31 +12,17 @@
 mod compat;
 
 use bytes::{BufMut, BytesMut};
-use serde::{Deserialize, Serialize};
 
 pub use self::compat::{Setting, TopicOp, TopicSettings};
+pub use crate::settings::{Discard, MAX_DESCRIPTION_BYTES};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text},
     settings::{TopicPolicy, Values},
 };
 
-/// Maximum length of a topic's description, in bytes.
-pub const MAX_DESCRIPTION_BYTES: usize = 1_024;
 /// A topic whose name begins like this is a conversation. Its first message gives it settings, so that the cluster's
 /// `retention` does not apply.
 pub const CONVERSATION_PREFIX: &str = "dm:";
-
-/// What a topic does with a new record when it has reached `max_bytes` or `max_records`.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "lowercase")]
-pub enum Discard {
-    /// Deletes the oldest records.
-    #[default]
-    Old,
-    /// Refuses the new record.
-    New,
-}
 
 /// A change to a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,22 +1,14 @@
 //! The documents of job queues (`docs/work.md`): the settings of a group, and the answers to workers.
 
-use std::{
-    fmt,
-    ops::{Range, RangeInclusive},
-    str::FromStr,
-};
+use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use crate::line::LineError;
-pub use crate::settings::{GroupChanges, GroupConfig};
+pub use crate::settings::{
+    ACK_TIMEOUT_MS, GroupChanges, GroupConfig, MAX_BACKOFF_STEPS, MAX_DELAY_MS, MAX_DELIVERIES, OnExhausted,
+    Order,
+};
 
-/// The allowed acknowledgement timeouts in milliseconds.
-pub const ACK_TIMEOUT_MS: RangeInclusive<u64> = 100..=86_400_000;
-pub const MAX_DELIVERIES: RangeInclusive<u64> = 1..=1_000_000;
-/// The longest delay of a nack and of a backoff: 30 days.
-pub const MAX_DELAY_MS: u64 = 30 * 86_400_000;
-pub const MAX_BACKOFF_STEPS: usize = 32;
 /// A worker's error is cut to this many bytes.
 pub const MAX_ERROR_BYTES: usize = 1_024;
 /// Maximum number of records of one pull.
@@ -27,62 +19,6 @@ pub const MAX_PULL_WAIT_MS: u64 = 300_000;
 pub const MAX_NAMED_LETTERS: usize = 10_000;
 /// Maximum length of a receipt's text.
 pub const MAX_RECEIPT_BYTES: usize = 256;
-
-/// The order in which a group delivers its records.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(
-    feature = "schema",
-    derive(schemars::JsonSchema),
-    schemars(rename = "GroupOrder")
-)]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum Order {
-    /// Any records may be pending together.
-    #[default]
-    None,
-    /// At most one record of a key is pending, and the records of a key are delivered in their order.
-    Key,
-}
-
-/// What happens to a key whose record has become a dead letter.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-#[serde(rename_all = "snake_case")]
-#[non_exhaustive]
-pub enum OnExhausted {
-    /// The key's next record is delivered.
-    #[default]
-    DeadLetter,
-    /// The key is parked until the dead letter is redriven or dropped.
-    Hold,
-}
-
-/// Gives an enum the words that it has in JSON.
-macro_rules! words {
-    ($type:ty, $refusal:literal) => {
-        impl $type {
-            pub(crate) const REFUSAL: &str = $refusal;
-        }
-
-        impl fmt::Display for $type {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-                f.write_str(serde_json::json!(self).as_str().ok_or(fmt::Error)?)
-            }
-        }
-
-        impl FromStr for $type {
-            type Err = LineError;
-
-            fn from_str(word: &str) -> Result<Self, LineError> {
-                serde_json::from_value(word.into()).map_err(|_| LineError::Usage($refusal))
-            }
-        }
-    };
-}
-
-words!(Order, "the order is key or none");
-words!(OnExhausted, "on_exhausted is dead_letter or hold");
 
 /// The dead letters that a redrive or a drop concerns.
 #[derive(Clone, Debug, PartialEq, Eq)]

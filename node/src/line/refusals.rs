@@ -45,10 +45,10 @@ pub(super) fn read(error: &ReadError, topic: &str, write: impl FnOnce(Reply<'_>)
     match *error {
         ReadError::Access(ref error) => write(access_reply(error, &text)),
         ReadError::Fetch(FetchError::OutOfRange { start, end }) => {
-            write(Reply::OffsetOutOfRange { start, end })
+            write(Reply::OffsetOutOfRange { start, end });
         }
         ReadError::Fetch(FetchError::Incomplete) | ReadError::Behind(_) => {
-            write(Reply::Unavailable { reason: &text })
+            write(Reply::Unavailable { reason: &text });
         }
         ReadError::Fetch(FetchError::Io(_)) => {
             tracing::error!(target: "storage", "cannot read {topic}: {text}");
@@ -113,15 +113,15 @@ pub(super) fn group_change(
             Reply::TooManyGroups { max }.write(out);
         }
         PublishOutcome::NeedsFormat(format) => {
-            WorkRefusal::NeedsUpgrade.write(session.format_refusal(format), out)
+            WorkRefusal::NeedsUpgrade.write(session.format_refusal(format), out);
         }
         PublishOutcome::Work(WorkOutcome::Expired(expiry)) => WorkRefusal::ReceiptExpired.write(expiry, out),
         PublishOutcome::Work(WorkOutcome::HoldNeedsOrder) => {
-            WorkRefusal::BadSettings.write(HOLD_NEEDS_ORDER, out)
+            WorkRefusal::BadSettings.write(HOLD_NEEDS_ORDER, out);
         }
         PublishOutcome::Work(WorkOutcome::TooManyMembers) => Reply::Unavailable { reason: FULL }.write(out),
         PublishOutcome::Work(WorkOutcome::TooManyMarks) => {
-            WorkRefusal::TooManyMarks.write(TOO_MANY_MARKS, out)
+            WorkRefusal::TooManyMarks.write(TOO_MANY_MARKS, out);
         }
         // A change of a group has no other refusals.
         _ => Reply::TimeoutWaitingCommit.write(out),

@@ -118,7 +118,7 @@ impl Subscription {
         let end = loop {
             match feed.next(&self.deliveries.account).await {
                 Ok(MemberNews::Jobs(lines, on_send)) => {
-                    self.send(Some(lines.into()), false, Some(on_send)).await?
+                    self.send(Some(lines.into()), false, Some(on_send)).await?;
                 }
                 Ok(MemberNews::Skipped(first, last)) => {
                     self.tell(

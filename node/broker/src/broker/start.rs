@@ -76,33 +76,7 @@ pub struct Start {
 
 impl Broker {
     pub fn new(start: Start) -> Self {
-        let clock = start.clock.clone();
-        let identity = SharedIdentity::new(
-            start.identity.clone(),
-            start.identity_path,
-            start.machine.atomic_files(),
-        );
-        let trace = Trace::new(
-            start.own.name.clone(),
-            clock.clock().wall_us(),
-            clock.clone(),
-            start.lamport.clone(),
-            start.run_seed,
-        );
-        let local = Arc::new(Local {
-            member: start.own.clone(),
-            run: start.run_seed,
-            rejected: watch::Sender::new(None),
-            identity,
-            max_format: MaxFormat::own(start.pinned_log_format),
-            peer_formats: PeerFormats::default(),
-            clock: clock.clock().clone(),
-            cluster_clock: clock.clone(),
-            lamport: start.lamport.clone(),
-            trace,
-            counters: Arc::default(),
-            timings: start.timings,
-        });
+        let (clock, local) = (start.clock.clone(), local(&start));
         let configured: Vec<Member> = start.config.nodes.iter().map(member).collect();
         let stop_links = CancellationToken::new();
         let links = Arc::new(Links::new(
@@ -181,6 +155,36 @@ impl Broker {
             stop_links,
         }
     }
+}
+
+fn local(start: &Start) -> Arc<Local> {
+    let clock = &start.clock;
+    let identity = SharedIdentity::new(
+        start.identity.clone(),
+        start.identity_path.clone(),
+        start.machine.atomic_files(),
+    );
+    let trace = Trace::new(
+        start.own.name.clone(),
+        clock.clock().wall_us(),
+        clock.clone(),
+        start.lamport.clone(),
+        start.run_seed,
+    );
+    Arc::new(Local {
+        member: start.own.clone(),
+        run: start.run_seed,
+        rejected: watch::Sender::new(None),
+        identity,
+        max_format: MaxFormat::own(start.pinned_log_format),
+        peer_formats: PeerFormats::default(),
+        clock: clock.clock().clone(),
+        cluster_clock: clock.clone(),
+        lamport: start.lamport.clone(),
+        trace,
+        counters: Arc::default(),
+        timings: start.timings,
+    })
 }
 
 /// Returns the names of the Raft ids that the node's identity contains.

@@ -2,14 +2,14 @@
 
 mod newest;
 
-use std::{collections::VecDeque, sync::Arc};
+use std::sync::Arc;
 
 use wiber_protocol::line::{Consistency, ReadCommand, ReadSelect, ReadStart};
 use wiber_state::{Filter, Query, Selection, Start};
 
 use super::{AccessError, Session};
 use crate::{
-    budget::output::{Account, Charge},
+    budget::output::Account,
     platform::pauses::share_thread,
     read::{
         fetch::{FetchError, PAGE_BYTES},
@@ -76,7 +76,7 @@ pub struct Reading<'a> {
     /// `None` before the first record.
     shown: Option<ReadEnd>,
     /// The remaining pages of a read that went backwards from the end of the topic.
-    newest: Option<(VecDeque<(Vec<u8>, Charge)>, ReadEnd)>,
+    newest: Option<(newest::Pages, ReadEnd)>,
 }
 
 impl Session {

@@ -1,10 +1,6 @@
 //! The table of a group's settings. A NATS consumer has the same settings.
 
-use super::{Field, Kind, Unit, Values, table::settings};
-use crate::{
-    line::LineError,
-    work::{ACK_TIMEOUT_MS, MAX_DELIVERIES, OnExhausted, Order},
-};
+use super::{ACK_TIMEOUT_MS, Field, Kind, MAX_DELIVERIES, OnExhausted, Order, Unit, Values, table::settings};
 
 settings! {
     {
@@ -29,12 +25,12 @@ settings! {
         order: Order = Order::None => {
             tag: 3, option: "order", kind: Kind::Choice(&["key", "none"]),
             help: "With `key`, the records of a key are delivered one after the other",
-            error: Order::REFUSAL,
+            error: "the order is key or none",
         },
         on_exhausted: OnExhausted = OnExhausted::DeadLetter => {
             tag: 4, option: "on-exhausted", kind: Kind::Choice(&["dead_letter", "hold"]),
             help: "With `hold`, a dead letter parks its key until it is redriven or dropped",
-            error: OnExhausted::REFUSAL,
+            error: "on_exhausted is dead_letter or hold",
         },
         /// Only the records whose keys match this pattern are delivered. `>` stands for all records, and is shown as `null`.
         keys: Option<String> as String = None => {
@@ -63,11 +59,6 @@ settings! {
 }
 
 impl GroupChanges {
-    /// Checks the range of each setting.
-    pub fn check(&self) -> Result<(), LineError> {
-        self.values().check()
-    }
-
     /// Returns whether the change can make a group skip, repeat or reorder records. Any member may set the timeouts.
     pub fn needs_manage(&self) -> bool {
         self.values().0.iter().any(|(field, _)| field.needs_manage)

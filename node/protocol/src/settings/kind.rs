@@ -5,15 +5,16 @@ use std::ops::RangeInclusive;
 use bytes::{BufMut, BytesMut};
 use serde_json::Value;
 
+use super::{MAX_BACKOFF_STEPS, MAX_DELAY_MS};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
     pattern::Pattern,
-    record::MAX_KEY_BYTES,
-    work::{MAX_BACKOFF_STEPS, MAX_DELAY_MS},
 };
 
 /// The pattern that stands for all records, also those without a key.
 pub const ALL_KEYS: &str = ">";
+/// Maximum length of a pattern of keys. It is that of a key.
+const MAX_PATTERN_BYTES: usize = 256;
 
 /// What a number counts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -43,7 +44,7 @@ pub enum Kind {
 }
 
 impl Kind {
-    pub(super) fn accepts(&self, value: &Value) -> bool {
+    pub(crate) fn accepts(&self, value: &Value) -> bool {
         let is_in =
             |value: &Value, range: &RangeInclusive<u64>| value.as_u64().is_some_and(|n| range.contains(&n));
         match (self, value) {
@@ -56,7 +57,7 @@ impl Kind {
             (Self::Choice(words), Value::String(word)) => words.contains(&word.as_str()),
             (Self::Text(most), Value::String(text)) => text.len() <= *most,
             (Self::Keys, Value::String(keys)) => {
-                (1..=MAX_KEY_BYTES).contains(&keys.len()) && Pattern::new(keys).is_ok()
+                (1..=MAX_PATTERN_BYTES).contains(&keys.len()) && Pattern::new(keys).is_ok()
             }
             _ => false,
         }
@@ -104,7 +105,9 @@ impl Kind {
             ),
             (_, Value::Array(list)) => {
                 put_varint(out, list.len() as u64);
-                list.iter().for_each(|item| self.put(item, out));
+                for item in list {
+                    self.put(item, out);
+                }
             }
             (_, Value::Bool(is_on)) => out.put_u8((*is_on).into()),
             (_, Value::String(text)) => put_bytes(out, text.as_bytes()),

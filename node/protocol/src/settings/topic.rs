@@ -1,7 +1,6 @@
 //! The table of a topic's settings.
 
-use super::{Field, Kind, Unit, Values, table::settings};
-use crate::topic_op::{Discard, MAX_DESCRIPTION_BYTES};
+use super::{Discard, Field, Kind, MAX_DESCRIPTION_BYTES, Unit, Values, table::settings};
 
 const ZERO_BOUND: &str = "a bound of a topic is at least 1; use none for no bound";
 

@@ -51,14 +51,12 @@ impl Responder<'_> {
             }
             WorkRequest::SeekSince(us) => {
                 let moved = session.seek_group(&key, us).await;
-                moved.map(|next_offset| {
-                    Reply::GroupMoved {
-                        topic,
-                        group,
-                        next_offset,
-                    }
-                    .write(&mut self.out)
-                })
+                let reply = moved.map(|next_offset| Reply::GroupMoved {
+                    topic,
+                    group,
+                    next_offset,
+                });
+                reply.map(|reply| reply.write(&mut self.out))
             }
             WorkRequest::Settle {
                 redrives,

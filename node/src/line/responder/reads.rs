@@ -44,10 +44,10 @@ impl Responder<'_> {
             .write(out),
             // Like a line that cannot be parsed, a forbidden topic is refused in plain text.
             Err(ReadError::Access(AccessError::Forbidden(error @ Forbidden::Topic { .. }))) => {
-                refusals::access(error, out)
+                refusals::access(error, out);
             }
             Err(error) if read.json => {
-                refusals::read(&error, read.topic, |reply| ReadJson::error(&reply).write(out))
+                refusals::read(&error, read.topic, |reply| ReadJson::error(&reply).write(out));
             }
             Err(error) => self.refuse_read(&error, read.topic),
         }

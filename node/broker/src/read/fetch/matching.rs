@@ -16,7 +16,7 @@ const SCAN_RECORDS: usize = 512;
 /// A reader's position in the log. The reader continues at the address `next_index`, and skips records with Lamport
 /// times up to `lamport`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct LogPlace {
+pub struct LogPlace {
     pub next_index: u64,
     pub lamport: u64,
     /// The last step of retention that is known to have deleted nothing that the reader needs.

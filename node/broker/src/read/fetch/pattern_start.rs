@@ -82,11 +82,7 @@ impl Replica {
     ///
     /// # Errors
     /// Returns [`FetchError::OutOfRange`] with Lamport times if retention may have deleted some of these records.
-    pub(crate) async fn place_since(
-        &self,
-        pattern: &Pattern,
-        corrected_us: i64,
-    ) -> Result<LogPlace, FetchError> {
+    pub async fn place_since(&self, pattern: &Pattern, corrected_us: i64) -> Result<LogPlace, FetchError> {
         let is_older = |record: &Committed| record.record.corrected_us < corrected_us;
         let older = loop {
             let first_index = self.complete_state().await?.index.first_index();

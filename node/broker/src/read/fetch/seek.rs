@@ -28,7 +28,7 @@ impl Replica {
     /// Returns the topic's next offset if there is no such record yet.
     ///
     /// The result is approximate, because the records are not strictly sorted by cluster time.
-    pub(crate) async fn first_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
+    pub async fn first_since(&self, topic: &str, corrected_us: i64) -> Result<u64, FetchError> {
         self.first_where(topic, 0, |record| record.record.corrected_us >= corrected_us)
             .await
     }

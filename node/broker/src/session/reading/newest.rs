@@ -17,6 +17,9 @@ use crate::{
 /// Maximum number of records that a read fetches at once when it goes backwards from the end of a topic.
 const BACK_STEP: u64 = 1_024;
 
+/// Lines that wait to be sent, and count towards the output budget meanwhile.
+pub(super) type Pages = VecDeque<(Vec<u8>, Charge)>;
+
 /// Returns the start of the last `count` records of a topic. A long way back takes several locks of the state.
 pub(super) async fn start_of_last(replica: &Replica, topic: &str, mut count: u64) -> Start {
     let mut before = u64::MAX;
@@ -40,7 +43,7 @@ pub(super) async fn pages(
     query: Query<'_>,
     max_bytes: usize,
     write: WriteRecord,
-) -> Result<(VecDeque<(Vec<u8>, Charge)>, ReadEnd), FetchError> {
+) -> Result<(Pages, ReadEnd), FetchError> {
     // Most answers are short. A long one reserves all its memory at once, because reads that wait for more while they
     // hold some would block each other.
     let mut kept_bytes = 0;

@@ -1,6 +1,6 @@
 //! The settings of groups and topics as options of a command line.
 
-use std::sync::LazyLock;
+use std::{fmt, str::FromStr, sync::LazyLock};
 
 use super::{
     LineError,
@@ -8,7 +8,9 @@ use super::{
     words::{decoded, number, push_option},
 };
 use crate::{
-    settings::{Field, GroupPolicy, Kind, TopicPolicy, Unit, Value, Values},
+    settings::{
+        Field, GroupChanges, GroupPolicy, Kind, OnExhausted, Order, TopicPolicy, Unit, Value, Values,
+    },
     topic_op::Setting,
 };
 
@@ -77,3 +79,48 @@ pub(super) fn push_values(out: &mut Vec<u8>, values: &Values) {
         }
     }
 }
+
+impl Field {
+    /// Returns the setting's own refusal, if it has one.
+    pub fn refusal(&self) -> Option<LineError> {
+        (!self.error.is_empty()).then_some(LineError::Usage(self.error))
+    }
+}
+
+impl Values {
+    /// Checks the type and the range of each value.
+    pub fn check(&self) -> Result<(), LineError> {
+        const BAD_VALUE: LineError = LineError::Usage("the value of a setting is out of its range");
+        let wrong = self.0.iter().find(|(field, value)| !field.kind.accepts(value));
+        wrong.map_or(Ok(()), |(field, _)| Err(field.refusal().unwrap_or(BAD_VALUE)))
+    }
+}
+
+impl GroupChanges {
+    /// Checks the range of each setting.
+    pub fn check(&self) -> Result<(), LineError> {
+        self.values().check()
+    }
+}
+
+/// Gives an enum the words that it has in JSON.
+macro_rules! words {
+    ($type:ty, $refusal:literal) => {
+        impl fmt::Display for $type {
+            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+                f.write_str(serde_json::json!(self).as_str().ok_or(fmt::Error)?)
+            }
+        }
+
+        impl FromStr for $type {
+            type Err = LineError;
+
+            fn from_str(word: &str) -> Result<Self, LineError> {
+                serde_json::from_value(word.into()).map_err(|_| LineError::Usage($refusal))
+            }
+        }
+    };
+}
+
+words!(Order, "the order is key or none");
+words!(OnExhausted, "on_exhausted is dead_letter or hold");

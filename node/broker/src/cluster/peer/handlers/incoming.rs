@@ -80,16 +80,16 @@ mod tests {
     #[test]
     fn chunks_are_joined() {
         let mut incoming = Incoming::default();
-        assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)), Ok(None));
-        assert_eq!(incoming.take(FROM, &chunk(1, 2, "cd", 5)), Ok(None));
+        assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
+        assert_eq!(incoming.take(FROM, &chunk(1, 2, "cd", 5)).unwrap(), None);
         assert_eq!(
-            incoming.take(FROM, &chunk(1, 4, "e", 5)),
-            Ok(Some("abcde".into()))
+            incoming.take(FROM, &chunk(1, 4, "e", 5)).unwrap(),
+            Some("abcde".into())
         );
         assert!(incoming.0.is_none());
         assert_eq!(
-            incoming.take(FROM, &chunk(1, 0, "whole", 5)),
-            Ok(Some("whole".into()))
+            incoming.take(FROM, &chunk(1, 0, "whole", 5)).unwrap(),
+            Some("whole".into())
         );
     }
 
@@ -97,20 +97,20 @@ mod tests {
     #[test]
     fn an_incomplete_snapshot_is_dropped_when_its_leader_is_replaced() {
         let mut incoming = Incoming::default();
-        assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)), Ok(None));
+        assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
         incoming.forget_before(1);
         assert!(incoming.0.is_some());
         incoming.forget_before(2);
         assert!(incoming.0.is_none());
         assert!(incoming.take(FROM, &chunk(1, 2, "cde", 5)).is_err());
 
-        assert_eq!(incoming.take(FROM, &chunk(2, 0, "ab", 5)), Ok(None));
-        assert_eq!(incoming.take(FROM, &chunk(3, 0, "xyz", 5)), Ok(None));
+        assert_eq!(incoming.take(FROM, &chunk(2, 0, "ab", 5)).unwrap(), None);
+        assert_eq!(incoming.take(FROM, &chunk(3, 0, "xyz", 5)).unwrap(), None);
         assert!(incoming.take(FROM, &chunk(2, 2, "cde", 5)).is_err());
         assert!(incoming.take(RaftId(2), &chunk(3, 3, "uv", 5)).is_err());
         assert_eq!(
-            incoming.take(FROM, &chunk(3, 3, "uv", 5)),
-            Ok(Some("xyzuv".into()))
+            incoming.take(FROM, &chunk(3, 3, "uv", 5)).unwrap(),
+            Some("xyzuv".into())
         );
     }
 
@@ -122,7 +122,7 @@ mod tests {
             chunk(1, 2, "cd", MAX_SNAPSHOT_BYTES + 1),
         ] {
             let mut incoming = Incoming::default();
-            assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)), Ok(None));
+            assert_eq!(incoming.take(FROM, &chunk(1, 0, "ab", 5)).unwrap(), None);
             assert!(incoming.take(FROM, &wrong).is_err());
             assert!(incoming.0.is_none());
         }
