@@ -142,6 +142,14 @@ impl Consumers {
                 letters,
             } => self.with_dead_topic(key, env, |consumer, dead, context| {
                 let dead = dead.filter(|dead| dead.created_index == *scope);
+                // The topic may have begun at offset 1 again since the node checked the letters.
+                let is_checked = *redrives && env.now.format.at_least(4);
+                let end = if is_checked {
+                    context.source.topic.high_watermark
+                } else {
+                    u64::MAX
+                };
+                let letters = letters.iter().filter(|letter| letter.offset <= end);
                 consumer.settle(letters, *redrives, dead, context)
             }),
         };

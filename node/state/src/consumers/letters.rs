@@ -215,9 +215,9 @@ impl Consumer {
     }
 
     /// Marks the dead letters that have no mark yet, and with `redrives` makes their records pending.
-    pub(super) fn settle(
+    pub(super) fn settle<'a>(
         &mut self,
-        letters: &[Letter],
+        letters: impl Iterator<Item = &'a Letter>,
         redrives: bool,
         dead: Option<&Topic>,
         context: &Context<'_>,

@@ -29,6 +29,16 @@ fn a_redriven_record_waits_for_its_key_and_outlives_its_original() {
 }
 
 #[test]
+fn from_log_format_4_on_an_offset_that_the_topic_has_not_had_is_not_redriven() {
+    let mut case = Case::new("a", by_key);
+    case.change(&Change::Upkeep(Upkeep::Format(4, ClusterLimits::default())));
+    case.join(1, 8);
+    case.answer(1, REJECT);
+    case.write_dead_letters();
+    assert_eq!((case.settle(true, 1, 2), case.held(1)), (count(0), vec![]));
+}
+
+#[test]
 fn a_parked_key_waits_for_a_redrive_or_a_drop() {
     let hold = |changes: &mut GroupChanges| changes.on_exhausted = Some(OnExhausted::Hold);
     let mut case = Case::new("abab", |_| {});
