@@ -61,6 +61,9 @@ use wiber_protocol::status::NodeStatus;
 use self::{events::Events, login::Monitor};
 use crate::security::Gate;
 
+/// The status and the reason with which a request is refused.
+pub(crate) type Refusal = (StatusCode, String);
+
 #[derive(Clone)]
 struct Admin {
     /// A session without rights, for the probes.

@@ -47,38 +47,18 @@ use crate::{
     },
     observe::{counters::Counters, trace::Trace},
     platform::machine::Machine,
-    read::ReadIndexError,
+    refusal::Unavailable,
     replica::{Replica, ReplicaCell},
     report::status::{StatusBoard, StatusSource},
     rpc::{link::Local, links::Links, names::Names},
     write::Stamper,
 };
 
-pub use self::{
-    groups::{GroupRefusal, Joining},
-    life::NotOpened,
-    peers::Peer,
-    start::Start,
-};
 pub(crate) use self::{
-    groups::{Groups, Joined},
+    groups::Joined,
     submit::{Pending, Route, Write},
 };
-
-/// Why a node cannot answer a request now. Another node may.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Unavailable {
-    #[error("this node has not loaded its log yet, or is not in a cluster")]
-    NotLoaded,
-    /// The node takes part in nothing, for this reason.
-    #[error("{0}")]
-    OutOfService(String),
-    #[error("this node reaches no leader with a majority")]
-    NoLeader,
-    /// No majority has confirmed that this node is current.
-    #[error(transparent)]
-    Unconfirmed(#[from] ReadIndexError),
-}
+pub use self::{groups::Joining, life::NotOpened, peers::Peer, start::Start};
 
 /// The pause before the next look for a leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(5);
@@ -105,7 +85,7 @@ pub struct Broker {
     pub(crate) replica: ReplicaCell,
     formation: Arc<Mutex<Formation>>,
     refused: Arc<Mutex<Option<String>>>,
-    board: Arc<StatusBoard>,
+    pub(crate) board: Arc<StatusBoard>,
     /// The board, unless a test replaces it.
     pub(crate) source: Arc<dyn StatusSource>,
     stamper: Arc<Stamper>,
@@ -115,9 +95,10 @@ pub struct Broker {
     pub(crate) consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
     pub(crate) atomic_batches: Mutex<Batches>,
-    input: MemoryBudget,
-    output: Arc<OutputBudget>,
-    max_message_bytes: AtomicUsize,
+    /// The budget for the input of all clients.
+    pub(crate) input: MemoryBudget,
+    pub(crate) output: Arc<OutputBudget>,
+    pub(crate) max_message_bytes: AtomicUsize,
     server: Arc<Server>,
     operator: Arc<Operator>,
     stop_links: CancellationToken,
@@ -164,43 +145,15 @@ impl Broker {
         Ok(replica)
     }
 
-    /// Waits until this node goes out of service. If it already is, waits until it has been in service again before.
-    pub(crate) async fn await_end_of_service(&self) {
-        let mut service = self.loaded().await.out_of_service.subscribe();
-        // The waits cannot fail, because the sender lives as long as the replica.
-        drop(service.wait_for(|out| out.reason().is_none()).await);
-        drop(service.wait_for(|out| out.reason().is_some()).await);
-    }
-
     /// Returns the streams that this node knows. The caller must hold no lock of the state.
     pub(crate) fn routes(&self) -> Arc<Routes> {
         let replica = self.replica();
         replica.map_or_else(Arc::default, |replica| self.routes.current(&replica))
     }
 
-    /// Returns the functions for consumer groups.
-    pub(crate) fn groups(&self) -> Groups<'_> {
-        Groups(self)
-    }
-
     /// Returns the maker of this node's records.
     pub(crate) fn stamper(&self) -> &Stamper {
         &self.stamper
-    }
-
-    /// Returns the budget for the input of all clients.
-    pub(crate) fn input(&self) -> &MemoryBudget {
-        &self.input
-    }
-
-    /// Returns the budget for the output that waits for all clients.
-    pub(crate) fn output(&self) -> &Arc<OutputBudget> {
-        &self.output
-    }
-
-    /// Returns the maximum size of a message body.
-    pub(crate) fn max_message_bytes(&self) -> usize {
-        self.max_message_bytes.load(Relaxed)
     }
 
     /// Replaces the limits of `cluster.yaml`.
@@ -234,27 +187,6 @@ impl Broker {
 
     pub(crate) fn trace(&self) -> &Trace {
         &self.local.trace
-    }
-
-    /// Switches on the faults that the machine was prepared for.
-    pub(crate) fn allow_faults(&self) {
-        self.board.allow_faults();
-    }
-
-    /// Puts the address of the node's NATS port into its status.
-    pub(crate) fn show_nats(&self, address: Option<String>) {
-        *self.board.nats.lock() = address;
-        self.board.touch();
-    }
-
-    pub(crate) fn nats_address(&self) -> Option<String> {
-        self.board.nats.lock().clone()
-    }
-
-    /// Notes that the node is about to stop. It is not ready from now on.
-    pub(crate) fn begin_lame_duck(&self) {
-        self.board.is_lame_duck.store(true, Relaxed);
-        self.show_nats(None);
     }
 
     /// Returns the functions with which an operator changes the cluster.

@@ -15,7 +15,6 @@ pub(crate) mod prospect;
 pub(crate) mod pulls;
 mod receipts;
 pub(crate) mod redrive;
-pub(crate) mod refusal;
 pub(crate) mod summaries;
 pub(crate) mod watch;
 

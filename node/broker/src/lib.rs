@@ -22,6 +22,7 @@ pub mod observe;
 pub mod platform;
 mod raft;
 pub mod read;
+mod refusal;
 mod replica;
 pub mod report;
 pub mod rights;
@@ -34,11 +35,12 @@ pub mod write;
 pub use wiber_state::{Committed, Key, Kind, StateLimits};
 
 pub use self::{
-    broker::{Broker, GroupRefusal, Joining, NotOpened, Peer, Start, Unavailable, consumers},
+    broker::{Broker, Joining, NotOpened, Peer, Start, consumers},
     cluster::{
         membership::operator::{ChangeError, Operator},
         new_cluster,
     },
+    refusal::{AccessError, GroupRefusal, Unavailable},
     replica::{Replica, leader::Leader},
     report::backup::BackupError,
     session::*,

@@ -15,26 +15,26 @@ mod report;
 pub mod streams;
 mod writing;
 
-use std::sync::Arc;
+use std::sync::{Arc, atomic::Ordering::Relaxed};
 
 use parking_lot::Mutex;
 use wiber_protocol::upkeep::ClusterLimits;
 
 pub use self::{
-    access::AccessError,
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
     following::Following,
-    group::{FeedError, GroupError, MemberFeed, MemberNews, Membership, OnSend},
+    group::{FeedError, MemberFeed, MemberNews, Membership, OnSend},
     reading::{ReadEnd, ReadError, Reading},
     report::Report,
     writing::{Finish, Message, Named, Request, Submitted, WriteError, Writer},
 };
 use crate::{
-    broker::{Broker, Unavailable},
+    broker::Broker,
     budget::{input::MemoryBudget, output::OutputBudget},
     observe::{counters::Counters, trace::Trace},
     read::own_writes::OwnWrites,
+    refusal::{AccessError, Unavailable},
     rights::Rights,
 };
 
@@ -86,7 +86,10 @@ impl Session {
 
     /// Waits until this node goes out of service. If it already is, waits until it has been in service again before.
     pub async fn await_end_of_service(&self) {
-        self.broker.await_end_of_service().await;
+        let mut service = self.broker.loaded().await.out_of_service.subscribe();
+        // The waits cannot fail, because the sender lives as long as the replica.
+        drop(service.wait_for(|out| out.reason().is_none()).await);
+        drop(service.wait_for(|out| out.reason().is_some()).await);
     }
 
     /// Returns the cluster's time, in microseconds since 1970.
@@ -96,17 +99,17 @@ impl Session {
 
     /// Returns the budget for the input of all clients.
     pub fn input(&self) -> &MemoryBudget {
-        self.broker.input()
+        &self.broker.input
     }
 
     /// Returns the budget for the output that waits for all clients.
     pub fn output(&self) -> &Arc<OutputBudget> {
-        self.broker.output()
+        &self.broker.output
     }
 
     /// Returns the maximum size of a message body.
     pub fn max_message_bytes(&self) -> usize {
-        self.broker.max_message_bytes()
+        self.broker.max_message_bytes.load(Relaxed)
     }
 
     /// Returns the limits that the log has for the cluster.
@@ -140,6 +143,6 @@ impl Session {
 
     /// Returns the address of this node's NATS port, while it accepts clients.
     pub fn nats_address(&self) -> Option<String> {
-        self.broker.nats_address()
+        self.broker.board.nats.lock().clone()
     }
 }

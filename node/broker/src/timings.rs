@@ -150,6 +150,9 @@ impl Timings {
     }
 }
 
+/// A NATS message or request waits this long for a leader. That covers an election, and ends before most clients give up.
+pub const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// Timeout for a publish to be committed. After this time, the client gets the answer `ERR timeout_waiting_commit`.
 pub(crate) const COMMIT_TIMEOUT: Duration = Duration::from_secs(5);
 

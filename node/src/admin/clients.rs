@@ -16,13 +16,12 @@ use wiber_broker::{Report, Session};
 use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, NodeClients};
 
 use super::{
+    Refusal,
     login::{Monitor, Operate},
     post::large_json_body,
 };
 
 const MAX_BODY_BYTES: usize = 128 << 10;
-
-pub(crate) type Refusal = (StatusCode, String);
 
 /// What the other ports do for these routes.
 pub(crate) trait Ports: Send + Sync {
@@ -50,13 +49,14 @@ async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body) -> Result<T,
 }
 
 async fn tail(
-    _: Monitor,
+    Monitor(report): Monitor,
     ports: Shared,
-    Extension(session): Extension<Session>,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<NatsMessages>, Refusal> {
-    ports.tail(read(&headers, body).await?, &session).map(Json)
+    ports
+        .tail(read(&headers, body).await?, report.session())
+        .map(Json)
 }
 
 async fn request(

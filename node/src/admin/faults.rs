@@ -10,23 +10,17 @@ use serde::de::{DeserializeOwned, IgnoredAny};
 use wiber_broker::clock::FaultError;
 use wiber_protocol::status::{Fault, InjectedFault};
 
-use super::{login::Operate, post::json_body};
+use super::{Refusal, login::Operate, post::json_body};
 
 const CLOCK_EXAMPLE: &str = r#"send JSON such as {"skew_ms": 250, "drift_ppm": 30}"#;
 const SET_EXAMPLE: &str = r#"send JSON such as {"kind": "delay", "node": "n1", "to": "n2", "amount": 40}"#;
-
-type Refusal = (StatusCode, String);
 
 pub(super) async fn clock(
     Operate(controls): Operate,
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<InjectedFault>, Refusal> {
-    let fault = read(&headers, body, CLOCK_EXAMPLE).await?;
-    controls
-        .inject_clock(fault)
-        .map(Json)
-        .map_err(|error| refusal(&error))
+    answer(controls.inject_clock(read(&headers, body, CLOCK_EXAMPLE).await?))
 }
 
 /// Answers with the faults that are now in effect.
@@ -35,11 +29,7 @@ pub(super) async fn set(
     headers: HeaderMap,
     body: Body,
 ) -> Result<Json<Vec<Fault>>, Refusal> {
-    let fault = read(&headers, body, SET_EXAMPLE).await?;
-    controls
-        .set_fault(fault)
-        .map(Json)
-        .map_err(|error| refusal(&error))
+    answer(controls.set_fault(read(&headers, body, SET_EXAMPLE).await?))
 }
 
 pub(super) async fn heal(
@@ -48,7 +38,7 @@ pub(super) async fn heal(
     body: Body,
 ) -> Result<Json<Vec<Fault>>, Refusal> {
     read::<IgnoredAny>(&headers, body, "send {}").await?;
-    controls.heal_faults().map(Json).map_err(|error| refusal(&error))
+    answer(controls.heal_faults())
 }
 
 async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body, example: &str) -> Result<T, Refusal> {
@@ -62,12 +52,11 @@ async fn read<T: DeserializeOwned>(headers: &HeaderMap, body: Body, example: &st
     serde_json::from_slice(&bytes).map_err(|error| invalid(&error.to_string()))
 }
 
-fn refusal(error: &FaultError) -> Refusal {
-    let status = match error {
-        FaultError::NotAllowed => StatusCode::FORBIDDEN,
-        FaultError::Invalid(_) => StatusCode::UNPROCESSABLE_ENTITY,
-    };
-    (status, format!("{error}\n"))
+fn answer<T>(result: Result<T, FaultError>) -> Result<Json<T>, Refusal> {
+    result.map(Json).map_err(|error| match error {
+        FaultError::NotAllowed => (StatusCode::FORBIDDEN, format!("{error}\n")),
+        FaultError::Invalid(_) => (StatusCode::UNPROCESSABLE_ENTITY, format!("{error}\n")),
+    })
 }
 
 #[derive(serde::Deserialize)]
@@ -81,6 +70,5 @@ pub(super) async fn allow(
     body: Body,
 ) -> Result<Json<Vec<Fault>>, Refusal> {
     let Allow { key } = read(&headers, body, "use the Faults page").await?;
-    controls.allow_faults(&key).map_err(|error| refusal(&error))?;
-    Ok(Json(Vec::new()))
+    answer(controls.allow_faults(&key).map(|()| Vec::new()))
 }

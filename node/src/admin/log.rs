@@ -4,7 +4,7 @@ use axum::{Json, extract::Query, http::StatusCode};
 use serde::Deserialize;
 use wiber_protocol::log_page::LogPage;
 
-use super::login::Monitor;
+use super::{Refusal, login::Monitor};
 
 #[derive(Deserialize)]
 pub(super) struct Wanted {
@@ -14,7 +14,7 @@ pub(super) struct Wanted {
 pub(super) async fn handle(
     Monitor(report): Monitor,
     Query(wanted): Query<Wanted>,
-) -> Result<Json<LogPage>, (StatusCode, String)> {
+) -> Result<Json<LogPage>, Refusal> {
     let page = report.log_page(wanted.index.unwrap_or(u64::MAX)).await;
     page.map(Json).map_err(|error| {
         (

@@ -11,17 +11,15 @@ use axum::{
     http::{HeaderMap, StatusCode, header},
 };
 
+use super::Refusal;
+
 const MAX_BODY_BYTES: usize = 1_024;
 /// Timeout for receiving the whole request body.
 const BODY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Returns the body of a request, or the status and the reason with which to refuse the request. The reason contains
 /// `example`, which shows a valid body.
-pub(super) async fn json_body(
-    headers: &HeaderMap,
-    body: Body,
-    example: &str,
-) -> Result<Bytes, (StatusCode, String)> {
+pub(super) async fn json_body(headers: &HeaderMap, body: Body, example: &str) -> Result<Bytes, Refusal> {
     large_json_body(headers, body, example, MAX_BODY_BYTES).await
 }
 
@@ -30,7 +28,7 @@ pub(super) async fn large_json_body(
     body: Body,
     example: &str,
     max_bytes: usize,
-) -> Result<Bytes, (StatusCode, String)> {
+) -> Result<Bytes, Refusal> {
     if headers.contains_key(header::ORIGIN) {
         let reason = "requests of a web page are refused; use curl or the gateway";
         return Err((StatusCode::FORBIDDEN, reason.to_owned()));

@@ -1,17 +1,16 @@
 //! `POST /switch-format`: switches the cluster to the newest log format. Only the leader does that.
 
 use axum::{
-    Json,
     body::Body,
     http::{HeaderMap, StatusCode},
-    response::{IntoResponse as _, Response},
+    response::Response,
 };
 use serde::Deserialize;
-use serde_json::json;
+use serde_json::{Value, json};
 use wiber_broker::{Controls, SwitchError};
 use wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
 
-use super::{login::Operate, members::refuse, post::json_body};
+use super::{Refusal, login::Operate, post::json_body, upkeep::answer};
 
 const EXAMPLE: &str = r#"send JSON such as {"log_format": 3}"#;
 
@@ -22,18 +21,11 @@ struct Request {
 }
 
 pub(super) async fn post(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Response {
-    match switch(&controls, &headers, body).await {
-        Ok((before, now)) => Json(json!({ "before": before, "log_format": now })).into_response(),
-        Err((status, reason)) => refuse(status, &reason),
-    }
+    answer(switch(&controls, &headers, body)).await
 }
 
 /// Returns the format before and after the switch.
-async fn switch(
-    controls: &Controls,
-    headers: &HeaderMap,
-    body: Body,
-) -> Result<(u32, u32), (StatusCode, String)> {
+async fn switch(controls: &Controls, headers: &HeaderMap, body: Body) -> Result<Value, Refusal> {
     let Request { log_format } = serde_json::from_slice(&json_body(headers, body, EXAMPLE).await?)
         .map_err(|error| (StatusCode::BAD_REQUEST, format!("{error}: {EXAMPLE}")))?;
     if !(1..=NEWEST_LOG_FORMAT).contains(&log_format) {
@@ -41,11 +33,12 @@ async fn switch(
         return Err((StatusCode::BAD_REQUEST, reason));
     }
     let switched = controls.switch_format(log_format).await;
-    switched.map_err(|error| match error {
+    let (before, now) = switched.map_err(|error| match error {
         SwitchError::NotLeading => (StatusCode::SERVICE_UNAVAILABLE, error.to_string()),
         SwitchError::Blocked(_) => {
             let reason = format!("not every member is known to read log format {log_format}: {error}");
             (StatusCode::CONFLICT, reason)
         }
-    })
+    })?;
+    Ok(json!({ "before": before, "log_format": now }))
 }

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 use wiber_broker::{CleanError, platform::runtime};
 
 use super::{
+    Refusal,
     login::{Monitor, Operate},
     members::refuse,
     post::json_body,
@@ -22,15 +23,14 @@ use crate::reload::Reloader;
 
 const EXAMPLE: &str = "send {}";
 
-type Refusal = (StatusCode, String);
-
 pub(crate) fn routes(reloader: Arc<Reloader>) -> Router {
     Router::new()
         .route("/reload", post(reload).with_state(reloader))
         .route("/clean", get(progress).post(clean))
 }
 
-async fn answer(work: impl Future<Output = Result<Value, Refusal>>) -> Response {
+/// Answers with the document, or with the refusal as JSON.
+pub(super) async fn answer(work: impl Future<Output = Result<Value, Refusal>>) -> Response {
     match work.await {
         Ok(document) => Json(document).into_response(),
         Err((status, reason)) => refuse(status, &reason),

@@ -1,8 +1,6 @@
 //! Words the errors of the session as `ERR` lines.
 
-use wiber_broker::{
-    AccessError, GroupError, GroupRefusal, Key, ReadError, Session, WriteError, read::fetch::FetchError,
-};
+use wiber_broker::{AccessError, GroupRefusal, Key, ReadError, Session, WriteError, read::fetch::FetchError};
 use wiber_protocol::{
     line::{LineError, Reply, WorkRefusal},
     rpc::PublishOutcome,
@@ -71,11 +69,7 @@ pub(super) fn write(error: WriteError) -> Vec<u8> {
     })
 }
 
-pub(super) fn group(error: GroupError, key: &Key, session: &Session, out: &mut Vec<u8>) {
-    let refusal = match error {
-        GroupError::Access(error) => return access(error, out),
-        GroupError::Refused(refusal) => refusal,
-    };
+pub(super) fn group(refusal: GroupRefusal, key: &Key, session: &Session, out: &mut Vec<u8>) {
     let mut no_letter = |offset, cause: &str| {
         let cause = format_args!("offset {offset} of {} {cause}", key.dead_topic());
         WorkRefusal::NoDeadLetter.write(cause, out);
@@ -92,7 +86,7 @@ pub(super) fn group(error: GroupError, key: &Key, session: &Session, out: &mut V
             let (host, port) = (&leader.host, leader.port);
             Reply::Redirect { host, port }.write(out);
         }
-        GroupRefusal::Unconfirmed(error) => access(error, out),
+        GroupRefusal::Access(error) => access(error, out),
         GroupRefusal::NotLeader => Reply::NotLeader.write(out),
         GroupRefusal::NoRoom => Reply::Unavailable { reason: DISK_FULL }.write(out),
         GroupRefusal::Unknown => Reply::TimeoutWaitingCommit.write(out),

@@ -121,16 +121,13 @@ impl Subscription {
                     self.send(Some(lines.into()), false, Some(on_send)).await?;
                 }
                 Ok(MemberNews::Skipped(first, last)) => {
-                    self.tell(
-                        Reply::Skipped {
-                            topic,
-                            group,
-                            first,
-                            last,
-                        },
-                        false,
-                    )
-                    .await?;
+                    let skipped = Reply::Skipped {
+                        topic,
+                        group,
+                        first,
+                        last,
+                    };
+                    self.tell(skipped, false).await?;
                 }
                 Err(FeedError::Read(error)) => {
                     return self.close(&error, &format!("the group {group}")).await;

@@ -7,7 +7,10 @@ use wiber_broker::{Report, Session};
 use wiber_protocol::clients::{NatsMessage, NatsMessages, NatsRequest, NatsTail, NodeClients};
 
 use crate::{
-    admin::clients::{self, Ports, Refusal},
+    admin::{
+        Refusal,
+        clients::{self, Ports},
+    },
     line::Clients,
     nats,
 };

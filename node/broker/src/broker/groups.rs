@@ -20,30 +20,27 @@ use wiber_state::{Key, Kind, State};
 
 pub(crate) use self::joining::Joined;
 pub use self::joining::Joining;
-use super::{Broker, Route, Write};
-pub use crate::delivery::refusal::GroupRefusal;
+use super::{Broker, Route};
 use crate::{
     read::{own_writes::OwnWrites, start::StartError},
+    refusal::GroupRefusal,
     replica::{Replica, leader::Leader},
+    write::PublishResult,
 };
 
 /// Maximum number of posted changes in one commit, and the pause after a failed one.
 const POSTS_AT_ONCE: usize = 256;
 const POST_PAUSE: Duration = Duration::from_millis(50);
 
-/// The consumer groups of a [`Broker`].
-#[derive(Clone, Copy)]
-pub(crate) struct Groups<'a>(pub(super) &'a Broker);
-
 fn exists(state: &State, key: &Key) -> bool {
     state.consumers.get(key).is_some()
         || (key.kind == Kind::Group && state.groups.get(&key.topic, &key.name).is_some())
 }
 
-impl Groups<'_> {
+impl Broker {
     /// Returns the groups and NATS consumers of the matching topics, sorted by topic. Only the leader reports the number of
     /// members, so clients can tell that its list is the newest.
-    pub(crate) async fn lines(self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
+    pub(crate) async fn group_lines(&self, replica: &Replica, pattern: Option<&Pattern>) -> Vec<GroupLine> {
         let is_requested = |topic: &str| pattern.is_none_or(|pattern| pattern.matches(topic));
         self.adjusted_lines(
             replica,
@@ -55,7 +52,7 @@ impl Groups<'_> {
     }
 
     pub(super) async fn adjusted_lines(
-        self,
+        &self,
         replica: &Replica,
         prefix: &str,
         is_requested: impl Fn(&str) -> bool + Copy,
@@ -65,7 +62,7 @@ impl Groups<'_> {
         let adjust = |line: &mut GroupLine, key: &Key, state: &State| {
             line.members = (leads && key.kind == Kind::Group).then(|| match state.consumers.get(key) {
                 Some(group) => group.workers(state.clock_ms.max(replica.deliveries.clock_ms(state.clock_ms))),
-                None => self.0.coordinators.members(&key.topic, &key.name) as u64,
+                None => self.coordinators.members(&key.topic, &key.name) as u64,
             });
             adjust(line, key, state);
         };
@@ -86,8 +83,8 @@ impl Groups<'_> {
     }
 
     /// Creates a group at `start`, or changes its settings.
-    pub(crate) async fn set(
-        self,
+    pub(crate) async fn set_group(
+        &self,
         replica: &Replica,
         key: &Key,
         start: SubscribeStart,
@@ -103,7 +100,9 @@ impl Groups<'_> {
             return Ok(config);
         }
         let start = start_of_new(replica, key, start, own).await?;
-        let outcome = self.change(key, WorkAction::Define { start, changes }).await?;
+        let outcome = self
+            .change_group(key, WorkAction::Define { start, changes })
+            .await?;
         replica
             .await_read_index()
             .await
@@ -114,8 +113,8 @@ impl Groups<'_> {
     }
 
     /// Moves a group to the first record at or after a cluster time, and returns its offset.
-    pub(crate) async fn seek_since(
-        self,
+    pub(crate) async fn seek_group(
+        &self,
         replica: &Replica,
         key: &Key,
         corrected_us: i64,
@@ -127,50 +126,39 @@ impl Groups<'_> {
             action: GroupAction::Seek { next_offset },
         };
         let record = self
-            .0
             .stamper
-            .group_op(&self.0.stamper.moment(), key.topic.clone(), op);
-        match self.commit(vec![record], Route::Known).await?[..] {
-            [PublishOutcome::GroupChanged] => Ok(next_offset),
-            ref other => Err(other
-                .first()
-                .map_or(GroupRefusal::Unknown, |outcome| GroupRefusal::Refused(*outcome))),
+            .group_op(&self.stamper.moment(), key.topic.clone(), op);
+        match self.commit_one(record).await? {
+            PublishOutcome::GroupChanged => Ok(next_offset),
+            other => Err(GroupRefusal::Refused(other)),
         }
     }
 
     /// Commits one change. Fails unless it had an effect.
-    async fn change(self, key: &Key, action: WorkAction) -> Result<WorkOutcome, GroupRefusal> {
-        let outcomes = self
-            .commit(vec![self.0.stamper.work_op(key, action)], Route::Known)
-            .await?;
-        effect(*outcomes.first().ok_or(GroupRefusal::Unknown)?)
+    async fn change_group(&self, key: &Key, action: WorkAction) -> Result<WorkOutcome, GroupRefusal> {
+        effect(self.commit_one(self.stamper.work_op(key, action)).await?)
     }
 
-    pub(super) async fn commit(
-        self,
-        records: Vec<Record>,
-        route: Route,
-    ) -> Result<Vec<PublishOutcome>, GroupRefusal> {
-        let write = Write {
-            records,
-            ..Write::default()
-        };
-        GroupRefusal::unless_committed(self.0.submit(write, route).await.result().await.0)
+    async fn commit_one(&self, record: Record) -> Result<PublishOutcome, GroupRefusal> {
+        let outcomes = GroupRefusal::unless_committed(self.commit(vec![record], Route::Known).await)?;
+        outcomes.first().copied().ok_or(GroupRefusal::Unknown)
     }
 
     /// Commits the changes that no client waits for, such as the leave of a member. Repeating one does no harm.
-    pub(super) async fn commit_posts(self) -> Infallible {
-        let replica: Arc<Replica> = self.0.loaded().await;
+    pub(super) async fn commit_posts(&self) -> Infallible {
+        let replica: Arc<Replica> = self.loaded().await;
         loop {
             let posts = replica.local_members.next_posts(POSTS_AT_ONCE).await;
             let records = posts
                 .iter()
-                .map(|(key, action)| self.0.stamper.work_op(key, action.clone()));
+                .map(|(key, action)| self.stamper.work_op(key, action.clone()));
             let route = Route::Reachable(Instant::now() + replica.timings.election_timeout_max);
             match self.commit(records.collect(), route).await {
-                Ok(_) => replica.local_members.committed(posts.len()),
-                Err(refusal) => {
-                    if matches!(refusal, GroupRefusal::NoRoom) {
+                PublishResult::Committed(_) | PublishResult::Forwarded(_) => {
+                    replica.local_members.committed(posts.len());
+                }
+                refusal => {
+                    if refusal == PublishResult::NoRoom {
                         replica.local_members.keep_only_leaves();
                     }
                     sleep(POST_PAUSE).await;

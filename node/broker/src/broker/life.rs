@@ -57,7 +57,7 @@ impl Broker {
             reason = failed.recv() => Err(anyhow::anyhow!(reason.unwrap_or_default())),
             reason = self.local.lamport.failed() => Err(anyhow::anyhow!(reason)),
             reason = self.local.rejection() => Err(anyhow::anyhow!(reason)),
-            never = self.groups().commit_posts() => match never {},
+            never = self.commit_posts() => match never {},
             result = self.take_part(fatal, ended) => match result {
                 Ok(never) => match never {},
                 Err(error) => Err(error),

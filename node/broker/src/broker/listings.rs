@@ -36,7 +36,6 @@ impl Broker {
             )
         };
         for summary in self
-            .groups()
             .adjusted_lines(replica, "", |_| true, count_open_letters)
             .await
         {
@@ -69,7 +68,6 @@ impl Broker {
     /// Ranks and searches all topics.
     pub(crate) async fn overview(&self, replica: &Replica, query: OverviewQuery) -> Overview {
         let groups = self
-            .groups()
             .adjusted_lines(replica, "", |_| true, count_open_letters)
             .await;
         let (mut scan, mut after) = (Scan::new(query, groups), None);
@@ -91,7 +89,6 @@ impl Broker {
         group: Option<&str>,
     ) -> TopicGroups {
         let mut lines = self
-            .groups()
             .adjusted_lines(replica, topic, |name| name == topic, |_, _, _| {})
             .await;
         let group_count = lines.len() as u64;

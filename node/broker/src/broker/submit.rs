@@ -91,6 +91,15 @@ impl Broker {
         }
     }
 
+    /// Submits records that take nothing from the budget, and waits for their result.
+    pub(crate) async fn commit(&self, records: Vec<Record>, route: Route) -> PublishResult {
+        let write = Write {
+            records,
+            ..Write::default()
+        };
+        self.submit(write, route).await.result().await.0
+    }
+
     async fn find_leader(&self, route: Route) -> Option<(Arc<Replica>, Leader)> {
         loop {
             let found = self.serving().ok().and_then(|replica| {

@@ -40,8 +40,8 @@ use wiber_protocol::group_report::GroupReport;
 use wiber_state::{MAX_MEMBERS, dead_letter_topic};
 
 use self::{report::IdleHistories, task::Task, unsent::Unsent};
-use super::{MembershipEnd, OnSend, refusal::GroupRefusal};
-use crate::{replica::Replica, write::Stamper};
+use super::{MembershipEnd, OnSend};
+use crate::{refusal::GroupRefusal, replica::Replica, write::Stamper};
 
 pub(crate) use self::{coordinator::MemberId, opening::open};
 pub use self::{

@@ -16,8 +16,8 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, Wanted};
 
-use super::{Job, jobs::JobReader, prospect::Prospect, refusal::GroupRefusal};
-use crate::{platform::runtime, read::fetch::FetchError, replica::Replica};
+use super::{Job, jobs::JobReader, prospect::Prospect};
+use crate::{platform::runtime, read::fetch::FetchError, refusal::GroupRefusal, replica::Replica};
 
 /// So many waiting pulls of a group watch its state. The others wait for their turn, so that one new record does not make
 /// all of them commit.

@@ -3,9 +3,9 @@
 use std::borrow::Cow;
 
 use serde::Serialize;
-use wiber_protocol::{rpc::PublishOutcome, work_op::Expiry};
+use wiber_protocol::rpc::PublishOutcome;
 
-use crate::{read::fetch::FetchError, rights::Forbidden, write::PublishResult};
+use crate::{read::fetch::FetchError, refusal::Unavailable, rights::Forbidden, write::PublishResult};
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ApiError {
@@ -65,10 +65,6 @@ impl ApiError {
         )
     }
 
-    pub fn expired(expiry: Expiry) -> Self {
-        Self::new(409, 10003, format!("receipt_expired: {expiry}"))
-    }
-
     pub fn invalid_json(error: &dyn std::fmt::Display) -> Self {
         Self::new(400, 10025, format!("invalid JSON: {error}"))
     }
@@ -109,6 +105,13 @@ impl From<FetchError> for ApiError {
         Self::new(500, 10051, format!("cannot read the stream: {error}"))
     }
 }
+
+impl From<Unavailable> for ApiError {
+    fn from(error: Unavailable) -> Self {
+        Self::unavailable(&error)
+    }
+}
+
 impl From<Forbidden> for ApiError {
     fn from(error: Forbidden) -> Self {
         Self::new(403, 10003, error.to_string())

@@ -8,9 +8,8 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::{Instant, timeout};
 
-use super::Session;
+use super::{AccessError, Session};
 use crate::{
-    broker::Unavailable,
     read::ReadIndexError,
     replica::Replica,
     rights::{Forbidden, SubjectUse},
@@ -25,24 +24,6 @@ const START_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Whether this node was current, and until when a session relies on that.
 pub(super) type Confirmation = (Result<(), ReadIndexError>, Instant);
-
-/// Why a session has refused a request before it did anything.
-#[derive(Debug, thiserror::Error)]
-pub enum AccessError {
-    #[error(transparent)]
-    Forbidden(#[from] Forbidden),
-    #[error(transparent)]
-    Unavailable(#[from] Unavailable),
-    /// The rights depend on the current streams, and this node knows no leader that could confirm them.
-    #[error("no leader is known")]
-    NotLeader,
-}
-
-impl From<ReadIndexError> for AccessError {
-    fn from(error: ReadIndexError) -> Self {
-        Self::Unavailable(error.into())
-    }
-}
 
 impl Session {
     /// Checks the right for a change, for its topic and for its subjects.

@@ -4,9 +4,9 @@ use wiber_protocol::status::{ClockFault, FAULTS_KEY_VARIABLE, Fault, InjectedFau
 
 use super::Session;
 use crate::{
-    broker::Unavailable,
     clock::FaultError,
     cluster::membership::operator::Operator,
+    refusal::Unavailable,
     report::{backup::BackupError, status::BackupParts},
     rights::{ClusterRight, Forbidden},
     upkeep::{cleaning::EraseError, log_format::SwitchError},
@@ -63,7 +63,7 @@ impl Controls {
         if !std::env::var(FAULTS_KEY_VARIABLE).is_ok_and(is_right) {
             return Err(FaultError::NotAllowed);
         }
-        self.0.broker.allow_faults();
+        self.0.broker.board.allow_faults();
         Ok(())
     }
 

@@ -15,30 +15,13 @@ pub use self::feed::{FeedError, MemberFeed, MemberNews};
 use super::{AccessError, Session};
 pub use crate::delivery::OnSend;
 use crate::{
-    broker::{GroupRefusal, Joined, Joining},
+    broker::{Joined, Joining},
     delivery::{self, Job, Pulled},
     observe::counters::count_many,
+    refusal::GroupRefusal,
     replica::Replica,
     rights::{SubjectUse, TopicRight},
 };
-
-/// Why a request about a group has failed.
-pub enum GroupError {
-    Access(AccessError),
-    Refused(GroupRefusal),
-}
-
-impl From<AccessError> for GroupError {
-    fn from(error: AccessError) -> Self {
-        Self::Access(error)
-    }
-}
-
-impl From<GroupRefusal> for GroupError {
-    fn from(refusal: GroupRefusal) -> Self {
-        Self::Refused(refusal)
-    }
-}
 
 /// A membership in a group. Dropping it leaves the group.
 pub struct Membership(Side);
@@ -75,26 +58,16 @@ impl Session {
         key: &Key,
         start: SubscribeStart,
         changes: GroupChanges,
-    ) -> Result<GroupConfig, GroupError> {
-        let (replica, own) = (
-            self.replica_for(key, changes.needs_manage()).await?,
-            &self.memory.own_writes,
-        );
-        Ok(self
-            .broker
-            .groups()
-            .set(&replica, key, start, changes, own)
-            .await?)
+    ) -> Result<GroupConfig, GroupRefusal> {
+        let replica = self.replica_for(key, changes.needs_manage()).await?;
+        let own = &self.memory.own_writes;
+        self.broker.set_group(&replica, key, start, changes, own).await
     }
 
     /// Moves a group to the first record at or after a cluster time, and returns its offset.
-    pub async fn seek_group(&self, key: &Key, corrected_us: i64) -> Result<u64, GroupError> {
+    pub async fn seek_group(&self, key: &Key, corrected_us: i64) -> Result<u64, GroupRefusal> {
         let replica = self.replica_for(key, true).await?;
-        Ok(self
-            .broker
-            .groups()
-            .seek_since(&replica, key, corrected_us)
-            .await?)
+        self.broker.seek_group(&replica, key, corrected_us).await
     }
 
     /// Redrives or drops those of `letters` whose offsets are `within` a range.
@@ -104,11 +77,9 @@ impl Session {
         redrives: bool,
         letters: Letters,
         within: Range<u64>,
-    ) -> Result<Settled, GroupError> {
-        let (replica, groups) = (self.replica_for(key, true).await?, self.broker.groups());
-        Ok(groups
-            .settle(&replica, key.clone(), redrives, letters, within)
-            .await?)
+    ) -> Result<Settled, GroupRefusal> {
+        let (replica, key) = (self.replica_for(key, true).await?, key.clone());
+        self.broker.settle(&replica, key, redrives, letters, within).await
     }
 
     /// Takes up to `max` jobs. If there are none, waits for some until `give_up` completes.
@@ -117,20 +88,20 @@ impl Session {
         key: &Key,
         max: u64,
         give_up: impl Future<Output = ()>,
-    ) -> Result<Vec<Job>, GroupError> {
+    ) -> Result<Vec<Job>, GroupRefusal> {
         let replica = self.replica_for(key, false).await?;
-        let pulled = self.broker.groups().pull(&replica, key, max, give_up).await?;
-        self.check_keys(&key.topic, None).map_err(AccessError::from)?;
+        let pulled = self.broker.pull(&replica, key, max, give_up).await?;
+        self.check_keys(&key.topic, None)?;
         let jobs = pulled.map(Pulled::into_jobs).unwrap_or_default();
         count_many(&self.counters().delivered, jobs.len());
         Ok(jobs)
     }
 
     /// Joins a group. With a start, creates the group or changes its timeouts first.
-    pub async fn join(&self, joining: Joining) -> Result<(Membership, MemberFeed), GroupError> {
+    pub async fn join(&self, joining: Joining) -> Result<(Membership, MemberFeed), GroupRefusal> {
         let (key, own) = (joining.key.clone(), &self.memory.own_writes);
         let replica = self.replica_for(&key, false).await?;
-        let (side, source) = match self.broker.groups().join(&replica, joining, own).await? {
+        let (side, source) = match self.broker.join(&replica, joining, own).await? {
             Joined::Member(membership, feed) => (Side::Member(membership), feed::Source::Member(feed)),
             Joined::Coordinated(membership, handle) => (
                 Side::Coordinated(membership),

@@ -7,7 +7,7 @@ use wiber_protocol::{
 };
 
 use super::{AccessError, Session};
-use crate::{broker::Unavailable, rights::SubjectUse};
+use crate::{refusal::Unavailable, rights::SubjectUse};
 
 impl Session {
     /// Lists up to `limit` topics that match `pattern` and sort after `after`, from this node's state.
@@ -36,7 +36,7 @@ impl Session {
         self.await_start().await;
         let replica = self.local_replica().await?;
         replica.await_caught_up().await;
-        let mut lines = self.broker.groups().lines(&replica, pattern).await;
+        let mut lines = self.broker.group_lines(&replica, pattern).await;
         lines.retain(|line| self.rights.lists(&line.topic));
         Ok(lines)
     }

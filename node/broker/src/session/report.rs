@@ -16,8 +16,8 @@ use wiber_protocol::{
 
 use super::{AccessError, Session};
 use crate::{
-    broker::Unavailable,
     observe::{counters::Counters, trace::TraceSubscription},
+    refusal::Unavailable,
     rights::{ClusterRight, Forbidden},
 };
 

@@ -13,7 +13,7 @@ mod publisher;
 mod refusals;
 mod standing;
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use tokio::time::Instant;
 use wiber_protocol::{pattern::Pattern, rpc::PublishOutcome, stream_op::StreamOp};
@@ -29,15 +29,14 @@ pub use self::{
     standing::Standing,
 };
 use super::Session;
+pub use crate::timings::LEADER_TIMEOUT;
 use crate::{
-    broker::{Route, Unavailable, Write},
+    broker::Route,
     jetstream::{config::StreamConfig, error::ApiError},
+    refusal::Unavailable,
     replica::Replica,
     rights::{Forbidden, SubjectUse, TopicRight},
 };
-
-/// A message or a request waits this long for a leader. That covers an election, and ends before most clients give up.
-pub const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// A user's view of the streams, on a node that has caught up with the leader.
 pub struct Streams {
@@ -158,17 +157,11 @@ impl Stream<'_> {
     async fn change(&self, op: StreamOp) -> Result<u64, ApiError> {
         let broker = &self.session.broker;
         let records = vec![broker.stamper().stream_op(self.name, op)];
-        let write = Write {
-            records,
-            ..Write::default()
-        };
-        let pending = broker
-            .submit(write, Route::Working(Instant::now() + LEADER_TIMEOUT))
-            .await;
-        let removed = match ApiError::unless_committed(pending.result().await.0)?[..] {
+        let route = Route::Working(Instant::now() + LEADER_TIMEOUT);
+        let removed = match ApiError::unless_committed(broker.commit(records, route).await)?[..] {
             [PublishOutcome::TopicChanged { removed }] => removed,
             [PublishOutcome::Sweeping { .. }] | [] | [_, _, ..] => return Err(ApiError::UNKNOWN_RESULT),
-            [refusal] => return Err(broker.refusal(self.name, refusal)),
+            [refusal] => return Err(self.session.refusal(self.name, refusal)),
         };
         broker.current(Instant::now() + LEADER_TIMEOUT).await?;
         Ok(removed)

@@ -253,12 +253,8 @@ impl Writer {
     /// They share one log entry. Returns `None` if the node stops.
     pub async fn submit(&mut self) -> Option<Submitted> {
         let broker = &self.session.broker;
-        let memory = Some(
-            broker
-                .input()
-                .for_publishes(std::mem::take(&mut self.bytes))
-                .await?,
-        );
+        let bytes = std::mem::take(&mut self.bytes);
+        let memory = Some(broker.input.for_publishes(bytes).await?);
         self.moment = None;
         let records = std::mem::take(&mut self.records);
         let (named, is_followed) = (Named::of(&records), broker.trace().follow_submission());

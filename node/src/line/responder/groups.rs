@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{sync::mpsc, time::timeout};
 use wiber_broker::{
-    GroupError, Joining, Key, Kind, Membership,
+    GroupRefusal, Joining, Key, Kind, Membership,
     delivery::compat::{MemberLimits, NewGroup},
     platform::runtime,
 };
@@ -90,7 +90,7 @@ impl Responder<'_> {
         max: u64,
         wait_ms: u64,
         deliveries: &mut mpsc::Receiver<Queued>,
-    ) -> Result<Result<(), GroupError>, Disconnected> {
+    ) -> Result<Result<(), GroupRefusal>, Disconnected> {
         let input_ended = self.input_ended.clone();
         let waited = timeout(Duration::from_millis(wait_ms), input_ended.cancelled());
         let give_up = async {
@@ -176,7 +176,7 @@ impl Responder<'_> {
     }
 
     /// Returns this connection's membership in a group.
-    fn membership(&mut self, topic: &str, group: &str) -> Result<Option<&mut Membership>, GroupError> {
+    fn membership(&mut self, topic: &str, group: &str) -> Result<Option<&mut Membership>, GroupRefusal> {
         self.session.check_member(topic)?;
         let subscribed = self.subscriptions.get_mut(&(topic.to_owned(), Form::Record));
         let membership = subscribed.and_then(|subscribed| subscribed.membership.as_mut());

@@ -13,6 +13,7 @@ use wiber_broker::{
     Session, Unavailable,
     jetstream::{error::ApiError, times::time_text},
     platform::runtime,
+    rights::Forbidden,
     streams::{LEADER_TIMEOUT, Streams},
 };
 
@@ -92,9 +93,12 @@ impl Call {
             .strip_prefix("CONSUMER.MSG.NEXT.")
             .and_then(|names| names.split_once('.'));
         let Some((stream, name)) = names else { return false };
-        let allowed = session
-            .consumer(stream, name)
-            .map_err(|reason| format!("403 {reason}"));
+        let does_not_wait = || PullRequest::parse(&self.body).is_ok_and(|request| request.no_wait);
+        let allowed = match session.consumer(stream, name) {
+            // Such a pull goes by the current filters, which this node may not know yet.
+            Err(Forbidden::Subjects { .. }) if stage != Stage::Current && does_not_wait() => return false,
+            found => found.map_err(|reason| format!("403 {reason}")),
+        };
         let pulled = allowed.and_then(|consumer| {
             let Some(consumer) = consumer else {
                 return Ok(None);

@@ -92,7 +92,9 @@ async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Rec
             Started::Batch(submitted, _done) => {
                 let mut body = Vec::new();
                 submitted
-                    .answer(|reply, answer| jetstream.answer_publisher(reply, answer, &mut body))
+                    .answer(session, |reply, answer| {
+                        jetstream.answer_publisher(reply, answer, &mut body)
+                    })
                     .await;
                 known = None;
             }

@@ -19,10 +19,10 @@ use wiber_state::{Grant, Selector, Wanted};
 
 use super::{
     Demand, Ending, NatsConsumer, Wants,
-    grants::{DeliveryError, Grants, LEADER_TIMEOUT},
+    grants::{DeliveryError, Grants},
     pace::Pace,
 };
-use crate::{delivery::prospect::Prospect, jetstream::config::ConsumerConfig};
+use crate::{delivery::prospect::Prospect, jetstream::config::ConsumerConfig, timings::LEADER_TIMEOUT};
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;

@@ -22,13 +22,13 @@ use wiber_state::{
 use super::NatsConsumer;
 use crate::{
     applied::deliveries::Mailbox,
-    broker::{GroupRefusal, Route, Unavailable},
+    broker::Route,
     read::{ReadIndexError, fetch::FetchError},
+    refusal::Unavailable,
     replica::{Replica, leader::Leader},
+    timings::LEADER_TIMEOUT,
+    write::PublishResult,
 };
-
-/// A request waits this long for a leader, which covers an election.
-pub(super) const LEADER_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Why this node cannot deliver now.
 #[derive(Debug, thiserror::Error)]
@@ -249,13 +249,15 @@ impl NatsConsumer {
         op: ConsumerOp,
     ) -> Result<(), DeliveryError> {
         let route = route(Instant::now() + LEADER_TIMEOUT);
-        let committed = self.broker.groups().commit(vec![self.record(op)], route).await;
-        match committed.as_deref() {
-            Ok([PublishOutcome::NoSuchGroup | PublishOutcome::NoSuchTopic]) => Err(DeliveryError::Deleted),
-            Ok([PublishOutcome::TopicChanged { .. }]) => Ok(()),
-            Ok(_) | Err(GroupRefusal::Unknown) => Err(DeliveryError::Unknown),
-            Err(GroupRefusal::NoRoom) => Err(DeliveryError::DiskFull),
-            Err(_) => Err(DeliveryError::NoLeader),
+        match self.broker.commit(vec![self.record(op)], route).await {
+            PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => match outcomes[..] {
+                [PublishOutcome::NoSuchGroup | PublishOutcome::NoSuchTopic] => Err(DeliveryError::Deleted),
+                [PublishOutcome::TopicChanged { .. }] => Ok(()),
+                _ => Err(DeliveryError::Unknown),
+            },
+            PublishResult::Unknown => Err(DeliveryError::Unknown),
+            PublishResult::NoRoom => Err(DeliveryError::DiskFull),
+            PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(DeliveryError::NoLeader),
         }
     }
 

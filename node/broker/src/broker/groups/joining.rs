@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 use wiber_state::Key;
 
-use super::{GroupRefusal, Groups, Route, effect, start_of_new};
+use super::{Broker, GroupRefusal, Route, effect, start_of_new};
 use crate::{
     delivery::{
         Feed, Membership,
@@ -39,10 +39,10 @@ pub(crate) enum Joined {
     Coordinated(compat::Membership, MemberHandle),
 }
 
-impl Groups<'_> {
+impl Broker {
     /// Creates the group or changes its settings, and joins it.
     pub(crate) async fn join(
-        self,
+        &self,
         replica: &Arc<Replica>,
         joining: Joining,
         own: &OwnWrites,
@@ -68,7 +68,7 @@ impl Groups<'_> {
     }
 
     async fn join_engine(
-        self,
+        &self,
         replica: &Arc<Replica>,
         joining: &Joining,
         own: &OwnWrites,
@@ -92,8 +92,8 @@ impl Groups<'_> {
             address: joining.address.map(|address| address.to_string()),
         };
         let records = [WorkAction::Define { start, changes }, WorkAction::Join(member)]
-            .map(|action| self.0.stamper.work_op(key, action));
-        let outcomes = self.commit(records.into(), Route::Known).await;
+            .map(|action| self.stamper.work_op(key, action));
+        let outcomes = GroupRefusal::unless_committed(self.commit(records.into(), Route::Known).await);
         let result = outcomes.and_then(|outcomes| {
             outcomes
                 .into_iter()
@@ -110,7 +110,7 @@ impl Groups<'_> {
 
     /// Joins at the leader's coordinator. Returns `None` if the log has switched to format 3 meanwhile.
     async fn join_coordinator(
-        self,
+        &self,
         replica: &Arc<Replica>,
         joining: &Joining,
         own: &OwnWrites,
@@ -122,8 +122,8 @@ impl Groups<'_> {
         };
         let (names, stamper, coordinators) = (
             (&*joining.key.topic, &*joining.key.name),
-            &self.0.stamper,
-            &self.0.coordinators,
+            &self.stamper,
+            &self.coordinators,
         );
         let start = start_of_new(replica, &joining.key, joining.start.unwrap_or_default(), own).await?;
         if start.is_some() {

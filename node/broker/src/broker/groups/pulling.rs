@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use wiber_protocol::work_op::{WorkAction, WorkOutcome};
 use wiber_state::Key;
 
-use super::{GroupRefusal, Groups};
+use super::{Broker, GroupRefusal};
 use crate::{
     delivery::{Pulled, prospect::Prospect},
     replica::Replica,
@@ -17,10 +17,10 @@ const SEARCH_TIME: Duration = Duration::from_secs(1);
 /// The pause after a commit that delivered nothing. This node's state may be behind, or its clock ahead.
 const EMPTY_PAUSE: Duration = Duration::from_millis(2);
 
-impl Groups<'_> {
+impl Broker {
     /// Takes up to `max` records. If there are none, waits for some until `give_up` completes, and then returns `None`.
     pub(crate) async fn pull(
-        self,
+        &self,
         replica: &Arc<Replica>,
         key: &Key,
         max: u64,
@@ -34,7 +34,7 @@ impl Groups<'_> {
         if let Ok(pulled) = self.try_pull(replica, key, max).await? {
             return Ok(Some(pulled));
         }
-        let turns = self.0.pull_turns.of(key);
+        let turns = self.pull_turns.of(key);
         let _turn = tokio::select! {
             biased;
             () = &mut give_up => return Ok(None),
@@ -57,7 +57,7 @@ impl Groups<'_> {
 
     /// Returns the records that are there now, or else what to wait for.
     async fn try_pull(
-        self,
+        &self,
         replica: &Arc<Replica>,
         key: &Key,
         max: u64,
@@ -69,7 +69,7 @@ impl Groups<'_> {
             }
             let mut pulled = Pulled::new(replica, key);
             let token = pulled.token;
-            let outcome = self.change(key, WorkAction::Pull { token, max }).await;
+            let outcome = self.change_group(key, WorkAction::Pull { token, max }).await;
             pulled.may_hold = matches!(outcome, Ok(WorkOutcome::Done(1..)) | Err(GroupRefusal::Unknown));
             if outcome? != WorkOutcome::Done(0) && pulled.read().await? {
                 return Ok(Ok(pulled));

@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, Kind};
 
-use super::{GroupRefusal, Groups, exists};
+use super::{Broker, GroupRefusal, exists};
 use crate::{
     delivery::redrive::{Found, STEP_LETTERS},
     replica::Replica,
@@ -21,18 +21,18 @@ const REQUEST_TIME: Duration = Duration::from_millis(500);
 
 /// One request.
 struct Settling<'a> {
-    groups: Groups<'a>,
+    broker: &'a Broker,
     key: Key,
     redrives: bool,
     scope: u64,
     result: Settled,
 }
 
-impl Groups<'_> {
+impl Broker {
     /// Redrives or drops those of `letters` whose offsets are `within` a range. If no group has the name in `key`, it
     /// means the NATS consumer.
     pub(crate) async fn settle(
-        self,
+        &self,
         replica: &Replica,
         mut key: Key,
         redrives: bool,
@@ -56,7 +56,7 @@ impl Groups<'_> {
                 .map_or(0, |dead| dead.created_index)
         };
         let mut request = Settling {
-            groups: self,
+            broker: self,
             key,
             redrives,
             scope,
@@ -64,7 +64,7 @@ impl Groups<'_> {
         };
         if replica.log_format.current() < 3 {
             // This commit switches the format, or is refused.
-            self.change(
+            self.change_group(
                 &request.key,
                 WorkAction::Settle {
                     redrives,
@@ -152,7 +152,7 @@ impl Settling<'_> {
             scope: self.scope,
             letters,
         };
-        let outcome = self.groups.change(&self.key, action).await?;
+        let outcome = self.broker.change_group(&self.key, action).await?;
         if let WorkOutcome::Done(count) | WorkOutcome::Full(count) = outcome {
             self.result.count += count;
         }

@@ -70,15 +70,8 @@ impl ManagedStream<'_> {
 
     /// Completes a configuration, if the user may give it to the stream and the cluster has the nodes for it.
     fn checked(&self, config: StreamConfig) -> Result<StreamConfig, ApiError> {
-        let (
-            Stream {
-                session,
-                replica,
-                name,
-            },
-            rights,
-        ) = (self.0, &self.0.session.rights);
-        let config = config.complete(name)?;
+        let (session, rights) = (self.0.session, &self.0.session.rights);
+        let config = config.complete(self.0.name)?;
         if let Some(results) = config.republisher().map(|transform| transform.results()) {
             self.0.require(TopicRight::Subscribe)?;
             rights.check_topic(TopicRight::Publish, results.as_str())?;
@@ -92,7 +85,7 @@ impl ManagedStream<'_> {
         for subject in &config.subjects {
             rights.check_topic(TopicRight::Subscribe, subject)?;
         }
-        let nodes = replica.other_members().len() as u64 + 1;
+        let nodes = self.0.replica.other_members().len() as u64 + 1;
         let (numbers, text) = match config.num_replicas.unsigned_abs() {
             replicas if replicas <= nodes => return Ok(config),
             6.. => ((500, 10052), "maximum replicas is 5"),

@@ -2,7 +2,10 @@
 //!
 //! Only the [`Broker`] makes a [`NatsNode`], so a port with nothing but sessions can do none of this.
 
-use std::{io, sync::Arc};
+use std::{
+    io,
+    sync::{Arc, atomic::Ordering::Relaxed},
+};
 
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{ids::RaftId, membership::Member, pattern::PatternMap};
@@ -45,12 +48,14 @@ impl NatsNode {
 
     /// Puts the address of the port into the node's status.
     pub fn show_address(&self, address: Option<String>) {
-        self.broker.show_nats(address);
+        *self.broker.board.nats.lock() = address;
+        self.broker.board.touch();
     }
 
     /// Notes that the node is about to stop. It is not ready from now on.
     pub fn begin_lame_duck(&self) {
-        self.broker.begin_lame_duck();
+        self.broker.board.is_lame_duck.store(true, Relaxed);
+        self.show_address(None);
     }
 
     /// Starts the broker's tasks that deliver through `port`. They run until `stop` is cancelled.

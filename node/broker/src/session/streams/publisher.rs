@@ -105,7 +105,7 @@ impl Publisher {
     pub async fn take_batch(&mut self) -> Option<Batch> {
         (self.current, self.messages) = (None, 0);
         let mut batch = Some(std::mem::take(&mut self.batch)).filter(|batch| !batch.records.is_empty())?;
-        batch.memory = self.session.broker.input().for_publishes(batch.bytes).await;
+        batch.memory = self.session.input().for_publishes(batch.bytes).await;
         Some(batch)
     }
 

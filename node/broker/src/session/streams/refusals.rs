@@ -4,15 +4,14 @@ use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal, work_op::Wor
 use wiber_state::{MAX_STREAM_SUBJECTS, State};
 
 use crate::{
-    broker::Broker,
-    broker::Unavailable,
     jetstream::error::{ApiError, fixed},
+    session::Session,
 };
 
-impl Broker {
+impl Session {
     /// Returns the error for a message or a change that the log has refused.
     pub(super) fn refusal(&self, stream: &str, outcome: PublishOutcome) -> ApiError {
-        let replica = self.replica();
+        let replica = self.broker.replica();
         match outcome {
             PublishOutcome::NoSuchTopic => ApiError::NO_STREAM,
             PublishOutcome::NoSuchGroup => ApiError::NO_CONSUMER,
@@ -33,12 +32,10 @@ impl Broker {
                 10077,
                 "maximum messages of the cluster exceeded: use fewer subjects, delete some, or raise limits.max_tracked_records in cluster.yaml",
             ),
-            PublishOutcome::Work(WorkOutcome::Expired(expiry)) => ApiError::expired(expiry),
-            PublishOutcome::NeedsFormat(format) => ApiError::unavailable(
-                &replica
-                    .map(|replica| replica.format_refusal(format))
-                    .unwrap_or_default(),
-            ),
+            PublishOutcome::Work(WorkOutcome::Expired(expiry)) => {
+                ApiError::new(409, 10003, format!("receipt_expired: {expiry}"))
+            }
+            PublishOutcome::NeedsFormat(format) => ApiError::unavailable(&self.format_refusal(format)),
             PublishOutcome::Stream(refusal) => stream_refusal(
                 refusal,
                 stream,
@@ -97,11 +94,5 @@ fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -
         StreamRefusal::MaxMessages => fixed(503, 10077, "maximum messages exceeded"),
         StreamRefusal::MaxBytes => fixed(503, 10077, "maximum bytes exceeded"),
         StreamRefusal::MaxMessagesOfSubject => fixed(503, 10077, "maximum messages per subject exceeded"),
-    }
-}
-
-impl From<Unavailable> for ApiError {
-    fn from(error: Unavailable) -> Self {
-        Self::unavailable(&error)
     }
 }

@@ -58,14 +58,8 @@ impl Publisher {
         delivery: AckSubject<'_>,
         message: &Message<'a>,
     ) -> Option<Answer<'a>> {
-        let (
-            AckSubject {
-                stream,
-                consumer,
-                receipt,
-            },
-            broker,
-        ) = (delivery, &self.session.broker);
+        let (stream, consumer, offset) = (delivery.stream, delivery.consumer, delivery.receipt.offset);
+        let broker = &self.session.broker;
         let Some(ack) = acks::parse(message.payload()) else {
             return Some(Answer::UnknownAcknowledgement);
         };
@@ -80,7 +74,7 @@ impl Publisher {
             last.and_then(|record| record.extras.as_mut()?.stream_op.as_deref_mut())
             && name == consumer
         {
-            acks.push((receipt.offset, ack));
+            acks.push((offset, ack));
             return None;
         }
         if broker.consumers.local(stream, consumer).is_some() {
@@ -93,13 +87,10 @@ impl Publisher {
             return Some(Answer::NoConsumer(message.subject));
         };
         let op = if reason.is_empty() || replica.state().log_format() < 3 {
-            ConsumerOp::Acknowledge(vec![(receipt.offset, ack)])
+            ConsumerOp::Acknowledge(vec![(offset, ack)])
         } else {
             let reason = stored_error(&String::from_utf8_lossy(reason)).to_owned();
-            ConsumerOp::Terminate {
-                offset: receipt.offset,
-                reason,
-            }
+            ConsumerOp::Terminate { offset, reason }
         };
         let record = broker
             .stamper()

@@ -6,7 +6,7 @@ use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkOutcome};
 
 use crate::{
-    broker::{Broker, Pending, Route, Write},
+    broker::{Pending, Route, Write},
     jetstream::{error::ApiError, target::Target},
     observe::counters::{count, count_many},
     session::Session,
@@ -56,7 +56,6 @@ pub struct Batch {
 
 /// A batch that waits for its result. If it is dropped, records that are still in a queue are not stored.
 pub struct Submitted {
-    broker: Arc<Broker>,
     batch: Batch,
     pending: Pending,
 }
@@ -84,23 +83,15 @@ impl Batch {
             is_followed: false,
             is_patient: true,
         };
-        let broker = session.broker.clone();
-        Submitted {
-            pending: broker.submit(write, Route::Working(until)).await,
-            broker,
-            batch: self,
-        }
+        let pending = session.broker.submit(write, Route::Working(until)).await;
+        Submitted { batch: self, pending }
     }
 }
 
 impl Submitted {
     /// Waits for the result, and calls `answer` with the reply subject of each request.
-    pub async fn answer(self, mut answer: impl FnMut(&str, Answer<'_>)) {
-        let Self {
-            broker,
-            batch,
-            pending,
-        } = self;
+    pub async fn answer(self, session: &Session, mut answer: impl FnMut(&str, Answer<'_>)) {
+        let Self { batch, pending } = self;
         let (result, _) = pending.result().await;
         // Silence makes the client time out and retry under its id. An error would say that nothing was stored.
         if result == PublishResult::Unknown {
@@ -115,16 +106,16 @@ impl Submitted {
                 // Some clients take any other answer as a confirmation.
                 (Request::Acknowledge(_), Err(_)) => continue,
                 (Request::Store(target), outcomes) => {
-                    let stored = outcomes.and_then(|all| store_result(&broker, target, all[*at]));
+                    let stored = outcomes.and_then(|all| store_result(session, target, all[*at]));
                     Answer::Stored(&target.quoted_name, stored)
                 }
                 (Request::Finish(target), outcomes) => {
                     let stored =
-                        outcomes.and_then(|all| finish_result(&broker, target, all[at - 1], all[*at]));
+                        outcomes.and_then(|all| finish_result(session, target, all[at - 1], all[*at]));
                     Answer::Stored(&target.quoted_name, stored.map(|offset| (offset, false)))
                 }
                 (Request::Commit(target, id, size), outcomes) => {
-                    match outcomes.and_then(|all| batch_result(&broker, target, &all[at + 1 - size..])) {
+                    match outcomes.and_then(|all| batch_result(session, target, &all[at + 1 - size..])) {
                         Ok(last) => Answer::Committed {
                             stream: &target.name,
                             id,
@@ -141,23 +132,27 @@ impl Submitted {
 }
 
 /// Returns the sequence of a message, and whether it is a duplicate.
-fn store_result(broker: &Broker, target: &Target, outcome: PublishOutcome) -> Result<(u64, bool), ApiError> {
+fn store_result(
+    session: &Session,
+    target: &Target,
+    outcome: PublishOutcome,
+) -> Result<(u64, bool), ApiError> {
     match outcome {
         PublishOutcome::Published { offset, .. } => {
-            count(&broker.counters().publishes);
+            count(&session.counters().publishes);
             Ok((offset, false))
         }
         PublishOutcome::Duplicate { offset } => {
-            count(&broker.counters().duplicates);
+            count(&session.counters().duplicates);
             Ok((offset, true))
         }
-        refusal => Err(broker.refusal(&target.name, refusal)),
+        refusal => Err(session.refusal(&target.name, refusal)),
     }
 }
 
 /// Returns the sequence of the message of a finish. A repeat gets the first answer.
 fn finish_result(
-    broker: &Broker,
+    session: &Session,
     target: &Target,
     of_ack: PublishOutcome,
     of_message: PublishOutcome,
@@ -166,16 +161,16 @@ fn finish_result(
         (PublishOutcome::Work(WorkOutcome::Repeated), PublishOutcome::Duplicate { offset }) => Ok(offset),
         (_, PublishOutcome::Duplicate { .. }) => Err(ApiError::ALREADY_STORED),
         (_, outcome @ PublishOutcome::Published { .. }) | (PublishOutcome::BatchRefused, outcome) => {
-            Ok(store_result(broker, target, outcome)?.0)
+            Ok(store_result(session, target, outcome)?.0)
         }
-        (refusal, _) => Err(broker.refusal(&target.name, refusal)),
+        (refusal, _) => Err(session.refusal(&target.name, refusal)),
     }
 }
 
 /// Returns the sequence of the last message of an atomic batch.
-fn batch_result(broker: &Broker, target: &Target, outcomes: &[PublishOutcome]) -> Result<u64, ApiError> {
+fn batch_result(session: &Session, target: &Target, outcomes: &[PublishOutcome]) -> Result<u64, ApiError> {
     if let Some(PublishOutcome::Published { offset, .. }) = outcomes.last() {
-        count_many(&broker.counters().publishes, outcomes.len());
+        count_many(&session.counters().publishes, outcomes.len());
         return Ok(*offset);
     }
     let cause = outcomes
@@ -185,6 +180,6 @@ fn batch_result(broker: &Broker, target: &Target, outcomes: &[PublishOutcome]) -
         PublishOutcome::Duplicate { .. } | PublishOutcome::Conflict => {
             ApiError::new(400, 10201, "atomic publish batch contains duplicate message id")
         }
-        refusal => broker.refusal(&target.name, refusal),
+        refusal => session.refusal(&target.name, refusal),
     })
 }

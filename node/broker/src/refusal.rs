@@ -1,21 +1,55 @@
-//! The failure of a request about a group or a consumer.
+//! Why the node refuses a request. The ports make the words.
 
 use wiber_protocol::{membership::Member, rpc::PublishOutcome};
 
 use crate::{
     read::{ReadIndexError, fetch::FetchError, start::StartError},
+    rights::Forbidden,
     write::PublishResult,
 };
 
+/// Why a node cannot answer a request now. Another node may.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum Unavailable {
+    #[error("this node has not loaded its log yet, or is not in a cluster")]
+    NotLoaded,
+    /// The node takes part in nothing, for this reason.
+    #[error("{0}")]
+    OutOfService(String),
+    #[error("this node reaches no leader with a majority")]
+    NoLeader,
+    /// No majority has confirmed that this node is current.
+    #[error(transparent)]
+    Unconfirmed(#[from] ReadIndexError),
+}
+
+/// Why a session has refused a request before it did anything.
+#[derive(Debug, thiserror::Error)]
+pub enum AccessError {
+    #[error(transparent)]
+    Forbidden(#[from] Forbidden),
+    #[error(transparent)]
+    Unavailable(#[from] Unavailable),
+    /// The rights depend on the current streams, and this node knows no leader that could confirm them.
+    #[error("no leader is known")]
+    NotLeader,
+}
+
+impl From<ReadIndexError> for AccessError {
+    fn from(error: ReadIndexError) -> Self {
+        Self::Unavailable(error.into())
+    }
+}
+
 /// Why a request about a group failed.
 pub enum GroupRefusal {
+    Access(AccessError),
     /// The client should turn to the leader, which has this address.
     Elsewhere(Member),
     NotLeader,
     NoRoom,
     /// The request may still take effect.
     Unknown,
-    Unconfirmed(ReadIndexError),
     Start(StartError),
     /// Applying the request has refused it.
     Refused(PublishOutcome),
@@ -25,9 +59,9 @@ pub enum GroupRefusal {
     OutdatedLetter(u64),
 }
 
-impl From<ReadIndexError> for GroupRefusal {
-    fn from(error: ReadIndexError) -> Self {
-        Self::Unconfirmed(error)
+impl<E: Into<AccessError>> From<E> for GroupRefusal {
+    fn from(error: E) -> Self {
+        Self::Access(error.into())
     }
 }
 
