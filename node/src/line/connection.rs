@@ -11,7 +11,7 @@ use std::{net::SocketAddr, sync::Arc};
 use bytes::BufMut;
 use futures_util::future::BoxFuture;
 use tokio::{
-    io::{AsyncReadExt, AsyncWriteExt},
+    io::AsyncReadExt,
     net::TcpStream,
     sync::mpsc,
     time::{Instant, timeout_at},
@@ -224,9 +224,4 @@ impl Reader<'_> {
             Err(_) => Next::Drop,
         }
     }
-}
-
-/// Closes the sending side of a connection. An error is ignored, because the client may already be gone.
-pub(super) async fn close(mut write: Output) {
-    drop(write.shutdown().await);
 }

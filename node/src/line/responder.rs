@@ -21,7 +21,7 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::{Clients, connection, refusals, subscription::Form};
+use super::{Clients, refusals, subscription::Form};
 use crate::socket::Output;
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
@@ -93,7 +93,8 @@ pub(super) async fn run(
         () = account.disconnected() => Err(Disconnected),
     };
     if finished.is_ok() {
-        connection::close(responder.write).await;
+        // An error is ignored, because the client may already be gone.
+        drop(responder.write.shutdown().await);
     }
 }
 

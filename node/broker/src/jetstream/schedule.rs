@@ -113,8 +113,8 @@ impl Target {
                     (400, 10203),
                     "message schedules source is invalid",
                 )?;
-                self.allow(rights, TopicRight::Subscribe)?;
-                self.allow_subjects(rights, SubjectUse::read(&self.name, Some(&source)))?;
+                rights.check_topic(TopicRight::Subscribe, &self.name)?;
+                rights.check_in_stream(SubjectUse::read(&self.name, Some(&source)), &self.subjects)?;
             }
             let rollups = ["Nats-Rollup", "Nats-Schedule-Rollup"].map(|name| draft.header(name));
             require(

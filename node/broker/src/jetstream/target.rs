@@ -1,4 +1,4 @@
-//! Turns a NATS message into the record of a stream, and the record's outcome into the publisher's answer.
+//! Turns a NATS message into the record of a stream.
 
 use std::{borrow::Cow, sync::Arc};
 
@@ -106,10 +106,13 @@ impl Target {
 
     /// Checks a client's message, and reads the requests in its headers. Its conditions are checked when it is applied.
     pub(crate) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
-        self.allow(rights, TopicRight::Publish)?;
+        rights.check_topic(TopicRight::Publish, &self.name)?;
         // The right `a.*` matches the text `a.>`, which stands for more subjects in an expectation.
         if draft.subject.ends_with('>') {
-            self.allow_subjects(rights, SubjectUse::publish(&self.name, Some(&draft.subject)))?;
+            rights.check_in_stream(
+                SubjectUse::publish(&self.name, Some(&draft.subject)),
+                &self.subjects,
+            )?;
         }
         self.transform(&mut draft);
         self.check_size(
@@ -277,7 +280,7 @@ impl Target {
                 "missing sequence for expected last sequence per subject",
             )?;
             // A refusal reveals the newest sequence of these subjects.
-            self.allow_subjects(rights, SubjectUse::publish(&self.name, Some(named)))?;
+            rights.check_in_stream(SubjectUse::publish(&self.name, Some(named)), &self.subjects)?;
         }
         if let Some(offset) = of_subject {
             let subject = named.as_deref().unwrap_or(&draft.subject);
@@ -291,7 +294,7 @@ impl Target {
             headers::value(&draft.block, "Nats-Expected-Last-Msg-Id").map(|id| record_id(id).into_owned());
         if draft.rules.expect_id.is_some() {
             // A refusal reveals the id of the newest message, whatever its subject.
-            self.allow_subjects(rights, SubjectUse::publish(&self.name, Some(">")))?;
+            rights.check_in_stream(SubjectUse::publish(&self.name, Some(">")), &self.subjects)?;
         }
         Ok(())
     }
@@ -339,21 +342,11 @@ impl Target {
 
         // Deleting the messages of other subjects is a purge.
         if rollup == Rollup::All || !Pattern::new(subject).is_ok_and(|subject| subject.is_literal()) {
-            self.allow(rights, TopicRight::Manage)?;
+            rights.check_topic(TopicRight::Manage, &self.name)?;
             let subjects = (rollup == Rollup::Subject).then_some(subject);
-            self.allow_subjects(rights, SubjectUse::manage(&self.name, subjects))?;
+            rights.check_in_stream(SubjectUse::manage(&self.name, subjects), &self.subjects)?;
         }
         Ok(rollup)
-    }
-
-    pub(crate) fn allow(&self, rights: &Rights, right: TopicRight) -> Result<(), ApiError> {
-        rights.check_topic(right, &self.name).map_err(ApiError::from)
-    }
-
-    pub(crate) fn allow_subjects(&self, rights: &Rights, used: SubjectUse<'_>) -> Result<(), ApiError> {
-        rights
-            .check_in_stream(used, &self.subjects)
-            .map_err(ApiError::from)
     }
 }
 

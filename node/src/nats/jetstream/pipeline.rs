@@ -93,7 +93,7 @@ async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Rec
                 let mut body = Vec::new();
                 submitted
                     .answer(session, |reply, answer| {
-                        jetstream.answer_publisher(reply, answer, &mut body)
+                        jetstream.answer_publisher(reply, answer, &mut body);
                     })
                     .await;
                 known = None;

@@ -145,7 +145,7 @@ impl Publisher {
                 .for_each(|record| self.add(record));
             return Ok(Some(request(target.clone())));
         };
-        target.allow(rights, TopicRight::Publish)?;
+        rights.check_topic(TopicRight::Publish, &target.name)?;
         target.check_size(message.subject, 0, message.body.len())?;
         let text = "atomic publish unsupported header used: Wiber-Ack";
         require(finish.is_none(), (400, 10177), text)?;

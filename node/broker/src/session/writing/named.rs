@@ -72,7 +72,7 @@ impl Named {
                 Command::Topic(op) => Some(op.into()),
                 _ => record.binary_safe.then_some(Request::Publish),
             };
-            named.special.extend(request.map(|request| (count - 1, request)));
+            named.special.extend(request.map(|request| (at, request)));
             match named.topics.last_mut() {
                 Some((topic, end)) if *topic == record.topic => *end = count,
                 _ => named.topics.push((Arc::clone(&record.topic), count)),
