@@ -154,7 +154,7 @@ impl Dialer {
                 "the node at this address is in another cluster ({named}) than before ({own}). The client changes to it \
                  when most of its addresses lead there: start the other nodes, or correct the addresses and restart the \
                  program"
-)),
+            )),
             (Ok(()), None) => ConnectionError::Refused(ConnectionError::NodeUnused.to_string()),
         })
     }

@@ -123,10 +123,7 @@ impl Reader {
         match self.u8(what)? {
             0 => Ok(false),
             1 => Ok(true),
-            other => Err(DecodeError::Unknown {
-                what,
-                found: u64::from(other),
-            }),
+            other => Err(DecodeError::unknown(what, other)),
         }
     }
 

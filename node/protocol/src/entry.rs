@@ -160,10 +160,7 @@ impl Entry {
         let mut reader = Reader::new(bytes.clone());
         let version = reader.u8("entry version")?;
         if version != VERSION {
-            return Err(DecodeError::Unknown {
-                what: "entry version",
-                found: u64::from(version),
-            });
+            return Err(DecodeError::unknown("entry version", version));
         }
         let kind = match reader.u8("entry kind")? {
             0 => EntryKind::Blank,
@@ -171,19 +168,11 @@ impl Entry {
             2 => EntryKind::Membership,
             3 => EntryKind::Cut,
             4 => EntryKind::Upkeep,
-            other => {
-                return Err(DecodeError::Unknown {
-                    what: "entry kind",
-                    found: u64::from(other),
-                });
-            }
+            other => return Err(DecodeError::unknown("entry kind", other)),
         };
         let flags = reader.u8("entry flags")?;
         if flags & !FLAG_TRACED != 0 {
-            return Err(DecodeError::Unknown {
-                what: "entry flags",
-                found: u64::from(flags),
-            });
+            return Err(DecodeError::unknown("entry flags", flags));
         }
         reader.u8("entry reserved")?;
         reader.u32("entry group")?;

@@ -135,21 +135,13 @@ impl Probe {
         let mut reader = Reader::new(Bytes::copy_from_slice(bytes));
         let magic = reader.take("probe magic", MAGIC.len())?;
         if &magic[..] != MAGIC {
-            let found = u64::from((&magic[..]).get_u32_le());
-            return Err(DecodeError::Unknown {
-                what: "probe magic",
-                found,
-            });
+            return Err(DecodeError::unknown("probe magic", (&magic[..]).get_u32_le()));
         }
         known("probe version", reader.u8("probe version")?, VERSION)?;
         let kind = reader.u8("probe kind")?;
         let flags = reader.u16("probe flags")?;
         if flags & !FLAGS != 0 {
-            let found = u64::from(flags);
-            return Err(DecodeError::Unknown {
-                what: "probe flags",
-                found,
-            });
+            return Err(DecodeError::unknown("probe flags", flags));
         }
         let cluster = reader.u128("probe cluster")?;
         let head = ProbeHead {

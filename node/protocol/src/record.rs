@@ -216,10 +216,7 @@ impl Batch {
 fn read_head(reader: &mut Reader) -> Result<(u64, Vec<Arc<str>>), DecodeError> {
     let version = reader.u8("batch version")?;
     if version != VERSION {
-        return Err(DecodeError::Unknown {
-            what: "batch version",
-            found: u64::from(version),
-        });
+        return Err(DecodeError::unknown("batch version", version));
     }
     let clock_ms = reader.u64("batch clock")?;
     let mut names = Vec::new();

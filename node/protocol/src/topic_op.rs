@@ -11,13 +11,12 @@
 
 mod compat;
 
-use bytes::{BufMut, BytesMut};
-
 pub use self::compat::{Setting, TopicOp, TopicSettings};
 pub use crate::settings::{Discard, MAX_DESCRIPTION_BYTES};
 use crate::{
-    codec::{DecodeError, Reader, put_bytes, put_option, put_optional_text},
+    codec::Compact,
     settings::{TopicPolicy, Values},
+    wire, wire_with,
 };
 
 /// A topic whose name begins like this is a conversation. Its first message gives it settings, so that the cluster's
@@ -52,47 +51,18 @@ impl TopicAction {
         }
         .max(2)
     }
+}
 
-    pub fn put(&self, out: &mut BytesMut) {
-        match self {
-            Self::Create { settings, from_one } => {
-                out.put_u8(0);
-                settings.put(out);
-                out.put_u8(u8::from(*from_one));
-            }
-            Self::Set(settings) => {
-                out.put_u8(1);
-                settings.put(out);
-            }
-            Self::Delete => out.put_u8(2),
-            Self::Purge { before, key } => {
-                out.put_u8(3);
-                put_option(out, *before);
-                put_optional_text(out, key.as_deref());
-            }
-            Self::Cancel { id } => {
-                out.put_u8(4);
-                put_bytes(out, id.as_bytes());
-            }
-        }
-    }
+/// The style of values that are settings of a topic.
+struct OfTopic;
 
-    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        Ok(match reader.u8("topic action")? {
-            0 => Self::Create {
-                settings: TopicPolicy::read(reader)?,
-                from_one: reader.flag("from one")?,
-            },
-            1 => Self::Set(Values::read(TopicPolicy::FIELDS, reader)?),
-            2 => Self::Delete,
-            3 => Self::Purge {
-                before: reader.option("purge offset")?,
-                key: reader.optional_text("purge key")?,
-            },
-            4 => Self::Cancel {
-                id: reader.string("delayed id")?,
-            },
-            other => return Err(DecodeError::unknown("topic action", other)),
-        })
+wire! { Compact:
+    enum TopicAction {
+        0 => Create { settings, from_one },
+        1 => Set(settings as OfTopic),
+        2 => Delete,
+        3 => Purge { before, key },
+        4 => Cancel { id },
     }
 }
+wire_with! { OfTopic, Values, |values, out| values.put(out), |reader, _| Self::read(TopicPolicy::FIELDS, reader) }

@@ -18,8 +18,9 @@ use std::ffi::OsString;
 use bytes::{BufMut, Bytes, BytesMut};
 
 use crate::{
-    codec::{Compact, DecodeError, Reader, Wire, put_varint, put_varints},
+    codec::{Compact, DecodeError, Reader, Wire},
     entry::{Entry, EntryKind},
+    put,
     record::{Batch, Origin, Record, Skimmed},
 };
 
@@ -127,30 +128,16 @@ impl Upkeep {
     pub fn encode(self) -> Bytes {
         let mut out = BytesMut::new();
         match self {
-            Self::Limits(limits) => {
-                out.put_u8(LIMITS);
-                limits.put(&mut out);
-            }
-            Self::Format(format, limits) => {
-                match format {
-                    3 => out.put_u8(FORMAT_3),
-                    later => put_varints(&mut out, &[LATER_FORMAT.into(), later.into()]),
-                }
-                limits.put(&mut out);
-            }
-            Self::Expire { last_index } => {
-                out.put_u8(EXPIRE);
-                put_varint(&mut out, last_index);
-            }
+            Self::Limits(limits) => put!(&mut out, LIMITS, limits),
+            Self::Format(3, limits) => put!(&mut out, FORMAT_3, limits),
+            Self::Format(later, limits) => put!(&mut out, LATER_FORMAT, later, limits),
+            Self::Expire { last_index } => put!(&mut out, EXPIRE, last_index),
             Self::Erase => out.put_u8(ERASE),
             Self::Chunk(chunk) => {
                 out.put_u8(CHUNK);
                 chunk.put(&mut out);
             }
-            Self::Cut { last_index } => {
-                out.put_u8(CUT);
-                put_varint(&mut out, last_index);
-            }
+            Self::Cut { last_index } => put!(&mut out, CUT, last_index),
         }
         out.freeze()
     }
@@ -204,18 +191,11 @@ pub fn read_format(reader: &mut Reader) -> Result<u32, DecodeError> {
 
 impl Chunk {
     fn put(self, out: &mut BytesMut) {
-        for number in [self.first_index, self.last_index, self.records.len() as u64] {
-            put_varint(out, number);
-        }
+        put!(out, self.first_index, self.last_index, self.records.len() as u64);
         for copied in &self.records {
-            let log_index = copied.origin.log_index.wrapping_sub(self.first_index);
-            Origin {
-                log_index,
-                ..copied.origin
-            }
-            .put(out);
-            put_varint(out, copied.term);
-            put_varint(out, copied.offset);
+            let mut origin = copied.origin;
+            origin.log_index = origin.log_index.wrapping_sub(self.first_index);
+            put!(out, origin, copied.term, copied.offset);
         }
         let records = self.records.into_iter().map(|copied| copied.record).collect();
         out.put_slice(&Batch { clock_ms: 0, records }.encode());

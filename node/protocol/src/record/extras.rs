@@ -211,7 +211,7 @@ impl Extras {
             with_next: has(WITH_NEXT),
             delay: delay.or(at),
             releases: has(RELEASES).then(|| reader.get("released record")).transpose()?,
-            topic_op: has(TOPIC_OP).then(|| TopicAction::read(reader)).transpose()?,
+            topic_op: has(TOPIC_OP).then(|| reader.get("topic action")).transpose()?,
             stream_message: has(STREAM_MESSAGE)
                 .then(|| StreamMessage::read(reader))
                 .transpose()?,

@@ -149,10 +149,7 @@ pub(super) fn put_record(
 pub(super) fn read_record(mut reader: Reader, names: &[Arc<str>]) -> Result<Record, DecodeError> {
     let flags = reader.u8("record flags")?;
     if flags & !ALL_FLAGS != 0 {
-        return Err(DecodeError::Unknown {
-            what: "record flags",
-            found: u64::from(flags),
-        });
+        return Err(DecodeError::unknown("record flags", flags));
     }
     let topic = read_name(&mut reader, "record topic", names)?;
     let node = read_name(&mut reader, "record node", names)?;

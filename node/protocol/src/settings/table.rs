@@ -71,15 +71,14 @@ macro_rules! settings {
                 }
                 self
             }
-
-            pub fn put(&self, out: &mut bytes::BytesMut) {
-                self.chosen().put(out);
-            }
-
-            pub fn read(reader: &mut crate::codec::Reader) -> Result<Self, crate::codec::DecodeError> {
-                Ok(Self::DEFAULT.with(&Values::read(Self::FIELDS, reader)?))
-            }
         }
+
+        crate::wire_with!(
+            crate::codec::Compact,
+            $all,
+            |settings, out| settings.chosen().put(out),
+            |reader, _| Ok(Self::DEFAULT.with(&Values::read(Self::FIELDS, reader)?))
+        );
 
         impl $changes {
             /// Returns the named settings.

@@ -4,6 +4,7 @@ use proptest::{collection::vec, prelude::*, sample::select};
 
 use super::*;
 use crate::{
+    codec::Wire as _,
     line::{Command, SubscribeStart, TopicCommand, WorkCommand, WorkRequest},
     record::Extras,
     stream_op::ConsumerDefinition,
@@ -71,7 +72,7 @@ proptest! {
         let settings = TopicPolicy::DEFAULT.with(&values);
         prop_assert_eq!(&TopicPolicy::DEFAULT.with(&TopicChanges::from(&values).values()), &settings);
         for op in [TopicAction::Set(values), TopicAction::Create { settings, from_one: true }] {
-            prop_assert_eq!(TopicAction::read(&mut encoded(|out| op.put(out))), Ok(op.clone()));
+            prop_assert_eq!(encoded(|out| op.put(out)).get("op"), Ok(op.clone()));
             let command = Command::Topic(TopicCommand { topic: "t", op, id: None });
             prop_assert!(survives_the_line(&command));
         }
@@ -80,13 +81,13 @@ proptest! {
     #[test]
     fn no_bytes_make_the_decoder_panic(bytes in vec(0..9_u8, 0..12)) {
         let reader = || Reader::new(bytes.clone().into());
-        drop((GroupPolicy::read(&mut reader()), TopicPolicy::read(&mut reader())));
+        drop((GroupPolicy::read(&mut reader(), "group"), TopicPolicy::read(&mut reader(), "topic")));
     }
 }
 
 #[test]
 fn an_unknown_tag_or_word_is_an_error() {
-    let read = |bytes: &'static [u8]| GroupPolicy::read(&mut Reader::new(bytes.into()));
+    let read = |bytes: &'static [u8]| GroupPolicy::read(&mut Reader::new(bytes.into()), "group");
     assert_eq!(
         read(&[2, 1, 9, 200, 1]),
         Err(DecodeError::unknown("setting", 200_u8))

@@ -10,7 +10,7 @@ use crate::{
     codec::{Compact, DecodeError, Reader, Variants, Wire, put_bytes, put_varint},
     pattern::Pattern,
     put,
-    settings::{GroupPolicy, TAGGED_FORMAT, TopicPolicy},
+    settings::{TAGGED_FORMAT, TopicPolicy},
     topic_op::TopicSettings,
     wire, wire_with,
     work::{OnExhausted, Order},
@@ -67,7 +67,7 @@ wire_with!(
     Compact,
     TopicSettings,
     |settings, out| TopicPolicy::from(settings).put(out),
-    |reader, _| Ok((&TopicPolicy::read(reader)?).into())
+    |reader, _| Ok((&TopicPolicy::read(reader, "settings")?).into())
 );
 wire_with!(
     Compact,
@@ -222,7 +222,7 @@ impl ConsumerDefinition {
         }
         definition.config = reader.string("consumer configuration")?;
         if is_tagged {
-            *settings = GroupPolicy::read(reader)?;
+            *settings = reader.get("settings")?;
         } else if !definition.later_timeouts_ms.is_empty() {
             settings.ack_timeout_ms = definition.later_timeouts_ms.remove(0);
         }

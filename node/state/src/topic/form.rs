@@ -10,8 +10,8 @@
 
 use bytes::{BufMut, BytesMut};
 use wiber_protocol::{
-    codec::{DecodeError, Reader, put_option, put_varint},
-    settings::TopicPolicy,
+    codec::{Compact, DecodeError, Reader, Wire, put_option, put_varint},
+    put, wire,
 };
 
 use super::{SegmentRange, Span, Topic, push_tightly};
@@ -24,6 +24,12 @@ const HAS_SETTINGS: u8 = 1;
 const WAS_DELETED: u8 = 2;
 const HAS_TABLE: u8 = 4;
 const BY_CLUSTER_TIME: u8 = 8;
+
+wire! { Compact:
+    struct Span { first, count, bytes, clock_ms, segment }
+    struct SegmentRange { segment, base_offset, runs }
+    struct RunRange { first, count }
+}
 
 /// The moment from which changes are written: the start of an index segment.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -52,14 +58,8 @@ impl Topic {
     }
 
     pub(crate) fn put(&self, out: &mut BytesMut, since: Since) {
-        for number in [
-            self.created_index,
-            self.high_watermark,
-            self.log_start_offset,
-            self.last_log_index,
-        ] {
-            put_varint(out, number);
-        }
+        put!(out, self.created_index, self.high_watermark);
+        put!(out, self.log_start_offset, self.last_log_index);
         let flag = |flag, is_set| if is_set { flag } else { 0 };
         out.put_u8(
             flag(HAS_SETTINGS, self.has_settings)
@@ -84,34 +84,13 @@ impl Topic {
         let spans = self
             .spans
             .range(self.spans.partition_point(|span| span.segment < since.segment)..);
-        put_rows(
-            out,
-            spans.map(|span| {
-                [
-                    span.first,
-                    span.count.into(),
-                    span.bytes.into(),
-                    span.clock_ms,
-                    span.segment,
-                ]
-            }),
-        );
+        put_rows(out, spans.copied());
         let ranges = &self.segment_ranges;
         let ranges = ranges[ranges.partition_point(|range| range.segment < since.segment)..].iter();
-        put_rows(
-            out,
-            ranges.map(|of| {
-                [
-                    of.segment,
-                    of.base_offset,
-                    of.runs.first.into(),
-                    of.runs.count.into(),
-                ]
-            }),
-        );
+        put_rows(out, ranges.copied());
         let runs = self.copied_runs();
         let runs = runs[runs.partition_point(|run| run.log_index < since.uncleaned)..].iter();
-        put_rows(out, runs.map(|run| [run.last_offset, run.log_index]));
+        put_rows(out, runs.map(|run| (run.last_offset, run.log_index)));
     }
 
     pub(crate) fn mark_saved(&mut self) {
@@ -134,7 +113,7 @@ impl Topic {
         let flags = reader.u8("topic flags")?;
         self.set_settings(
             (flags & HAS_SETTINGS != 0)
-                .then(|| TopicPolicy::read(reader))
+                .then(|| reader.get("topic settings"))
                 .transpose()?,
         );
         if flags & WAS_DELETED != 0 {
@@ -167,24 +146,12 @@ impl Topic {
 
     fn read_lists(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         for _ in 0..reader.count("spans")? {
-            self.push_span(Span {
-                first: reader.varint("span offset")?,
-                count: reader.varint_u32("span records")?.max(1),
-                bytes: reader.varint_u32("span bytes")?,
-                clock_ms: reader.varint("span clock")?,
-                segment: reader.varint("span segment")?,
-            });
+            let mut span: Span = reader.get("span")?;
+            span.count = span.count.max(1);
+            self.push_span(span);
         }
         for _ in 0..reader.count("ranges")? {
-            let range = SegmentRange {
-                segment: reader.varint("range segment")?,
-                base_offset: reader.varint("range offset")?,
-                runs: RunRange {
-                    first: reader.varint_u32("first run")?,
-                    count: reader.varint_u32("run count")?,
-                },
-            };
-            push_tightly(&mut self.segment_ranges, range);
+            push_tightly(&mut self.segment_ranges, reader.get("range")?);
         }
         for _ in 0..reader.count("copied runs")? {
             self.note_copy(reader.varint("copied offset")?, reader.varint("copied index")?);
@@ -229,9 +196,7 @@ impl Topic {
     }
 }
 
-fn put_rows<const N: usize>(out: &mut BytesMut, rows: impl ExactSizeIterator<Item = [u64; N]>) {
+fn put_rows(out: &mut BytesMut, rows: impl ExactSizeIterator<Item: Wire>) {
     put_varint(out, rows.len() as u64);
-    for number in rows.flatten() {
-        put_varint(out, number);
-    }
+    rows.for_each(|row| row.put(out));
 }

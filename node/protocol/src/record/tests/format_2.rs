@@ -130,7 +130,7 @@ proptest! {
         for mut bytes in [upkeep.encode().to_vec(), extras.encode().to_vec()] {
             *at.get_mut(&mut bytes) = value;
             let _ = Upkeep::decode(bytes.clone().into());
-            let _ = TopicAction::read(&mut Reader::new(bytes.clone().into()));
+            let _ = Reader::new(bytes.clone().into()).get::<TopicAction>("op");
             let _ = Extras::read(&mut Reader::new(bytes.into()));
         }
     }

@@ -9,9 +9,10 @@
 
 use bytes::BytesMut;
 use wiber_protocol::{
-    codec::{DecodeError, Reader, Wire, put_bytes, put_option, put_varint, put_varints},
+    codec::{Compact, DecodeError, Reader, Wire},
     put,
     stream_op::LeaderTaskKind,
+    wire, wire_with,
 };
 
 use super::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks};
@@ -20,6 +21,20 @@ use crate::{
     journal::Changes,
     mutant::{self, Mutant},
 };
+
+/// The style of a consumer's name without its kind, which is NATS.
+struct Nats;
+
+wire! { Compact:
+    struct Advisory { kind, serial, grant, consumer as Nats, reason }
+    struct Grant { offset, attempt, sequence }
+}
+wire_with!(
+    Nats,
+    Key,
+    |key, out| put!(out, key.topic, key.name),
+    |reader, what| Ok(Self::nats(reader.string(what)?, reader.string(what)?))
+);
 
 pub(super) fn encoded_bytes((stream, ..): &LeaderTaskName, task: &LeaderTask) -> u64 {
     let texts = match &task.action {
@@ -32,35 +47,17 @@ pub(super) fn encoded_bytes((stream, ..): &LeaderTaskName, task: &LeaderTask) ->
 
 impl LeaderTasks {
     pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<LeaderTaskName, LeaderTask>) {
-        put_varint(out, changes.len() as u64);
+        put!(out, changes.len() as u64);
         for ((stream, kind, number), task) in changes {
             let task = task
                 .as_ref()
                 .filter(|_| !mutant::is_broken(Mutant::LeaderTasksNotInCheckpoint));
-            put_bytes(out, stream.as_bytes());
-            put_varints(out, &[*kind as u64, *number]);
-            put_option(out, task.map(|task| task.serial));
+            put!(out, *stream, *kind, *number, task.map(|task| task.serial));
             match task.map(|task| &task.action) {
                 None => {}
-                Some(LeaderAction::Schedule { due_us, .. }) => put_varint(out, due_us.cast_unsigned()),
-                Some(LeaderAction::Marker(subject)) => put_bytes(out, subject.as_bytes()),
-                Some(LeaderAction::Advisory(of)) => {
-                    let kind = match of.kind {
-                        AdvisoryKind::MaxDeliveries => 0,
-                        AdvisoryKind::Terminated => 1,
-                        AdvisoryKind::Naked => 2,
-                        AdvisoryKind::Acknowledged(ms) => ms + 3,
-                    };
-                    put!(
-                        out,
-                        kind,
-                        of.serial,
-                        of.grant.offset,
-                        of.grant.attempt,
-                        of.grant.sequence
-                    );
-                    put!(out, of.consumer.topic, of.consumer.name, of.reason);
-                }
+                Some(LeaderAction::Schedule { due_us, .. }) => put!(out, *due_us),
+                Some(LeaderAction::Marker(subject)) => put!(out, *subject),
+                Some(LeaderAction::Advisory(advisory)) => advisory.put(out),
             }
         }
     }
@@ -83,32 +80,30 @@ impl LeaderTasks {
                     due_us: reader.varint("due time")?.cast_signed(),
                 },
                 LeaderTaskKind::Marker => LeaderAction::Marker(reader.string("marked subject")?.into()),
-                LeaderTaskKind::Advisory => LeaderAction::Advisory(Box::new(read_advisory(reader)?)),
+                LeaderTaskKind::Advisory => LeaderAction::Advisory(Box::new(reader.get("advisory")?)),
             };
             Ok((name, Some(LeaderTask { serial, action })))
         })
     }
 }
 
-fn read_advisory(reader: &mut Reader) -> Result<Advisory, DecodeError> {
-    let mut number = || reader.varint("advisory");
-    Ok(Advisory {
-        kind: match number()? {
-            0 => AdvisoryKind::MaxDeliveries,
-            1 => AdvisoryKind::Terminated,
-            2 => AdvisoryKind::Naked,
-            other => AdvisoryKind::Acknowledged(other - 3),
-        },
-        serial: number()?,
-        grant: Grant {
-            offset: number()?,
-            attempt: number()?,
-            sequence: number()?,
-        },
-        consumer: Key::nats(
-            reader.string("advised stream")?,
-            reader.string("advised consumer")?,
-        ),
-        reason: reader.string("reason")?,
-    })
+impl Wire for AdvisoryKind {
+    fn put(&self, out: &mut BytesMut) {
+        let number = match *self {
+            Self::MaxDeliveries => 0,
+            Self::Terminated => 1,
+            Self::Naked => 2,
+            Self::Acknowledged(ms) => ms + 3,
+        };
+        put!(out, number);
+    }
+
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        Ok(match reader.varint(what)? {
+            0 => Self::MaxDeliveries,
+            1 => Self::Terminated,
+            2 => Self::Naked,
+            other => Self::Acknowledged(other - 3),
+        })
+    }
 }
