@@ -74,7 +74,7 @@ async fn serve_stream(stream: TcpStream, gate: &Gate, broker: &Broker, side: Sid
     };
     tokio::select! {
         biased;
-        () = gate.access.node_revoked(chain) => "its certificate is no longer accepted".to_owned(),
+        () = gate.node_revoked(chain) => "its certificate is no longer accepted".to_owned(),
         reason = serve => reason,
     }
 }

@@ -41,7 +41,7 @@ pub(super) async fn handle(
         }
         let expiry = "wiber_certificate_expiry_timestamp_seconds";
         page.gauge(expiry, "When the node's certificate expires. Only with TLS.");
-        if let Some(expires_s) = admin.gate.access.certificate_expires_s() {
+        if let Some(expires_s) = admin.gate.certificate_expires_s() {
             page.sample(expiry, &[], expires_s);
         }
         let has_failed = report.has_warning(crate::reload::WARNING);

@@ -6,7 +6,7 @@
 mod batch;
 mod commands;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::BufMut;
 use futures_util::future::BoxFuture;
@@ -52,26 +52,21 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
     if gate.is_open() {
         strangers::await_first_byte(&stream, &clients.node).await;
     }
-    if let Some((read, write, session, caller)) = gate.admit_lines(stream).await {
-        tokio::select! {
-            biased;
-            () = caller.revoked() => {}
-            () = run_with(&session, address, read, write, clients) => {}
-        }
-    }
+    let serve = |read, write, session| run_with(session, address, read, write, clients);
+    gate.admit_lines(stream, Duration::MAX, serve).await;
 }
 
 /// Serves one client that has logged in.
 ///
 /// The future is boxed, so that its code is compiled in this crate and not again in the caller's.
 pub fn run(session: Session, read: Input, write: Output, clients: Arc<Clients>) -> BoxFuture<'static, ()> {
-    Box::pin(async move { run_with(&session, None, read, write, clients).await })
+    Box::pin(run_with(session, None, read, write, clients))
 }
 
 /// Serves one client until its connection ends, or until this node goes out of service: then the client looks for another
 /// node. Clients that connect after that are told the reason.
 async fn run_with(
-    session: &Session,
+    session: Session,
     address: Option<SocketAddr>,
     read: Input,
     write: Output,
@@ -80,7 +75,7 @@ async fn run_with(
     tokio::select! {
         biased;
         () = session.await_end_of_service() => {}
-        () = serve(session, address, read, write, clients) => {}
+        () = serve(&session, address, read, write, clients) => {}
     }
 }
 

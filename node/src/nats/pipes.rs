@@ -12,14 +12,14 @@ use wiber_broker::Broker;
 
 use super::{Info, Port, Transport, VERSION, client, directory::Presence};
 use crate::{
-    security::{Access, Demands, Gate},
+    security::{Caller, Demands},
     socket::{Input, Output},
 };
 
 /// Serves NATS clients on any streams of bytes.
 pub struct Pipes {
     port: Arc<Port>,
-    gate: Arc<Gate>,
+    broker: Arc<Broker>,
 }
 
 impl Pipes {
@@ -43,7 +43,7 @@ impl Pipes {
         };
         Arc::new(Self {
             port: Port::start(broker.nats_node(), info, stop),
-            gate: Gate::new(Access::default(), broker, usize::MAX),
+            broker,
         })
     }
 
@@ -59,7 +59,7 @@ impl Pipes {
             else {
                 return;
             };
-            let caller = self.gate.caller(address.ip());
+            let caller = Caller::trusted(self.broker.clone(), address.ip());
             tokio::select! {
                 biased;
                 () = port.node.session.await_end_of_service() => {}

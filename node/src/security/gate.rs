@@ -7,6 +7,7 @@ use std::{
     io::{self, Cursor},
     net::IpAddr,
     sync::Arc,
+    time::Duration,
 };
 
 use futures_util::future::OptionFuture;
@@ -54,7 +55,7 @@ pub(crate) enum Unauthorized {
 
 /// The checks and the limit of one port.
 pub struct Gate {
-    pub(crate) access: Access,
+    access: Access,
     broker: Arc<Broker>,
     limit: usize,
     pending: Pending,
@@ -91,6 +92,11 @@ pub(crate) struct Demands {
 }
 
 impl Caller {
+    /// Returns a caller that needs no login, for whoever owns the broker.
+    pub(crate) fn trusted(broker: Arc<Broker>, address: IpAddr) -> Self {
+        Gate::new(Access::default(), broker, usize::MAX).caller(address)
+    }
+
     /// Opens the caller's session.
     pub(crate) async fn session(&self, login: Login) -> Result<Session, Unauthorized> {
         let rules = self.gate.access.rules();
@@ -150,7 +156,7 @@ impl Caller {
     }
 
     /// Waits until the rules would no longer give the caller the rights that it has. Its connection must end then.
-    pub(crate) async fn revoked(&self) {
+    async fn revoked(&self) {
         self.gate.access.await_rules(|| self.is_revoked()).await;
         self.gate.log_refusal(
             self.address,
@@ -198,8 +204,26 @@ impl Gate {
         }
     }
 
+    /// Returns when the node's certificate expires, in Unix seconds.
+    pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
+        Some(self.access.security()?.tls.expires_s())
+    }
+
+    /// Waits until a node that has shown these certificates would be refused.
+    pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
+        let is_refused = || {
+            let rules = self.access.rules();
+            rules
+                .security
+                .as_ref()
+                .is_some_and(|security| !security.is_optional)
+                && !rules.is_node(chain.as_ref())
+        };
+        self.access.await_rules(is_refused).await;
+    }
+
     /// Returns a caller without TLS.
-    pub(crate) fn caller(self: &Arc<Self>, address: IpAddr) -> Caller {
+    fn caller(self: &Arc<Self>, address: IpAddr) -> Caller {
         Caller {
             gate: self.clone(),
             address,
@@ -242,11 +266,25 @@ impl Gate {
         }
     }
 
-    /// Admits a client that sends lines. Its first line may be `AUTH`.
-    pub(crate) async fn admit_lines(
+    /// Admits a client that sends lines, and runs `serve` until the client loses its rights. The first line may be `AUTH`,
+    /// and must come within `patience`.
+    pub(crate) async fn admit_lines<F: Future<Output = ()>>(
         self: &Arc<Self>,
         socket: TcpStream,
-    ) -> Option<(Input, Output, Session, Caller)> {
+        patience: Duration,
+        serve: impl FnOnce(Input, Output, Session) -> F,
+    ) {
+        if let Ok(Some((input, output, session, caller))) = timeout(patience, self.log_in_lines(socket)).await
+        {
+            tokio::select! {
+                biased;
+                () = caller.revoked() => {}
+                () = serve(input, output, session) => {}
+            }
+        }
+    }
+
+    async fn log_in_lines(self: &Arc<Self>, socket: TcpStream) -> Option<(Input, Output, Session, Caller)> {
         if self.is_open() {
             let caller = self.caller(socket.peer_addr().ok()?.ip());
             let (input, output) = Stream::Plain(socket).into_split();

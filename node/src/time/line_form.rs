@@ -52,15 +52,8 @@ pub(crate) async fn serve(
 /// Answers the requests of one client, one a line. Returns when the client disconnects, exceeds a timeout, or sends a
 /// line that is too long or an HTTP request.
 async fn answer(stream: TcpStream, gate: &Arc<Gate>, clock: &ClusterClock) {
-    if let Ok(Some((input, output, _, caller))) =
-        timeout(FIRST_REQUEST_TIMEOUT, gate.admit_lines(stream)).await
-    {
-        tokio::select! {
-            biased;
-            () = caller.revoked() => {}
-            () = answer_lines(input, output, clock) => {}
-        }
-    }
+    let serve = |input, output, _| answer_lines(input, output, clock);
+    gate.admit_lines(stream, FIRST_REQUEST_TIMEOUT, serve).await;
 }
 
 async fn answer_lines(mut input: Input, mut output: Output, clock: &ClusterClock) {

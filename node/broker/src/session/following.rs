@@ -1,9 +1,6 @@
 //! Follows a topic or a pattern for a user.
 
-use std::{
-    ops::{Deref, DerefMut},
-    sync::Arc,
-};
+use std::{ops::Deref, sync::Arc};
 
 use wiber_protocol::line::{SubscribeCommand, SubscribeStart};
 use wiber_state::Committed;
@@ -62,6 +59,16 @@ impl Session {
 }
 
 impl Following {
+    /// See [`Cursor::mark_unchanged`].
+    pub fn mark_unchanged(&mut self) {
+        self.cursor.mark_unchanged();
+    }
+
+    /// Waits until there may be new records. Returns `None` if the node stops.
+    pub async fn changed(&mut self) -> Option<()> {
+        self.cursor.changed().await
+    }
+
     /// Waits for room in the output budget, and returns the next lines. Returns `None` at the end. That includes the end
     /// of a table, once.
     pub async fn page(
@@ -92,11 +99,5 @@ impl Deref for Following {
 
     fn deref(&self) -> &Cursor {
         &self.cursor
-    }
-}
-
-impl DerefMut for Following {
-    fn deref_mut(&mut self) -> &mut Cursor {
-        &mut self.cursor
     }
 }

@@ -179,7 +179,7 @@ impl Ordered<'_> {
     }
 
     /// Waits until new records arrive or the holding time of a record ends.
-    async fn wait(&self, cursor: &mut Cursor) -> Option<()> {
+    async fn wait(&self, cursor: &mut Following) -> Option<()> {
         let Some(due_us) = self.buffer.lines.next_due_us() else {
             return cursor.changed().await;
         };
