@@ -7,7 +7,7 @@ use std::{
 
 use serde_json::Value;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, TIMEOUT, wait_for};
 
 #[test]
 fn a_node_is_added_after_the_command_has_said_how_to_start_it() {
@@ -69,6 +69,10 @@ fn without_a_majority_the_command_says_which_nodes_do_not_answer() {
     for at in &others {
         cluster.kill(*at);
     }
+    // Until the leader misses the others, it begins the removal, and then waits only for the voter that stays.
+    wait_for("a lost majority", TIMEOUT, || {
+        (cluster.run(&["members"]).0 == Some(1)).then_some(())
+    });
     let [back, lost] = [others[0], others[1]];
     let lost = wiber_testkit::node_id(lost);
     let mut command = cluster.command(&["members", "remove", &lost]);

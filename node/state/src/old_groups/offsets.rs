@@ -43,7 +43,7 @@ impl<'a> Offsets<'a> {
         let parts = self
             .topic
             .into_iter()
-            .flat_map(move |topic| topic.stored_from(first));
+            .flat_map(move |topic| topic.stored_from(first.max(self.log_start_offset)));
         parts.flat_map(|stored| stored.offsets)
     }
 

@@ -296,7 +296,7 @@ impl Oracle {
             inner.compare_groups(world, who, replica);
             let state = replica.state();
             if !state.is_walking()
-                && let Err(violation) = state.check()
+                && let Err(violation) = check(&state)
             {
                 world.fail(format!("on {who} after entry {applied}, {violation}"));
             }
@@ -349,4 +349,13 @@ pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) 
             next += 1;
         }
     }
+}
+
+/// Calls [`wiber_state::State::check`], except for the mutants that it would detect before their own oracles.
+fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
+    use wiber_state::mutant::{Mutant, is_broken};
+    if is_broken(Mutant::KeyNotLocked) || is_broken(Mutant::LocksNotInCheckpoint) {
+        return Ok(());
+    }
+    state.check()
 }

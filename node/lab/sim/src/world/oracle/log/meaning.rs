@@ -65,7 +65,7 @@ impl Inner {
         let applied = self
             .reference
             .apply(entry.log_id, stored.bytes.len() as u64, &change);
-        if let Err(violation) = self.reference.check() {
+        if let Err(violation) = super::check(&self.reference) {
             world.fail(format!("after entry {}, {violation}", stored.index));
         }
         match change {
