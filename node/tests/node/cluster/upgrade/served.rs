@@ -63,7 +63,11 @@ fn add_group(cluster: &Cluster, topic: &str) {
         cluster.await_answer(0, &format!("PUB {topic} --id {topic}-{job} x"), "OK ");
     }
     let subscribe = format!("SUBSCRIBE {topic} --group g --ack-timeout 3600000 --max-deliveries 7");
-    cluster.await_answer(0, &subscribe, "OK subscribed");
+    // Before log format 3, only the leader serves members.
+    wait_for("a member joins", TIMEOUT, || {
+        let answer = cluster.conn(cluster.wait_for_leader()).ask(&subscribe);
+        answer.starts_with("OK subscribed").then_some(())
+    });
     cluster.await_answer(0, &format!("GROUP {topic} g --seek 3"), "OK group_moved");
 }
 
