@@ -20,10 +20,10 @@ use tokio::sync::watch;
 use wiber_net::tls::{Chain, Connector, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 
-pub(crate) use self::{gate::Gate, transport::TlsTransport};
 pub(crate) use self::{
-    gate::{Caller, Demands, NO_TLS_ALERT, TLS_START},
+    gate::{Caller, Demands, Gate, NO_TLS_ALERT, TLS_START},
     probes::{SIGNATURE_BYTES, SignedProbes},
+    transport::TlsTransport,
     users::Login,
 };
 
@@ -77,9 +77,27 @@ impl Access {
         }
     }
 
+    /// Returns when the node's certificate expires, in Unix seconds.
+    pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
+        Some(self.security()?.tls.expires_s())
+    }
+
     async fn await_rules(&self, is_reached: impl Fn() -> bool) {
         let mut rules = self.rules.subscribe();
         while !is_reached() && rules.changed().await.is_ok() {}
+    }
+
+    /// Waits until a node that has shown these certificates would be refused.
+    pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
+        self.await_rules(|| {
+            let rules = self.rules();
+            rules
+                .security
+                .as_ref()
+                .is_some_and(|security| !security.is_optional)
+                && !rules.is_node(chain.as_ref())
+        })
+        .await;
     }
 
     fn rules(&self) -> Arc<Rules> {

@@ -206,20 +206,12 @@ impl Gate {
 
     /// Returns when the node's certificate expires, in Unix seconds.
     pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
-        Some(self.access.security()?.tls.expires_s())
+        self.access.certificate_expires_s()
     }
 
     /// Waits until a node that has shown these certificates would be refused.
     pub(crate) async fn node_revoked(&self, chain: Option<Chain>) {
-        let is_refused = || {
-            let rules = self.access.rules();
-            rules
-                .security
-                .as_ref()
-                .is_some_and(|security| !security.is_optional)
-                && !rules.is_node(chain.as_ref())
-        };
-        self.access.await_rules(is_refused).await;
+        self.access.node_revoked(chain).await;
     }
 
     /// Returns a caller without TLS.
