@@ -73,8 +73,8 @@ impl Oracle {
         })
     }
 
-    /// Returns by how many bytes a node's log is larger than cleaning may leave it: twice the live records, and a few
-    /// index segments.
+    /// Returns by how many bytes a node's log is larger than cleaning may leave it: twice the live records, a few
+    /// index segments, and the dead bytes that are not yet worth a snapshot.
     pub fn excess_bytes(&self, replica: &Replica) -> u64 {
         let log = &self.0.lock().log;
         let bytes = |topic: &Topic| {
@@ -91,7 +91,8 @@ impl Oracle {
             .map(|name| bytes(log.model.now(name)))
             .sum();
         let purged = replica.log().purged().map_or(0, |(_, index)| index);
-        log.bytes_after(purged)
-            .saturating_sub(2 * live_bytes + 3 * STATE_LIMITS.segment_bytes)
+        log.bytes_after(purged).saturating_sub(
+            2 * live_bytes + 3 * STATE_LIMITS.segment_bytes + replica.state().delta_bytes() / 2,
+        )
     }
 }
