@@ -27,7 +27,7 @@ use wiber_net::{
 };
 use wiber_protocol::{
     config::{ClusterConfig, ConfigFile, NodeEntry, NodeSpec},
-    upkeep::{PIN_VARIABLE, parse_pin},
+    upkeep::{NEWEST_LOG_FORMAT, PIN_VARIABLE, parse_pin},
 };
 use wiber_storage::{LogOptions, Stamp};
 use wiber_time::clock_sync::Own;
@@ -154,6 +154,9 @@ fn prepare(
         %commit,
         "starting node {} on {}:{}", args.id, spec.host, spec.port
     );
+    if let Some(pin) = pinned_log_format {
+        tracing::info!(target: "node", "{PIN_VARIABLE} allows log formats up to {pin}; the newest is {NEWEST_LOG_FORMAT}");
+    }
     let warnings = warnings(&file, &own_entry, &ports, &taken);
     for warning in warnings.iter().chain(&machine.transport.warnings()) {
         tracing::warn!(target: "node", "{warning}");

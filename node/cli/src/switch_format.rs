@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::{anyhow, bail};
 use clap::Args;
 use serde::Deserialize;
-use wiber_net::admin::{self, StatusCode};
+use wiber_net::admin;
 use wiber_protocol::{config::NodeSpec, upkeep::NEWEST_LOG_FORMAT};
 
 use crate::{exit_codes, members, nodes::NodesOptions, output::print};
@@ -48,8 +48,9 @@ async fn switch(nodes: &[NodeSpec]) -> anyhow::Result<String> {
         Ok(Answer::Switched { before, log_format }) => {
             Ok(format!("switched from log format {before} to {log_format}\n"))
         }
+        // The leader does not know the route, or the format.
+        _ if matches!(status.as_u16(), 400 | 404) => bail!("{} runs an older version: upgrade it", leader.id),
         Ok(Answer::Refused { detail }) => bail!("{}: {detail}", leader.id),
-        Err(_) if status == StatusCode::NOT_FOUND => bail!("{} runs an older version: upgrade it", leader.id),
         Err(_) => bail!("{}: HTTP {}", leader.id, status.as_u16()),
     }
 }

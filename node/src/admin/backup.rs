@@ -16,7 +16,7 @@ pub(super) async fn handle(Extension(session): Extension<Session>) -> Response {
             let content_type = [(header::CONTENT_TYPE, "application/octet-stream")];
             (content_type, Body::from_stream(parts)).into_response()
         }
-        Err(BackupError::Forbidden(error)) => forbidden(&error),
+        Err(BackupError::Forbidden(error)) => forbidden(error),
         Err(reason) => (StatusCode::SERVICE_UNAVAILABLE, format!("{reason}\n")).into_response(),
     }
 }

@@ -7,7 +7,7 @@ use axum::{
     middleware::Next,
     response::{IntoResponse, Response},
 };
-use wiber_broker::{Controls, Report, Session, rights::Forbidden};
+use wiber_broker::{Controls, Report, Session};
 use wiber_net::tls::Credentials;
 
 use crate::security::{Caller, Login};
@@ -48,14 +48,14 @@ pub(super) async fn check(State(caller): State<Caller>, mut request: Request, ne
 /// Puts the [`Report`] into the request's extensions, for the handlers of another port.
 pub(super) async fn monitor_unless_probe(mut request: Request, next: Next) -> Response {
     match request.extensions().get().map(Session::report) {
-        Some(Err(error)) => return forbidden(&error),
+        Some(Err(error)) => return forbidden(error),
         Some(Ok(report)) => drop(request.extensions_mut().insert(report)),
         None => {}
     }
     next.run(request).await
 }
 
-pub(super) fn forbidden(error: &Forbidden) -> Response {
+pub(super) fn forbidden(error: impl std::fmt::Display) -> Response {
     refuse(StatusCode::FORBIDDEN, &error.to_string())
 }
 
@@ -75,10 +75,7 @@ impl<S: Sync> FromRequestParts<S> for Monitor {
     type Rejection = Response;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {
-        session(request)
-            .report()
-            .map(Self)
-            .map_err(|error| forbidden(&error))
+        session(request).report().map(Self).map_err(forbidden)
     }
 }
 
@@ -86,9 +83,6 @@ impl<S: Sync> FromRequestParts<S> for Operate {
     type Rejection = Response;
 
     async fn from_request_parts(request: &mut Parts, _: &S) -> Result<Self, Response> {
-        session(request)
-            .controls()
-            .map(Self)
-            .map_err(|error| forbidden(&error))
+        session(request).controls().map(Self).map_err(forbidden)
     }
 }

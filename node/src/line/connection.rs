@@ -52,7 +52,7 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
     if gate.is_open() {
         strangers::await_first_byte(&stream, &clients.node).await;
     }
-    let serve = |read, write, session| run_with(session, address, read, write, clients);
+    let serve = |read, write, session| serve(session, address, read, write, clients);
     gate.admit_lines(stream, Duration::MAX, serve).await;
 }
 
@@ -60,27 +60,12 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
 ///
 /// The future is boxed, so that its code is compiled in this crate and not again in the caller's.
 pub fn run(session: Session, read: Input, write: Output, clients: Arc<Clients>) -> BoxFuture<'static, ()> {
-    Box::pin(run_with(session, None, read, write, clients))
+    Box::pin(serve(session, None, read, write, clients))
 }
 
-/// Serves one client until its connection ends, or until this node goes out of service: then the client looks for another
-/// node. Clients that connect after that are told the reason.
-async fn run_with(
-    session: Session,
-    address: Option<SocketAddr>,
-    read: Input,
-    write: Output,
-    clients: Arc<Clients>,
-) {
-    tokio::select! {
-        biased;
-        () = session.await_end_of_service() => {}
-        () = serve(&session, address, read, write, clients) => {}
-    }
-}
-
+/// Serves one client until its connection ends.
 async fn serve(
-    session: &Session,
+    session: Session,
     address: Option<SocketAddr>,
     read: Input,
     write: Output,
@@ -89,7 +74,7 @@ async fn serve(
     let (steps, queue) = mpsc::channel(PENDING_STEPS);
     let input_ended = CancellationToken::new();
     let reader = Reader {
-        session,
+        session: &session,
         writer: session.writer(),
         steps,
         turn_bytes: 0,
@@ -102,7 +87,7 @@ async fn serve(
         write,
         queue,
         clients,
-        session,
+        &session,
         address,
         input_ended.clone()
     ));

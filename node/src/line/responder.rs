@@ -89,6 +89,8 @@ pub(super) async fn run(
     };
     let finished = tokio::select! {
         biased;
+        // The client then looks for another node. Clients that connect after that are told the reason.
+        () = session.await_end_of_service() => Err(Disconnected),
         finished = responder.answer_all(steps, deliveries) => finished,
         () = account.disconnected() => Err(Disconnected),
     };

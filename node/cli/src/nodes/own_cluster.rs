@@ -43,7 +43,7 @@ pub(crate) enum NodeError {
     Json(serde_json::Error),
     #[error("{0}")]
     OtherCluster(Doubt),
-    #[error("runs an older version, which cannot change the members: upgrade it first")]
+    #[error("runs an older version, which does not know this request: upgrade it first")]
     OldVersion,
     #[error("it knows no leader")]
     NoLeader,

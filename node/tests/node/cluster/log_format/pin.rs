@@ -26,6 +26,7 @@ fn with_pinned_follower(pin: &str) -> Cluster {
 fn a_pinned_follower_holds_back_the_founding_and_the_operator_also_while_it_is_down() {
     let mut cluster = with_pinned_follower("3");
     await_status(&cluster, "/log_format", &3.into());
+    cluster.await_log_line(2, &format!("{PIN} allows log formats up to 3"));
     let refusal = format!("{} runs with {PIN}=3", node_id(2));
     let (code, text) = switch(&cluster);
     assert!(code == 409 && text.contains(&refusal), "{code} {text}");
