@@ -87,8 +87,7 @@ impl Index {
             .chain([self.growing.first_index]);
 
         let holds = ends.eq(starts.skip(1))
-            // The test suite of the Raft engine skips indexes.
-            && self.growing.end_index() <= next_index
+            && self.growing.end_index() == next_index
             && self
                 .to_save()
                 .all(|segment| self.segments.contains(&segment.meta));

@@ -5,9 +5,10 @@
 
 use std::{io, pin::pin, sync::Arc, time::Duration};
 
-use futures_util::{Stream, TryStreamExt};
+use futures_util::{Stream, TryStreamExt, stream};
 use openraft::{
     OptionalSend, RaftLogReader, RaftSnapshotBuilder, StorageError,
+    entry::RaftEntry,
     storage::{EntryResponder, RaftLogStorage, RaftStateMachine},
     testing::log::{StoreBuilder, Suite},
 };
@@ -72,13 +73,20 @@ impl RaftStateMachine<TypeConfig> for SnapshotsLatest {
         self.0.applied_state().await
     }
 
-    async fn apply<Strm>(&mut self, entries: Strm) -> Result<(), io::Error>
+    async fn apply<Strm>(&mut self, mut entries: Strm) -> Result<(), io::Error>
     where
         Strm: Stream<Item = Result<EntryResponder<TypeConfig>, io::Error>> + Unpin + OptionalSend,
     {
-        // The suite applies entries that are not in the log.
-        let entries = entries.map_ok(|(entry, responder)| (entry.encoded(), responder));
-        self.0.apply(entries).await
+        // The suite applies entries that are not in the log, and skips indexes.
+        while let Some((entry, responder)) = entries.try_next().await? {
+            let (leader, index) = (*entry.log_id.committed_leader_id(), entry.log_id.index());
+            let next = self.0.state.read().applied.map_or(index, |at| at.index + 1);
+            let skipped = (next..index).map(|index| (RaftEntry::new_blank(LogId::new(leader, index)), None));
+            let all = skipped.chain([(entry, responder)]);
+            let all = all.map(|(entry, responder)| Ok((entry.encoded(), responder)));
+            self.0.apply(stream::iter(all)).await?;
+        }
+        Ok(())
     }
 
     async fn get_snapshot_builder(&mut self) -> Self {
