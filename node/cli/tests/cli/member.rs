@@ -63,7 +63,12 @@ async fn a_member_continues_at_the_next_leader_without_missing_a_record() {
     wait_for("another node leads", TIMEOUT, || cluster.leader_among(&others));
     publish(&client, 4..=4).await;
     cluster.signal(old, Signal::CONT);
-    match event(&mut member).await {
+    // The new leader may have given record 4 to the member before it removed the member.
+    let mut next = event(&mut member).await;
+    if matches!(&next, MemberEvent::Record(record) if record.offset == 4) {
+        next = event(&mut member).await;
+    }
+    match next {
         MemberEvent::Disconnected { reason } => {
             assert!(reason.ends_with("answered `ENDED t not_leader`"), "{reason}");
         }
@@ -71,7 +76,6 @@ async fn a_member_continues_at_the_next_leader_without_missing_a_record() {
     }
     // The member tries one node after the other. A node that does not know the new leader yet disconnects the member.
     while let MemberEvent::Disconnected { .. } = event(&mut member).await {}
-    // The new leader may have given record 4 to the member before it removed the member.
     for (offset, attempts) in [(1, 2..=2), (3, 2..=2), (4, 1..=2)] {
         let record = record(&mut member).await;
         assert!(
