@@ -179,11 +179,15 @@ impl RecordView<'_> {
         if how.late {
             out.extend_from_slice(br#""late":true,"#);
         }
-        if std::str::from_utf8(self.body).is_err() {
+        // The lossy conversion reads byte by byte, so valid text skips it.
+        let text = if let Ok(text) = std::str::from_utf8(self.body) {
+            Cow::Borrowed(text)
+        } else {
             let data = BASE64.encode(self.body);
             push_fmt(out, format_args!(r#""data":"{data}","#));
-        }
-        push_fmt(out, format_args!("\"text\":{}}}\n", json(&self.text())));
+            self.text()
+        };
+        push_fmt(out, format_args!("\"text\":{}}}\n", json(&text)));
     }
 
     fn text(&self) -> Cow<'_, str> {
