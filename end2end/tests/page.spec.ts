@@ -46,21 +46,20 @@ test.describe('without JavaScript', () => {
     await dashboard.startCluster();
     await cluster.startNodes();
     await cluster.publish('dm:ada:bob', 'ada: hello without scripts');
-    await page.goto('/?convo=dm:ada:bob');
-    await expect(dashboard.headline).toHaveText(/^n\d leads term \d+\s·\s3 of 3 alive/);
-    await expect(dashboard.standing('leader')).toHaveCount(1);
-    await expect(dashboard.standing('follower')).toHaveCount(2);
-    await expect(dashboard.message('hello without scripts')).toHaveAttribute('data-offset', '1');
+    await dashboard.reloadUntil('/?convo=dm:ada:bob', async (expect) => {
+      await expect(dashboard.headline).toHaveText(/^n\d leads term \d+\s·\s3 of 3 alive/);
+      await expect(dashboard.standing('leader')).toHaveCount(1);
+      await expect(dashboard.standing('follower')).toHaveCount(2);
+      await expect(dashboard.message('hello without scripts')).toHaveAttribute('data-offset', '1');
+    });
 
     // The browser submits the forms itself.
     await page.getByLabel('Message', { exact: true }).fill('sent by a form');
     await page.getByRole('button', { name: 'Publish' }).click();
-    await page.goto('/?convo=dm:ada:bob');
-    await expect(dashboard.messages).toHaveCount(2);
+    await dashboard.reloadUntil('/?convo=dm:ada:bob', (expect) => expect(dashboard.messages).toHaveCount(2));
     const id = (await dashboard.standing('follower').first().getAttribute('data-node'))!;
     await dashboard.act(id, 'stop');
-    await page.goto('/');
-    await dashboard.expectStanding(id, 'stopped');
+    await dashboard.reloadUntil('/', (expect) => expect(dashboard.standing('stopped')).toHaveAttribute('data-node', id));
   });
 });
 

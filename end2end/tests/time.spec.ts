@@ -86,22 +86,15 @@ test.describe('with false clocks allowed', () => {
     test('the page is complete and its forms work', async ({ cluster, page }) => {
       const dashboard = new Dashboard(page);
       await cluster.startNodes();
-      await expect(async () => {
-        await page.goto('/time');
-        await expect(dashboard.headline).toHaveText(ALL_AGREE, { timeout: 500 });
-      }).toPass({ timeout: 10_000 });
-      await expect(dashboard.measurement('n1', 'n2')).toContainText(/[+−]\d+\.\d+ ±\s\d+\.\d+/);
+      await dashboard.reloadUntil('/time', async (expect) => {
+        await expect(dashboard.headline).toHaveText(ALL_AGREE);
+        await expect(dashboard.measurement('n1', 'n2')).toContainText(/[+−]\d+\.\d+ ±\s\d+\.\d+/);
+      });
       await dashboard.falseClock('n3').getByRole('button', { name: 'Inject' }).click();
       await expect(page).toHaveURL(/\/time/);
-      await expect(async () => {
-        await page.goto('/time');
-        await expect(dashboard.clock('n3')).toHaveAttribute('data-agreement', 'outvoted', { timeout: 500 });
-      }).toPass({ timeout: 5_000 });
+      await dashboard.reloadUntil('/time', (expect) => expect(dashboard.clock('n3')).toHaveAttribute('data-agreement', 'outvoted'));
       await page.getByRole('button', { name: 'Remove the clock fault of n3' }).click();
-      await expect(async () => {
-        await page.goto('/time');
-        await expect(dashboard.headline).toHaveText(ALL_AGREE, { timeout: 500 });
-      }).toPass({ timeout: 10_000 });
+      await dashboard.reloadUntil('/time', (expect) => expect(dashboard.headline).toHaveText(ALL_AGREE));
     });
   });
 
