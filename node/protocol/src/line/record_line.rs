@@ -69,7 +69,7 @@ impl RecordView<'_> {
                 self.logical_time,
             ),
         );
-        let text = self.text();
+        let text = text(self.body);
         if self.binary_safe {
             for byte in text.bytes() {
                 match byte {
@@ -114,31 +114,27 @@ impl RecordView<'_> {
     }
 
     fn write_json_with(&self, how: HandedOut<'_>, job: Option<(&dyn fmt::Display, u64)>, out: &mut Vec<u8>) {
-        let json = |text: &str| serde_json::Value::from(text);
+        put(out, r#"{"topic":"#, self.topic);
+        put(out, r#","id":"#, self.id);
+        put(out, r#","offset":"#, &self.offset);
+        push_fmt(out, format_args!(r#","ts":{}"#, Seconds(self.ts_us)));
         push_fmt(
             out,
-            format_args!(
-                r#"{{"topic":{},"id":{},"offset":{},"ts":{},"corrected_ts":{},"logical_time":{},"clock_type":"{}","node":{},"log_index":{},"#,
-                json(self.topic),
-                json(self.id),
-                self.offset,
-                Seconds(self.ts_us),
-                Seconds(self.corrected_us),
-                self.logical_time,
-                CLOCK_TYPE,
-                json(self.node),
-                self.log_index,
-            ),
+            format_args!(r#","corrected_ts":{}"#, Seconds(self.corrected_us)),
         );
+        put(out, r#","logical_time":"#, &self.logical_time);
+        put(out, r#","clock_type":"#, CLOCK_TYPE);
+        put(out, r#","node":"#, self.node);
+        put(out, r#","log_index":"#, &self.log_index);
         if let Some(bound_us) = self.bound_us {
             let bound = Seconds(i64::try_from(bound_us).unwrap_or(i64::MAX));
-            push_fmt(out, format_args!(r#""bound":{bound},"#));
+            push_fmt(out, format_args!(r#","bound":{bound}"#));
         }
         if let Some(key) = &self.extras.key {
-            push_fmt(out, format_args!(r#""key":{},"#, json(key)));
+            put(out, r#","key":"#, &**key);
         }
         if self.extras.ends_key {
-            out.extend_from_slice(br#""ends_key":true,"#);
+            out.extend_from_slice(br#","ends_key":true"#);
         }
         let block = self
             .extras
@@ -152,47 +148,48 @@ impl RecordView<'_> {
                 .count()
                 > self.headers.len()
         }) {
-            let text = serde_json::Value::from(String::from_utf8_lossy(block));
-            push_fmt(out, format_args!(r#""more_headers":true,"header_block":{text},"#));
+            put(out, r#","more_headers":true,"header_block":"#, &text(block));
         }
         if let Some(ttl_ms) = self.extras.ttl_ms {
-            push_fmt(out, format_args!(r#""ttl_ms":{ttl_ms},"#));
+            put(out, r#","ttl_ms":"#, &ttl_ms);
         }
         if !self.headers.is_empty() {
-            let mut before = r#""headers":{"#;
+            let mut before = r#","headers":{"#;
             for (key, value) in self.headers {
-                push_fmt(out, format_args!("{before}{}:{}", json(key), json(value)));
-                before = ",";
+                put(out, std::mem::replace(&mut before, ","), key);
+                put(out, ":", value);
             }
-            out.extend_from_slice(b"},");
+            out.push(b'}');
         }
         if let Some((receipt, timeout_ms)) = job {
-            push_fmt(
-                out,
-                format_args!(r#""receipt":"{receipt}","ack_timeout_ms":{timeout_ms},"#),
-            );
+            push_fmt(out, format_args!(r#","receipt":"{receipt}""#));
+            put(out, r#","ack_timeout_ms":"#, &timeout_ms);
         }
         if let Some((group, deliveries)) = how.group {
-            let group = json(group);
-            push_fmt(out, format_args!(r#""group":{group},"delivery":{deliveries},"#));
+            put(out, r#","group":"#, group);
+            put(out, r#","delivery":"#, &deliveries);
         }
         if how.late {
-            out.extend_from_slice(br#""late":true,"#);
+            out.extend_from_slice(br#","late":true"#);
         }
-        // The lossy conversion reads byte by byte, so valid text skips it.
-        let text = if let Ok(text) = std::str::from_utf8(self.body) {
-            Cow::Borrowed(text)
-        } else {
-            let data = BASE64.encode(self.body);
-            push_fmt(out, format_args!(r#""data":"{data}","#));
-            self.text()
-        };
-        push_fmt(out, format_args!("\"text\":{}}}\n", json(&text)));
+        let text = text(self.body);
+        if matches!(text, Cow::Owned(_)) {
+            put(out, r#","data":"#, &BASE64.encode(self.body));
+        }
+        put(out, r#","text":"#, &text);
+        out.extend_from_slice(b"}\n");
     }
+}
 
-    fn text(&self) -> Cow<'_, str> {
-        String::from_utf8_lossy(self.body)
-    }
+/// Appends `before`, and `value` as JSON.
+fn put(out: &mut Vec<u8>, before: &str, value: &(impl Serialize + ?Sized)) {
+    out.extend_from_slice(before.as_bytes());
+    serde_json::to_writer(out, value).expect("writing into memory cannot fail");
+}
+
+/// Borrows valid text, and replaces what is invalid. The lossy conversion reads byte by byte, so valid text skips it.
+fn text(bytes: &[u8]) -> Cow<'_, str> {
+    std::str::from_utf8(bytes).map_or_else(|_| String::from_utf8_lossy(bytes), Cow::Borrowed)
 }
 
 /// Details of how a record was delivered.
