@@ -299,9 +299,13 @@ impl Responder<'_> {
             .get(&delivery.key)
             .is_some_and(|active| active.number == delivery.number);
         if is_current {
-            let page = delivery.page.as_ref().ok_or(Disconnected)?;
-            self.out.extend_from_slice(page);
-            self.listed.facts.lock().received += memchr::memchr_iter(b'\n', page).count() as u64;
+            let page = delivery.page.ok_or(Disconnected)?;
+            self.listed.facts.lock().received += memchr::memchr_iter(b'\n', &page).count() as u64;
+            if self.out.is_empty() && page.len() >= FLUSH_BYTES {
+                self.out = Arc::unwrap_or_clone(page);
+            } else {
+                self.out.extend_from_slice(&page);
+            }
             if let Some(on_send) = delivery.on_send {
                 on_send();
             }

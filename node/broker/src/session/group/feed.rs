@@ -8,7 +8,7 @@ use wiber_state::{Committed, Key};
 use super::compat::Assignments;
 use crate::{
     budget::output::Account,
-    delivery::{Feed, MembershipEnd, News, OnSend},
+    delivery::{Feed, Job, MembershipEnd, News, OnSend},
     observe::counters::count_many,
     platform::pauses::share_thread,
     read::fetch::FetchError,
@@ -17,6 +17,8 @@ use crate::{
 
 /// Maximum size of a page, in bytes of record bodies.
 pub(super) const PAGE_BYTES: usize = 256 << 10;
+/// What a job's line usually adds to its record, in bytes.
+const LINE_BYTES: usize = 384;
 
 /// What a member has to be sent.
 pub enum MemberNews {
@@ -80,7 +82,8 @@ impl MemberFeed {
             Source::Coordinated(assignments) => return assignments.read(&self.key).await,
         };
         let (jobs, on_send) = feed.read(PAGE_BYTES).await?;
-        let mut lines = Vec::new();
+        let bytes = |job: &Job| job.committed.record.size_bytes() + LINE_BYTES;
+        let mut lines = Vec::with_capacity(jobs.iter().map(bytes).sum());
         for job in &jobs {
             job.write(&self.key.name, &mut lines);
         }
