@@ -7,7 +7,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use wiber_protocol::{record::Record, stream_op::StreamOp};
-use wiber_state::{Command, Key};
+use wiber_state::{Command, Key, State};
 
 use super::patterns::{PatternWatch, Patterns, Scope};
 
@@ -17,6 +17,8 @@ const FIRST_SWEEP: usize = 1024;
 /// Tells waiting tasks the applied log index and the newest offset of each watched topic.
 pub(crate) struct Watermarks {
     applied: watch::Sender<u64>,
+    /// See [`Self::background_work`]. Has the last revisions of the streams and their consumers.
+    background_work: watch::Sender<Option<[u64; 2]>>,
     topics: Mutex<Watched>,
     patterns: Arc<Mutex<Patterns>>,
 }
@@ -36,6 +38,7 @@ impl Default for Watermarks {
         };
         Self {
             applied: watch::Sender::new(0),
+            background_work: watch::Sender::default(),
             topics: Mutex::new(watched),
             patterns: Arc::default(),
         }
@@ -103,8 +106,26 @@ impl Watermarks {
         self.applied.send_replace(log_index);
     }
 
+    /// Notifies the receivers of [`Self::background_work`] if `state` has any.
+    pub(crate) fn note_background_work(&self, state: &State) {
+        let (streams, consumers) = (&state.streams, &state.consumers);
+        let revisions = Some([streams.streams_revision, streams.consumers_revision]);
+        let has_work = consumers.due_letters().next().is_some()
+            || consumers.pushing().next().is_some()
+            || streams.tasks.in_order().next().is_some();
+        self.background_work
+            .send_if_modified(|known| std::mem::replace(known, revisions) != revisions || has_work);
+    }
+
+    /// Like [`Self::applied`], but only for entries that change a stream or a NATS consumer, or leave a dead letter, a
+    /// leader task or a push consumer to serve. Waking a task for every entry would slow each commit.
+    pub(crate) fn background_work(&self) -> watch::Receiver<Option<[u64; 2]>> {
+        self.background_work.subscribe()
+    }
+
     /// Notifies all receivers after a snapshot has replaced the state. `log_index` is the snapshot's last entry.
     pub(crate) fn reset(&self, log_index: u64) {
+        self.background_work.send_replace(None);
         for sender in self.topics.lock().by_topic.values() {
             sender.send_modify(|_| {});
         }
@@ -151,6 +172,21 @@ mod tests {
         assert_eq!(*a.borrow_and_update(), 7);
         assert!(!b.has_changed().expect("the sender is not dropped"));
         assert_eq!(*marks.applied().borrow(), 3);
+    }
+
+    #[test]
+    fn background_tasks_wake_for_a_changed_stream_and_a_snapshot_but_not_for_every_entry() {
+        let (marks, mut state) = (Watermarks::default(), State::default());
+        marks.note_background_work(&state);
+        let mut work = marks.background_work();
+        let mut is_woken = || work.borrow_and_update().has_changed();
+        marks.note_background_work(&state);
+        assert!(!is_woken());
+        state.streams.streams_revision += 1;
+        marks.note_background_work(&state);
+        assert!(is_woken());
+        marks.reset(7);
+        assert!(is_woken());
     }
 
     #[test]

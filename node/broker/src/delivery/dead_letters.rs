@@ -23,7 +23,7 @@ const PERIOD: Duration = Duration::from_millis(50);
 
 /// Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
-    let (mut applied, mut paused) = (replica.watermarks.applied(), BTreeMap::<Key, Instant>::new());
+    let (mut applied, mut paused) = (replica.watermarks.background_work(), BTreeMap::new());
     loop {
         applied.mark_unchanged();
         if replica.state.read().consumers.due_letters().next().is_none() {
@@ -36,7 +36,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
             sleep(PERIOD).await;
             continue;
         };
-        paused.retain(|_, until| *until > Instant::now());
+        paused.retain(|_, until: &mut Instant| *until > Instant::now());
         let due = due(&replica, replica.leader_clock.now_ms(term), &paused);
         if due.is_empty() {
             drop(timeout(PERIOD, applied.changed()).await);

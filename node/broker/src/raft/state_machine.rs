@@ -146,6 +146,7 @@ impl StateMachine {
                 .touch_patterns(at.index, &batch.records, touched.into_keys());
         }
         self.local_members.applied(&applied.woken);
+        self.watermarks.note_background_work(&self.state.read());
         self.watermarks.advance(at.index);
         Ok(applied)
     }

@@ -12,8 +12,8 @@ use crate::{
     clock::BEAT, observe::counters::count, raft::RaftState, replica::Replica, report::status::StatusBoard,
 };
 
-/// For this time after a change of leadership, the task checks every change of the engine's state, so that the events
-/// of an election get exact times. Otherwise it checks once per [`BEAT`].
+/// After a change of leadership, the task checks every change of the engine's state, so that the events of an election
+/// get exact times. It does so until the leader commits, and at most this long. Otherwise it checks once per [`BEAT`].
 const ATTENTIVE: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.
@@ -47,6 +47,9 @@ pub(crate) async fn run(replica: Arc<Replica>, board: Arc<StatusBoard>, fatal: m
         }
         board.names.learn_all(&now.membership());
         report(&replica, &board, &mut seen, now);
+        if seen.leader.is_some() && now.commit_index() >= now.last_log_index() {
+            attentive_until = Instant::now();
+        }
         let explain = |difference| {
             format!("{difference}; editing cluster.yaml does not change the membership, `wiber members` does")
         };

@@ -41,7 +41,7 @@ impl Scheduler {
     /// Runs forever.
     pub(crate) async fn run(self) {
         let (mut applied, mut last_error, mut failed) =
-            (self.replica.watermarks.applied(), None, BTreeSet::new());
+            (self.replica.watermarks.background_work(), None, BTreeSet::new());
         loop {
             applied.mark_unchanged();
             let first =

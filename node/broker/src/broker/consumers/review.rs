@@ -57,7 +57,7 @@ impl Broker {
     }
 
     async fn review_at_changes(self: &Arc<Self>, replica: &Replica, port: &dyn NatsPort) {
-        let (mut applied, mut reviewed) = (replica.watermarks.applied(), [0; 2]);
+        let (mut applied, mut reviewed) = (replica.watermarks.background_work(), [0; 2]);
         loop {
             let (revisions, has_push) = {
                 let state = replica.state.read();
