@@ -90,11 +90,7 @@ pub fn role_in(detail: &str) -> Option<Role> {
 pub fn sentence(event: &TraceEvent) -> String {
     let node = &event.node;
     let peer = event.peer.as_deref().unwrap_or("a peer");
-    let detail = event
-        .detail
-        .as_deref()
-        .map(str::trim)
-        .filter(|detail| !detail.is_empty());
+    let detail = event.detail_text();
     let upto = match event.log_index {
         Some(index) => format!("entry {}", grouped(index)),
         None => "an entry".to_owned(),

@@ -211,11 +211,7 @@ pub fn notes(layout: &mut LabelLayout, spots: &[Spot], names: &[(String, String)
 }
 
 fn note_text(event: &TraceEvent, names: &[(String, String)]) -> Option<String> {
-    let detail = event
-        .detail
-        .as_deref()
-        .map(str::trim)
-        .filter(|detail| !detail.is_empty());
+    let detail = event.detail_text();
     let text = match (event.kind, detail, event.peer.as_deref()) {
         (EventKind::Publish | EventKind::Deliver, ..) => event.topic.clone()?,
         (EventKind::Vote, None, Some(peer)) => format!("votes for {peer}"),

@@ -154,6 +154,11 @@ impl TraceEvent {
             ballot: None,
         }
     }
+
+    /// Returns the detail without the white space around it, unless it is empty.
+    pub fn detail_text(&self) -> Option<&str> {
+        Some(self.detail.as_deref()?.trim()).filter(|detail| !detail.is_empty())
+    }
 }
 
 /// The content of a request for a vote or a pre-vote, or of its answer.

@@ -42,6 +42,17 @@ pub enum TopicAction {
 }
 
 impl TopicAction {
+    /// Returns the word that reports the change as done.
+    pub fn done_word(&self) -> &'static str {
+        match self {
+            Self::Create { .. } => "created",
+            Self::Set(_) => "set",
+            Self::Purge { .. } => "purged",
+            Self::Delete => "deleted",
+            Self::Cancel { .. } => "cancelled",
+        }
+    }
+
     /// Returns the oldest log format that can store the change.
     pub(crate) fn log_format(&self) -> u32 {
         match self {

@@ -103,30 +103,6 @@ impl Tail {
         end: End,
         reserve_bytes: u64,
     ) -> Result<Self, Failure> {
-        let created = Self::try_create(disk, dir, stamp, version, id, end, reserve_bytes);
-        if let Err(failure) = &created
-            && failure.is_full()
-        {
-            let path = segment_path(dir, end.index);
-            match disk.unlink(&path) {
-                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
-                    return with_context("unlink", &path, Err(error));
-                }
-                _ => with_context("fsync", dir, disk.sync_dir(dir))?,
-            }
-        }
-        created
-    }
-
-    fn try_create(
-        disk: &dyn Disk,
-        dir: &Path,
-        stamp: Stamp,
-        version: u32,
-        id: SegmentId,
-        end: End,
-        reserve_bytes: u64,
-    ) -> Result<Self, Failure> {
         let path = segment_path(dir, end.index);
         let header = SegmentHeader {
             version,
@@ -137,14 +113,23 @@ impl Tail {
             chain_from: end.chain_from,
             flushed_end: end.index,
         };
-        let file = with_context("create", &path, disk.create(&path))?;
-        with_context("write", &path, file.write_at(&header.encode(), 0))?;
-        let segment = Segment::new(id, header);
-        let mut tail = Self::resume(disk, path, file, &segment, end)?;
-        tail.reserve(reserve_bytes, reserve_bytes)?;
-        with_context("fsync", &tail.path, tail.file.sync_all())?;
-        with_context("fsync", dir, disk.sync_dir(dir))?;
-        Ok(tail)
+        let created = with_context("create", &path, disk.create(&path)).and_then(|file| {
+            with_context("write", &path, file.write_at(&header.encode(), 0))?;
+            let mut tail = Self::resume(disk, path.clone(), file, &Segment::new(id, header), end)?;
+            tail.reserve(reserve_bytes, reserve_bytes)?;
+            with_context("fsync", &path, tail.file.sync_all())?;
+            with_context("fsync", dir, disk.sync_dir(dir))?;
+            Ok(tail)
+        });
+        if created.as_ref().is_err_and(Failure::is_full) {
+            match disk.unlink(&path) {
+                Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+                    return with_context("unlink", &path, Err(error));
+                }
+                _ => with_context("fsync", dir, disk.sync_dir(dir))?,
+            }
+        }
+        created
     }
 
     /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. Fails if the disk has less free space,

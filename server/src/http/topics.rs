@@ -66,13 +66,7 @@ pub(super) async fn change(
     op: TopicAction,
     id: Option<String>,
 ) -> Result<TopicChanged, ApiError> {
-    let action = match op {
-        TopicAction::Create { .. } => "created",
-        TopicAction::Set(_) => "set",
-        TopicAction::Purge { .. } => "purged",
-        TopicAction::Delete => "deleted",
-        TopicAction::Cancel { .. } => "cancelled",
-    };
+    let action = op.done_word();
     let client = gateway.messages.running_client()?;
     let id = id.unwrap_or_else(|| client.make_id());
     let change = TopicChange::new(&topic, op).id(&id).deadline(CHANGE_TIMEOUT);

@@ -16,7 +16,7 @@ pub use self::{
     consumer::{ConsumerConfig, DeliverPolicy},
     stream::{Retention, StreamConfig},
 };
-use super::error::{ApiError, require_with};
+use super::error::{ApiError, require, require_with};
 
 /// Maximum size of a configuration in JSON.
 const MAX_CONFIG_BYTES: usize = 16 << 10;
@@ -72,6 +72,10 @@ const UNSUPPORTED: [&str; 13] = [
     "sourcing",
     "template_owner",
 ];
+
+fn refuse_negative_replicas(count: i64) -> Result<(), ApiError> {
+    require(count >= 0, (400, 10133), "replicas count cannot be negative")
+}
 
 /// Fails if `unknown` has a field: with an error of these numbers if `nats-server` knows the field.
 fn refuse_unknown(unknown: &Map<String, Value>, (code, err_code): (u16, u16)) -> Result<(), ApiError> {

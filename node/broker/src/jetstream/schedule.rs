@@ -94,11 +94,7 @@ impl Target {
                     (400, 10191),
                     "message schedules invalid per-message TTL",
                 )?;
-                require(
-                    self.config.allow_msg_ttl,
-                    (400, 10166),
-                    "per-message TTL is disabled",
-                )?;
+                self.require_ttl()?;
             }
             let target = draft.header("Nats-Schedule-Target").unwrap_or_default();
             require(

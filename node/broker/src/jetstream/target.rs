@@ -234,14 +234,15 @@ impl Target {
         )
     }
 
+    pub(super) fn require_ttl(&self) -> Result<(), ApiError> {
+        let text = "per-message TTL is disabled";
+        require(self.config.allow_msg_ttl, (400, 10166), text)
+    }
+
     pub(crate) fn read_ttl(&self, draft: &mut Draft<'_>) -> Result<(), ApiError> {
         if let Some(text) = draft.header("Nats-TTL") {
             let mut seconds = parse_ttl(&text).ok_or(ApiError::new(400, 10165, "invalid per-message TTL"))?;
-            require(
-                self.config.allow_msg_ttl,
-                (400, 10166),
-                "per-message TTL is disabled",
-            )?;
+            self.require_ttl()?;
             // A watcher must get the time to see that a message has come and gone, even if no marker follows it.
             if let Some(least) = self
                 .config

@@ -72,13 +72,7 @@ impl Target {
 }
 
 fn result_line(topic: &str, op: &TopicAction, removed: u64, json: bool) -> String {
-    let state = match op {
-        TopicAction::Create { .. } => "created",
-        TopicAction::Set(_) => "set",
-        TopicAction::Purge { .. } => "purged",
-        TopicAction::Delete => "deleted",
-        TopicAction::Cancel { .. } => "cancelled",
-    };
+    let state = op.done_word();
     match (op, removed) {
         _ if json => json!({ "state": state, "topic": topic, "removed": removed }).to_string(),
         (TopicAction::Cancel { id }, _) => format!("{state} {id} of {topic}"),

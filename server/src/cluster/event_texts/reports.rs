@@ -96,11 +96,7 @@ fn is_waiting(status: &NodeStatus) -> bool {
 /// for example if a node became a follower. Votes are not listed one by one, because the winner names them.
 pub(in crate::cluster) fn of_event(event: &TraceEvent) -> Option<EventText> {
     let id = &event.node;
-    let detail = event
-        .detail
-        .as_deref()
-        .map(str::trim)
-        .filter(|detail| !detail.is_empty());
+    let detail = event.detail_text();
     let (text, alarm) = match event.kind {
         EventKind::Role => (
             format!("{id} {}", detail.filter(|detail| !detail.starts_with("follows"))?),

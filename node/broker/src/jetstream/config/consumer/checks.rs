@@ -8,7 +8,7 @@ use super::{ConsumerConfig, DeliverPolicy, INVALID};
 use crate::jetstream::{
     config::{
         MAX_CONFIG_BYTES, MAX_DESCRIPTION, Retention, SECOND, SHORTEST_TIME, StreamConfig, is_name, limit,
-        pattern, refuse_correction, refuse_unknown,
+        pattern, refuse_correction, refuse_negative_replicas, refuse_unknown,
     },
     error::{ApiError, require, require_with},
     times::duration_text,
@@ -157,11 +157,7 @@ impl ConsumerConfig {
             (400, 10126),
             "consumer config replica count exceeds parent stream",
         )?;
-        require(
-            self.num_replicas >= 0,
-            (400, 10133),
-            "replicas count cannot be negative",
-        )?;
+        refuse_negative_replicas(self.num_replicas)?;
         require(
             self.backoff.iter().all(|ns| *ns >= 0),
             (400, 10184),

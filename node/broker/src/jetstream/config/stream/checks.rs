@@ -7,7 +7,7 @@ use super::{CLOCK, Retention, StreamConfig};
 use crate::jetstream::{
     config::{
         MAX_CONFIG_BYTES, MAX_DESCRIPTION, SECOND, SHORTEST_TIME, is_name, overlap, pattern,
-        refuse_correction, refuse_unknown,
+        refuse_correction, refuse_negative_replicas, refuse_unknown,
     },
     error::{ApiError, require, require_with},
     transform::Transform,
@@ -44,11 +44,7 @@ impl StreamConfig {
             self.description.len() <= MAX_DESCRIPTION,
             "stream description is too long, maximum allowed is 4096",
         )?;
-        require(
-            self.num_replicas >= 0,
-            (400, 10133),
-            "replicas count cannot be negative",
-        )?;
+        refuse_negative_replicas(self.num_replicas)?;
         check(
             self.metadata.get(CLOCK).is_none_or(|clock| clock == "cluster"),
             "the metadata wiber.clock can only be cluster",
