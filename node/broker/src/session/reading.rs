@@ -67,6 +67,9 @@ impl From<&Selection> for ReadEnd {
 
 /// A read that the user may make. Its pages count towards the output budget.
 pub struct Reading<'a> {
+    session: Session,
+    /// The key that the read is limited to.
+    key: Option<&'a str>,
     replica: Arc<Replica>,
     account: Arc<Account>,
     write: WriteRecord,
@@ -108,14 +111,16 @@ impl Session {
             ReadStart::Last(count) => {
                 query.limit = count;
                 newest = Some(newest::pages(&replica, &account, query, read.max_bytes, write).await?);
+                self.check_keys(topic, key)?;
             }
             ReadStart::Since(us) => query.start = Start::AtLeast(replica.first_since(topic, us).await?),
             ReadStart::From(offset) => query.start = Start::At(offset),
         }
         Ok(Reading {
+            key,
             left_bytes: read.max_bytes,
             newest,
-            ..Reading::new(replica, account, write, query)
+            ..Reading::new(self, replica, account, write, query)
         })
     }
 
@@ -134,7 +139,7 @@ impl Session {
             limit: count,
             ..Query::new(topic, newest::start_of_last(&replica, topic, count).await)
         };
-        Ok(Reading::new(replica, account, write, query))
+        Ok(Reading::new(self, replica, account, write, query))
     }
 
     async fn replica_to_read(
@@ -160,8 +165,16 @@ impl Session {
 }
 
 impl<'a> Reading<'a> {
-    fn new(replica: Arc<Replica>, account: Arc<Account>, write: WriteRecord, query: Query<'a>) -> Self {
+    fn new(
+        session: &Session,
+        replica: Arc<Replica>,
+        account: Arc<Account>,
+        write: WriteRecord,
+        query: Query<'a>,
+    ) -> Self {
         Self {
+            session: session.clone(),
+            key: None,
             replica,
             account,
             write,
@@ -174,7 +187,7 @@ impl<'a> Reading<'a> {
     }
 
     /// Appends the next page to `out`. Returns the end of the read with its last page.
-    pub async fn write_page(&mut self, out: &mut Vec<u8>) -> Result<Option<ReadEnd>, FetchError> {
+    pub async fn write_page(&mut self, out: &mut Vec<u8>) -> Result<Option<ReadEnd>, ReadError> {
         if let Some((pages, end)) = &mut self.newest {
             if let Some((page, _charge)) = pages.pop_front() {
                 out.extend_from_slice(&page);
@@ -191,6 +204,8 @@ impl<'a> Reading<'a> {
                     .await?
             }
         };
+        // The topic may have become a stream during the wait.
+        self.session.check_keys(query.topic, self.key)?;
         // The answer describes the topic at the moment when its first record was selected, and has no later records.
         let mut end = self.shown.unwrap_or_else(|| ReadEnd::from(&unread));
         for committed in &page {

@@ -14,7 +14,7 @@ use parking_lot::Mutex;
 use tokio::sync::{Notify, mpsc};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    Broker,
+    Broker, Session,
     platform::{
         probe_socket::Received,
         runtime::{self, Process},
@@ -169,6 +169,12 @@ impl Network {
             }
         });
         Some(near)
+    }
+
+    /// Opens a session at the node at `host`, as a port would get it. Returns `None` if that node is not running.
+    pub fn session(&self, host: usize, rights: Rights) -> Option<Session> {
+        let listening = self.0.state.lock().hosts[host].listening.clone()?;
+        Some(listening.broker.session(rights))
     }
 
     /// Connects a client to the NATS port of the node at `host`. Returns `None` if that node is not running.

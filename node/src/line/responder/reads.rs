@@ -77,7 +77,7 @@ impl Responder<'_> {
         };
         loop {
             if let Some(end) = reading.write_page(&mut self.out).await.transpose() {
-                return Ok(end.map_err(ReadError::Fetch));
+                return Ok(end);
             }
             if self.out.len() >= FLUSH_BYTES {
                 self.flush().await?;

@@ -7,4 +7,5 @@ mod fuzz;
 mod healthy;
 mod mutants;
 mod restored;
+mod session;
 mod sweeps;

@@ -1,0 +1,46 @@
+//! Tests that call a session as a port would, in order to choose what happens between its steps.
+
+use std::{sync::Arc, time::Duration};
+
+use serde_json::json;
+use tokio::time::Instant;
+use wiber_broker::{
+    budget::output::Account,
+    read::render::WriteRecord,
+    rights::{Rights, User},
+};
+use wiber_sim::{clients::Wire, run::healthy};
+
+const TIMEOUT: Duration = Duration::from_secs(7);
+
+/// A read waits for room in the output budget between its check and its first page.
+#[test]
+fn a_read_keeps_to_the_users_subjects_of_a_stream_that_is_created_before_its_first_page() {
+    let outcome = healthy(1, 1, async |cluster| {
+        let entry = json!({ "name": "shop", "password_hash": "", "subscribe": ["S", "s.a"] });
+        let user = User::new(&serde_json::from_value(entry).expect("a user")).expect("valid patterns");
+        let [limited, owner] = [Rights::Of(Arc::new(user)), Rights::All]
+            .map(|rights| cluster.network.session(0, rights).expect("a running node"));
+        let write: WriteRecord = |committed, out| committed.view().write_history(out);
+        let reading = limited.history("S", 10, write, Account::open(limited.output()));
+        let mut reading = reading.await.expect("the topic is no stream yet");
+
+        let streams = owner.streams(Instant::now() + TIMEOUT).await.expect("a leader");
+        let config = json!({ "name": "S", "subjects": ["s.>"] });
+        let stream = streams.managed("S").expect("all rights");
+        let created = stream.create(serde_json::from_value(config).expect("a configuration"));
+        assert!(created.await.is_ok());
+        let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
+        wire.send("PUBLISH S 6 --key s.b\nsecret")
+            .await
+            .expect("a connection");
+        let answer = wire.line(TIMEOUT).await.expect("an answer");
+        assert!(answer.starts_with("OK "), "{answer}");
+
+        let mut out = Vec::new();
+        let page = reading.write_page(&mut out).await;
+        assert_eq!(String::from_utf8_lossy(&out), "");
+        assert!(page.is_err());
+    });
+    assert_eq!(outcome.failure, None);
+}
