@@ -152,14 +152,31 @@ fn no_crate_has_an_import_circle_between_its_top_level_modules() {
     assert!(circles.is_empty(), "{circles:#?}");
 }
 
+/// The modules of `node/src` that are no port. So a new module counts as a port until somebody says otherwise.
+const NO_PORTS: [&str; 9] = [
+    "free_space",
+    "lib",
+    "logging",
+    "main",
+    "node",
+    "program",
+    "reload",
+    "security",
+    "socket",
+];
+
 #[test]
 fn no_port_imports_another_port() {
-    let ports = ["admin", "line", "nats", "peer", "time"];
     let imports = imports(&root().join("node/src"));
-    for port in ports {
+    let ports: Vec<_> = imports
+        .keys()
+        .filter(|module| !NO_PORTS.contains(&module.as_str()))
+        .collect();
+    assert!(ports.len() >= 5, "{ports:?}");
+    for port in &ports {
         let others: Vec<_> = ports
             .iter()
-            .filter(|other| imports[port].contains(**other))
+            .filter(|other| imports[*port].contains(**other))
             .collect();
         assert!(others.is_empty(), "{port} imports {others:?}");
     }
@@ -175,9 +192,8 @@ fn a_port_for_clients_gets_only_sessions() {
             .strip_prefix(root().join("node/src"))
             .expect("a file of the crate");
         let inner = inner.to_string_lossy();
-        let is_port = ["admin", "line", "nats", "time"]
-            .iter()
-            .any(|port| inner.starts_with(port));
+        let module = inner.split(['/', '.']).next().unwrap_or_default();
+        let is_port = module != "peer" && !NO_PORTS.contains(&module);
         // `pipes.rs` is the assembly for the simulation.
         is_port && !inner.ends_with("tests.rs") && inner != "nats/pipes.rs"
     });
