@@ -28,9 +28,8 @@ use self::{
 /// The log filter if neither `--log` nor `RUST_LOG` is given.
 const DEFAULT_FILTER: &str = "info";
 /// The log levels of libraries, unless the log filter names the library. The Raft engine's warnings are off, because
-/// the engine repeats them every second while a peer is lost.
-const LIBRARIES: &str =
-    "openraft=error,hyper=warn,hyper_util=warn,axum=warn,tower=warn,tokio_util=warn,mio=warn";
+/// the engine repeats them every second while a peer is lost. Its handle only logs that it has stopped, also at a clean stop.
+const LIBRARIES: &str = "openraft=error,openraft::raft=off,hyper=warn,hyper_util=warn,axum=warn,tower=warn,tokio_util=warn,mio=warn";
 
 /// Why logging could not be set up.
 #[derive(Debug, thiserror::Error)]

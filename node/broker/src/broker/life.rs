@@ -189,8 +189,7 @@ impl Broker {
                 tracing::warn!(target: "raft", "stopping without a transfer of leadership: no other node took it within {longest:?}");
             }
             replica.stopping.store(true, Ordering::Relaxed);
-            // End the streams of appends from peers before the engine stops. Otherwise, the engine reports an error for
-            // each of them.
+            // End the streams of appends from peers before the engine stops.
             ended.cancel();
             if let Err(error) = replica.raft.stop().await {
                 tracing::warn!(target: "raft", "the Raft engine did not shut down cleanly: {error}");

@@ -13,7 +13,8 @@ use crate::{
 };
 
 /// After a change of leadership, the task checks every change of the engine's state, so that the events of an election
-/// get exact times. It does so until the leader commits, and at most this long. Otherwise it checks once per [`BEAT`].
+/// get exact times. It does so until a leader is known and this node's log is committed, and at most this long.
+/// Otherwise it checks once per [`BEAT`].
 const ATTENTIVE: Duration = Duration::from_millis(500);
 
 /// The Raft state that was last reported.
@@ -91,7 +92,8 @@ fn report(replica: &Replica, board: &StatusBoard, seen: &mut Seen, state: RaftSt
         match now.leader {
             Some(leader) => {
                 count(&board.local.counters.leader_changes);
-                if now.role != Role::Leader && now.role == seen.role {
+                // A founding member can hear its leader before it has the membership. Its new role is logged then.
+                if now.role != Role::Leader && now.role == seen.role && state.voters().next().is_some() {
                     tracing::info!(target: "raft", "follows {} in term {}", name(leader), now.term);
                 }
             }

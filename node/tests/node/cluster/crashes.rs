@@ -249,3 +249,20 @@ fn messages_of_one_connection_stay_in_order_when_the_leader_crashes() {
         "the stored messages are not in the order in which they were sent"
     );
 }
+
+/// Operators alert on errors in the log.
+#[test]
+fn a_new_cluster_and_clean_stops_of_its_leaders_log_no_error_and_the_first_leader_once() {
+    let mut cluster = Cluster::start_steady();
+    for _ in 0..3 {
+        let leader = cluster.wait_for_leader();
+        cluster.stop(leader);
+        cluster.start_node(leader);
+    }
+    for at in 0..3 {
+        let log = std::fs::read_to_string(cluster.node_folder(at).join("logs/console.log")).expect("a log");
+        assert!(!log.contains("ERROR"), "{log}");
+        let first_run = log.split("starting node").nth(1).expect("a start");
+        assert!(first_run.matches("follows n1 in term 1\n").count() <= 1, "{log}");
+    }
+}
