@@ -12,6 +12,7 @@ use super::{
     Group, Groups,
     headline::messages,
     members::{columns, count, named},
+    settings::settings_section,
 };
 use crate::ui::parts::{drawing, paragraph, section, setting_ms, span, text_if};
 
@@ -155,11 +156,5 @@ pub(super) fn settings(group: Group) -> AnyView {
             messages(max_pending)
         )
     });
-    let hint = "NATS clients change them.";
-    section(
-        "",
-        "Settings",
-        hint.into_any(),
-        vec![paragraph("set small padded", text)],
-    )
+    settings_section("NATS clients change them.", text)
 }

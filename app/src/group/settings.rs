@@ -44,13 +44,12 @@ pub(super) fn settings(group: Group) -> AnyView {
             group.config.as_ref().map(rules).unwrap_or_default()
         )
     });
-    let hint = "Change them with wiber groups set.";
-    section(
-        "",
-        "Settings",
-        hint.into_any(),
-        vec![paragraph("set small padded", text)],
-    )
+    settings_section("Change them with wiber groups set.", text)
+}
+
+pub(super) fn settings_section(hint: &'static str, text: Memo<String>) -> AnyView {
+    let body = vec![paragraph("set small padded", text)];
+    section("", "Settings", hint.into_any(), body)
 }
 
 pub(super) fn deletion(group: Group, deleting: Operation) -> AnyView {

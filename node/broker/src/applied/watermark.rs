@@ -15,6 +15,7 @@ use super::patterns::{PatternWatch, Patterns, Scope};
 const FIRST_SWEEP: usize = 1024;
 
 /// Tells waiting tasks the applied log index and the newest offset of each watched topic.
+#[derive(Default)]
 pub(crate) struct Watermarks {
     applied: watch::Sender<u64>,
     /// See [`Self::background_work`]. Has the last revisions of the streams and their consumers.
@@ -23,26 +24,12 @@ pub(crate) struct Watermarks {
     patterns: Arc<Mutex<Patterns>>,
 }
 
+#[derive(Default)]
 struct Watched {
     /// Sorted by name, so that every run of a simulation notifies the tasks in the same order.
     by_topic: BTreeMap<String, watch::Sender<u64>>,
     /// When the table has this many topics, those that no task watches are removed.
     sweep_at: usize,
-}
-
-impl Default for Watermarks {
-    fn default() -> Self {
-        let watched = Watched {
-            by_topic: BTreeMap::new(),
-            sweep_at: FIRST_SWEEP,
-        };
-        Self {
-            applied: watch::Sender::new(0),
-            background_work: watch::Sender::default(),
-            topics: Mutex::new(watched),
-            patterns: Arc::default(),
-        }
-    }
 }
 
 impl Watermarks {
