@@ -152,7 +152,8 @@ pub(crate) async fn damage_last_entry(cluster: &Cluster, dice: &Dice) {
             && following.committed().map(|at| at.index) < last_index(damaged)
             && behind.iter().all(|host| last_index(host) < last_index(damaged))
     };
-    if within(400, is_newly_committed).await && cluster.may_lose_a_node() {
+    // If the faults have ended during the wait, nobody would start the nodes again.
+    if within(400, is_newly_committed).await && cluster.may_lose_a_node() && !leader.hurry.load(Relaxed) {
         cluster.world.count(Count::LastEntryDamaged);
         damaged.damage(Place::LastEntry);
         damaged.order(End::Kill);
