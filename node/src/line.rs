@@ -18,6 +18,7 @@ use wiber_broker::{Session, read::render::Renderer};
 use wiber_net::{
     accept::{Accepted, Acceptor, AtLimit},
     listening::Listener,
+    vanished::Watch,
 };
 
 use crate::security::Gate;
@@ -35,6 +36,7 @@ pub struct Clients {
     records: Renderer,
     lag_records: u64,
     register: Mutex<register::Register>,
+    machines: Arc<Watch>,
 }
 
 impl Clients {
@@ -52,13 +54,15 @@ impl Clients {
             messages,
             records,
             lag_records,
+            machines: Arc::default(),
         })
     }
 }
 
 /// Accepts the clients that `gate` admits, until `stop` is cancelled.
 pub async fn serve(listener: Listener, gate: Arc<Gate>, clients: Arc<Clients>, stop: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Line, stop.clone());
+    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Line, stop.clone())
+        .allowing_pauses(clients.machines.clone());
     while let Some(Accepted { stream, slot, .. }) = acceptor.next().await {
         let (gate, clients, stop) = (gate.clone(), clients.clone(), stop.clone());
         wiber_broker::platform::runtime::spawn(async move {
@@ -68,6 +72,7 @@ pub async fn serve(listener: Listener, gate: Arc<Gate>, clients: Arc<Clients>, s
             tokio::select! {
                 biased;
                 () = stop.cancelled() => {}
+                () = slot.vanished() => {}
                 () = connection::over_tcp(stream, &gate, clients) => {}
             }
             wiber_broker::observe::counters::uncount(&counters.connections_open);

@@ -137,7 +137,8 @@ impl Port {
 
     /// Accepts clients until the lame duck mode begins, and serves them until the node stops.
     pub(crate) async fn serve(self: Arc<Self>, listener: Listener, gate: Arc<Gate>, transport: Transport) {
-        let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, self.stop.clone());
+        let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Close, self.stop.clone())
+            .allowing_pauses(Arc::default());
         while let Some(Some(Accepted { stream, peer, slot })) =
             self.info.lame_duck.run_until_cancelled(acceptor.next()).await
         {
@@ -155,6 +156,7 @@ impl Port {
                     biased;
                     () = port.stop.cancelled() => {}
                     () = port.node.session.await_end_of_service() => {}
+                    () = slot.vanished() => {}
                     served = serve => if let Err(error) = served {
                         tracing::debug!(target: "nats", "cannot serve {peer}: {error}");
                     },

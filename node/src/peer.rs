@@ -1,6 +1,6 @@
 //! The node-to-node port: admits other nodes, and hands their connections to the broker.
 
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
 use tokio::net::TcpStream;
@@ -19,10 +19,6 @@ use crate::security::Gate;
 
 /// Serves a member's side connection until it ends, and returns the reason.
 pub(crate) type Side = Arc<dyn Fn(RaftId, Connection) -> BoxFuture<'static, String> + Send + Sync>;
-
-/// If a connection is silent for this time, the operating system sends a TCP keepalive probe. It repeats the probe at
-/// the same interval, and closes the connection after several unanswered probes.
-const KEEPALIVE_AFTER: Duration = Duration::from_secs(15);
 
 /// Accepts the connections that `gate` admits, until `stop` is cancelled.
 pub(crate) async fn serve(
@@ -49,19 +45,7 @@ pub(crate) async fn serve(
     }
 }
 
-/// Turns TCP keepalive on. Otherwise the connection of a failed machine would stay open for ever, because this node
-/// only waits for requests.
-fn keep_alive(stream: &TcpStream) -> std::io::Result<()> {
-    let keepalive = socket2::TcpKeepalive::new()
-        .with_time(KEEPALIVE_AFTER)
-        .with_interval(KEEPALIVE_AFTER);
-    socket2::SockRef::from(stream).set_tcp_keepalive(&keepalive)
-}
-
 async fn serve_stream(stream: TcpStream, gate: &Gate, broker: &Broker, side: Side) -> String {
-    if let Err(error) = keep_alive(&stream) {
-        return error.to_string();
-    }
     let Some(stream) = gate.admit_node(stream).await else {
         return "not authenticated as a node".to_owned();
     };
@@ -76,25 +60,5 @@ async fn serve_stream(stream: TcpStream, gate: &Gate, broker: &Broker, side: Sid
         biased;
         () = gate.node_revoked(chain) => "its certificate is no longer accepted".to_owned(),
         reason = serve => reason,
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[tokio::test]
-    async fn keepalive_is_turned_on() {
-        let listener = tokio::net::TcpListener::bind(("127.0.0.1", 0))
-            .await
-            .expect("a free port");
-        let address = listener.local_addr().expect("bound");
-        let (peer, accepted) = tokio::join!(TcpStream::connect(address), listener.accept());
-        let (stream, _) = accepted.expect("a peer");
-        let socket = socket2::SockRef::from(&stream);
-        assert!(!socket.keepalive().expect("a socket"));
-        keep_alive(&stream).expect("a socket");
-        assert!(socket.keepalive().expect("a socket"));
-        drop(peer);
     }
 }

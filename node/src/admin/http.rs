@@ -25,7 +25,8 @@ const DRAIN_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Accepts the connections that `gate` admits, until `shutdown` is cancelled. Returns when the last one has ended.
 pub(super) async fn serve(listener: Listener, gate: Arc<Gate>, router: Router, shutdown: CancellationToken) {
-    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Http, shutdown.clone());
+    let mut acceptor = Acceptor::new(listener, gate.limit(), AtLimit::Http, shutdown.clone())
+        .allowing_pauses(Arc::default());
     let mut connections = JoinSet::new();
     loop {
         let accepted = tokio::select! {
@@ -41,8 +42,12 @@ pub(super) async fn serve(listener: Listener, gate: Arc<Gate>, router: Router, s
             http::serve(stream, TowerToHyperService::new(router), HEAD_LIMITS, shutdown)
         };
         connections.spawn(async move {
-            if let Some(Err(error)) = gate.admit(stream, serve).await {
-                tracing::debug!(target: "admin", "connection ended: {error}");
+            tokio::select! {
+                biased;
+                () = slot.vanished() => {}
+                served = gate.admit(stream, serve) => if let Some(Err(error)) = served {
+                    tracing::debug!(target: "admin", "connection ended: {error}");
+                },
             }
             drop(slot);
         });

@@ -40,14 +40,6 @@ const PENDING_STEPS: usize = 256;
 const SLOW_INPUT: &str = "the rest of a large line, message or batch did not arrive within 30 s";
 
 pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<Clients>) {
-    // Keepalive detects that a client's machine has failed. Otherwise the client's subscriptions would never end.
-    let prepared = stream
-        .set_nodelay(true)
-        .and_then(|()| socket2::SockRef::from(&stream).set_keepalive(true));
-    if let Err(error) = prepared {
-        tracing::debug!(target: "publish", "cannot set up a client connection: {error}");
-        return;
-    }
     let address = stream.peer_addr().ok();
     if gate.is_open() {
         strangers::await_first_byte(&stream, &clients.node).await;

@@ -113,11 +113,20 @@ impl Subscription {
 
     /// Delivers the jobs of a member of `group`, until the membership ends, the connection is closed or the log cannot be
     /// read. A member whose client has stopped reading gets no further jobs.
-    pub(super) async fn run_member(self, group: String, mut feed: MemberFeed) -> Option<()> {
+    pub(super) async fn run_member(
+        self,
+        group: String,
+        mut feed: MemberFeed,
+        address: Option<std::net::SocketAddr>,
+    ) -> Option<()> {
         let (topic, group) = (&self.key.0, &group);
         let end = loop {
             match feed.next(&self.deliveries.account).await {
                 Ok(MemberNews::Jobs(lines, on_send)) => {
+                    // A member whose machine has vanished would use up the attempts of its jobs.
+                    if let Some(address) = address.filter(|_| feed.has_redelivered()) {
+                        self.clients.machines.suspect(address);
+                    }
                     self.send(Some(lines.into()), false, Some(on_send)).await?;
                 }
                 Ok(MemberNews::Skipped(first, last)) => {

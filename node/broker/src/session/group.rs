@@ -112,6 +112,7 @@ impl Session {
             session: self.clone(),
             key,
             source,
+            has_redelivered: false,
         };
         Ok((Membership(side), feed))
     }

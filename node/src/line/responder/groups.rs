@@ -145,7 +145,8 @@ impl Responder<'_> {
                 let subscription = self.next_subscription(key.clone());
                 let subscribed = Subscribed {
                     number: subscription.number,
-                    task: runtime::spawn(subscription.run_member(group.to_owned(), feed)).abort_handle(),
+                    task: runtime::spawn(subscription.run_member(group.to_owned(), feed, self.address))
+                        .abort_handle(),
                     membership: Some((group.to_owned(), membership)),
                 };
                 // This drops an earlier subscription to the same topic. If that subscription was a member of a group,

@@ -3,6 +3,8 @@
 //! A lookup outlives the timeout of its caller, so that the next attempt can use its result. Each name has at most one
 //! lookup at a time.
 
+pub mod keepalive;
+
 use std::{
     collections::BTreeMap,
     io,
@@ -195,8 +197,14 @@ async fn addresses(host: &str, resolve: Resolver) -> io::Result<Vec<SocketAddr>>
         .unwrap_or(earlier))
 }
 
-/// Connects to the first address of `host` that answers, without a timeout.
+/// Connects to the first address of `host` that answers, without a timeout. The connection ends if that machine vanishes.
 pub async fn connect(host: &str, port: u16) -> io::Result<TcpStream> {
+    let stream = connect_to_any(host, port).await?;
+    keepalive::end_when_silent(&stream)?;
+    Ok(stream)
+}
+
+async fn connect_to_any(host: &str, port: u16) -> io::Result<TcpStream> {
     if let Ok(ip) = host.parse() {
         return TcpStream::connect(SocketAddr::new(ip, port)).await;
     }

@@ -1,6 +1,7 @@
-//! Accepts TCP connections, up to a maximum number of open connections.
+//! Accepts TCP connections, up to a maximum number of open connections. Each of them ends within a minute if the
+//! other machine vanishes.
 
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
 use tokio::{
     net::TcpStream,
@@ -8,9 +9,14 @@ use tokio::{
     time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
+use wiber_names::keepalive;
 
 pub use crate::refusal::{AtLimit, MAX_REFUSALS};
-use crate::{listening::Listener, refusal::Refuser};
+use crate::{
+    listening::Listener,
+    refusal::Refuser,
+    vanished::{self, Watch},
+};
 
 /// The pause after `accept` has failed, before the next attempt. The usual reason for a failure is that no file
 /// descriptor is free.
@@ -26,6 +32,7 @@ pub struct Acceptor {
     refuser: Refuser,
     refusal_logged: LogInterval,
     error_logged: LogInterval,
+    watch: Option<Arc<Watch>>,
     stop: CancellationToken,
 }
 
@@ -38,10 +45,24 @@ pub struct Accepted {
 }
 
 /// The permission for one open connection. Dropping it allows another connection.
-pub struct Slot(#[expect(dead_code, reason = "dropping it frees the slot")] OwnedSemaphorePermit);
+pub struct Slot {
+    _permit: OwnedSemaphorePermit,
+    watched: Option<vanished::Entry>,
+}
+
+impl Slot {
+    /// Waits until the connection must be closed, see [`Acceptor::allowing_pauses`].
+    pub async fn vanished(&self) {
+        match &self.watched {
+            Some(entry) => entry.vanished.cancelled().await,
+            None => std::future::pending().await,
+        }
+    }
+}
 
 impl Acceptor {
-    /// Creates an acceptor that allows `limit` open connections and stops when `stop` is cancelled.
+    /// Creates an acceptor that allows `limit` open connections and stops when `stop` is cancelled. A client that
+    /// reads nothing for [`keepalive::SILENCE`] while data waits for it loses its connection.
     pub fn new(
         listener: impl Into<Listener>,
         limit: usize,
@@ -55,8 +76,29 @@ impl Acceptor {
             refuser: Refuser::new(at_limit),
             refusal_logged: LogInterval::default(),
             error_logged: LogInterval::default(),
+            watch: None,
             stop,
         }
+    }
+
+    /// Lets clients stop reading for any time. The caller must then close a connection when [`Slot::vanished`] returns.
+    #[must_use]
+    pub fn allowing_pauses(mut self, watch: Arc<Watch>) -> Self {
+        if cfg!(target_os = "linux") {
+            tokio::spawn(self.stop.clone().run_until_cancelled_owned(watch.clone().run()));
+        }
+        self.watch = Some(watch);
+        self
+    }
+
+    /// Sets the options of a new connection.
+    fn prepare(&self, stream: &TcpStream, peer: SocketAddr) -> io::Result<Option<vanished::Entry>> {
+        stream.set_nodelay(true)?;
+        let Some(watch) = &self.watch else {
+            return keepalive::end_when_silent(stream).map(|()| None);
+        };
+        keepalive::probe_when_idle(stream)?;
+        Ok(Some(watch.add(peer, stream.local_addr()?)))
     }
 
     /// Waits for the next connection. Returns `None` once `stop` is cancelled.
@@ -69,10 +111,16 @@ impl Acceptor {
         loop {
             match self.listener.accept().await {
                 Ok((stream, peer)) => match self.slots.clone().try_acquire_owned() {
-                    Ok(slot) => {
-                        // Ignore an error: without this option, small responses are only late.
-                        let _ = stream.set_nodelay(true);
-                        let slot = Slot(slot);
+                    Ok(permit) => {
+                        let watched = self.prepare(&stream, peer).unwrap_or_else(|error| {
+                            // Some systems refuse options once the peer has closed the connection.
+                            tracing::debug!(target: "net", "cannot set the options of the connection of {peer}: {error}");
+                            None
+                        });
+                        let slot = Slot {
+                            _permit: permit,
+                            watched,
+                        };
                         return Accepted { stream, peer, slot };
                     }
                     Err(_) => self.refuse(stream),
@@ -200,6 +248,25 @@ mod tests {
         assert!(acceptor.next().await.is_some());
         acceptor.stop.cancel();
         assert!(acceptor.next().await.is_none());
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn both_ends_give_up_on_silence_and_a_pausing_client_has_no_timeout() {
+        let limits = |stream: &TcpStream| {
+            let socket = socket2::SockRef::from(stream);
+            assert!(socket.keepalive().unwrap());
+            let probing = socket.tcp_keepalive_interval().unwrap() * socket.tcp_keepalive_retries().unwrap();
+            assert_eq!(socket.tcp_keepalive_time().unwrap() + probing, keepalive::SILENCE);
+            socket.tcp_user_timeout().unwrap()
+        };
+        let (acceptor, address, (_, accepted)) = full(AtLimit::Close).await;
+        assert_eq!(limits(&accepted.stream), Some(keepalive::SILENCE));
+        drop(accepted);
+        let mut acceptor = acceptor.allowing_pauses(Arc::default());
+        let client = wiber_names::connect("127.0.0.1", address.port()).await.unwrap();
+        assert_eq!(limits(&client), Some(keepalive::SILENCE));
+        assert_eq!(limits(&acceptor.next().await.unwrap().stream), None);
     }
 
     #[test]

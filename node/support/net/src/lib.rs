@@ -13,6 +13,7 @@ pub mod pending;
 pub mod ports;
 mod refusal;
 pub mod signals;
+pub mod vanished;
 
 pub use wiber_names as names;
 pub use wiber_tls as tls;

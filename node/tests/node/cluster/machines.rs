@@ -66,7 +66,7 @@ struct Machines {
 
 impl Machines {
     fn create(count: usize) -> Self {
-        let prefix = format!("wiber-{}", std::process::id());
+        let prefix = format!("wiber-{}-{count}", std::process::id());
         let run = |script| {
             let mut command = Command::new("sh");
             command.args(["-c", script, "sh", &prefix, &count.to_string()]);
@@ -322,5 +322,38 @@ fn machines_are_replaced_added_removed_and_moved_under_load() {
         assert_complete(&stored, &acknowledged);
         assert!(stored.iter().map(|row| &row.id).take(read.len()).eq(&read));
         assert_eq!(stored[read.len()].id, LAST_ID);
+    });
+}
+
+/// Regression test: the member stayed in the group for hours, and its jobs became dead letters that no worker had seen.
+#[test]
+fn a_member_whose_machine_vanishes_does_not_use_up_the_attempts_of_its_jobs() {
+    let machines = Machines::create(2);
+    if machines.namespaces.is_empty() {
+        return;
+    }
+    machines.on_clients(|| {
+        let mut site = Site {
+            machines: &machines,
+            cluster: Cluster::of(1),
+            nodes: vec![0],
+        };
+        site.move_node(0, 1);
+        site.cluster.list_nodes([0]);
+        site.start(0);
+        let cluster = &site.cluster;
+        let set = "GROUP jobs g --set --start --ack-timeout 1000 --max-deliveries 8";
+        cluster.await_answer(0, set, "OK group_set");
+        machines.set_address(1, 1);
+        let mut member = machines.on_node(1, || cluster.conn(0));
+        member.check("SUBSCRIBE jobs --group g", "OK subscribed jobs group g");
+        machines.unplug(1);
+        cluster.publish_surely("jobs", "1");
+        wait_for("the member has left", TIMEOUT, || {
+            let (_, clients) = cluster.get(0, "/clients")?;
+            (!clients.contains("10.61.1.2:")).then_some(())
+        });
+        let job = record(&cluster.conn(0).ask("PULL jobs g --wait 10000"));
+        assert!(job["delivery"].as_u64() > Some(1), "{job}");
     });
 }

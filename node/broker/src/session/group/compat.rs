@@ -51,6 +51,10 @@ impl Assignments {
         Ok(News::Jobs)
     }
 
+    pub(super) fn has_redelivery(&self) -> bool {
+        self.unread.iter().any(|assigned| assigned.delivery > 1)
+    }
+
     /// Reads the next records that are still assigned to this member. Call it after [`News::Jobs`].
     pub(super) async fn read(&mut self, key: &Key) -> Result<JobPage, FetchError> {
         let offsets: Vec<_> = self.unread.iter().map(|assigned| assigned.offset).collect();

@@ -39,6 +39,7 @@ pub struct MemberFeed {
     pub(super) session: Session,
     pub(super) key: Key,
     pub(super) source: Source,
+    pub(super) has_redelivered: bool,
 }
 
 pub(super) enum Source {
@@ -76,12 +77,21 @@ impl MemberFeed {
         }
     }
 
+    /// Returns whether the last page has a job that was delivered before.
+    pub fn has_redelivered(&self) -> bool {
+        self.has_redelivered
+    }
+
     async fn read(&mut self) -> Result<JobPage, FetchError> {
         let feed = match &mut self.source {
             Source::Member(feed) => feed,
-            Source::Coordinated(assignments) => return assignments.read(&self.key).await,
+            Source::Coordinated(assignments) => {
+                self.has_redelivered = assignments.has_redelivery();
+                return assignments.read(&self.key).await;
+            }
         };
         let (jobs, on_send) = feed.read(PAGE_BYTES).await?;
+        self.has_redelivered = jobs.iter().any(|job| job.attempt > 1);
         let bytes = |job: &Job| job.committed.record.size_bytes() + LINE_BYTES;
         let mut lines = Vec::with_capacity(jobs.iter().map(bytes).sum());
         for job in &jobs {

@@ -1,0 +1,233 @@
+//! Finds the connections whose other machine has vanished, on a port whose clients may stop reading for any time.
+//!
+//! `TCP_USER_TIMEOUT` would also end a live client with a closed receive window, such as `wiber sub | less`. But the machine of
+//! that client answers every window probe. So this module counts what stays unanswered. Linux lists the count for each socket
+//! in `/proc/net/tcp` (`get_tcp4_sock` in `net/ipv4/tcp_ipv4.c`). Other systems give up by their own limits. Idle connections
+//! need only [`wiber_names::keepalive`].
+
+use std::{
+    collections::BTreeMap,
+    fs::File,
+    io::{self, BufRead as _, BufReader},
+    net::{IpAddr, SocketAddr},
+    sync::Arc,
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::sync::CancellationToken;
+
+/// The pause between two looks at the kernel's table.
+const PERIOD: Duration = Duration::from_secs(5);
+/// A connection ends when its packets stay unanswered for this long, and their number has risen meanwhile.
+const PATIENCE: Duration = Duration::from_secs(20);
+/// For this long after [`Watch::suspect`], a connection ends after [`SUSPECT_PACKETS`] unanswered packets in a row. These take
+/// at least 1.4 s.
+const SUSPECT_FOR: Duration = Duration::from_secs(5);
+const SUSPECT_PACKETS: u32 = 3;
+/// The pause between two looks while a connection is suspected.
+const SUSPECT_PERIOD: Duration = Duration::from_millis(250);
+/// The table of a busy machine is long. A pause takes at least this many times as long as the last look.
+const PAUSE_PER_LOOK: u32 = 20;
+
+/// The address of the peer, and this machine's.
+type Ends = (SocketAddr, SocketAddr);
+
+/// The open connections of one port.
+#[derive(Default)]
+pub struct Watch {
+    open: Mutex<BTreeMap<Ends, Watched>>,
+    suspected: Notify,
+}
+
+#[derive(Default)]
+struct Watched {
+    /// When a look first found unanswered packets, and how many.
+    unanswered: Option<(Instant, u32)>,
+    /// The number of unanswered packets at the last look.
+    last_count: u32,
+    suspect_until: Option<Instant>,
+    vanished: CancellationToken,
+}
+
+/// Keeps a connection in a [`Watch`] until it is dropped.
+pub(crate) struct Entry {
+    watch: Arc<Watch>,
+    ends: Ends,
+    pub(crate) vanished: CancellationToken,
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        self.watch.open.lock().remove(&self.ends);
+    }
+}
+
+impl Watched {
+    /// Notes that the last `count` packets are unanswered, and returns whether the machine has vanished.
+    fn has_vanished(&mut self, count: u32, now: Instant) -> bool {
+        // A lower count shows that an answer has come in between.
+        let earlier = self.unanswered.filter(|_| self.last_count <= count);
+        let (since, first_count) = earlier.unwrap_or((now, count));
+        (self.unanswered, self.last_count) = ((count > 0).then_some((since, first_count)), count);
+        (count > first_count && now - since >= PATIENCE)
+            || (count >= SUSPECT_PACKETS && self.suspect_until > Some(now))
+    }
+}
+
+impl Watch {
+    pub(crate) fn add(self: &Arc<Self>, peer: SocketAddr, local: SocketAddr) -> Entry {
+        let (ends, watched) = ((plain(peer), plain(local)), Watched::default());
+        let vanished = watched.vanished.clone();
+        self.open.lock().insert(ends, watched);
+        Entry {
+            watch: self.clone(),
+            ends,
+            vanished,
+        }
+    }
+
+    /// Gives up on `peer` within seconds if its machine does not answer, because waiting for it does harm.
+    pub fn suspect(&self, peer: SocketAddr) {
+        let (peer, mut open) = (plain(peer), self.open.lock());
+        let from_peer = open.range_mut((peer, SocketAddr::from(([0; 4], 0)))..);
+        for (_, watched) in from_peer.take_while(|(ends, _)| ends.0 == peer) {
+            watched.suspect_until = Some(Instant::now() + SUSPECT_FOR);
+            self.suspected.notify_one();
+        }
+    }
+
+    /// Looks at the connections regularly. Never returns.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let (mut has_suspects, mut has_warned) = (false, false);
+        loop {
+            if !std::mem::take(&mut has_suspects) {
+                drop(timeout(PERIOD, self.suspected.notified()).await);
+            }
+            if self.open.lock().is_empty() {
+                continue;
+            }
+            let began = Instant::now();
+            let read = tokio::task::spawn_blocking(unanswered_packets).await;
+            match read.map_err(io::Error::other).flatten() {
+                Ok(counts) => has_suspects = self.judge(&counts, Instant::now()),
+                Err(error) if !std::mem::replace(&mut has_warned, true) => {
+                    tracing::warn!(target: "net", "cannot read /proc/self/net/tcp, so the connection of a failed machine may stay open for 15 minutes: {error}");
+                }
+                Err(_) => {}
+            }
+            sleep((began.elapsed() * PAUSE_PER_LOOK).clamp(SUSPECT_PERIOD, PERIOD)).await;
+        }
+    }
+
+    /// Ends the connections of vanished machines. Returns whether any connection is suspected.
+    fn judge(&self, counts: &BTreeMap<Ends, u32>, now: Instant) -> bool {
+        let mut has_suspects = false;
+        for (ends, watched) in self.open.lock().iter_mut() {
+            if watched.has_vanished(counts.get(ends).copied().unwrap_or(0), now) {
+                tracing::debug!(target: "net", "closing the connection of {}: its machine does not answer", ends.0);
+                watched.vanished.cancel();
+            }
+            has_suspects |= watched.suspect_until > Some(now);
+        }
+        has_suspects
+    }
+}
+
+/// Returns the form of an address that is the same for IPv4 and IPv6 sockets.
+fn plain(address: SocketAddr) -> SocketAddr {
+    SocketAddr::new(address.ip().to_canonical(), address.port())
+}
+
+/// Returns the sockets whose last packets are unanswered, with the number of these packets. Blocks.
+fn unanswered_packets() -> io::Result<BTreeMap<Ends, u32>> {
+    let mut counts = BTreeMap::new();
+    for (path, is_optional) in [("/proc/self/net/tcp", false), ("/proc/self/net/tcp6", true)] {
+        let table = match File::open(path) {
+            Err(error) if is_optional && error.kind() == io::ErrorKind::NotFound => continue,
+            table => table?,
+        };
+        for line in BufReader::new(table).lines() {
+            counts.extend(parse(&line?));
+        }
+    }
+    Ok(counts)
+}
+
+/// Returns `None` for the heading, and for a socket without unanswered packets.
+fn parse(line: &str) -> Option<(Ends, u32)> {
+    let mut fields = line.split_ascii_whitespace();
+    let (local, peer, timer) = (fields.nth(1)?, fields.next()?, fields.nth(2)?);
+    let (retransmissions, probes) = (fields.next()?, fields.nth(1)?);
+    let count = match timer.split_once(':')?.0 {
+        "01" => u32::from_str_radix(retransmissions, 16).ok()?,
+        "04" => probes.parse().ok()?,
+        _ => 0,
+    };
+    (count > 0).then(|| Some(((address(peer)?, address(local)?), count)))?
+}
+
+/// The kernel prints an address as 32-bit words in the machine's byte order.
+fn address(text: &str) -> Option<SocketAddr> {
+    let (words, port) = text.split_once(':')?;
+    let mut bytes = Vec::new();
+    for at in (0..words.len()).step_by(8) {
+        bytes.extend(
+            u32::from_str_radix(words.get(at..at + 8)?, 16)
+                .ok()?
+                .to_ne_bytes(),
+        );
+    }
+    let ip = match <[u8; 4]>::try_from(&bytes[..]) {
+        Ok(four) => IpAddr::from(four),
+        Err(_) => IpAddr::from(<[u8; 16]>::try_from(bytes).ok()?),
+    };
+    Some(SocketAddr::new(
+        ip.to_canonical(),
+        u16::from_str_radix(port, 16).ok()?,
+    ))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    #[cfg(target_endian = "little")]
+    fn retransmissions_and_window_probes_count_for_both_kinds_of_sockets() {
+        let ends = (
+            "10.9.0.2:40000".parse().unwrap(),
+            "10.9.0.1:9101".parse().unwrap(),
+        );
+        for prefix in ["", "0000000000000000FFFF0000"] {
+            let count = |timer: &str| {
+                parse(&format!(
+                    "  3: {prefix}0100090A:238D {prefix}0200090A:9C40 01 00000120:00000000 {timer} 187 2 0 160 4 1 1 7"
+                ))
+            };
+            assert_eq!(count("01:0000004F 0000000B     0        0"), Some((ends, 11)));
+            assert_eq!(count("04:0000004F 00000000     0       12"), Some((ends, 12)));
+            assert_eq!(count("04:00002000 00000000     0        0"), None);
+            assert_eq!(count("02:0000004F 00000000     0        2"), None);
+        }
+    }
+
+    /// Returns the number of the first look that ends a connection with these counts.
+    fn ended_at(counts: &[u32]) -> Option<u32> {
+        let (mut watched, start) = (Watched::default(), Instant::now());
+        let mut looks = (0..).zip(counts);
+        let found = looks.find(|(look, count)| watched.has_vanished(**count, start + PERIOD * *look));
+        found.map(|(look, _)| look)
+    }
+
+    #[test]
+    fn only_a_lasting_silence_ends_a_connection() {
+        assert_eq!(ended_at(&[0, 3, 5, 6, 6, 6, 7]), Some(5));
+        assert_eq!(ended_at(&[4, 5, 6, 0, 4, 5, 6, 2, 5, 6]), None, "a bad link");
+        assert_eq!(ended_at(&[1; 24]), None, "one lost probe of a closed window");
+    }
+}
