@@ -2,6 +2,7 @@
 //! its commands.
 
 mod connection;
+mod order;
 mod refusals;
 mod register;
 mod responder;

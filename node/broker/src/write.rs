@@ -52,9 +52,17 @@ pub(crate) const BATCH_BYTES: usize = 1 << 20;
 /// Returns as how many plain records `record` counts in a batch: applying it may visit many keys or messages.
 pub fn weight(record: &Record) -> usize {
     let extras = record.extras();
-    let visits_keys = extras.stream_message.as_ref().is_some_and(|message| {
-        let expected = message.expect_subject.as_ref();
-        message.rollup.is_some() || expected.is_some_and(|(subjects, _)| !subjects.is_literal())
+    // The length of the subjects that the message's expectation and rollup match with keys.
+    let matched_bytes = extras.stream_message.as_ref().map_or(0, |message| {
+        let expected = message
+            .expect_subject
+            .iter()
+            .filter(|(subjects, _)| !subjects.is_literal());
+        let rolled_up = extras.key.iter().filter(|_| message.rollup.is_some());
+        let subjects = expected
+            .map(|(subjects, _)| subjects.as_str())
+            .chain(rolled_up.map(String::as_str));
+        subjects.map(str::len).sum()
     });
     match Command::of(record) {
         Command::Stream(StreamOp::Consumer(_, ConsumerOp::Acknowledge(acks))) => acks.len().max(1),
@@ -72,7 +80,7 @@ pub fn weight(record: &Record) -> usize {
             ..
         }) if offsets.iter().any(|range| range.start() < range.end()) => 16,
         Command::Release => 4,
-        _ if visits_keys => 32,
+        _ if matched_bytes > 0 => matched_bytes.max(32),
         _ if extras.delay.is_some() => 4,
         _ if extras.is_tracked() => 2,
         _ => 1,

@@ -37,6 +37,16 @@ pub(crate) enum Outcome<T> {
     Unknown { reason: Reason },
 }
 
+impl<T> Outcome<T> {
+    pub(crate) fn map<U>(self, change: impl FnOnce(T) -> U) -> Outcome<U> {
+        match self {
+            Self::Done(result) => Outcome::Done(change(result)),
+            Self::NotDone { reason, hint } => Outcome::NotDone { reason, hint },
+            Self::Unknown { reason } => Outcome::Unknown { reason },
+        }
+    }
+}
+
 impl<T> From<Failure> for Outcome<T> {
     fn from(failure: Failure) -> Self {
         let is_lost = matches!(failure, Failure::Lost(_));

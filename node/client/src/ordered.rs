@@ -264,6 +264,8 @@ impl Inner {
                             Err(
                                 PublishError::IdExpired { .. }
                                 | PublishError::Rejected(_)
+                                | PublishError::TooLarge { .. }
+                                | PublishError::TooManyTopics { .. }
                                 | PublishError::OffsetMismatch { .. },
                             ),
                             Some(reason),

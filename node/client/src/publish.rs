@@ -301,11 +301,12 @@ impl Inner {
             }
             // An earlier attempt may have stored the message before its id expired, or before the user lost a right.
             // It may also still arrive when the cause of a refusal is gone.
-            Outcome::Done(Err(PublishError::IdExpired { .. } | PublishError::Rejected(_)))
-                if may_be_stored =>
-            {
-                Outcome::Done(Err(PublishError::Unknown(answer.reply.clone())))
-            }
+            Outcome::Done(Err(
+                PublishError::IdExpired { .. }
+                | PublishError::Rejected(_)
+                | PublishError::TooLarge { .. }
+                | PublishError::TooManyTopics { .. },
+            )) if may_be_stored => Outcome::Done(Err(PublishError::Unknown(answer.reply.clone()))),
             outcome => outcome,
         };
         self.retry_until(command, Repeat::Idempotent, until, judge)

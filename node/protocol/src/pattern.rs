@@ -43,6 +43,9 @@ impl Pattern {
 
     /// Returns the text before the first wildcard. The name of every matching topic begins with it.
     pub fn prefix(&self) -> &str {
+        if self.is_literal() {
+            return &self.0;
+        }
         let literal = self
             .0
             .split('.')
@@ -53,7 +56,8 @@ impl Pattern {
 
     /// Returns whether the pattern is a plain topic name, without `*` and `>`.
     pub fn is_literal(&self) -> bool {
-        !self.0.split('.').any(|part| part == ANY_PART || part == REST)
+        memchr::memchr2(b'*', b'>', self.0.as_bytes()).is_none()
+            || !self.0.split('.').any(|part| part == ANY_PART || part == REST)
     }
 
     /// Returns whether this pattern matches every topic that the pattern `other` matches.
@@ -65,7 +69,10 @@ impl Pattern {
 
     /// Returns whether some topic name matches both patterns.
     pub fn overlaps(&self, other: &Self) -> bool {
-        let (mut own, mut others) = (self.0.split('.'), other.0.split('.'));
+        let Some(equal) = equal_parts(self.0.as_bytes(), other.0.as_bytes()) else {
+            return true;
+        };
+        let (mut own, mut others) = (self.0[equal..].split('.'), other.0[equal..].split('.'));
         loop {
             match (own.next(), others.next()) {
                 (None, None) | (Some(REST), Some(_)) | (Some(_), Some(REST)) => return true,
@@ -77,19 +84,42 @@ impl Pattern {
 
     /// Returns whether the pattern matches the topic name.
     pub fn matches(&self, topic: &str) -> bool {
-        // For such short parts, splitting bytes is quicker than splitting text.
-        let is_dot = |byte: &u8| *byte == b'.';
-        let mut parts = topic.as_bytes().split(is_dot);
-        for wanted in self.0.as_bytes().split(is_dot) {
-            match (wanted, parts.next()) {
-                (b">", Some(_)) => return true,
-                (b"*", Some(_)) => {}
-                (wanted, Some(part)) if wanted == part => {}
-                _ => return false,
-            }
+        // Both begin at a part.
+        let (mut pattern, mut name) = (self.0.as_bytes(), topic.as_bytes());
+        loop {
+            (pattern, name) = match pattern {
+                b">" => return true,
+                b"*" => return memchr::memchr(b'.', name).is_none(),
+                [b'*', b'.', rest @ ..] => match memchr::memchr(b'.', name) {
+                    Some(dot) => (rest, &name[dot + 1..]),
+                    None => return false,
+                },
+                _ => match equal_parts(pattern, name) {
+                    None => return true,
+                    Some(0) => return false,
+                    Some(bytes) => (&pattern[bytes..], &name[bytes..]),
+                },
+            };
         }
-        parts.next().is_none()
     }
+
+    /// Returns the most that [`Self::matches`] takes, in units of about three nanoseconds. Log format 4 limits the steps of
+    /// searches by it.
+    pub fn cost(&self) -> u64 {
+        16 + self.0.len() as u64
+    }
+}
+
+/// Returns the length of the equal parts at the start of two texts, with their dots. Returns `None` if the texts are equal.
+fn equal_parts(a: &[u8], b: &[u8]) -> Option<usize> {
+    let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
+    let mut equal = 8 * words.take_while(|(a, b)| a == b).count();
+    equal += a[equal..]
+        .iter()
+        .zip(&b[equal..])
+        .take_while(|(a, b)| a == b)
+        .count();
+    (equal < a.len().max(b.len())).then(|| memchr::memrchr(b'.', &a[..equal]).map_or(0, |dot| dot + 1))
 }
 
 #[cfg(test)]
@@ -142,6 +172,20 @@ mod tests {
     }
 
     proptest! {
+        #![proptest_config(ProptestConfig::with_cases(2_000))]
+
+        #[test]
+        fn a_name_matches_if_each_of_its_parts_does(
+            pattern in r"(abcdefg\.)?((a|\*|\*a|>a|)\.){0,3}(a|\*|>|>a|)",
+            name in r"(abcdefg\.)?((a|\*|\*a|>a|)\.){0,3}(a|\*|>|>a|)",
+        ) {
+            let [wanted, parts] = [&pattern, &name].map(|text| text.split('.').collect::<Vec<_>>());
+            let has_length = wanted.len() == parts.len() || (wanted.last() == Some(&REST) && wanted.len() < parts.len());
+            let mut pairs = wanted.iter().zip(&parts);
+            let expected = has_length && pairs.all(|(wanted, part)| wanted == part || [ANY_PART, REST].contains(wanted));
+            prop_assert_eq!(matches(&pattern, &name), expected);
+        }
+
         #[test]
         fn a_pattern_covers_another_if_it_matches_all_its_topics(wide in "([a*]\\.){0,2}[a*>]", narrow in "([ab*]\\.){0,2}[ab*>]") {
             let topics = ["x", "x.x.x.x"].map(|rest| narrow.replace('*', "x").replace('>', rest));

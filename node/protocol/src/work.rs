@@ -44,6 +44,21 @@ pub struct Settled {
     pub rest: Option<Range<u64>>,
 }
 
+/// The last acknowledgement, nack or rejection that has taken effect with a receipt.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum LastAnswer {
+    /// An acknowledgement, or a finish.
+    Acked,
+    Nacked,
+    Rejected,
+    /// Certainly none.
+    Unanswered,
+    /// The node does not know: the delivery is too old, or its group is gone.
+    Unknown,
+}
+
 /// A message that waits for its time.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

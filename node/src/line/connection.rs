@@ -1,7 +1,7 @@
 //! Reads the commands of one client and passes them on in order.
 //!
 //! Publishes that arrive together share a log entry. Every other command waits until all earlier commands are answered.
-//! So `HISTORY` also returns what the same connection has just published.
+//! So `HISTORY` also returns what the same connection has just published. `order.rs` keeps writes from overtaking.
 
 mod batch;
 mod commands;
@@ -26,6 +26,7 @@ use self::{
 };
 use super::{
     Clients,
+    order::{Order, Progress},
     responder::{self, Step},
     strangers,
 };
@@ -65,10 +66,13 @@ async fn serve(
 ) {
     let (steps, queue) = mpsc::channel(PENDING_STEPS);
     let input_ended = CancellationToken::new();
+    let progress = Progress::default();
     let reader = Reader {
         session: &session,
         writer: session.writer(),
         steps,
+        sent_steps: 0,
+        order: Order::new(&progress),
         turn_bytes: 0,
         pending_publish: None,
         batch: None,
@@ -81,7 +85,8 @@ async fn serve(
         clients,
         &session,
         address,
-        input_ended.clone()
+        input_ended.clone(),
+        &progress
     ));
     tokio::select! {
         biased;
@@ -101,6 +106,8 @@ struct Reader<'a> {
     session: &'a Session,
     writer: Writer,
     steps: mpsc::Sender<Step>,
+    sent_steps: u64,
+    order: Order<'a>,
     /// The bytes received since this connection last let other tasks run.
     turn_bytes: usize,
     /// The `PUBLISH` command whose body has not been read yet.

@@ -11,7 +11,7 @@ use futures_util::FutureExt as _;
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    Membership, OnSend, Session, Submitted,
+    Key, Membership, OnSend, Session, Submitted,
     budget::output::{Account, Charge},
     platform::pauses::share_thread,
 };
@@ -21,7 +21,7 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::{Clients, refusals, subscription::Form};
+use super::{Clients, order::Progress, refusals, subscription::Form};
 use crate::socket::Output;
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
@@ -42,6 +42,8 @@ pub(super) enum Step {
     Publish(Submitted),
     /// The line of a valid command that writes nothing through the connection's writer.
     Command(Box<[u8]>),
+    /// The group and the receipt of a `RECEIPT`.
+    Receipt(Box<(Key, String)>),
     Quit,
 }
 
@@ -69,6 +71,7 @@ pub(super) async fn run(
     session: &Session,
     address: Option<SocketAddr>,
     input_ended: CancellationToken,
+    progress: &Progress,
 ) {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
     let account = Account::open(session.output());
@@ -80,6 +83,8 @@ pub(super) async fn run(
         session,
         address,
         input_ended,
+        progress,
+        has_member_changes: false,
         pages: Pages {
             queue: pages,
             account: account.clone(),
@@ -110,6 +115,9 @@ struct Responder<'a> {
     address: Option<SocketAddr>,
     /// Cancelled when the client sends no more commands.
     input_ended: CancellationToken,
+    progress: &'a Progress,
+    /// Whether a nack, a drain or a leave of this connection may not be committed yet.
+    has_member_changes: bool,
     pages: Pages,
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
@@ -183,12 +191,14 @@ impl Responder<'_> {
                 Some(Step::Publish(submitted)) => self.publish(submitted, &mut deliveries).await?,
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
                 Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
+                Some(Step::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
                     return self.flush().await;
                 }
                 None => return self.flush().await,
             }
+            self.progress.note_answered();
             if before != (self.last_number, self.subscriptions.len()) {
                 self.list_subscriptions();
             }
@@ -207,14 +217,18 @@ impl Responder<'_> {
     ) -> Result<(), Disconnected> {
         let session = self.session;
         let parsed = |pattern: Option<&str>| pattern.and_then(|pattern| Pattern::new(pattern).ok());
-        match Command::parse(line).expect("the reader has parsed the line") {
+        let command = Command::parse(line).expect("the reader has parsed the line");
+        if !matches!(command, Command::Ping | Command::Nack { .. }) {
+            self.await_member_changes().await?;
+        }
+        match command {
             Command::Ping => Reply::Pong.write(&mut self.out),
             Command::Sub { topic } => self.sub(topic).await?,
             Command::Subscribe(subscribe) => match subscribe.group {
                 Some(member) => self.subscribe_group(&subscribe, member).await?,
                 None => self.subscribe(&subscribe).await?,
             },
-            Command::Unsub { pattern } => self.unsub(pattern),
+            Command::Unsub { pattern } => self.unsub(pattern).await?,
             Command::History { topic, count } => self.history(topic, count).await?,
             Command::Read(read) => self.read(&read).await?,
             Command::Nack { topic, group, offset } => self.nack(topic, group, offset).await,
@@ -362,8 +376,10 @@ impl Responder<'_> {
 
     /// Answers `UNSUB`: ends the subscriptions to `pattern`, whether they were started with `SUB` or with `SUBSCRIBE`.
     /// The client gets none of their records after the answer.
-    fn unsub(&mut self, pattern: &str) {
+    async fn unsub(&mut self, pattern: &str) -> Result<(), Disconnected> {
         let before = self.subscriptions.len();
+        let subscribed = self.subscriptions.get(&(pattern.to_owned(), Form::Record));
+        self.has_member_changes |= subscribed.is_some_and(|subscribed| subscribed.membership.is_some());
         self.subscriptions
             .retain(|(subscribed, _), _| subscribed != pattern);
         let reply = if self.subscriptions.len() < before {
@@ -372,6 +388,7 @@ impl Responder<'_> {
             Reply::NotSubscribed { pattern }
         };
         reply.write(&mut self.out);
+        self.await_member_changes().await
     }
 
     fn can_subscribe(&mut self, key: &(String, Form)) -> bool {

@@ -261,6 +261,10 @@ impl Reader<'_> {
 
     /// Passes a message to its subscribers and to `JetStream`.
     async fn publish(&mut self, message: &Allowed<'_>) {
+        if let Some(answered) = self.ingress.routing_of(message.subject) {
+            // The sender is never used, only dropped.
+            drop(answered.await);
+        }
         let (router, id, options) = (&self.client.hub.router, self.client.id, self.options);
         let has_subscribers = router.lock().publish(id, options, message);
         let is_unanswered = !self.ingress.take(message) && !has_subscribers && !message.reply.is_empty();

@@ -18,6 +18,7 @@ use wiber_protocol::{
     work_op::WorkOp,
 };
 
+pub use self::stream_messages::WILDCARD_KEYS;
 use self::{admission::Claims, finish::Finish};
 use crate::{
     AdvisoryKind, Applied, Command, Delivery, Due, Key, State, Topic, Waiting,

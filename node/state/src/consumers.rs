@@ -7,6 +7,7 @@
 //!
 //! This file has the list of all consumers. It indexes each one by what it waits for, so that idle ones cost no work.
 
+mod answered;
 mod answers;
 mod changes;
 mod check;

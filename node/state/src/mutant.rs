@@ -63,6 +63,8 @@ pub enum Mutant {
     LocksNotInCheckpoint,
     /// An expired receipt is accepted.
     FinishNotFenced,
+    /// A receipt that has expired without an answer counts as acknowledged when its worker asks after a lost attempt.
+    ExpiryTakenForAnswer,
     /// A checkpoint omits the history of a group.
     HistoryNotInCheckpoint,
     /// A checkpoint omits one of a group's tagged settings.

@@ -250,8 +250,8 @@ impl Topics {
         self.get(name).filter(|topic| !topic.bounds().deny_delete)
     }
 
-    /// Goes on with a purge as far as `work` allows. Returns whether it is complete.
-    pub(super) fn purge_some(&mut self, name: &Arc<str>, purge: &mut Purge, work: &mut Work) -> bool {
+    /// Goes on with a purge like [`Topic::purge_some`]. Returns whether it is complete.
+    pub(super) fn purge_some(&mut self, name: &Arc<str>, purge: &mut Purge, work: (&mut Work, u64)) -> bool {
         let mut garbage = Vec::new();
         let is_complete = self.edit(name, 0, |topic| topic.purge_some(purge, work, &mut garbage));
         self.garbage.append(&mut garbage);

@@ -7,6 +7,7 @@ mod groups;
 mod hostile;
 mod orders;
 mod patterns;
+mod pipelines;
 mod publishes;
 mod reads;
 mod subscriptions;

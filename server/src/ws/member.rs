@@ -7,6 +7,7 @@
 
 mod command;
 mod in_flight;
+mod running;
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -14,13 +15,14 @@ use async_stream::stream;
 use axum::extract::ws::Utf8Bytes;
 use futures_util::{FutureExt as _, Stream};
 use parking_lot::Mutex;
-use tokio::{sync::mpsc, task::JoinSet, time::Instant};
+use tokio::{sync::mpsc, time::Instant};
 use wiber_client::{Detailed, Group, GroupOptions, LineError, MemberEvent, MemberHandle, Restart, WorkError};
 use wiber_protocol::work::receipt_offset;
 
 use self::{
     command::{Answer, MemberCommand, Target},
     in_flight::InFlight,
+    running::Running,
 };
 use super::{json, pump::Input, records::Frame};
 use crate::{
@@ -30,8 +32,6 @@ use crate::{
 
 /// Maximum number of messages from the client that wait in the queue.
 const MAX_QUEUED_MESSAGES: usize = 16;
-/// Maximum number of commands of one client that run at the same time. Further commands wait in the queue.
-const MAX_CONCURRENT_COMMANDS: usize = 64;
 
 /// Joins a consumer group. Returns the input for the client's commands, and the frames to send to it. The frames end when
 /// the group is deleted or cannot be joined, or when the cluster is recreated.
@@ -52,11 +52,17 @@ pub(super) fn frames(
     let mut socket = Socket {
         handle: member.handle(),
         shared: shared.clone(),
-        running: JoinSet::new(),
+        running: Running::new(),
+        next: None,
     };
     let frames = stream! {
         tokio::pin!(recreated);
         loop {
+            if let Some(command) = socket.next.take_if(|command| socket.running.admits(&command.offsets()))
+                && let Err(frame) = socket.execute(command)
+            {
+                yield json(&frame);
+            }
             let frame = tokio::select! {
                 () = &mut recreated => break,
                 event = member.next_detailed() => match event {
@@ -64,14 +70,16 @@ pub(super) fn frames(
                     Some(event) => socket.on_event(event),
                     None => return,
                 },
-                Some(completed) = socket.running.join_next() => completed.unwrap_or_else(|error| Frame::Error {
-                    detail: format!("It is unknown whether the command succeeded: {error}."),
-                    code: "outcome_unknown",
-                    offset: None,
-                }),
-                Some(text) = received.recv(), if socket.running.len() < MAX_CONCURRENT_COMMANDS => match socket.execute(&text) {
-                    Ok(()) => continue,
-                    Err(frame) => frame,
+                completed = socket.running.next() => match completed {
+                    Some(frame) => frame,
+                    None => return,
+                },
+                Some(text) = received.recv(), if socket.next.is_none() => match MemberCommand::parse(&text) {
+                    Ok(command) => {
+                        socket.next = Some(command);
+                        continue;
+                    }
+                    Err(error) => error_frame(error, None),
                 },
             };
             yield json(&frame);
@@ -113,7 +121,9 @@ struct Socket {
     handle: MemberHandle,
     shared: Arc<Shared>,
     /// The running commands of the client. They are cancelled when the socket closes.
-    running: JoinSet<Frame>,
+    running: Running<Frame>,
+    /// The command that waits for running ones.
+    next: Option<MemberCommand>,
 }
 
 fn error_frame(error: ApiError, offset: Option<u64>) -> Frame {
@@ -174,11 +184,11 @@ impl Socket {
         }
     }
 
-    /// Starts the command in `text`. If the command is invalid, returns a frame with the error.
-    fn execute(&mut self, text: &str) -> Result<(), Frame> {
-        let handle = self.handle.clone();
-        match MemberCommand::parse(text).map_err(|error| error_frame(error, None))? {
-            MemberCommand::Ack { first, last } => self.start(Some(first..=last), Some(last), async move {
+    /// Starts a command. If the command is invalid, returns a frame with the error.
+    fn execute(&mut self, command: MemberCommand) -> Result<(), Frame> {
+        let (handle, about) = (self.handle.clone(), command.offsets());
+        match command {
+            MemberCommand::Ack { first, last } => self.start(about, true, Some(last), async move {
                 handle.ack_offsets(first..=last, CHANGE_TIMEOUT).await?;
                 Ok(Frame::Acked {
                     offset: last,
@@ -186,7 +196,7 @@ impl Socket {
                 })
             }),
             MemberCommand::Nack { offset } if self.shared.in_flight.lock().take(offset) => {
-                self.start(None, Some(offset), async move {
+                self.start(about, false, Some(offset), async move {
                     handle.nack_offset(offset).await;
                     Ok(Frame::Nacked { offset })
                 });
@@ -211,11 +221,8 @@ impl Socket {
                         ..
                     },
                 ) = (receipt_offset(&receipt), &*self.shared);
-                let (group, answered) = (
-                    messages.group(topic, group),
-                    offset.filter(|_| answer != Answer::Extend),
-                );
-                self.start(answered.map(|offset| offset..=offset), offset, async move {
+                let group = messages.group(topic, group);
+                self.start(about, answer != Answer::Extend, offset, async move {
                     Ok(send(&group?, &receipt, offset.unwrap_or(0), answer).await?)
                 });
             }
@@ -223,18 +230,19 @@ impl Socket {
         Ok(())
     }
 
-    /// Runs a command about the record at `offset`. Only if it succeeds, the records in `answered` have their answer.
+    /// Runs a command `about` some records. If it `is_answer` and succeeds, they have their answer. An error names `offset`.
     fn start(
         &mut self,
-        answered: Option<RangeInclusive<u64>>,
+        about: RangeInclusive<u64>,
+        is_answer: bool,
         offset: Option<u64>,
         command: impl Future<Output = Result<Frame, ApiError>> + Send + 'static,
     ) {
         let (shared, sent) = (self.shared.clone(), Instant::now());
-        self.running.spawn(async move {
+        self.running.start(about.clone(), async move {
             let result = command.await;
-            if let Some(offsets) = answered.filter(|_| result.is_ok()) {
-                shared.in_flight.lock().answered(offsets, sent);
+            if is_answer && result.is_ok() {
+                shared.in_flight.lock().answered(about, sent);
             }
             result.unwrap_or_else(|error| error_frame(error, offset))
         });

@@ -192,6 +192,24 @@ fn a_busy_socket_outlives_the_idle_timeout_and_answers_by_receipt() {
 }
 
 #[test]
+fn the_commands_of_a_socket_take_effect_in_their_order() {
+    const JOBS: u64 = 200;
+    let home = with_jobs(JOBS);
+    let mut socket = Socket::open(home.port, "/live/records/t?group=g&max_in_flight=1024");
+    socket.json_where(|frame| frame["payload"]["offset"] == JOBS);
+    for offset in 1..=JOBS {
+        let result = json!({"topic": "out", "text": offset.to_string()});
+        socket.send(&json!({"ack": offset, "messages": [result]}).to_string());
+    }
+    socket.send(&json!({"nack": JOBS}).to_string());
+    for _ in 0..JOBS {
+        let frame = socket.json();
+        assert_eq!(frame["messages"][0]["offset"], frame["offset"], "{frame}");
+    }
+    assert_eq!(socket.json()["code"], "not_delivered");
+}
+
+#[test]
 fn a_waiting_pull_gets_the_job_of_a_member_that_hangs() {
     let home = with_jobs(1);
     let mut hung = Socket::open(home.port, "/live/records/t?group=g&ack_timeout=3000");

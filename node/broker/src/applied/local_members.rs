@@ -9,7 +9,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::sync::Notify;
+use tokio::sync::{Notify, watch};
 use wiber_protocol::work_op::WorkAction;
 use wiber_state::Key;
 
@@ -32,6 +32,8 @@ pub(crate) struct LocalMembers {
     by_token: Mutex<BTreeMap<u64, Arc<LocalMember>>>,
     posted: Mutex<VecDeque<(Key, WorkAction)>>,
     has_posts: Notify,
+    /// The number of changes that have left `posted`. It changes only under that lock.
+    settled: watch::Sender<usize>,
 }
 
 impl LocalMembers {
@@ -90,12 +92,26 @@ impl LocalMembers {
 
     /// Drops the changes that a full disk refuses. Their records time out instead.
     pub(crate) fn keep_only_leaves(&self) {
-        self.posted
-            .lock()
-            .retain(|(_, action)| matches!(action, WorkAction::Leave { .. }));
+        let mut posted = self.posted.lock();
+        let before = posted.len();
+        posted.retain(|(_, action)| matches!(action, WorkAction::Leave { .. }));
+        self.settled
+            .send_modify(|settled| *settled += before - posted.len());
     }
 
     pub(crate) fn committed(&self, count: usize) {
-        self.posted.lock().drain(..count);
+        let mut posted = self.posted.lock();
+        posted.drain(..count);
+        self.settled.send_modify(|settled| *settled += count);
+    }
+
+    /// Waits until the changes that are queued now are committed or dropped.
+    pub(crate) async fn await_posted(&self) {
+        let end = {
+            let posted = self.posted.lock();
+            *self.settled.borrow() + posted.len()
+        };
+        // The wait cannot fail, because `self` has the sender.
+        drop(self.settled.subscribe().wait_for(|settled| *settled >= end).await);
     }
 }

@@ -1,6 +1,6 @@
 //! Turns a NATS message into the record of a stream.
 
-use std::{borrow::Cow, sync::Arc};
+use std::{borrow::Cow, collections::BTreeSet, ops::Bound, sync::Arc};
 
 use crate::{
     clock::Moment,
@@ -144,43 +144,45 @@ impl Target {
         Ok(draft)
     }
 
-    /// Checks the messages of a batch. Expectations and rollups refer to the stream before the batch, so no earlier message
-    /// of the batch may concern them.
-    pub(crate) fn check_batch<'a>(
+    /// Checks a message of a batch. Expectations and rollups refer to the stream before the batch, so they must not concern
+    /// the subjects of the `earlier` messages.
+    pub(crate) fn check_in_batch<'a>(
         &self,
-        drafts: Vec<Draft<'a>>,
+        draft: Draft<'a>,
+        earlier: &BTreeSet<String>,
         rights: &Rights,
-    ) -> Result<Vec<Draft<'a>>, ApiError> {
-        let mut checked: Vec<Draft<'_>> = Vec::new();
-        for draft in drafts {
-            let draft = self.check(draft, rights)?;
-            let rules = &draft.rules;
-            require(
-                rules.expect_id.is_none(),
-                (400, 10177),
-                "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id",
-            )?;
-            let is_touched = rules
-                .expect_subject
-                .iter()
-                .any(|(subjects, _)| checked.iter().any(|earlier| subjects.matches(&earlier.subject)));
-            require(
-                !is_touched && (checked.is_empty() || draft.expect.is_none()),
-                (400, 10164),
-                "wrong last sequence",
-            )?;
-            match rules.rollup {
-                Some(Rollup::All) => require(checked.is_empty(), (500, 10111), "batch rollup all invalid")?,
-                Some(Rollup::Subject) => require(
-                    checked.iter().all(|earlier| earlier.subject != draft.subject),
-                    (500, 10111),
-                    "batch rollup sub invalid",
-                )?,
-                None => {}
-            }
-            checked.push(draft);
+    ) -> Result<Draft<'a>, ApiError> {
+        let draft = self.check(draft, rights)?;
+        let rules = &draft.rules;
+        require(
+            rules.expect_id.is_none(),
+            (400, 10177),
+            "atomic publish unsupported header used: Nats-Expected-Last-Msg-Id",
+        )?;
+        let is_touched = rules.expect_subject.as_ref().is_some_and(|(subjects, _)| {
+            let (prefix, most) = (
+                subjects.prefix(),
+                if subjects.is_literal() { 1 } else { usize::MAX },
+            );
+            let later = earlier.range::<str, _>((Bound::Included(prefix), Bound::Unbounded));
+            let mut near = later.take(most).take_while(|subject| subject.starts_with(prefix));
+            near.any(|subject| subjects.matches(subject))
+        });
+        require(
+            !is_touched && (earlier.is_empty() || draft.expect.is_none()),
+            (400, 10164),
+            "wrong last sequence",
+        )?;
+        match rules.rollup {
+            Some(Rollup::All) => require(earlier.is_empty(), (500, 10111), "batch rollup all invalid")?,
+            Some(Rollup::Subject) => require(
+                !earlier.contains(&*draft.subject),
+                (500, 10111),
+                "batch rollup sub invalid",
+            )?,
+            None => {}
         }
-        Ok(checked)
+        Ok(draft)
     }
 
     /// Applies the subject transform. Also removes a status, which a consumer's client would take for the end of its pull.

@@ -7,9 +7,10 @@ use parking_lot::Mutex;
 use tokio::time::timeout;
 use wiber_protocol::rpc::PublishOutcome;
 
-use crate::replica::Replica;
+use crate::replica::{Replica, leader::Leader};
 
-/// Maximum number of topics for which a connection remembers its newest message. The first one is forgotten first.
+/// Maximum number of topics for which a connection remembers its newest message. Beyond that, a read of any topic waits
+/// for the messages of the first ones.
 const MAX_TOPICS: usize = 64;
 
 /// The writes that a connection made through the leader of this node.
@@ -20,6 +21,8 @@ pub struct OwnWrites(Mutex<Writes>);
 struct Writes {
     /// For each topic, the Lamport time of the newest message.
     messages: Vec<(String, u64)>,
+    /// The same for all topics that `messages` has no room for.
+    of_other_topics: Option<u64>,
     needs_read_index: bool,
 }
 
@@ -30,7 +33,7 @@ impl Writes {
             return;
         }
         if self.messages.len() == MAX_TOPICS {
-            self.messages.remove(0);
+            self.of_other_topics = self.of_other_topics.max(Some(self.messages.remove(0).1));
         }
         self.messages.push((topic.to_owned(), lamport));
     }
@@ -45,11 +48,20 @@ impl OwnWrites {
                 PublishOutcome::Published { lamport, .. } => writes.remember_message(topic, lamport),
                 PublishOutcome::Duplicate { .. }
                 | PublishOutcome::Delayed
+                | PublishOutcome::GroupChanged
+                | PublishOutcome::Work(_)
                 | PublishOutcome::TopicChanged { .. } => {
                     writes.needs_read_index = true;
                 }
                 _ => {}
             }
+        }
+    }
+
+    /// Notes a change whose outcome this type does not get.
+    pub(crate) fn expect_change(&self, replica: &Replica) {
+        if matches!(replica.leader(), Leader::Other { .. }) {
+            self.0.lock().needs_read_index = true;
         }
     }
 
@@ -66,7 +78,10 @@ impl OwnWrites {
         let newest = {
             let writes = self.0.lock();
             let requested = writes.messages.iter().filter(|(topic, _)| is_requested(topic));
-            requested.map(|(_, lamport)| *lamport).max()
+            requested
+                .map(|(_, lamport)| *lamport)
+                .max()
+                .max(writes.of_other_topics)
         };
         if let Some(lamport) = newest {
             drop(timeout(replica.timings.read_index, replica.await_lamport(lamport)).await);

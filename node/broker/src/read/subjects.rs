@@ -9,11 +9,12 @@ use wiber_state::{Filter, Key, Query, Selector, Start, Topic, Versions};
 
 use crate::{
     applied::patterns::{PatternWatch, Scope},
+    platform::pauses::share_thread,
     read::fetch::FetchError,
     replica::Replica,
 };
 
-/// One step visits at most this many subjects or records.
+/// One step visits at most this many subjects or records, and fewer with costly filters.
 const STEP: usize = 4_096;
 
 impl Replica {
@@ -36,10 +37,12 @@ impl Replica {
                 .filter(|earlier| earlier.overlaps(filter))
                 .collect();
             let is_new = |key: &str| !earlier.iter().any(|earlier| earlier.matches(key));
+            let step = Selector::visits_for(earlier.iter().copied().chain([filter]), STEP);
+            share_thread().await;
             let mut after: Option<Arc<str>> = None;
             loop {
                 after = self.in_topic(selector.stream, |topic| {
-                    let keys = topic.keys_matching(filter, after.as_deref()).take(STEP);
+                    let keys = topic.keys_matching(filter, after.as_deref()).take(step);
                     let visited = keys.inspect(|(key, versions)| {
                         versions
                             .iter()
@@ -49,7 +52,7 @@ impl Replica {
                     visited
                         .enumerate()
                         .last()
-                        .filter(|(at, _)| at + 1 == STEP)
+                        .filter(|(at, _)| at + 1 == step)
                         .map(|(_, (key, _))| key.clone())
                 });
                 if after.is_none() {
@@ -85,7 +88,7 @@ impl Replica {
                 return (stored, true);
             }
             let keys = topic.table().map_or(0, wiber_state::Table::key_count);
-            if stored <= keys.clamp(64, STEP as u64) {
+            if stored <= keys.clamp(64, selector.visits(STEP) as u64) {
                 return (
                     selector
                         .scan(topic, from)
@@ -118,7 +121,7 @@ impl Replica {
         self.in_topic(selector.stream, |topic| {
             selector
                 .scan(topic, from)
-                .take(STEP)
+                .take(selector.visits(STEP))
                 .any(|(_, size)| size.is_some())
         })
     }
@@ -138,11 +141,12 @@ impl Replica {
 
     /// Returns the offset of the first wanted message from the offset `from` on.
     pub(crate) async fn next_wanted(&self, selector: Selector<'_>, mut from: u64) -> Option<u64> {
+        let step = selector.visits(STEP);
         loop {
             let (offset, size) = self.in_topic(selector.stream, |topic| {
                 let mut visited = selector.scan(topic, selector.leap(topic, from)).enumerate();
                 visited
-                    .find(|(at, (_, size))| size.is_some() || *at == STEP)
+                    .find(|(at, (_, size))| size.is_some() || *at == step)
                     .map(|(_, found)| found)
             })?;
             if size.is_some() {

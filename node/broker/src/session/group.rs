@@ -5,9 +5,10 @@ mod feed;
 
 use std::{ops::Range, sync::Arc};
 
+use tokio::time::timeout;
 use wiber_protocol::{
     line::SubscribeStart,
-    work::{GroupChanges, GroupConfig, Letters, Settled},
+    work::{GroupChanges, GroupConfig, LastAnswer, Letters, Settled},
 };
 use wiber_state::Key;
 
@@ -67,6 +68,7 @@ impl Session {
     /// Moves a group to the first record at or after a cluster time, and returns its offset.
     pub async fn seek_group(&self, key: &Key, corrected_us: i64) -> Result<u64, GroupRefusal> {
         let replica = self.replica_for(key, true).await?;
+        self.memory.own_writes.expect_change(&replica);
         self.broker.seek_group(&replica, key, corrected_us).await
     }
 
@@ -79,7 +81,29 @@ impl Session {
         within: Range<u64>,
     ) -> Result<Settled, GroupRefusal> {
         let (replica, key) = (self.replica_for(key, true).await?, key.clone());
+        self.memory.own_writes.expect_change(&replica);
         self.broker.settle(&replica, key, redrives, letters, within).await
+    }
+
+    /// Tells which answer has taken effect with a receipt, with a strong read.
+    pub async fn last_answer(&self, key: &Key, receipt: &str) -> Result<LastAnswer, AccessError> {
+        self.authorize(SubjectUse::read(&key.topic, None)).await?;
+        let replica = self.strong_replica().await?;
+        let receipt = replica.receipts(&key.topic, &key.name).parse(receipt);
+        let state = replica.state.read();
+        let known = state.consumers.get(key).zip(receipt);
+        Ok(known.map_or(LastAnswer::Unknown, |(group, receipt)| group.last_answer(receipt)))
+    }
+
+    /// Waits until the nacks, drains and leaves of this node's members are committed, so that the session's next request
+    /// follows them. Without a leader, it gives up like a local read.
+    pub async fn await_member_changes(&self) {
+        if let Some(replica) = self.broker.replica() {
+            let committed = timeout(replica.timings.read_index, replica.local_members.await_posted());
+            if committed.await.is_ok() {
+                self.memory.own_writes.expect_change(&replica);
+            }
+        }
     }
 
     /// Takes up to `max` jobs. If there are none, waits for some until `give_up` completes.

@@ -36,6 +36,11 @@ impl Session {
         self.await_start().await;
         let replica = self.local_replica().await?;
         replica.await_caught_up().await;
+        let is_requested = |name: &str| pattern.is_none_or(|pattern| pattern.matches(name));
+        self.memory
+            .own_writes
+            .await_messages(&replica, is_requested)
+            .await;
         let mut lines = self.broker.group_lines(&replica, pattern).await;
         lines.retain(|line| self.rights.lists(&line.topic));
         Ok(lines)
@@ -57,6 +62,10 @@ impl Session {
     pub async fn origin(&self, topic: &str) -> Result<OriginLine, AccessError> {
         (self.rights.check_follow(topic)).or_else(|_| self.rights.check_read(topic))?;
         let (replica, now_us) = (self.local_replica().await?, self.now_us());
+        self.memory
+            .own_writes
+            .await_messages(&replica, |name| name == topic)
+            .await;
         let state = replica.state.read();
         Ok(OriginLine {
             created_index: state.topics.get(topic).map(|topic| topic.created_index),

@@ -163,7 +163,8 @@ impl Stream<'_> {
             [PublishOutcome::Sweeping { .. }] | [] | [_, _, ..] => return Err(ApiError::UNKNOWN_RESULT),
             [refusal] => return Err(self.session.refusal(self.name, refusal)),
         };
-        broker.current(Instant::now() + LEADER_TIMEOUT).await?;
-        Ok(removed)
+        // The change is made, so the error must not say that the cluster could not serve the request.
+        let applied = broker.current(Instant::now() + LEADER_TIMEOUT).await;
+        applied.map(|_| removed).map_err(|_| ApiError::UNKNOWN_RESULT)
     }
 }

@@ -174,12 +174,16 @@ impl Client {
             Command::Ack { .. } => Repeat::Idempotent,
             _ => Repeat::NotIdempotent,
         };
-        let judge = |answer: &Answer, _| match Reply::parse(&answer.reply) {
+        let judge = |answer: &Answer, may_be_done| match Reply::parse(&answer.reply) {
             Some(Reply::Acked { .. } | Reply::GroupDeleted { .. } | Reply::GroupMoved { .. }) => {
                 Outcome::Done(Ok(()))
             }
             Some(Reply::NotDelivered { offset }) => Outcome::Done(Err(AckError::NotDelivered { offset })),
             Some(Reply::NoSuchGroup { .. }) => Outcome::Done(Err(AckError::NoSuchGroup)),
+            // The user may have lost a right since the earlier attempt.
+            Some(Reply::Refused { .. }) if may_be_done => {
+                Outcome::Done(Err(AckError::Unknown(answer.reply.clone())))
+            }
             Some(Reply::Refused { .. }) => Outcome::Done(Err(AckError::Rejected(answer.reply.clone()))),
             _ => self.inner.judge_failure(&answer.reply),
         };

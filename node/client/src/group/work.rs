@@ -12,9 +12,9 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
-    line::{Command, Reply, WorkCommand, WorkRefusal, WorkReply, WorkRequest},
-    work::GroupConfig,
-    work_op::{Expiry, Verdict},
+    line::{Command, ReceiptCommand, Reply, WorkCommand, WorkRefusal, WorkReply, WorkRequest},
+    work::{GroupConfig, LastAnswer},
+    work_op::Verdict,
 };
 
 pub use self::{
@@ -69,6 +69,12 @@ fn millis(time: Duration) -> u64 {
     time.as_nanos().div_ceil(1_000_000).try_into().unwrap_or(u64::MAX)
 }
 
+fn after_lost_attempt(error: &WorkError) -> WorkError {
+    WorkError::Unknown(format!(
+        "an attempt got no reply, and the next one failed: {error}"
+    ))
+}
+
 impl Group {
     /// Sets how long each request is retried. The default is [`DEFAULT_ACK_DEADLINE`].
     #[must_use]
@@ -82,7 +88,7 @@ impl Group {
             start: setup.start.unwrap_or_default(),
             changes: setup.changes.clone(),
         };
-        self.ask(request, Repeat::Idempotent, |line, _| {
+        self.ask(request, Repeat::Idempotent, |line| {
             match WorkReply::parse(line)? {
                 WorkReply::GroupSet(config) => Some(config),
                 _ => None,
@@ -97,7 +103,7 @@ impl Group {
         self.ask(
             WorkRequest::SeekSince(corrected_us),
             Repeat::NotIdempotent,
-            |line, _| match Reply::parse(line)? {
+            |line| match Reply::parse(line)? {
                 Reply::GroupMoved { next_offset, .. } => Some(next_offset),
                 _ => None,
             },
@@ -106,8 +112,11 @@ impl Group {
     }
 
     /// Says that the job is done.
+    ///
+    /// Like a nack and a rejection, it succeeds only if the answer with this receipt has taken effect. After an attempt
+    /// without a reply, the client asks the cluster about that. If it does not know, the error is [`WorkError::Unknown`].
     pub async fn ack(&self, receipt: &str) -> Result<(), WorkError> {
-        self.end_delivery(receipt, Verdict::Ack, Expiry::Done).await
+        self.end_delivery(receipt, Verdict::Ack, LastAnswer::Acked).await
     }
 
     /// Asks for another attempt after `delay`, or else after the group's backoff. If this was the last attempt, the record
@@ -122,7 +131,7 @@ impl Group {
             delay_ms: delay.map(millis),
             error: error.map(str::to_owned),
         };
-        self.end_delivery(receipt, verdict, Expiry::Redelivered).await
+        self.end_delivery(receipt, verdict, LastAnswer::Nacked).await
     }
 
     /// Makes the record a dead letter now.
@@ -132,7 +141,7 @@ impl Group {
             Verdict::Reject {
                 error: error.map(str::to_owned),
             },
-            Expiry::Done,
+            LastAnswer::Rejected,
         )
         .await
     }
@@ -143,7 +152,7 @@ impl Group {
             receipt: receipt.to_owned(),
             verdict: Verdict::Extend,
         };
-        self.ask(request, Repeat::Idempotent, |line, _| {
+        self.ask(request, Repeat::Idempotent, |line| {
             match WorkReply::parse(line)? {
                 WorkReply::Extended(ms) => Some(Duration::from_millis(ms)),
                 _ => None,
@@ -184,9 +193,9 @@ impl Group {
             inner.judge_batch(&ids, answer),
         ) {
             (Some((WorkRefusal::ReceiptExpired | WorkRefusal::NeedsUpgrade, _)), _) => {
-                self.judge_refusal(&answer.reply)
+                self.judge_refusal(&answer.reply, may_be_stored)
             }
-            _ if answer.parts.is_empty() => self.judge_refusal(&answer.reply),
+            _ if answer.parts.is_empty() => self.judge_refusal(&answer.reply, may_be_stored),
             // An earlier attempt may still arrive when the cause of the refusal is gone.
             (_, Outcome::Done(Err(error))) if may_be_stored => {
                 Outcome::Done(Err(WorkError::Unknown(error.to_string())))
@@ -195,28 +204,78 @@ impl Group {
             (_, Outcome::NotDone { reason, hint }) => Outcome::NotDone { reason, hint },
             (_, Outcome::Unknown { reason }) => Outcome::Unknown { reason },
         };
-        inner
-            .retry_until(
-                &command,
-                Repeat::Idempotent,
-                Instant::now() + self.deadline,
-                judge,
-            )
-            .await?
+        // A repeat finds the first offsets, unless the duplicate window has lost them.
+        self.send_answer(&command, receipt, LastAnswer::Acked, None, judge)
+            .await
     }
 
-    /// Sends an answer that makes its receipt expire. If an attempt got no reply, the `expected` expiry is its effect.
-    async fn end_delivery(&self, receipt: &str, verdict: Verdict, expected: Expiry) -> Result<(), WorkError> {
-        let request = WorkRequest::Answer {
+    /// Sends an answer that makes its receipt expire.
+    async fn end_delivery(&self, receipt: &str, verdict: Verdict, own: LastAnswer) -> Result<(), WorkError> {
+        let command = Bytes::from(self.line(WorkRequest::Answer {
             receipt: receipt.to_owned(),
             verdict,
+        })?);
+        let judge = |answer: &Answer, may_be_done| {
+            if answer.reply.starts_with("OK ") {
+                Outcome::Done(Ok(()))
+            } else {
+                self.judge_refusal(&answer.reply, may_be_done)
+            }
         };
-        self.ask(request, Repeat::Idempotent, |line, may_be_done| {
-            let is_own = may_be_done
-                && WorkRefusal::parse(line).is_some_and(|(_, cause)| cause == expected.to_string());
-            (line.starts_with("OK ") || is_own).then_some(())
-        })
-        .await
+        self.send_answer(&command, receipt, own, Some(()), judge).await
+    }
+
+    /// Sends the answer `own` with retries. If the receipt has expired after an attempt without a reply, asks whether that
+    /// attempt was the cause, and then returns `if_own`.
+    async fn send_answer<T>(
+        &self,
+        command: &Bytes,
+        receipt: &str,
+        own: LastAnswer,
+        if_own: Option<T>,
+        judge: impl Fn(&Answer, bool) -> Outcome<Result<T, WorkError>>,
+    ) -> Result<T, WorkError> {
+        let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
+        let judge =
+            |answer: &Answer, may_be_done| judge(answer, may_be_done).map(|result| (result, may_be_done));
+        let expired = match inner
+            .retry_until(command, Repeat::Idempotent, until, judge)
+            .await?
+        {
+            (Err(expired @ WorkError::ReceiptExpired(_)), true) => expired,
+            (result, _) => return result,
+        };
+        match (Box::pin(self.last_answer(receipt, until)).await, own) {
+            (last, own) if last == own => if_own.ok_or_else(|| after_lost_attempt(&expired)),
+            // Only a nack leaves its receipt current, so only a nack can be hidden behind another answer.
+            (LastAnswer::Unanswered | LastAnswer::Nacked, _)
+            | (LastAnswer::Acked | LastAnswer::Rejected, LastAnswer::Acked | LastAnswer::Rejected) => {
+                Err(expired)
+            }
+            _ => Err(after_lost_attempt(&expired)),
+        }
+    }
+
+    /// The result is [`LastAnswer::Unknown`] also if no node replies, or if the node's release is too old.
+    async fn last_answer(&self, receipt: &str, until: Instant) -> LastAnswer {
+        let (inner, mut line) = (&self.client.inner, Vec::new());
+        let command = ReceiptCommand {
+            topic: &self.topic,
+            group: &self.name,
+            receipt: receipt.to_owned(),
+        };
+        if command.write(&mut line).is_err() {
+            return LastAnswer::Unknown;
+        }
+        let judge = |answer: &Answer, _| match WorkReply::parse(&answer.reply) {
+            Some(WorkReply::Receipt(last)) => Outcome::Done(last),
+            _ if WorkError::of(&answer.reply).is_some() => Outcome::Done(LastAnswer::Unknown),
+            _ => inner.judge_failure(&answer.reply),
+        };
+        let last = inner
+            .retry_until(&line.into(), Repeat::Idempotent, until, judge)
+            .await;
+        last.unwrap_or(LastAnswer::Unknown)
     }
 
     /// Sends a quick request. `result` returns `None` for a line that is no success.
@@ -224,12 +283,12 @@ impl Group {
         &self,
         request: WorkRequest,
         repeat: Repeat,
-        result: impl Fn(&str, bool) -> Option<T>,
+        result: impl Fn(&str) -> Option<T>,
     ) -> Result<T, WorkError> {
         let command = Bytes::from(self.line(request)?);
-        let judge = |answer: &Answer, may_be_done| match result(&answer.reply, may_be_done) {
+        let judge = |answer: &Answer, may_be_done| match result(&answer.reply) {
             Some(result) => Outcome::Done(Ok(result)),
-            None => self.judge_refusal(&answer.reply),
+            None => self.judge_refusal(&answer.reply, may_be_done),
         };
         self.client
             .inner
@@ -248,8 +307,12 @@ impl Group {
         Ok(line)
     }
 
-    fn judge_refusal<T>(&self, line: &str) -> Outcome<Result<T, WorkError>> {
+    /// A refusal says nothing about an earlier attempt that `may_be_done`. For an expired receipt, the caller finds out.
+    fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
         match WorkError::of(line) {
+            Some(error) if may_be_done && !matches!(error, WorkError::ReceiptExpired(_)) => {
+                Outcome::Done(Err(after_lost_attempt(&error)))
+            }
             Some(error) => Outcome::Done(Err(error)),
             None => self.client.inner.judge_failure(line),
         }

@@ -1,5 +1,6 @@
 //! Tests the client library with scripted nodes.
 
+mod answers;
 mod clusters;
 mod group;
 mod ordered;

@@ -187,6 +187,7 @@ counts! {
     KeyOrder "work: delivery is the only pending one of its key, and the oldest",
     Finished "work: result stored once, with its acknowledgement",
     FinishRepeated "work: repeated finish gets the first answer",
+    AnswerTold "work: a worker is told truly whether its answer took effect",
     ReceiptExpired "work: expired receipt refused",
     TimedOut "work: timeout counted from the holder's last answer",
     Parked "work: key parked",

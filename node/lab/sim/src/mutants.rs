@@ -70,6 +70,8 @@ pub enum Broken {
     LocksNotInCheckpoint,
     /// An expired receipt is accepted.
     FinishNotFenced,
+    /// After a lost attempt, a receipt that has expired without an answer counts as acknowledged.
+    ExpiryTakenForAnswer,
     /// A checkpoint omits the history of a group.
     HistoryNotInCheckpoint,
     /// A checkpoint omits one of a group's tagged settings.
@@ -109,6 +111,7 @@ impl Broken {
             Self::LostTailForgotten => (&[Fault::DamagedLastEntry], 3_000),
             Self::DamageNotRepaired => (&[Fault::Rot], 1_500),
             Self::AgeByWallClock => (&[Fault::ClockJump], 200),
+            Self::ExpiryTakenForAnswer => (&[Fault::Pause, Fault::Split], 1_500),
             Self::HandOutUnchecked => (&[Fault::SlowDisk], 600),
             Self::BehindNodePulls
             | Self::HeartbeatsWhileBehind
@@ -181,6 +184,7 @@ impl Broken {
             | Self::RecordNotScheduled
             | Self::LocksNotInCheckpoint
             | Self::FinishNotFenced
+            | Self::ExpiryTakenForAnswer
             | Self::HistoryNotInCheckpoint
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts => settings.use_workers(Duration::ZERO),
@@ -226,6 +230,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::SettingNotInCheckpoint) => Some(Mutant::SettingNotInCheckpoint),
         Some(Broken::HistoryNotInCheckpoint) => Some(Mutant::HistoryNotInCheckpoint),
         Some(Broken::FinishNotFenced) => Some(Mutant::FinishNotFenced),
+        Some(Broken::ExpiryTakenForAnswer) => Some(Mutant::ExpiryTakenForAnswer),
         Some(Broken::LeaveLosesRecords) => Some(Mutant::LeaveLosesRecords),
         Some(Broken::BufferCostsAttempts) => Some(Mutant::BufferCostsAttempts),
         Some(Broken::InterestIgnoresPending) => Some(Mutant::InterestIgnoresPending),

@@ -8,6 +8,7 @@ mod listing;
 mod options;
 mod publish;
 mod read;
+mod receipt;
 mod settings;
 mod subscribe;
 mod topic;
@@ -21,6 +22,7 @@ pub use self::{
     options::PublishOptions,
     publish::{PublishCommand, PublishError},
     read::{ReadCommand, ReadSelect, ReadStart},
+    receipt::ReceiptCommand,
     settings::check_setting,
     subscribe::{Membership, SubscribeCommand, SubscribeStart},
     topic::TopicCommand,

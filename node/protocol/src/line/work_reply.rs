@@ -5,7 +5,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Reply, push_fmt};
-use crate::work::{DelayedRecord, GroupConfig, Settled};
+use crate::work::{DelayedRecord, GroupConfig, LastAnswer, Settled};
 
 /// A line `OK <word> <JSON>`. The word is the name of the variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -24,6 +24,7 @@ pub enum WorkReply {
     Redriven(Settled),
     Dropped(Settled),
     DelayedRecords(Vec<DelayedRecord>),
+    Receipt(LastAnswer),
 }
 
 impl WorkReply {

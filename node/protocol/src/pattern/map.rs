@@ -18,6 +18,8 @@ type Shape = u32;
 pub struct PatternMap<T> {
     /// Sorted by shape. Each has its patterns by [`Parts::hash`].
     shapes: Vec<(Shape, ByHash<T>)>,
+    /// The number of patterns that have the shape and the hash of an earlier one.
+    alike: usize,
 }
 
 type ByHash<T> = BTreeMap<u64, Vec<(Pattern, T)>>;
@@ -62,7 +64,10 @@ impl Parts {
 
 impl<T> Default for PatternMap<T> {
     fn default() -> Self {
-        Self { shapes: Vec::new() }
+        Self {
+            shapes: Vec::new(),
+            alike: 0,
+        }
     }
 }
 
@@ -86,6 +91,7 @@ impl<T> PatternMap<T> {
             });
         let (by_hash, hash) = (&mut self.shapes[place].1, Parts::of(&pattern.0).hash(shape));
         let alike = by_hash.entry(hash).or_insert_with(|| Vec::with_capacity(1));
+        self.alike -= alike.len().saturating_sub(1);
         let at = alike
             .binary_search_by_key(&pattern, |(known, _)| known)
             .unwrap_or_else(|at| {
@@ -95,6 +101,7 @@ impl<T> PatternMap<T> {
         if !change(&mut alike[at].1) {
             alike.remove(at);
         }
+        self.alike += alike.len().saturating_sub(1);
         if alike.is_empty() {
             by_hash.remove(&hash);
         }
@@ -138,6 +145,11 @@ impl<T> PatternMap<T> {
             .iter()
             .flat_map(|(_, by_hash)| by_hash.values().flatten())
             .map(|(pattern, value)| (pattern, value))
+    }
+
+    /// Returns about how many patterns a lookup tests at most.
+    pub fn lookup_steps(&self) -> usize {
+        self.shapes.len() + self.alike
     }
 
     pub fn is_empty(&self) -> bool {

@@ -5,14 +5,19 @@ use wiber_broker::{AccessError, Key, WriteError, rights::Forbidden};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, Line, LineError, LineSplitter, TopicCommand, WorkCommand, WorkRequest,
-        looks_like_http,
+        Command, CommandError, Line, LineError, LineSplitter, ReceiptCommand, TopicCommand, WorkCommand,
+        WorkRequest, looks_like_http,
     },
     topic_op::TopicAction,
+    work::receipt_offset,
 };
 
 use super::{PENDING_STEPS, Reader};
-use crate::line::{refusals, responder::Step};
+use crate::line::{
+    order::{Obstacle, Turn},
+    refusals,
+    responder::Step,
+};
 
 /// A longer command waits until the earlier ones are answered, so that the responder's queue holds only one such line.
 const LONG_COMMAND_BYTES: usize = 4 << 10;
@@ -40,7 +45,14 @@ impl Reader<'_> {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
             return Next::Drop;
         }
-        match Command::parse(&text) {
+        let parsed = Command::parse(&text);
+        if let (Ok(command), None) = (&parsed, &self.batch)
+            && let Some(obstacle) = self.order.obstacle(command)
+            && Box::pin(self.pass(obstacle)).await.is_none()
+        {
+            return Next::Drop;
+        }
+        match parsed {
             Ok(Command::Publish(publish)) => {
                 let body_bytes = publish.body_bytes;
                 match self.writer.message(publish).await {
@@ -67,9 +79,47 @@ impl Reader<'_> {
             // The end of the batch is unknown now, and its remaining parts must not be stored one by one.
             _ if self.batch.is_some() => self.give_up(LineError::NOT_IN_BATCH).await,
             Err(CommandError::Batch(error)) => self.give_up(error).await,
+            Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_receipt(&text)).await),
             Err(CommandError::Line(error)) => more(self.step(Step::Line(error_line(error))).await),
             Ok(Command::Quit) => finish(self.step(Step::Quit).await),
-            Ok(command) => more(self.command(command, &text).await),
+            Ok(command) => {
+                let turn = Turn::of(&command);
+                let taken = self.command(command, &text).await;
+                self.note_turn(turn);
+                more(taken)
+            }
+        }
+    }
+
+    async fn pass(&mut self, obstacle: Obstacle) -> Option<()> {
+        self.submit().await?;
+        self.order.pass(obstacle).await;
+        Some(())
+    }
+
+    /// Notes the turn of the last command. If that is still in the writer, it belongs to the next step.
+    fn note_turn(&mut self, turn: Option<Turn>) {
+        if let Some(turn) = turn {
+            self.order
+                .note(self.sent_steps + u64::from(!self.writer.is_empty()), turn);
+        }
+    }
+
+    /// Passes a `RECEIPT` to the responder, and refuses any other line.
+    async fn ask_receipt(&mut self, text: &[u8]) -> Option<()> {
+        match ReceiptCommand::parse(text) {
+            Ok(ReceiptCommand {
+                topic,
+                group,
+                receipt,
+            }) => {
+                let turn = receipt_offset(&receipt).map(Turn::Delivery);
+                self.step(Step::Receipt(Box::new((Key::group(topic, group), receipt))))
+                    .await?;
+                self.note_turn(turn);
+                Some(())
+            }
+            Err(error) => self.step(Step::Line(error_line(error))).await,
         }
     }
 
@@ -191,6 +241,7 @@ impl Reader<'_> {
     /// Submits the collected records, then gives the next command's `step` to the responder.
     pub(super) async fn step(&mut self, step: Step) -> Option<()> {
         self.submit().await?;
+        self.sent_steps += 1;
         self.steps.send(step).await.ok()
     }
 
@@ -201,6 +252,7 @@ impl Reader<'_> {
             // the client.
             let place = self.steps.reserve().await.ok()?;
             place.send(Step::Publish(self.writer.submit().await?));
+            self.sent_steps += 1;
         }
         Some(())
     }

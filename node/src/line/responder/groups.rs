@@ -47,6 +47,7 @@ impl Responder<'_> {
             WorkRequest::Drain => {
                 let membership = self.membership(topic, group);
                 let drains = membership.map(|found| found.is_some_and(|membership| membership.drain()));
+                self.has_member_changes |= matches!(drains, Ok(true));
                 drains.map(|drains| WorkReply::Draining(drains).write(&mut self.out))
             }
             WorkRequest::SeekSince(us) => {
@@ -80,6 +81,24 @@ impl Responder<'_> {
             }
         };
         answered.unwrap_or_else(|error| refusals::group(error, &key, session, &mut self.out));
+        self.await_member_changes().await
+    }
+
+    /// Answers `RECEIPT`.
+    pub(super) async fn receipt(&mut self, key: &Key, receipt: &str) -> Result<(), Disconnected> {
+        self.await_member_changes().await?;
+        match self.wait(self.session.last_answer(key, receipt)).await? {
+            Ok(last) => WorkReply::Receipt(last).write(&mut self.out),
+            Err(error) => refusals::access(error, &mut self.out),
+        }
+        Ok(())
+    }
+
+    /// A member's nacks, drains and leaves are answered before their commit. This waits for it, after sending the answers.
+    pub(super) async fn await_member_changes(&mut self) -> Result<(), Disconnected> {
+        if std::mem::take(&mut self.has_member_changes) {
+            Box::pin(self.wait(self.session.await_member_changes())).await?;
+        }
         Ok(())
     }
 
@@ -93,9 +112,14 @@ impl Responder<'_> {
     ) -> Result<Result<(), GroupRefusal>, Disconnected> {
         let input_ended = self.input_ended.clone();
         let waited = timeout(Duration::from_millis(wait_ms), input_ended.cancelled());
+        let progress = self.progress;
         let give_up = async {
             if wait_ms > 0 {
-                drop(waited.await);
+                tokio::select! {
+                    biased;
+                    _ = waited => {}
+                    () = progress.wait_as_pull() => {}
+                }
             }
         };
         let jobs = self.wait_delivering(self.session.pull(key, max, give_up), deliveries);
@@ -151,7 +175,8 @@ impl Responder<'_> {
                 };
                 // This drops an earlier subscription to the same topic. If that subscription was a member of a group,
                 // its unacknowledged records are redelivered.
-                self.subscriptions.insert(key, subscribed);
+                let earlier = self.subscriptions.insert(key, subscribed);
+                self.has_member_changes |= earlier.is_some_and(|earlier| earlier.membership.is_some());
             }
             Err(error) => refusals::group(error, &name, self.session, &mut self.out),
         }
@@ -168,6 +193,7 @@ impl Responder<'_> {
                 return refusals::group(error, &Key::group(topic, group), self.session, &mut self.out);
             }
         };
+        self.has_member_changes |= was_held;
         let reply = if was_held {
             Reply::Nacked { topic, group, offset }
         } else {

@@ -8,11 +8,14 @@ mod usage;
 use std::sync::Arc;
 
 use serde_json::{Value, json};
-use tokio::{sync::OwnedSemaphorePermit, time::Instant};
+use tokio::{
+    sync::{OwnedSemaphorePermit, oneshot},
+    time::Instant,
+};
 use wiber_broker::{
     Session, Unavailable,
     jetstream::{error::ApiError, times::time_text},
-    platform::runtime,
+    platform::{pauses::share_thread, runtime},
     rights::Forbidden,
     streams::{LEADER_TIMEOUT, Streams},
 };
@@ -37,11 +40,13 @@ type Answered = Result<Value, ApiError>;
 /// A client's request.
 pub(super) struct Call {
     /// The subject after `$JS.API.`.
-    name: String,
+    pub name: String,
     reply: String,
     body: Vec<u8>,
     pub received: Instant,
     memory: Option<OwnedSemaphorePermit>,
+    /// See [`Self::watch_routing`].
+    routing: Option<oneshot::Sender<()>>,
 }
 
 /// A request that is being answered.
@@ -70,6 +75,7 @@ impl Call {
             body: body[..body.len().min(MAX_REQUEST_BYTES)].to_vec(),
             received: Instant::now(),
             memory: None,
+            routing: None,
         }
     }
 
@@ -79,11 +85,15 @@ impl Call {
         self.memory = session.input().for_publishes(bytes).await;
     }
 
-    /// Returns whether the call changes a stream, so that the client's later messages must wait for it.
-    pub(super) fn changes_stream(&self) -> bool {
-        let verbs = ["CREATE.", "UPDATE.", "DELETE.", "PURGE.", "MSG.DELETE."];
-        let rest = self.name.strip_prefix("STREAM.");
-        rest.is_some_and(|rest| verbs.iter().any(|verb| rest.starts_with(verb)))
+    /// If the call can change which stream stores a subject, returns a receiver that ends when the call is dropped.
+    pub(super) fn watch_routing(&mut self) -> Option<oneshot::Receiver<()>> {
+        let rest = self.name.strip_prefix("STREAM.")?;
+        let changes_routes = ["CREATE.", "UPDATE.", "DELETE."]
+            .iter()
+            .any(|verb| rest.starts_with(verb));
+        let (routing, answered) = changes_routes.then(oneshot::channel)?;
+        self.routing = Some(routing);
+        Some(answered)
     }
 
     /// Handles the call if it is a pull for a known consumer that need not wait for a later stage. Returns whether it did.
@@ -290,6 +300,7 @@ async fn page<'a, F: Future<Output = Answered>>(
         } else {
             Some(json!(**name))
         });
+        share_thread().await;
     }
     Ok(json!({ "total": names.len(), "offset": offset.min(names.len()), "limit": limit, key: items }))
 }

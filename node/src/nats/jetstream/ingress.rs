@@ -4,7 +4,10 @@
 use std::sync::Arc;
 
 use bytes::{Buf as _, BytesMut};
-use tokio::{sync::mpsc, time::Instant};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::Instant,
+};
 use wiber_broker::{
     Session,
     jetstream::acks::AckSubject,
@@ -26,6 +29,8 @@ pub(in crate::nats) struct Ingress {
     has_caught_up: bool,
     /// A request that follows the publisher's records.
     call: Option<Call>,
+    /// Ends when the last request that defines or deletes a stream is answered.
+    routing: Option<oneshot::Receiver<()>>,
     /// `None` until the client first uses `JetStream`.
     steps: Option<mpsc::Sender<Step>>,
 }
@@ -37,12 +42,18 @@ impl Ingress {
             publisher: session.stream_publisher(),
             has_caught_up: false,
             call: None,
+            routing: None,
             steps: None,
         }
     }
 
     pub(in crate::nats) fn session(&self) -> &Session {
         self.publisher.session()
+    }
+
+    /// Returns what a message to `subject` must wait for before it is routed: a request that may change its stream.
+    pub(in crate::nats) fn routing_of(&mut self, subject: &str) -> Option<oneshot::Receiver<()>> {
+        self.routing.take_if(|_| !subject.starts_with("$JS.API."))
     }
 
     /// Takes a message if it concerns `JetStream`. The caller must then call [`Self::submit`] if [`Self::is_full`].
@@ -82,10 +93,14 @@ impl Ingress {
 
     /// Passes the collected messages on. Waits while too many earlier ones have no result yet.
     pub(in crate::nats) async fn submit(&mut self) {
-        if let Some(batch) = self.publisher.take_batch().await {
+        let jetstream = &self.jetstream;
+        let answer =
+            |reply: &str, answer: Answer<'_>| jetstream.answer_publisher(reply, answer, &mut Vec::new());
+        if let Some(batch) = self.publisher.take_batch(answer).await {
             self.pass(Step::Batch(batch)).await;
         }
         if let Some(mut call) = self.call.take() {
+            self.routing = call.watch_routing().or(self.routing.take());
             call.reserve(self.session()).await;
             self.pass(Step::Call(call)).await;
         }

@@ -1,10 +1,10 @@
 //! Submits the records of one connection in order, and answers them and its requests in order. So a request sees the
-//! effect of the client's earlier messages and acknowledgements. The client's later messages wait for a request
-//! that changes a stream, so a purge does not delete them.
+//! effect of the client's earlier messages and acknowledgements. Its later ones wait for the request (`order.rs`).
 //!
 //! The task outlives the connection: the steps in its queues are still submitted after the client has left.
 
 mod intake;
+mod order;
 
 use std::sync::Arc;
 
@@ -14,11 +14,14 @@ use tokio::{
 };
 use wiber_broker::{
     Session,
-    platform::runtime,
+    platform::{pauses::share_thread, runtime},
     streams::{Batch, LEADER_TIMEOUT, Streams, Submitted},
 };
 
-use self::intake::Intake;
+use self::{
+    intake::Intake,
+    order::{Scope, Unanswered},
+};
 use super::{
     JetStream,
     api::{Call, Stage},
@@ -56,29 +59,29 @@ pub(super) fn start(jetstream: Arc<JetStream>, session: Session) -> mpsc::Sender
 async fn submit(jetstream: &JetStream, session: &Session, mut steps: Intake, started: mpsc::Sender<Started>) {
     // The steps of a queue share one wait for a leader. Otherwise their waits would add up.
     let mut missed_deadline = None;
+    let mut unanswered = Unanswered::default();
     while let Some(step) = steps.next().await {
-        let (step, answered) = match step {
+        let step = match step {
             Step::Batch(batch) => {
                 let until = missed_deadline.unwrap_or_else(|| Instant::now() + LEADER_TIMEOUT);
+                unanswered.precede(&batch).await;
                 let submitted = batch.submit(session, until).await;
                 missed_deadline = Some(until).filter(|until| *until <= Instant::now());
-                (Some(Started::Batch(submitted, steps.note_submitted())), None)
+                Some(Started::Batch(submitted, steps.note_submitted()))
             }
             // The request for more messages can then share a commit with the acknowledgements before it.
-            Step::Call(call) if call.pull(jetstream, session, Stage::Arrived) => (None, None),
+            Step::Call(call) if !unanswered.has_change() && call.pull(jetstream, session, Stage::Arrived) => {
+                None
+            }
             Step::Call(call) => {
-                let (done, answered) = call.changes_stream().then(oneshot::channel).unzip();
-                (Some(Started::Call(call, done)), answered)
+                let done = Scope::of(&call.name).map(|scope| unanswered.note(scope));
+                Some(Started::Call(call, done))
             }
         };
         if let Some(step) = step
             && started.send(step).await.is_err()
         {
             return;
-        }
-        if let Some(answered) = answered {
-            // Waits until `answer` has handled the call and dropped the sender.
-            drop(answered.await);
         }
         missed_deadline = missed_deadline.filter(|_| !steps.is_empty());
     }
@@ -88,6 +91,7 @@ async fn answer(jetstream: &JetStream, session: &Session, mut waiting: mpsc::Rec
     // The requests that wait together share one read index.
     let mut known: Option<Streams> = None;
     while let Some(step) = waiting.recv().await {
+        share_thread().await;
         match step {
             Started::Batch(submitted, _done) => {
                 let mut body = Vec::new();

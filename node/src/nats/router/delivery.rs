@@ -80,6 +80,11 @@ impl Router {
         self.route(message.subject, message, Sender::Anybody);
     }
 
+    /// Finding the receivers is work even if there are none. Testing a pattern takes as long as copying about 64 bytes.
+    fn count_lookup(&mut self) {
+        self.work_bytes += 64 * self.subscribers.lookup_steps();
+    }
+
     fn receivers(&self, to: &str, sender: Sender) -> Receivers<'_> {
         let mut receivers = Receivers::default();
         let queues = self.visit_plain(to, |found| {
@@ -132,6 +137,7 @@ impl Router {
 
     /// Sends a message to the subscribers of `to`. Returns whether there are any.
     pub(super) fn route(&mut self, to: &str, message: &Message<'_>, sender: Sender) -> bool {
+        self.count_lookup();
         let Receivers {
             clients,
             nodes,
@@ -169,6 +175,7 @@ impl Router {
     /// Delivers another node's message to this node's subscribers without a queue group, and to one member of each of
     /// `queues`.
     pub(in crate::nats) fn receive(&mut self, to: Option<&str>, message: &Message<'_>, queues: &[String]) {
+        self.count_lookup();
         let mut clients = Vec::new();
         let by_queue = self.visit_plain(to.unwrap_or(message.subject), |found| {
             clients.extend(found.clients.iter().cloned());

@@ -15,7 +15,7 @@ use crate::{
 };
 
 /// A wildcard in a message may cover at most this many keys, so that applying the message is quick.
-const WILDCARD_KEYS: usize = 1_024;
+pub const WILDCARD_KEYS: usize = 1_024;
 /// The marker that purges a key is at most this large. A full bucket must take it.
 const MARKER_BYTES: u64 = 384;
 
@@ -62,7 +62,7 @@ impl State {
         let mut patterns = rolled_up
             .iter()
             .chain(message.expect_subject.as_ref().map(|(subjects, _)| subjects));
-        if patterns.any(|subjects| topic.keys_matching(subjects, None).nth(WILDCARD_KEYS).is_some()) {
+        if patterns.any(|subjects| topic.keys_near(subjects, None).nth(WILDCARD_KEYS).is_some()) {
             return refused(StreamRefusal::WideWildcard);
         }
         if let Some((subjects, expected)) = &message.expect_subject {

@@ -113,7 +113,12 @@ impl State {
     fn sweep_some(&mut self, name: &Arc<str>, task: &mut Task, work: &mut Work) -> bool {
         match task {
             Task::Records(purge, has_consumers) => {
-                let is_complete = self.topics.purge_some(name, purge, work);
+                let filter_work = if self.format.at_least(4) {
+                    purge.filter_work()
+                } else {
+                    0
+                };
+                let is_complete = self.topics.purge_some(name, purge, (work, filter_work));
                 if !is_complete || !*has_consumers {
                     return is_complete;
                 }

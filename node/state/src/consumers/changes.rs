@@ -220,7 +220,9 @@ impl Consumers {
             }
             return (WorkOutcome::Expired(expiry), false);
         }
+        let consumers = self.len();
         let answered = self.edit_and_dispatch(key, env, |consumer, context| {
+            consumer.note_verdict(receipt.delivery, verdict, consumers);
             if key.kind == Kind::Nats {
                 consumer.note_use(context.now_ms);
             }

@@ -14,8 +14,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    Failure, Key, Kind, Selector, history::History, holders::Holders, letters::Marks, locks::Locks,
-    turns::Turns,
+    Failure, Key, Kind, Selector, answered::Answered, history::History, holders::Holders, letters::Marks,
+    locks::Locks, turns::Turns,
 };
 use crate::{Invariant, Topic, Topics, mutant};
 
@@ -86,6 +86,7 @@ pub struct Consumer {
     pub(super) skips: VecDeque<[u64; 3]>,
     pub(super) events: Events,
     pub(super) history: History,
+    pub(super) answered: Answered,
 }
 
 /// Where a pending record is.

@@ -26,6 +26,7 @@ use wiber_protocol::{
 
 use super::{
     Consumer, Failure, Holder, Key, Kind,
+    answered::Answered,
     consumer::{Pending, Place},
     holders::Held,
     letters::Marks,
@@ -151,6 +152,7 @@ impl Consumer {
         let mut consumer = Self::new(id, created_us, definition, start);
         consumer.revision = revision;
         consumer.delivered = (number()?, number()?);
+        consumer.answered = Answered::after(consumer.delivered.0);
         consumer.ack_floor = (number()?, number()?);
         (consumer.redeliveries, consumer.exhausted) = (number()?, number()?);
         consumer.active_ms = number()?;

@@ -8,7 +8,7 @@ use std::{
 
 use wiber_protocol::{life::LifeStepKind as Step, record::Record, stream_op::AckPolicy};
 
-use super::{Consumer, Delivery, Source, dispatch::Context, locks::Passed};
+use super::{Consumer, Delivery, Kind, Source, dispatch::Context, locks::Passed};
 use crate::mutant::{self, Mutant};
 
 /// One plan visits at most this many records, so that it holds the lock of the state only briefly.
@@ -29,6 +29,8 @@ pub struct Wanted {
     pub skip_to: u64,
     pub(super) max_bytes: u64,
     pub(super) takes_redeliveries: bool,
+    /// Whether costly filters shorten the search of a NATS consumer. In `apply`, they do from log format 4 on.
+    pub(super) weighs_filters: bool,
 }
 
 impl Wanted {
@@ -38,6 +40,7 @@ impl Wanted {
             skip_to,
             max_bytes: PLAN_BYTES,
             takes_redeliveries: true,
+            weighs_filters: true,
         }
     }
 }
@@ -128,7 +131,12 @@ impl Consumer {
                 None => plan.emptied.push(key.clone()),
             }
         }
-        self.search(source, &mut plan, is_full);
+        let most_steps = if wanted.weighs_filters && self.kind == Kind::Nats {
+            self.selector(source.name).visits(plan_steps())
+        } else {
+            plan_steps()
+        };
+        self.search(source, &mut plan, most_steps, is_full);
         plan.is_at_end = source.topic.next_stored(plan.next).is_none();
         if has_order {
             plan.must_apply = plan.is_unfinished || !plan.emptied.is_empty();
@@ -139,12 +147,18 @@ impl Consumer {
     }
 
     /// Adds new records. Passes those of locked keys, and keeps no note of them.
-    fn search(&self, source: Source<'_>, plan: &mut Plan, is_full: impl Fn(&Plan) -> bool) {
+    fn search(
+        &self,
+        source: Source<'_>,
+        plan: &mut Plan,
+        most_steps: usize,
+        is_full: impl Fn(&Plan) -> bool,
+    ) {
         let (by_key, selector) = (self.definition.by_key(), self.selector(source.name));
         let (mut steps, mut taken, mut passed) = (0, HashSet::new(), Passed::default());
         let mut records = selector.scan_keys(source.topic, plan.next);
         while let Some((offset, key, size)) = records.next() {
-            plan.is_unfinished = steps >= plan_steps();
+            plan.is_unfinished = steps >= most_steps;
             if plan.is_unfinished || is_full(plan) {
                 return;
             }

@@ -58,7 +58,11 @@ impl Consumers {
             consumer.note_use(context.now_ms);
             let mut delivery = Delivery::default();
             if consumer.revision == request.revision {
-                delivery = consumer.serve(Wanted::records(request.count, request.skip_to), record, context);
+                let wanted = Wanted {
+                    weighs_filters: env.now.format.at_least(4),
+                    ..Wanted::records(request.count, request.skip_to)
+                };
+                delivery = consumer.serve(wanted, record, context);
             }
             let awaits_sending = by_interest && consumer.definition.ack_policy == AckPolicy::None;
             for grant in delivery.grants.iter().filter(|_| awaits_sending) {

@@ -7,6 +7,9 @@ use crate::{Row, Topic, Versions};
 /// [`Selector::leap`] may look up one key per this many unread records, and at most [`MAX_KEYS`] keys.
 const RECORDS_PER_KEY: u64 = 16;
 const MAX_KEYS: usize = 64;
+/// A step of a search may spend this [`Pattern::cost`] on its filters, but visits at least [`FEWEST_VISITS`] records.
+const STEP_COST: u64 = 1 << 20;
+const FEWEST_VISITS: usize = 64;
 
 /// The records of a stream that a consumer or a request wants.
 #[derive(Clone, Copy, Debug)]
@@ -34,6 +37,17 @@ impl<'a> Selector<'a> {
 
     pub fn matches(&self, subject: &str) -> bool {
         self.filters.is_empty() || self.filters.iter().any(|filter| filter.matches(subject))
+    }
+
+    /// Returns how many records one step of a search may visit: `most`, or fewer if the filters are many or long.
+    pub fn visits(&self, most: usize) -> usize {
+        Self::visits_for(self.filters, most)
+    }
+
+    /// Like [`Self::visits`], for a search that tests these `filters`.
+    pub fn visits_for<'p>(filters: impl IntoIterator<Item = &'p Pattern>, most: usize) -> usize {
+        let affordable = STEP_COST / filters.into_iter().map(Pattern::cost).sum::<u64>().max(1);
+        usize::try_from(affordable).map_or(most, |visits| visits.max(FEWEST_VISITS).min(most))
     }
 
     pub fn matches_without_key(&self) -> bool {

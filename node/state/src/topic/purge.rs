@@ -61,6 +61,14 @@ impl Purge {
         }
     }
 
+    /// Returns the work that a long filter adds to each visit.
+    pub(crate) fn filter_work(&self) -> u64 {
+        match &self.keys {
+            Keys::Matching(filter) => (filter.cost() / 64).min(2 * Work::REMOVAL),
+            _ => 0,
+        }
+    }
+
     fn selects(&self, row: Row<'_>) -> bool {
         match (&self.keys, row.key()) {
             (Keys::All, _) => true,
@@ -101,19 +109,19 @@ impl Topic {
     }
 
     /// Goes on with a purge as far as `work` allows. Returns whether it is complete. A table that is replaced as a whole
-    /// is added to `garbage`.
+    /// is added to `garbage`. Each visit to a row costs `filter_work` more.
     pub(crate) fn purge_some(
         &mut self,
         purge: &mut Purge,
-        work: &mut Work,
+        (work, filter_work): (&mut Work, u64),
         garbage: &mut Vec<Table>,
     ) -> bool {
         if purge.keys == Keys::All {
-            return self.pass_kept(purge, work) && self.trim_some(purge.before, work, garbage);
+            return self.pass_kept(purge, work, 0) && self.trim_some(purge.before, work, garbage);
         }
         let (offsets, is_complete) = match self.few_selected(purge, work) {
             Some(offsets) => (offsets, true),
-            None if self.pass_kept(purge, work) => self.next_selected(purge, work),
+            None if self.pass_kept(purge, work, filter_work) => self.next_selected(purge, work, filter_work),
             None => return false,
         };
         for offset in offsets {
@@ -123,11 +131,11 @@ impl Topic {
     }
 
     /// Lowers `before` past the records to keep. Returns whether all of them are passed.
-    fn pass_kept(&self, purge: &mut Purge, work: &mut Work) -> bool {
+    fn pass_kept(&self, purge: &mut Purge, work: &mut Work, filter_work: u64) -> bool {
         if purge.keep > 0 && purge.keys == Keys::All && !self.has_gaps() {
             purge.before = self.offset_back(purge.before, std::mem::take(&mut purge.keep), Filter::All);
         }
-        while purge.keep > 0 && work.take(Work::SEARCH) {
+        while purge.keep > 0 && work.take(Work::SEARCH + filter_work) {
             let previous = if purge.keys == Keys::All {
                 self.previous_stored(purge.before).map(|offset| (offset, true))
             } else {
@@ -179,12 +187,12 @@ impl Topic {
     }
 
     /// Returns the next offsets to delete, and whether they are the last.
-    fn next_selected(&self, purge: &mut Purge, work: &mut Work) -> (Vec<u64>, bool) {
+    fn next_selected(&self, purge: &mut Purge, work: &mut Work, filter_work: u64) -> (Vec<u64>, bool) {
         let (mut offsets, next, before) = (Vec::new(), purge.next, purge.before);
         let rows = self.table().into_iter().flat_map(|table| table.starting_at(next));
         for row in rows.take_while(|row| row.offset < before) {
             let is_selected = purge.selects(row);
-            if !work.take(if is_selected { Work::REMOVAL } else { Work::VISIT }) {
+            if !work.take(filter_work + if is_selected { Work::REMOVAL } else { Work::VISIT }) {
                 purge.next = row.offset;
                 return (offsets, false);
             }

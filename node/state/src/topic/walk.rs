@@ -57,6 +57,16 @@ impl Topic {
         filter: &'a Pattern,
         after: Option<&'a str>,
     ) -> impl Iterator<Item = (&'a Arc<str>, Option<&'a Versions>)> {
+        let keys = self.keys_near(filter, after);
+        keys.map(|(key, versions)| (key, filter.matches(key).then_some(versions)))
+    }
+
+    /// Returns the keys that [`Self::keys_matching`] visits, without matching them.
+    pub fn keys_near<'a>(
+        &'a self,
+        filter: &'a Pattern,
+        after: Option<&'a str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Versions)> {
         let (prefix, most) = (filter.prefix(), if filter.is_literal() { 1 } else { usize::MAX });
         let keys = self
             .table()
@@ -64,7 +74,6 @@ impl Topic {
             .flat_map(move |table| table.keys_from(prefix, after));
         keys.take(most)
             .take_while(move |(key, _)| key.starts_with(prefix))
-            .map(|(key, versions)| (key, filter.matches(key).then_some(versions)))
     }
 
     /// Returns the offset of the newest untracked record.

@@ -2,6 +2,7 @@
 
 mod access;
 mod advance;
+mod pipelines;
 mod spread;
 mod streams;
 

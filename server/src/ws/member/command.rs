@@ -1,10 +1,10 @@
 //! Parses what a member sends over its WebSocket.
 
-use std::time::Duration;
+use std::{ops::RangeInclusive, time::Duration};
 
 use serde_json::Value;
 use wiber_client::Publish;
-use wiber_protocol::work::MAX_DELAY_MS;
+use wiber_protocol::work::{MAX_DELAY_MS, receipt_offset};
 
 use crate::{
     batch_message::BatchMessage,
@@ -80,6 +80,16 @@ from_params!(MemberMessage {
 });
 
 impl MemberCommand {
+    /// Returns the offsets of the records that the command concerns. No record has the offset 0.
+    pub(super) fn offsets(&self) -> RangeInclusive<u64> {
+        let offset = match self {
+            Self::Ack { first, last } => return *first..=*last,
+            Self::Nack { offset } | Self::Answer(Target::Offset(offset), _) => *offset,
+            Self::Answer(Target::Receipt(receipt), _) => receipt_offset(receipt).unwrap_or(0),
+        };
+        offset..=offset
+    }
+
     pub(super) fn parse(text: &str) -> Result<Self, ApiError> {
         let MemberMessage {
             ack,

@@ -75,11 +75,15 @@ impl Broker {
             .await?;
             replica.await_read_index().await?;
         }
-        match letters {
-            Letters::Offsets(offsets) => request.named(replica, offsets, within).await?,
-            _ => request.all(replica, within).await?,
+        let settled = match letters {
+            Letters::Offsets(offsets) => request.named(replica, offsets, within).await,
+            _ => request.all(replica, within).await,
+        };
+        match settled {
+            // Any other refusal would say that nothing was done.
+            Err(_) if request.result.count > 0 => Err(GroupRefusal::Unknown),
+            settled => settled.map(|()| request.result),
         }
-        Ok(request.result)
     }
 }
 

@@ -2,14 +2,15 @@
 
 mod acks;
 mod batch;
+mod commit;
 
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
 use wiber_protocol::record::Record;
 
-use self::batch::Request;
 pub use self::batch::{Answer, Batch, Submitted};
+use self::{batch::Request, commit::Commit};
 use super::{Allowed, Message};
 use crate::{
     clock::Moment,
@@ -60,6 +61,8 @@ pub struct Publisher {
     /// The routes and the time for the messages of `batch`.
     current: Option<(Arc<Routes>, Option<Moment>)>,
     batch: Batch,
+    /// An atomic batch that follows the records of `batch`.
+    commit: Option<Box<Commit>>,
     bodies: Bodies,
     /// The number of messages in `batch`. Several acknowledgements share a record.
     messages: usize,
@@ -72,6 +75,7 @@ impl Session {
             id: self.broker.atomic_batches.lock().new_owner(),
             current: None,
             batch: Batch::default(),
+            commit: None,
             bodies: Bodies::default(),
             messages: 0,
         }
@@ -89,20 +93,37 @@ impl Publisher {
             return false;
         };
         let reply = if target.config.no_ack { "" } else { message.reply };
-        match self.add_records(&target, &moment, message) {
+        match self.add_records(&target, &moment, message, reply) {
             Ok(Some(request)) => self.batch.answer_last(reply, request),
+            Ok(None) if self.commit.is_some() => {}
             Ok(None) => answer(reply, Answer::Accepted),
             Err(error) => answer(reply, Answer::Stored(&target.quoted_name, Err(error))),
         }
         true
     }
 
+    /// Returns whether [`Self::take_batch`] must come before the next message.
     pub fn is_full(&self) -> bool {
-        self.messages >= BATCH_MESSAGES || self.batch.bytes >= BATCH_BYTES
+        self.commit.is_some() || self.messages >= BATCH_MESSAGES || self.batch.bytes >= BATCH_BYTES
     }
 
     /// Returns the collected records, if there are any. Waits until the memory budget of all clients has space for them.
-    pub async fn take_batch(&mut self) -> Option<Batch> {
+    pub async fn take_batch(&mut self, answer: impl FnOnce(&str, Answer<'_>)) -> Option<Batch> {
+        if let Some(mut commit) = self.commit.take() {
+            match Box::pin(commit.records(&self.session)).await {
+                Ok(records) => {
+                    let request = Request::Commit(commit.target, commit.id.into(), records.len());
+                    for record in records {
+                        self.add(record);
+                    }
+                    self.batch.answer_last(&commit.reply, request);
+                }
+                Err(error) => answer(
+                    &commit.reply,
+                    Answer::Stored(&commit.target.quoted_name, Err(error)),
+                ),
+            }
+        }
         (self.current, self.messages) = (None, 0);
         let mut batch = Some(std::mem::take(&mut self.batch)).filter(|batch| !batch.records.is_empty())?;
         batch.memory = self.session.input().for_publishes(batch.bytes).await;
@@ -117,12 +138,13 @@ impl Publisher {
         Some((target, *moment.get_or_insert_with(|| broker.stamper().moment())))
     }
 
-    /// Adds the records for a message. Returns `None` if it waits for the commit of its atomic batch.
+    /// Adds the records for a message. Returns `None` if it belongs to an atomic batch.
     fn add_records(
         &mut self,
         target: &Arc<Target>,
         moment: &Moment,
         message: &Message<'_>,
+        reply: &str,
     ) -> Result<Option<Request>, ApiError> {
         let (block, body) = message.body.split_at(message.header_bytes);
         let finish = headers::take(block, FINISH_HEADER);
@@ -149,16 +171,17 @@ impl Publisher {
         target.check_size(message.subject, 0, message.body.len())?;
         let text = "atomic publish unsupported header used: Wiber-Ack";
         require(finish.is_none(), (400, 10177), text)?;
-        let Some(drafts) = broker.atomic_batches.lock().add(self.id, target, &id, &draft)? else {
-            return Ok(None);
-        };
-        let count = drafts.len();
-        for (number, draft) in (1..).zip(target.check_batch(drafts, rights)?) {
-            let mut record = target.record(draft, self.session.broker.stamper(), moment);
-            record.extras.get_or_insert_default().with_next = number < count;
-            self.add(record);
-        }
-        Ok(Some(Request::Commit(target.clone(), id.into(), count)))
+        let drafts = broker.atomic_batches.lock().add(self.id, target, &id, &draft)?;
+        self.commit = drafts.map(|drafts| {
+            Box::new(Commit {
+                target: target.clone(),
+                id,
+                drafts,
+                moment: *moment,
+                reply: reply.to_owned(),
+            })
+        });
+        Ok(None)
     }
 
     fn add(&mut self, record: Record) {

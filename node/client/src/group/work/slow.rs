@@ -28,7 +28,7 @@ impl Group {
         loop {
             let left = wait.saturating_sub(began.elapsed());
             let slice = left.min(self.client.inner.options.keepalive / 2);
-            let (records, _) = self
+            let (records, ..) = self
                 .ask_alone(
                     &self.name,
                     WorkRequest::Pull {
@@ -45,6 +45,9 @@ impl Group {
 
     /// Delivers dead letters to this group again, from attempt 1. They stay in their topic, and are marked so that a repeat
     /// leaves them out. If no group has this name, it means the NATS consumer; so does the name `<consumer> (NATS)`.
+    ///
+    /// If an attempt gets no reply, the client repeats it. The count of that attempt is lost, so the error is
+    /// [`WorkError::Unknown`], and its text says that the request is complete.
     pub async fn redrive(&self, letters: Letters) -> Result<Settled, WorkError> {
         self.settle(true, letters).await
     }
@@ -57,6 +60,7 @@ impl Group {
     async fn settle(&self, redrives: bool, letters: Letters) -> Result<Settled, WorkError> {
         let (consumer, mut total, mut rest) =
             (nats_consumer(&self.name), Settled::default(), Some(0..u64::MAX));
+        let mut is_count_lost = false;
         while let Some(within) = rest {
             let request = WorkRequest::Settle {
                 redrives,
@@ -64,9 +68,19 @@ impl Group {
                 within,
                 is_nats: consumer.is_some(),
             };
-            let (_, WorkReply::Redriven(step) | WorkReply::Dropped(step)) =
-                self.ask_alone(consumer.unwrap_or(&self.name), request).await?
-            else {
+            let (_, reply, was_repeated) = match self.ask_alone(consumer.unwrap_or(&self.name), request).await
+            {
+                Err(error) if total.count > 0 || is_count_lost => {
+                    let text = format!(
+                        "the request has failed after at least {} dead letters: {error}",
+                        total.count
+                    );
+                    return Err(WorkError::Unknown(text));
+                }
+                answered => answered?,
+            };
+            is_count_lost |= was_repeated;
+            let (WorkReply::Redriven(step) | WorkReply::Dropped(step)) = reply else {
                 return Err(WorkError::Unknown(
                     "the node has answered another request".to_owned(),
                 ));
@@ -75,14 +89,29 @@ impl Group {
             total.outdated += step.outdated;
             (total.is_full, rest) = (step.is_full, step.rest);
         }
+        let has_all = matches!(&letters, Letters::Offsets(named) if named.len() as u64 == total.count);
+        if is_count_lost && !has_all {
+            let end = if total.is_full {
+                "has stopped because the group is full"
+            } else {
+                "is complete"
+            };
+            return Err(WorkError::Unknown(format!(
+                "the request {end}, but an attempt got no reply, so it may have marked more than {} dead letters",
+                total.count
+            )));
+        }
         Ok(total)
     }
 
+    /// Also returns whether an earlier attempt may have changed dead letters.
     async fn ask_alone(
         &self,
         group: &str,
         request: WorkRequest,
-    ) -> Result<(Vec<RecordDetails>, WorkReply), WorkError> {
+    ) -> Result<(Vec<RecordDetails>, WorkReply, bool), WorkError> {
+        // The records of a lost pull come again, so that attempt does not matter.
+        let is_pull = matches!(request, WorkRequest::Pull { .. });
         let (inner, command) = (
             &self.client.inner,
             &Command::Work(WorkCommand {
@@ -93,9 +122,11 @@ impl Group {
         );
         command.write(&mut Vec::new())?;
         let until = Instant::now() + self.deadline + inner.options.keepalive / 2;
-        let attempt = move |node, _| async move {
+        let attempt = move |node, may_be_done: bool| async move {
+            let may_be_done = may_be_done && !is_pull;
             let node = inner.nodes.get(node);
-            let mut wire: Box<Wire> = match node.spare.take() {
+            // A connection that has ended while it was idle looks like a lost attempt.
+            let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take()).flatten() {
                 Some(wire) => wire,
                 None => match Wire::connect(inner, &node).await {
                     Ok(wire) => wire.into(),
@@ -119,10 +150,10 @@ impl Group {
                 }
             };
             let Some(reply) = WorkReply::parse(&line) else {
-                return self.judge_refusal(&line);
+                return self.judge_refusal(&line, may_be_done);
             };
             node.spare.keep(wire);
-            Outcome::Done(Ok((records, reply)))
+            Outcome::Done(Ok((records, reply, may_be_done)))
         };
         inner.retry_with(Repeat::Idempotent, until, attempt).await?
     }

@@ -169,6 +169,11 @@ fn a_finish_that_is_stored_twice_is_detected() {
 }
 
 #[test]
+fn an_expired_receipt_that_is_reported_as_acknowledged_is_detected() {
+    is_detected_as(Broken::ExpiryTakenForAnswer, "took effect");
+}
+
+#[test]
 fn a_record_that_is_lost_with_its_worker_is_detected() {
     is_detected_as(Broken::LeaveLosesRecords, "neither done nor pending");
 }

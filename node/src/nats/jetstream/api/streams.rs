@@ -11,6 +11,8 @@ use super::{Answered, Api, page};
 
 /// Maximum number of subjects, and of sequences that are searched for gaps, in one description.
 const DETAILS: usize = 100_000;
+/// A page of subjects also ends at this size. Clients ask for the next one until they have the total.
+const SUBJECTS_BYTES: usize = 16 << 20;
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -120,10 +122,11 @@ impl Api<'_> {
         let stream = self.streams.visible(name)?;
         let request: InfoRequest = config::parse(self.body)?;
         let mut info = self.stream_info(name).await?;
-        let (mut total, mut subjects) = (0, Map::new());
+        let (mut total, mut bytes, mut subjects) = (0, 0, Map::new());
         if let Some(filter) = config::pattern(&request.subjects_filter) {
             let listed = stream.subjects(filter, |subject, messages| {
-                if total >= request.offset && subjects.len() < DETAILS {
+                if total >= request.offset && subjects.len() < DETAILS && bytes < SUBJECTS_BYTES {
+                    bytes += subject.len();
                     subjects.insert(subject.to_owned(), json!(messages));
                 }
                 total += 1;

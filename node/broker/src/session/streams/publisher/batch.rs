@@ -75,6 +75,19 @@ impl Batch {
         self.replies.is_empty() && requests.all(|(.., request)| matches!(request, Request::Acknowledge(_)))
     }
 
+    /// Returns whether the batch may change the messages of a stream, or those with one `subject`.
+    pub fn concerns(&self, stream: &str, subject: Option<&str>) -> bool {
+        let mut records = self.records.iter().filter(|record| *record.topic == *stream);
+        records.any(|record| {
+            let extras = record.extras();
+            let is_plain = extras
+                .stream_message
+                .as_ref()
+                .is_some_and(|message| message.rollup.is_none());
+            subject.is_none() || !is_plain || extras.key.as_deref() == subject
+        })
+    }
+
     /// Queues the records for the leader, and waits for one until `until`. Calls that follow each other keep their order.
     pub async fn submit(mut self, session: &Session, until: Instant) -> Submitted {
         let write = Write {

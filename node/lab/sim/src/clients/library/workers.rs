@@ -11,6 +11,7 @@ use wiber_client::{
     Detailed, Group, GroupOptions, GroupSetup, JobError, Letters, OnExhausted, Order, Publish, PublishError,
     RecordDetails, SubscribeStart, WorkError,
 };
+use wiber_protocol::work::LastAnswer;
 
 use super::Program;
 use crate::{
@@ -235,9 +236,16 @@ impl Program {
             }
             self.tolerate(finished);
         };
+        let told = |answer, result: Result<(), WorkError>| {
+            if matches!(result, Ok(()) | Err(WorkError::ReceiptExpired(_))) {
+                self.oracle().told_answer(receipt, answer, result.is_ok());
+            }
+            self.tolerate(result);
+        };
         sleep(Duration::from_millis(2 * whim)).await;
         match whim {
-            0..55 => finish().await,
+            0..30 => finish().await,
+            30..55 => told(LastAnswer::Acked, group.ack(receipt).await),
             55..70 => {
                 finish().await;
                 finish().await;
@@ -253,9 +261,12 @@ impl Program {
             }
             83..91 => {
                 let delay = self.dice.permille(500).then(|| self.dice.pause(0, 300));
-                self.tolerate(group.nack(receipt, delay, Some("not now")).await);
+                told(
+                    LastAnswer::Nacked,
+                    group.nack(receipt, delay, Some("not now")).await,
+                );
             }
-            91..95 => _ = self.tolerate(group.reject(receipt, Some("never")).await),
+            91..95 => told(LastAnswer::Rejected, group.reject(receipt, Some("never")).await),
             _ => self.world().count(Count::WorkerCrashed),
         }
         whim < 95

@@ -14,6 +14,7 @@ use wiber_protocol::{
     ids::LogId,
     record::Record,
     rpc::PublishOutcome,
+    work::LastAnswer,
     work_op::{Letter, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
 };
 use wiber_state::{Consumer, Grant, Key, State};
@@ -64,10 +65,35 @@ pub(super) struct Results {
     stored: BTreeMap<String, String>,
     /// The bodies of which a worker was told whether they are stored.
     claims: Vec<(String, bool)>,
+    /// The accepted answers to each delivery of a job, by its number.
+    answers: BTreeMap<u64, Vec<LastAnswer>>,
+    /// The answers of which a worker was told whether they took effect.
+    told: Vec<(u64, LastAnswer, bool)>,
 }
 
 impl Results {
+    fn note(&mut self, receipt: Receipt, verdict: &Verdict) {
+        self.answers
+            .entry(receipt.delivery)
+            .or_default()
+            .extend(match verdict {
+                Verdict::Ack => Some(LastAnswer::Acked),
+                Verdict::Nack { .. } => Some(LastAnswer::Nacked),
+                Verdict::Reject { .. } => Some(LastAnswer::Rejected),
+                Verdict::Extend | Verdict::Unsent => None,
+            });
+    }
+
     pub(super) fn settle(&self, world: &World) {
+        for (delivery, answer, took_effect) in &self.told {
+            let accepted = self.answers.get(delivery);
+            world.count(Count::AnswerTold);
+            if accepted.is_some_and(|all| all.contains(answer)) != *took_effect {
+                world.fail(format!(
+                    "asked whether {answer:?} took effect for delivery {delivery}, a worker was told {took_effect}, but the log has {accepted:?}"
+                ));
+            }
+        }
         for (body, is_stored) in &self.claims {
             let stored = self.stored.get(key_of(body.as_bytes()));
             if (stored == Some(body)) != *is_stored {
@@ -80,6 +106,20 @@ impl Results {
 }
 
 impl Oracle {
+    /// Notes that a worker was told whether its only answer with a receipt of a job took effect.
+    pub(crate) fn told_answer(&self, receipt: &str, answer: LastAnswer, took_effect: bool) {
+        let delivery = receipt
+            .rsplit('-')
+            .next()
+            .and_then(|number| u64::from_str_radix(number, 16).ok());
+        let told = (
+            delivery.expect("a receipt ends with its delivery"),
+            answer,
+            took_effect,
+        );
+        self.0.lock().book.results.told.push(told);
+    }
+
     /// Notes that a worker was told whether its finish has stored the result `body`.
     pub(crate) fn finished(&self, body: &str, is_stored: bool) {
         self.0
@@ -286,6 +326,9 @@ impl Inner {
             WorkAction::Pull { token, .. } => model.account.pulls.push(*token),
             WorkAction::Answer { receipt, verdict } => {
                 model.answer(world, *receipt, verdict, self.window.clock_ms);
+                if topic == JOBS {
+                    self.book.results.note(*receipt, verdict);
+                }
             }
             WorkAction::Settle {
                 redrives, letters, ..

@@ -1,0 +1,67 @@
+//! Turns a complete atomic batch into records. That can take long, so it lets other tasks run after each message.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use wiber_protocol::{pattern::Pattern, record::Record, stream_op::Rollup};
+use wiber_state::WILDCARD_KEYS;
+
+use crate::{
+    clock::Moment,
+    jetstream::{
+        error::{ApiError, require},
+        target::{Draft, Target},
+    },
+    platform::pauses::share_thread,
+    session::Session,
+};
+
+/// A batch is applied in one step. It is refused if matching its wildcards with the stored subjects has a higher
+/// [`Pattern::cost`] than this.
+const MAX_WILDCARD_COST: u64 = 24 << 20;
+
+/// An atomic batch whose last message has arrived.
+pub(super) struct Commit {
+    pub target: Arc<Target>,
+    pub id: String,
+    pub drafts: Vec<Draft<'static>>,
+    pub moment: Moment,
+    pub reply: String,
+}
+
+impl Commit {
+    /// Checks the messages, and returns their records.
+    pub(super) async fn records(&mut self, session: &Session) -> Result<Vec<Record>, ApiError> {
+        let count = self.drafts.len();
+        let (mut records, mut subjects, mut cost) = (Vec::with_capacity(count), BTreeSet::new(), 0);
+        for draft in std::mem::take(&mut self.drafts) {
+            let draft = self.target.check_in_batch(draft, &subjects, &session.rights)?;
+            cost += self.wildcard_cost(&draft, session);
+            let text = "the wildcards in the expectations and rollups of the batch cover too many subjects: split the batch";
+            require(cost <= MAX_WILDCARD_COST, (400, 10003), text)?;
+            subjects.insert(draft.subject.to_string());
+            let mut record = self.target.record(draft, session.broker.stamper(), &self.moment);
+            record.extras.get_or_insert_default().with_next = records.len() + 1 < count;
+            records.push(record);
+            share_thread().await;
+        }
+        Ok(records)
+    }
+
+    fn wildcard_cost(&self, draft: &Draft<'_>, session: &Session) -> u64 {
+        let cost_of = |subjects: &Pattern| {
+            let replica = session.broker.replica().filter(|_| !subjects.is_literal())?;
+            let state = replica.state();
+            let keys = state.topics.get(&self.target.name)?.keys_near(subjects, None);
+            Some(keys.take(WILDCARD_KEYS).count() as u64 * subjects.cost())
+        };
+        let expected = draft
+            .rules
+            .expect_subject
+            .as_ref()
+            .and_then(|(subjects, _)| cost_of(subjects));
+        let rolled_up = (draft.rules.rollup == Some(Rollup::Subject))
+            .then(|| cost_of(&Pattern::new(&draft.subject).ok()?));
+        // A rollup also visits the records of the keys.
+        expected.unwrap_or(0) + 2 * rolled_up.flatten().unwrap_or(0)
+    }
+}

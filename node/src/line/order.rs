@@ -1,0 +1,262 @@
+//! Makes the commands of one connection take effect in their order.
+//!
+//! The reader submits writes at once, so that they share commits, and the log keeps their order. The responder carries out
+//! all other commands, each after the answers to the earlier ones. So only a write could overtake. It waits for the earlier
+//! commands whose [`Turn`] precedes it.
+//!
+//! A pull that waits for records has had its turn, and so have the waiting pulls behind it. If a write needs another
+//! command behind such a pull, the pull ends early.
+
+use std::collections::VecDeque;
+
+use tokio::sync::watch;
+use wiber_protocol::{
+    line::{Command, TopicCommand, WorkCommand, WorkRequest},
+    topic_op::TopicAction,
+    work::receipt_offset,
+    work_op::Verdict,
+};
+
+/// With more unanswered turns than this, a write waits for the oldest ones.
+const MAX_TURNS: usize = 512;
+
+/// A command whose effect may come later than that of a following write.
+#[derive(PartialEq, Eq)]
+pub(super) enum Turn {
+    /// Any write may change its result.
+    Any,
+    /// A pull that may wait.
+    Pull,
+    /// It concerns only the delivery of the record at this offset.
+    Delivery(u64),
+    /// A rejection, whose dead letter is stored by a later entry.
+    Reject,
+    /// A deletion in this topic, which may take several entries.
+    Sweep(Box<str>),
+}
+
+impl Turn {
+    pub(super) fn of(command: &Command<'_>) -> Option<Self> {
+        match command {
+            Command::Ping
+            | Command::Nodes
+            | Command::Quit
+            | Command::Pub { .. }
+            | Command::Publish(_)
+            | Command::Batch { .. }
+            | Command::Ack { .. }
+            | Command::DeleteGroup { .. }
+            | Command::SeekGroup { .. } => None,
+            Command::Topic(TopicCommand { topic, op, .. }) => match op {
+                TopicAction::Create { .. } | TopicAction::Cancel { .. } => None,
+                _ => Some(Self::Sweep((*topic).into())),
+            },
+            Command::Nack { offset, .. } => Some(Self::Delivery(*offset)),
+            Command::Work(work) => match work.request {
+                WorkRequest::Answer {
+                    verdict: Verdict::Reject { .. },
+                    ..
+                } => Some(Self::Reject),
+                WorkRequest::Answer { .. } | WorkRequest::Finish { .. } => None,
+                WorkRequest::Pull { wait_ms: 1.., .. } => Some(Self::Pull),
+                _ => Some(Self::Any),
+            },
+            _ => Some(Self::Any),
+        }
+    }
+
+    fn precedes(&self, write: &Write<'_>) -> bool {
+        match (self, write.kind) {
+            (Self::Any | Self::Pull, _) | (Self::Delivery(_) | Self::Reject, Kind::Change | Kind::Purge) => {
+                true
+            }
+            (Self::Delivery(offset), Kind::Answer(first, last)) => (first..=last).contains(offset),
+            (Self::Delivery(_) | Self::Reject, _) | (Self::Sweep(_), Kind::Purge) => false,
+            (Self::Sweep(topic), _) => write.topic.is_none_or(|written| written == &**topic),
+        }
+    }
+}
+
+/// A command that the reader submits.
+struct Write<'a> {
+    /// `None` for a batch, whose topics are not known yet.
+    topic: Option<&'a str>,
+    kind: Kind,
+}
+
+#[derive(Clone, Copy)]
+enum Kind {
+    Messages,
+    /// An answer to the records from the first to the last offset.
+    Answer(u64, u64),
+    Purge,
+    /// Any other change of a topic or a group.
+    Change,
+}
+
+impl<'a> Write<'a> {
+    fn of(command: &Command<'a>) -> Option<Self> {
+        let answer =
+            |receipt: &str| receipt_offset(receipt).map_or(Kind::Messages, |at| Kind::Answer(at, at));
+        let (topic, kind) = match *command {
+            Command::Pub { topic, .. } => (Some(topic), Kind::Messages),
+            Command::Publish(ref publish) => (Some(publish.topic), Kind::Messages),
+            Command::Batch { .. } => (None, Kind::Messages),
+            Command::Ack {
+                topic, first, last, ..
+            } => (Some(topic), Kind::Answer(first, last)),
+            Command::Topic(TopicCommand {
+                topic,
+                op: TopicAction::Purge { .. },
+                ..
+            }) => (Some(topic), Kind::Purge),
+            Command::Topic(TopicCommand { topic, .. })
+            | Command::DeleteGroup { topic, .. }
+            | Command::SeekGroup { topic, .. } => (Some(topic), Kind::Change),
+            Command::Work(WorkCommand {
+                topic, ref request, ..
+            }) => match request {
+                WorkRequest::Answer { receipt, .. } => (Some(topic), answer(receipt)),
+                WorkRequest::Finish { receipt, .. } => (None, answer(receipt)),
+                _ => return None,
+            },
+            _ => return None,
+        };
+        Some(Self { topic, kind })
+    }
+}
+
+/// How far the responder is. Its steps are numbered from 1.
+#[derive(Clone, Copy, Default)]
+struct Position {
+    answered: u64,
+    /// Whether the next step is a pull that waits for records.
+    is_waiting: bool,
+    /// The step up to which a write needs the answers.
+    needed: u64,
+}
+
+/// What the reader and the responder of a connection share.
+#[derive(Default)]
+pub(super) struct Progress(watch::Sender<Position>);
+
+impl Progress {
+    pub(super) fn note_answered(&self) {
+        self.0
+            .send_modify(|at| (at.answered, at.is_waiting) = (at.answered + 1, false));
+    }
+
+    /// Lets writes pass the current step, a pull that begins to wait. Returns when the pull must end.
+    pub(super) async fn wait_as_pull(&self) {
+        self.0.send_modify(|at| at.is_waiting = true);
+        self.wait_for(|at| at.needed > at.answered).await;
+    }
+
+    async fn wait_for(&self, holds: impl FnMut(&Position) -> bool) {
+        // The wait cannot fail, because `self` has the sender.
+        drop(self.0.subscribe().wait_for(holds).await);
+    }
+}
+
+/// The steps for which a write waits.
+#[derive(Clone, Copy)]
+pub(super) struct Obstacle {
+    last: u64,
+    /// The last one that is no waiting pull.
+    needed: u64,
+}
+
+impl Obstacle {
+    fn is_passed(self, at: &Position) -> bool {
+        at.answered >= self.last || (at.is_waiting && at.answered >= self.needed)
+    }
+}
+
+/// The reader's list of the turns that may have no answer yet.
+pub(super) struct Order<'a> {
+    progress: &'a Progress,
+    /// Each turn with its step, the oldest first.
+    turns: VecDeque<(u64, Turn)>,
+}
+
+impl<'a> Order<'a> {
+    pub(super) fn new(progress: &'a Progress) -> Self {
+        Self {
+            progress,
+            turns: VecDeque::new(),
+        }
+    }
+
+    pub(super) fn note(&mut self, step: u64, turn: Turn) {
+        self.forget_answered();
+        self.turns.pop_back_if(|(_, last)| *last == turn);
+        self.turns.push_back((step, turn));
+    }
+
+    /// Returns what `command` must wait for before the reader may take it.
+    pub(super) fn obstacle(&mut self, command: &Command<'_>) -> Option<Obstacle> {
+        if self.turns.is_empty() {
+            return None;
+        }
+        let (at, write) = (self.forget_answered(), Write::of(command)?);
+        let excess = self.turns.len().checked_sub(MAX_TURNS + 1);
+        let needed = excess.map_or(0, |oldest| self.turns[oldest].0);
+        let mut obstacle = Obstacle { last: needed, needed };
+        for (step, turn) in self
+            .turns
+            .iter()
+            .filter(|(step, turn)| *step > needed && turn.precedes(&write))
+        {
+            obstacle.last = *step;
+            if *turn != Turn::Pull {
+                obstacle.needed = *step;
+            }
+        }
+        (!obstacle.is_passed(&at)).then_some(obstacle)
+    }
+
+    /// Waits for an obstacle, whose steps the responder must have by now.
+    pub(super) async fn pass(&self, obstacle: Obstacle) {
+        self.progress.0.send_modify(|at| at.needed = obstacle.needed);
+        self.progress.wait_for(|at| obstacle.is_passed(at)).await;
+    }
+
+    fn forget_answered(&mut self) -> Position {
+        let at = *self.progress.0.borrow();
+        let answered = self.turns.partition_point(|(step, _)| *step <= at.answered);
+        self.turns.drain(..answered);
+        at
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_write_waits_only_for_commands_whose_result_it_can_change() {
+        for (earlier, later, waits) in [
+            ("PUB t x", "ACK t g 1", false),
+            ("PING", "PUB t x", false),
+            ("READ t", "READ t", false),
+            ("READ t", "PUB t x", true),
+            ("NACK t g 1", "ACK t g 2", false),
+            ("NACK t g 2", "ACK t g 1 --through 3", true),
+            ("REJECT t g --receipt r", "ACK t g --receipt s", false),
+            ("REJECT t g --receipt r", "GROUP t g --delete", true),
+            ("TOPIC t --delete", "PUB u x", false),
+            ("TOPIC t --delete", "PUB t x", true),
+            ("TOPIC t --purge --key a", "TOPIC t --purge --key b", false),
+        ] {
+            let progress = Progress::default();
+            let mut order = Order::new(&progress);
+            let [first, second] = [earlier, later].map(|line| Command::parse(line.as_bytes()).unwrap());
+            if let Some(turn) = Turn::of(&first) {
+                order.note(1, turn);
+            }
+            assert_eq!(order.obstacle(&second).is_some(), waits, "{earlier}, {later}");
+            progress.note_answered();
+            assert!(order.obstacle(&second).is_none());
+        }
+    }
+}

@@ -1,0 +1,82 @@
+//! Keeps a connection's messages, acknowledgements and pulls from overtaking its earlier requests. They wait only for the
+//! requests that concern them, so the reads and writes of different streams and keys still share their round trips.
+
+use std::collections::VecDeque;
+
+use tokio::sync::oneshot::{self, error::TryRecvError};
+use wiber_broker::streams::Batch;
+
+/// The messages that a request reads or changes.
+pub(super) struct Scope {
+    /// `None` stands for all streams.
+    stream: Option<String>,
+    /// `None` stands for the whole stream.
+    subject: Option<String>,
+    is_change: bool,
+}
+
+impl Scope {
+    /// `name` is the subject after `$JS.API.`. Returns `None` for a pull, which may wait for later messages.
+    pub(super) fn of(name: &str) -> Option<Self> {
+        let parts: Vec<&str> = name.splitn(5, '.').collect();
+        let (stream, verb) = match parts[..] {
+            ["CONSUMER", "MSG", ..] => return None,
+            ["STREAM", "MSG", verb, stream, ..]
+            | ["CONSUMER", "DURABLE", verb, stream, ..]
+            | [_, verb, stream, ..] => (Some(stream), verb),
+            _ => (None, "INFO"),
+        };
+        let subject = name
+            .strip_prefix("DIRECT.GET.")
+            .and_then(|rest| rest.split_once('.'));
+        let subject = subject
+            .map(|(_, subject)| subject)
+            .filter(|subject| !subject.contains(['*', '>']));
+        Some(Self {
+            stream: stream.map(str::to_owned),
+            subject: subject.map(str::to_owned),
+            is_change: !matches!(verb, "INFO" | "GET" | "NAMES" | "LIST"),
+        })
+    }
+}
+
+/// The requests that may have no answer yet, the oldest first. The pipeline's queue bounds their number.
+#[derive(Default)]
+pub(super) struct Unanswered(VecDeque<(Scope, oneshot::Receiver<()>)>);
+
+impl Unanswered {
+    /// The caller must drop the result when the request is answered.
+    pub(super) fn note(&mut self, scope: Scope) -> oneshot::Sender<()> {
+        self.forget_answered();
+        let (done, answered) = oneshot::channel();
+        self.0.push_back((scope, answered));
+        done
+    }
+
+    /// Waits for the answers to the requests that `batch` must not overtake.
+    pub(super) async fn precede(&mut self, batch: &Batch) {
+        self.forget_answered();
+        let last = self.0.iter().rposition(|(scope, _)| {
+            (scope.stream.as_ref()).is_none_or(|stream| batch.concerns(stream, scope.subject.as_deref()))
+        });
+        let last = last.and_then(|last| self.0.drain(..=last).next_back());
+        if let Some((_, answered)) = last {
+            // The sender is never used, only dropped.
+            drop(answered.await);
+        }
+    }
+
+    /// Returns whether a request may still change a stream or a consumer, so that a pull must stay behind it.
+    pub(super) fn has_change(&mut self) -> bool {
+        self.forget_answered();
+        self.0.iter().any(|(scope, _)| scope.is_change)
+    }
+
+    fn forget_answered(&mut self) {
+        while (self.0.front_mut())
+            .is_some_and(|(_, answered)| answered.try_recv() != Err(TryRecvError::Empty))
+        {
+            self.0.pop_front();
+        }
+    }
+}

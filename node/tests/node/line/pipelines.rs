@@ -1,0 +1,166 @@
+//! Tests that commands take effect in their order when a client sends them without waiting, and `RECEIPT`.
+
+use serde_json::Value;
+
+use crate::{
+    line::one,
+    support::{cluster::Cluster, conn::Conn},
+};
+
+/// Sends all commands at once, with `#` replaced by `name`. Checks how each last line begins, and returns the other lines.
+#[track_caller]
+fn check(conn: &mut Conn, name: &str, script: &[(&str, &str)]) -> Vec<String> {
+    let commands: Vec<_> = script
+        .iter()
+        .map(|(command, _)| command.replace('#', name))
+        .collect();
+    conn.send(commands.join("\n") + "\n");
+    let mut others = Vec::new();
+    for (command, (_, expected)) in commands.iter().zip(script) {
+        let mut line = conn.line();
+        while !line.starts_with("OK") && !line.starts_with("ERR") {
+            others.push(std::mem::replace(&mut line, conn.line()));
+        }
+        assert!(
+            line.starts_with(&expected.replace('#', name)),
+            "{command}: {line}"
+        );
+    }
+    others
+}
+
+fn receipt(line: &str) -> String {
+    let record: Value = serde_json::from_str(line.strip_prefix("RECORD ").expect("a record")).expect("JSON");
+    record["receipt"].as_str().expect("a receipt").to_owned()
+}
+
+#[test]
+fn no_write_overtakes_and_no_read_misses_an_earlier_command_on_any_node() {
+    let cluster = Cluster::start_steady();
+    for round in 0..9 {
+        let (conn, name) = (&mut cluster.conn(round % 3), &format!("t{round}"));
+        let jobs = check(
+            conn,
+            name,
+            &[
+                ("READ # --local", "OK read_end 0 "),
+                ("GROUP # g --set", "OK group_set"),
+                ("PUB # one", "OK"),
+                ("PUB # two", "OK"),
+                ("PULL # g --max 9 --wait 60000", "OK pulled 2"),
+                ("ACK # g 2", "OK acked"),
+                ("PUB # three", "OK"),
+            ],
+        );
+        check(
+            conn,
+            name,
+            &[
+                (
+                    &format!("REJECT # g --receipt {}", receipt(&jobs[0])),
+                    "OK rejected 1",
+                ),
+                ("GROUP # g --delete", "OK group_deleted"),
+                ("GROUPS #", "OK groups_end 0"),
+                ("READ dead.#.g --local", "OK read_end 1 "),
+                ("GROUP # h --set --start", "OK group_set"),
+                ("TOPIC # --delete", "OK topic_deleted # 3"),
+                ("TOPIC # --create --from-one", "OK topic_created"),
+                ("GROUPS #", "OK groups_end 0"),
+            ],
+        );
+    }
+}
+
+#[test]
+fn a_waiting_pull_delays_no_write() {
+    let cluster = one();
+    let conn = &mut cluster.conn(0);
+    check(
+        conn,
+        "t",
+        &[
+            ("GROUP # g --set", "OK"),
+            ("GROUP # h --set", "OK"),
+            ("PULL # g --wait 300000", "OK pulled 1"),
+            ("PULL # h --wait 300000", "OK pulled 1"),
+            ("PUB # job", "OK"),
+        ],
+    );
+    check(
+        conn,
+        "t",
+        &[
+            ("PULL # g --wait 300000", "OK pulled 0"),
+            ("READ #", "OK read_end 1 "),
+            ("PUB # job", "OK"),
+        ],
+    );
+}
+
+#[test]
+fn a_member_that_drains_or_leaves_has_done_so_before_its_next_command() {
+    let cluster = one();
+    let conn = &mut cluster.conn(0);
+    check(
+        conn,
+        "t",
+        &[
+            ("PUB # 1", "OK"),
+            ("PUB # 2", "OK"),
+            ("GROUP # g --set --start", "OK"),
+        ],
+    );
+    check(conn, "t", &[("WORK # g --max-in-flight 1", "OK")]);
+    receipt(&conn.line());
+    check(
+        conn,
+        "t",
+        &[
+            ("DRAIN # g", "OK draining true"),
+            ("NACK # g 1", "OK nacked"),
+            ("PULL # g", "OK pulled 1"),
+            ("ACK # g 1", "OK acked"),
+            ("PULL # g", "OK pulled 1"),
+        ],
+    );
+}
+
+#[test]
+fn a_node_tells_which_receipt_has_answered_also_after_a_restart() {
+    let mut cluster = one();
+    let conn = &mut cluster.conn(0);
+    check(
+        conn,
+        "t",
+        &[("PUB # job", "OK"), ("GROUP # g --set --start", "OK")],
+    );
+    let pull = |conn: &mut Conn| receipt(&check(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")])[0]);
+    let unanswered = pull(conn);
+    check(conn, "t", &[("GROUP # g --seek 1", "OK")]);
+    let nacked = pull(conn);
+    check(conn, &nacked, &[("NACK t g --receipt #", "OK")]);
+    let acked = pull(conn);
+    check(
+        conn,
+        &acked,
+        &[
+            ("ACK t g --receipt #", "OK"),
+            ("ACK t g --receipt #", "ERR receipt_expired"),
+        ],
+    );
+    cluster.kill(0);
+    cluster.start_node(0);
+    for (receipt, last) in [
+        (&*unanswered, "unanswered"),
+        (&nacked, "nacked"),
+        (&acked, "acked"),
+        ("wrong", "unknown"),
+    ] {
+        cluster.await_answer(
+            0,
+            &format!("RECEIPT t g --receipt {receipt}"),
+            &format!("OK receipt \"{last}\""),
+        );
+    }
+}

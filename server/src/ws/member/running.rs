@@ -1,0 +1,99 @@
+//! Runs the commands of one socket in their order.
+//!
+//! One task starts them one after the other, so they enter the connection to the node in that order and still share commits.
+//! A command waits for the result of an earlier one about the same record, because that one may have to be repeated.
+
+use std::{collections::BTreeMap, ops::RangeInclusive};
+
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::FuturesUnordered};
+use tokio::sync::mpsc;
+use tokio_util::task::AbortOnDropHandle;
+
+/// Maximum number of commands of one client that run at the same time. Further commands wait in the queue.
+const MAX_CONCURRENT_COMMANDS: usize = 64;
+
+type Command<T> = BoxFuture<'static, (u64, T)>;
+
+/// The running commands. They are cancelled when it is dropped.
+pub(super) struct Running<T> {
+    /// The offsets that each command concerns, by its number.
+    offsets: BTreeMap<u64, RangeInclusive<u64>>,
+    last_number: u64,
+    /// `None` until the first command.
+    task: Option<Task<T>>,
+}
+
+struct Task<T> {
+    commands: mpsc::Sender<Command<T>>,
+    results: mpsc::Receiver<(u64, T)>,
+    _handle: AbortOnDropHandle<()>,
+}
+
+impl<T: Send + 'static> Task<T> {
+    fn spawn() -> Self {
+        let (commands, mut started) = mpsc::channel::<Command<T>>(MAX_CONCURRENT_COMMANDS);
+        let (ended, results) = mpsc::channel(MAX_CONCURRENT_COMMANDS);
+        let run = async move {
+            let mut running = FuturesUnordered::new();
+            loop {
+                tokio::select! {
+                    biased;
+                    Some(result) = running.next() => if ended.send(result).await.is_err() {
+                        return;
+                    },
+                    // A command that yields to the scheduler would fall behind the next one.
+                    Some(command) = started.recv() => running.push(tokio::task::unconstrained(command)),
+                    else => return,
+                }
+            }
+        };
+        Self {
+            commands,
+            results,
+            _handle: AbortOnDropHandle::new(tokio::spawn(run)),
+        }
+    }
+}
+
+impl<T: Send + 'static> Running<T> {
+    pub(super) fn new() -> Self {
+        Self {
+            offsets: BTreeMap::new(),
+            last_number: 0,
+            task: None,
+        }
+    }
+
+    /// Returns whether a command about `offsets` may start now.
+    pub(super) fn admits(&self, offsets: &RangeInclusive<u64>) -> bool {
+        let overlaps =
+            |other: &RangeInclusive<u64>| other.start() <= offsets.end() && offsets.start() <= other.end();
+        self.offsets.len() < MAX_CONCURRENT_COMMANDS && !self.offsets.values().any(overlaps)
+    }
+
+    /// Starts a command that [`Self::admits`] allows.
+    pub(super) fn start(
+        &mut self,
+        offsets: RangeInclusive<u64>,
+        command: impl Future<Output = T> + Send + 'static,
+    ) {
+        self.last_number += 1;
+        let (number, task) = (self.last_number, self.task.get_or_insert_with(Task::spawn));
+        self.offsets.insert(number, offsets);
+        // The queue has room for all admitted commands. If the task has panicked, `next` tells.
+        drop(
+            task.commands
+                .try_send(command.map(move |result| (number, result)).boxed()),
+        );
+    }
+
+    /// Waits for the next result. Returns `None` if a command has panicked. Cancel safe.
+    pub(super) async fn next(&mut self) -> Option<T> {
+        let Some(task) = &mut self.task else {
+            return std::future::pending().await;
+        };
+        let (number, result) = task.results.recv().await?;
+        self.offsets.remove(&number);
+        Some(result)
+    }
+}
