@@ -247,6 +247,22 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'wiber_config_differences{job="wiber-bad"}', values: "1x40" }
+      - { series: 'wiber_config_differences{job="wiber-good"}', values: "0x20 1x19" }
+      - { series: 'wiber_node_info{job="wiber-bad",cluster_id="a"}', values: "1x10 stale" }
+      - { series: 'wiber_node_info{job="wiber-bad",cluster_id="b"}', values: "_x15 1x25" }
+      - { series: 'wiber_node_info{job="wiber-good",cluster_id=""}', values: "1x10 stale" }
+      - { series: 'wiber_node_info{job="wiber-good",cluster_id="a"}', values: "_x15 1x25" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberConfigDiffers",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+      - expr: count by (job) (ALERTS{alertname="WiberClusterReplaced",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
       - { series: 'wiber_certificate_expiry_timestamp_seconds{job="wiber-bad"}', values: "1000000x40" }
       - { series: 'wiber_certificate_expiry_timestamp_seconds{job="wiber-good"}', values: "2000000x40" }
     promql_expr_test:

@@ -100,13 +100,30 @@ groups:
           summary: "{{ $labels.instance }} cannot use a changed file, and may not start with it."
           description: "`wiber reload` names the file and the reason."
 
+      - alert: WiberConfigDiffers
+        expr: wiber_config_differences > 0
+        for: 15m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The cluster.yaml of {{ $labels.instance }} differs from that of the other nodes."
+          description: "`wiber status` names the keys. Until the files agree, the longest retention applies."
+
+      - alert: WiberClusterReplaced
+        expr: count by (job) (count by (job, cluster_id) (last_over_time(wiber_node_info{cluster_id!=""}[1d]))) > 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The nodes of {{ $labels.job }} have had more than one cluster id within a day."
+          description: "Unless you have restored a backup, they have started with empty or wrong data folders. Check the volumes."
+
       - alert: WiberCertificateExpires
         expr: wiber_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels:
           severity: warning
         annotations:
-          summary: "The certificate of {{ $labels.instance }} expires within 14 days."
-          description: "Renew it, for example with `wiber certs`. No restart is needed."
+          summary: "A certificate of {{ $labels.instance }}, of its chain or of its CA expires within 14 days."
+          description: "The log names it. Renew it, for example with `wiber certs`. No restart is needed."
 
       - alert: WiberLogDamaged
         expr: wiber_log_damaged == 1

@@ -142,6 +142,7 @@ fn prepare(
     let (folder, aside) = open_folder(args, &spec, &config, clock.wall_us())?;
     let mut rng = rand::rng();
     let mut identity = Identity::load_or_create(&folder.identity_path(), &args.id, &mut rng, &OsFiles)?;
+    check_cluster(&file, &identity, &folder)?;
     let lamport = Arc::new(Lamport::open(&folder.lamport_path(), OsFiles)?);
     let console = logging::install(
         &folder.console_path(),
@@ -161,7 +162,7 @@ fn prepare(
         tracing::info!(target: "node", "{PIN_VARIABLE} allows log formats up to {pin}; the newest is {NEWEST_LOG_FORMAT}");
     }
     let warnings = warnings(&file, &own_entry, &ports, &taken);
-    for warning in warnings.iter().chain(&machine.transport.warnings()) {
+    for warning in &warnings {
         tracing::warn!(target: "node", "{warning}");
     }
     if let Some(injected) = false_clock.injected() {
@@ -187,7 +188,8 @@ fn prepare(
         commit,
         machine,
         config,
-        cluster_limits: file.limits.of_cluster(),
+        file: file.summary(),
+        expected_cluster: file.expected_cluster(),
         timings: Timings::of(file.network),
         own: member(&spec),
         warnings,
@@ -257,6 +259,26 @@ fn open_folder(
         data_dir::REBUILD
     );
     Ok((folder, aside))
+}
+
+/// Fails if the folder's cluster was founded from empty folders, and is not the one that `cluster_id` names. A restored
+/// cluster has a new id, too, so its nodes only warn.
+fn check_cluster(file: &ConfigFile, identity: &Identity, folder: &DataDir) -> anyhow::Result<()> {
+    let founding = identity
+        .founding
+        .as_ref()
+        .filter(|_| identity.continued_log.is_none());
+    if let Some((expected, found)) = file.expected_cluster().zip(identity.cluster_id)
+        && founding.is_some_and(|founding| founding.members.contains_key(&identity.raft_id))
+    {
+        anyhow::ensure!(
+            expected == found,
+            "{} belongs to the cluster {found}, but cluster.yaml names {expected}; check the volume and --data-root, or \
+             correct `cluster_id`",
+            folder.path().display()
+        );
+    }
+    Ok(())
 }
 
 fn machine(args: &Args, access: &Access) -> Machine {

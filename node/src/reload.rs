@@ -4,9 +4,12 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use anyhow::{Context as _, ensure};
 use parking_lot::Mutex;
-use wiber_broker::Broker;
-use wiber_net::files;
-use wiber_protocol::config::{ConfigFile, NatsEntry, NodeEntry, TlsDir};
+use wiber_broker::{Broker, platform::runtime};
+use wiber_net::{expiry, files};
+use wiber_protocol::{
+    config::{ConfigFile, NatsEntry, NodeEntry, TlsDir},
+    status::Difference,
+};
 
 use crate::security::{Access, open_warning, tls_files};
 
@@ -36,6 +39,11 @@ impl Reloader {
             broker,
         });
         reloader.warn_if_open(&reloader.started.file);
+        let access = reloader.started.access.clone();
+        runtime::spawn(expiry::watch(
+            move || access.expiry_warnings(),
+            |text| tracing::warn!(target: "node", "{text}"),
+        ));
         let (listing, applying) = (reloader.clone(), reloader.clone());
         files::follow(
             move || listing.paths(),
@@ -74,6 +82,11 @@ impl Reloader {
         result
     }
 
+    /// Returns the keys in which the members' files differ now.
+    pub(crate) async fn differences(&self) -> Vec<Difference> {
+        self.broker.compare_files().await
+    }
+
     fn apply(&self, applied: &mut ConfigFile) -> anyhow::Result<Vec<&'static str>> {
         let Settings {
             path, own, access, ..
@@ -100,16 +113,16 @@ impl Reloader {
                 "{name}: to turn `tls.trust_loopback` or `tls.optional` on, restart the node"
             );
         }
-        let expiry = access.certificate_expires_s();
+        let expiries = access.expiries();
         access.load(&file, path, own)?;
-        self.broker.set_limits(file.limits);
+        self.broker.set_file(file.summary());
         self.warn_if_open(&file);
         let waiting = needs_restart(&self.started.file, &file);
-        if expiry != access.certificate_expires_s() {
+        if expiries != access.expiries() {
             tracing::info!(target: "node", "loaded a new certificate");
         }
         if std::mem::replace(applied, file) != *applied {
-            tracing::info!(target: "node", "read {name} again, and applied its users, `tls` and limits");
+            tracing::info!(target: "node", "read {name} again, and applied its users, `tls`, retention and limits");
             if !waiting.is_empty() {
                 tracing::info!(target: "node", "these changes wait for a restart: {}", waiting.join(", "));
             }
@@ -134,7 +147,6 @@ fn needs_restart(started: &ConfigFile, now: &ConfigFile) -> Vec<&'static str> {
     let keys = [
         ("nodes", started.nodes != now.nodes),
         ("aliases", started.aliases != now.aliases),
-        ("retention", started.retention != now.retention),
         ("network", started.network != now.network),
         ("nats", fixed(&started.nats) != fixed(&now.nats)),
     ];

@@ -17,7 +17,7 @@ use std::{
 
 use anyhow::{anyhow, ensure};
 use tokio::sync::watch;
-use wiber_net::tls::{Chain, Connector, NodeTls};
+use wiber_net::tls::{Chain, Connector, Expiry, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 
 pub(crate) use self::{
@@ -77,9 +77,16 @@ impl Access {
         }
     }
 
-    /// Returns when the node's certificate expires, in Unix seconds.
-    pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
-        Some(self.security()?.tls.expires_s())
+    /// Returns when the node's certificates and those of its CA expire.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let security = self.security();
+        security
+            .map(|security| security.tls.expiries().to_vec())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn expiry_warnings(&self) -> Vec<String> {
+        wiber_net::expiry::warnings(&self.expiries(), "this node")
     }
 
     async fn await_rules(&self, is_reached: impl Fn() -> bool) {

@@ -151,6 +151,11 @@ impl Cluster {
         self.update(|builder| builder.refuse_start(node, reason));
     }
 
+    /// Returns a receiver of the clusters that the connected nodes belong to.
+    pub(crate) fn ids(&self) -> watch::Receiver<BTreeSet<ClusterId>> {
+        self.inner.cluster_ids.subscribe()
+    }
+
     /// Waits until a new cluster has replaced the current one. Offsets of the old cluster are invalid from then on.
     pub(crate) fn recreated(&self) -> impl Future<Output = ()> + Send + use<> {
         let mut ids = self.inner.cluster_ids.subscribe();

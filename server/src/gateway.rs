@@ -20,6 +20,7 @@ use crate::{
     messages::Messages,
     node_events::spawn_readers,
     node_login::{self, NodeLoginError},
+    notices::Notices,
     reach::{Https, Keyring, ReachOptions, TokenCommand, TokenError},
     request,
     supervisor::{Launcher, NodesStarted, Supervisor, is_this_machine},
@@ -209,6 +210,8 @@ impl Gateway {
         let max_connections = max_connections(self.open_files);
         let cluster = Cluster::new(&self.config);
         let data_root = self.launcher.data_root.clone();
+        let notices = Notices::new(self.tls.clone(), &self.launcher.config, &data_root);
+        notices.start(cluster.ids(), &closing);
         let supervisor = Supervisor::new(&self.config, self.launcher, cluster.clone());
         let client = Client::new_secure(
             &self.config,
@@ -227,6 +230,7 @@ impl Gateway {
         let state = request::GatewayState {
             trends: crate::trends::Trends::start(cluster.clone(), &closing),
             sample: crate::sample::Sample::new(closing.clone()).into(),
+            notices,
             commit: self.commit,
             player: player.clone(),
             cluster,
@@ -238,7 +242,7 @@ impl Gateway {
         };
         let reloading = Arc::clone(&self.access.keyring).follow_files();
         tokio::spawn(closing.clone().run_until_cancelled_owned(reloading));
-        let router = http::router(state, sockets.clone(), self.access, self.tls.clone());
+        let router = http::router(state, sockets.clone(), self.access);
         let serving = tokio::spawn(http::serve(
             self.listener,
             self.tls,

@@ -49,21 +49,15 @@ use axum::{
 pub(crate) use self::{access::Access, page::options as leptos_options, serve::serve, site::page_files};
 use crate::{
     openapi,
-    reach::Https,
     request::GatewayState,
     ws::{self, Sockets},
 };
 
 /// Returns the router with all routes and middlewares.
-pub(crate) fn router(
-    gateway: GatewayState,
-    sockets: Sockets,
-    access: Access,
-    https: Option<Https>,
-) -> Router {
+pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) -> Router {
     let access = Arc::new(access);
     let prefix = access.reach.prefix().to_owned();
-    let metrics = monitoring::Metrics::new(gateway.cluster.clone(), sockets.clone(), https);
+    let metrics = monitoring::Metrics::new(gateway.cluster.clone(), sockets.clone(), gateway.notices.clone());
     let mut api = records::routes()
         .merge(batch::routes())
         .merge(trace::routes())

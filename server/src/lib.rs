@@ -40,6 +40,7 @@ mod members;
 mod messages;
 mod node_events;
 mod node_login;
+mod notices;
 mod openapi;
 mod own_cluster;
 mod program;

@@ -34,6 +34,7 @@ pub(crate) struct GatewayState {
     pub(crate) messages: Messages,
     pub(crate) trends: crate::trends::Trends,
     pub(crate) sample: Arc<crate::sample::Sample>,
+    pub(crate) notices: Arc<crate::notices::Notices>,
     pub(crate) player: Arc<Player>,
     pub(crate) data_root: PathBuf,
     pub(crate) leptos: LeptosOptions,

@@ -13,14 +13,7 @@ mod start;
 mod start_replica;
 mod submit;
 
-use std::{
-    path::PathBuf,
-    sync::{
-        Arc,
-        atomic::{AtomicUsize, Ordering::Relaxed},
-    },
-    time::Duration,
-};
+use std::{path::PathBuf, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -29,10 +22,10 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
-    config::{LimitsEntry, Retention},
+    config::FileSummary,
+    ids::ClusterId,
     membership::Member,
-    status::{DiskStatus, Formation},
-    upkeep::ClusterLimits,
+    status::{Difference, DiskStatus, Formation},
 };
 use wiber_state::StateLimits;
 use wiber_storage::LogOptions;
@@ -70,14 +63,13 @@ pub struct Broker {
     log_options: LogOptions,
     index_dir: PathBuf,
     state_limits: StateLimits,
-    retention: Retention,
-    cluster_limits: Arc<Mutex<ClusterLimits>>,
     first_log_format: u32,
     /// Whether the disk has space for the log.
     disk_space: watch::Sender<bool>,
     configured: Vec<Member>,
     form_without: Vec<String>,
     join_only: bool,
+    expected_cluster: Option<ClusterId>,
     given_up_entry: Option<u64>,
     local: Arc<Local>,
     links: Arc<Links>,
@@ -98,7 +90,6 @@ pub struct Broker {
     /// The budget for the input of all clients.
     pub(crate) input: MemoryBudget,
     pub(crate) output: Arc<OutputBudget>,
-    pub(crate) max_message_bytes: AtomicUsize,
     server: Arc<Server>,
     operator: Arc<Operator>,
     stop_links: CancellationToken,
@@ -156,10 +147,29 @@ impl Broker {
         &self.stamper
     }
 
-    /// Replaces the limits of `cluster.yaml`.
-    pub fn set_limits(&self, limits: LimitsEntry) {
-        self.max_message_bytes.store(limits.max_message_bytes, Relaxed);
-        *self.cluster_limits.lock() = limits.of_cluster();
+    /// Replaces what this node's `cluster.yaml` says.
+    pub fn set_file(&self, file: FileSummary) {
+        self.local.agreement.set_own(file);
+        match self.replica.get() {
+            Some(replica) => drop(replica.apply_files()),
+            None => self
+                .local
+                .agreement
+                .set_max_message_bytes(self.local.agreement.own().policy.max_message_bytes),
+        }
+        self.board.touch();
+    }
+
+    /// Asks the other members now, and returns the keys in which their files differ.
+    pub async fn compare_files(&self) -> Vec<Difference> {
+        match self.replica.get() {
+            Some(replica) => replica.compare_files().await.differences.clone(),
+            None => Vec::new(),
+        }
+    }
+
+    pub(crate) fn max_message_bytes(&self) -> usize {
+        self.local.agreement.max_message_bytes()
     }
 
     /// Sets or removes a warning in the node's status.

@@ -9,6 +9,7 @@
     reason = "a method of `RaftState` does not fit a closure that takes any lifetime"
 )]
 
+mod agreement;
 mod applied;
 mod broker;
 pub mod budget;

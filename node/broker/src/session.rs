@@ -15,7 +15,7 @@ mod report;
 pub mod streams;
 mod writing;
 
-use std::sync::{Arc, atomic::Ordering::Relaxed};
+use std::sync::Arc;
 
 use parking_lot::Mutex;
 use wiber_protocol::upkeep::ClusterLimits;
@@ -109,7 +109,7 @@ impl Session {
 
     /// Returns the maximum size of a message body.
     pub fn max_message_bytes(&self) -> usize {
-        self.broker.max_message_bytes.load(Relaxed)
+        self.broker.max_message_bytes()
     }
 
     /// Returns the limits that the log has for the cluster.

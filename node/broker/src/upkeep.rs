@@ -1,5 +1,6 @@
 //! The regular tasks that keep the log in order. Most of them work only while this node leads.
 
+pub(crate) mod agreement;
 pub(crate) mod cleaning;
 pub(crate) mod disk_space;
 pub(crate) mod leader_tasks;

@@ -180,8 +180,7 @@ fn make_certificates(
 /// Returns whether the node's certificate names its hosts and does not expire soon.
 fn is_usable(dir: &TlsDir, node: &NodeEntry, hosts: &[&str]) -> bool {
     let (cert, key) = (dir.node_cert(&node.id), dir.node_key(&node.id));
-    let is_valid_for = |host: &&str| {
-        NodeTls::load(&dir.ca(), &cert, &key, host).is_ok_and(|tls| tls.expires_soon().is_none())
-    };
+    let is_valid_for =
+        |host: &&str| NodeTls::load(&dir.ca(), &cert, &key, host).is_ok_and(|tls| !tls.expires_soon());
     hosts.iter().all(is_valid_for)
 }

@@ -1,10 +1,12 @@
 //! `wiber reload`: makes every node read its files now, and reports the results.
 
+use std::collections::BTreeMap;
+
 use clap::Args;
 use futures_util::future::join_all;
 use serde::Deserialize;
 use wiber_net::admin::post;
-use wiber_protocol::config::NodeSpec;
+use wiber_protocol::{config::NodeSpec, status::Difference};
 
 use crate::{
     admin::{Refusal, ask},
@@ -27,6 +29,9 @@ pub(crate) struct ReloadOptions {
 #[derive(Deserialize)]
 struct Reloaded {
     needs_restart: Vec<String>,
+    /// Nodes of older versions do not compare their files.
+    #[serde(default)]
+    differences: Vec<Difference>,
 }
 
 pub(crate) fn run(options: &ReloadOptions) -> anyhow::Result<()> {
@@ -35,7 +40,20 @@ pub(crate) fn run(options: &ReloadOptions) -> anyhow::Result<()> {
 
 async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {
     let mut problems = Vec::new();
-    for (node, answer) in nodes.iter().zip(join_all(nodes.iter().map(reload_one)).await) {
+    let mut answers = join_all(nodes.iter().map(reload_one)).await;
+    if answers
+        .iter()
+        .flatten()
+        .any(|answer| !answer.differences.is_empty())
+    {
+        // A node may have asked another one before that had read its file.
+        answers = join_all(nodes.iter().map(reload_one)).await;
+    }
+    let differences = answers.iter().flatten().flat_map(|answer| &answer.differences);
+    let differences: BTreeMap<_, _> = differences
+        .map(|one| (one.key.clone(), one.to_string()))
+        .collect();
+    for (node, answer) in nodes.iter().zip(answers) {
         match answer.map(|answer| escaped(&answer.needs_restart.join(", "))) {
             Ok(keys) if keys.is_empty() => _ = print(&format!("{}: reloaded\n", node.id))?,
             Ok(keys) => {
@@ -46,6 +64,9 @@ async fn reload(nodes: &[NodeSpec]) -> anyhow::Result<()> {
             }
             Err(refusal) => problems.push(refusal.reason),
         }
+    }
+    for line in differences.values() {
+        print(&(escaped(line) + "\n"))?;
     }
     anyhow::ensure!(problems.is_empty(), "not reloaded: {}", problems.join("; "));
     Ok(())

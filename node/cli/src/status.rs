@@ -1,5 +1,6 @@
 //! `wiber status`: the status of every node as a table with one line per node, like `etcdctl endpoint status -w table`.
 
+mod configuration;
 mod ready;
 mod table;
 mod verdict;
@@ -226,7 +227,13 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
             format!("every member reads log format {format}; `wiber switch-format` switches to it for good\n")
         });
         let nats = nats_line(report.rows.iter().filter_map(|row| row.status()?.nats.clone()));
-        table::table(&report.rows, &report.verdict, style) + &nats + &hint.unwrap_or_default()
+        let members = report.rows.iter().filter(|row| row.standing.takes_part());
+        let known = members
+            .filter_map(NodeRow::status)
+            .filter(|status| status.configuration.is_some());
+        let informed = known.max_by_key(|status| (status.term, status.role == Role::Leader));
+        let settings = informed.and_then(configuration::lines).unwrap_or_default();
+        table::table(&report.rows, &report.verdict, style) + &settings + &nats + &hint.unwrap_or_default()
     })
 }
 

@@ -15,6 +15,7 @@ mod limits;
 mod read;
 mod rules;
 mod security;
+mod summary;
 
 use serde::Deserialize;
 
@@ -22,8 +23,9 @@ pub use self::limits::LimitsEntry;
 use self::read::Fault;
 pub use self::rules::is_node_id;
 pub use self::security::{TlsDir, TlsEntry, UserEntry};
+pub use self::summary::{FileSummary, in_words};
 pub use crate::address::{MAX_HOST_BYTES, NodeSpec};
-use crate::record::MAX_BODY_BYTES;
+use crate::{ids::ClusterId, record::MAX_BODY_BYTES};
 
 /// Maximum client port. A node also uses the port that is 1,000 above its client port, and no port can be above 65,535.
 pub const MAX_PORT: u16 = 64_535;
@@ -68,6 +70,8 @@ pub struct ConfigFile {
     /// Names that lead to any of the nodes, such as that of a load balancer.
     #[serde(default)]
     pub aliases: Vec<String>,
+    /// The id of the existing cluster. With it, nodes with empty data folders found no new one.
+    pub cluster_id: Option<String>,
 }
 
 /// How far apart the nodes are. It decides how long they wait for each other, so all nodes must have the same value.
@@ -241,6 +245,11 @@ impl ConfigFile {
     /// Returns the node with this id.
     pub fn node(&self, id: &str) -> Option<&NodeEntry> {
         self.nodes.iter().find(|node| node.id == id)
+    }
+
+    /// Returns the value of `cluster_id`.
+    pub fn expected_cluster(&self) -> Option<ClusterId> {
+        self.cluster_id.as_ref()?.parse().ok()
     }
 
     /// Returns the cluster as its clients see it.

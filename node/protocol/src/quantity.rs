@@ -60,6 +60,32 @@ pub fn size(text: &str) -> Option<u64> {
     multiply(number, unit_bytes)?.try_into().ok()
 }
 
+/// Writes a time span exactly, in the largest unit that divides it.
+pub fn exact_time_span(ms: u64) -> String {
+    let units = [("d", 86_400_000), ("h", 3_600_000), ("m", 60_000), ("s", 1_000)];
+    in_largest_unit(ms, &units).unwrap_or_else(|| format!("{ms}ms"))
+}
+
+/// Writes a size exactly, in the largest unit that divides it.
+pub fn exact_size(bytes: u64) -> String {
+    let units = [
+        ("TiB", 1 << 40),
+        ("TB", 1_000_000_000_000),
+        ("GiB", 1 << 30),
+        ("GB", 1_000_000_000),
+        ("MiB", 1 << 20),
+        ("MB", 1_000_000),
+        ("KiB", 1 << 10),
+        ("KB", 1_000),
+    ];
+    in_largest_unit(bytes, &units).unwrap_or_else(|| format!("{bytes}B"))
+}
+
+fn in_largest_unit(value: u64, units: &[(&str, u64)]) -> Option<String> {
+    let (unit, factor) = units.iter().find(|(_, factor)| value.is_multiple_of(*factor))?;
+    Some(format!("{}{unit}", value / factor))
+}
+
 /// Splits a text into a number, the unit after it, and the rest.
 fn next_term(text: &str) -> Option<(&str, &str, &str)> {
     fn take(text: &str, belongs: fn(char) -> bool) -> (&str, &str) {

@@ -45,7 +45,10 @@ const VERSION: u8 = 1;
 /// | 5 | and entries and snapshots in log format 3, [`Request::Entries`], [`Request::Grants`] |
 /// | 6 | and [`Request::FollowersRead`] |
 /// | 7 | and [`Request::Advance`], [`Request::Withdraw`] |
-pub const FRAMES: u32 = 7;
+/// | 8 | and [`Request::Configuration`] |
+pub const FRAMES: u32 = 8;
+/// The first value of [`FRAMES`] that includes [`Request::Configuration`].
+pub const CONFIGURATION_FRAMES: u32 = 8;
 /// The first value of [`FRAMES`] that includes [`Request::Advance`].
 pub const ADVANCE_FRAMES: u32 = 7;
 /// The first value of [`FRAMES`] that includes [`Request::FollowersRead`].

@@ -6,6 +6,8 @@
 mod capacity;
 mod clock;
 #[cfg(not(target_arch = "wasm32"))]
+mod configuration;
+#[cfg(not(target_arch = "wasm32"))]
 mod evidence;
 mod faults;
 mod members;
@@ -19,6 +21,8 @@ pub use self::clock::{
     ClockFault, ClockPeer, ClockState, ClockStatus, Falseticker, InjectedFault, MAX_DRIFT_PPM, MAX_SKEW_MS,
     OffsetRange, ProbeState,
 };
+#[cfg(not(target_arch = "wasm32"))]
+pub use self::configuration::{ConfigurationStatus, Difference, FileValue, STATUS_DIFFERENCES};
 #[cfg(not(target_arch = "wasm32"))]
 pub use self::evidence::{Activity, Audit, DurationSum};
 pub use self::faults::{FAULTS_KEY_VARIABLE, Fault, FaultKind, FaultStatus};
@@ -198,6 +202,10 @@ pub struct NodeStatus {
     pub cleaning: Option<CleaningStatus>,
     #[cfg(not(target_arch = "wasm32"))]
     pub limits: Option<LimitsStatus>,
+    /// Absent until the node has opened its log, and for nodes of older versions.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub configuration: Option<ConfigurationStatus>,
     /// What an operator should know, such as a full disk, a limit that is nearly reached, or a difference between
     /// `cluster.yaml` and the committed membership.
     pub warnings: Vec<String>,

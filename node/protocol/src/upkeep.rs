@@ -6,6 +6,7 @@
 //!          limits, format 3
 //!                          topics: varint · tracked_records: varint · delayed_records: varint
 //!          later format    format: u8 · limits
+//!          policy          max_age_ms: option · max_bytes: option · max_message_bytes: varint
 //!          expire, cut     last_index: varint
 //!          erase           nothing
 //!          chunk           first_index: varint · last_index: varint · count: varint · { place }* · batch
@@ -21,7 +22,7 @@ use crate::{
     codec::{Compact, DecodeError, Reader, Wire},
     entry::{Entry, EntryKind},
     put,
-    record::{Batch, Origin, Record, Skimmed},
+    record::{Batch, MAX_BODY_BYTES, Origin, Record, Skimmed},
 };
 
 const LIMITS: u8 = 0;
@@ -31,6 +32,7 @@ const CUT: u8 = 3;
 const FORMAT_3: u8 = 4;
 const ERASE: u8 = 5;
 const LATER_FORMAT: u8 = 6;
+const POLICY: u8 = 12;
 
 /// The log format of new clusters.
 pub const NEWEST_LOG_FORMAT: u32 = crate::settings::newest_format();
@@ -61,6 +63,16 @@ pub struct ClusterLimits {
     pub delayed_records: u64,
 }
 
+/// The cluster's `retention` and `limits.max_message`. Applying an entry does not depend on them. They are in the log, so
+/// that they hold while the nodes' files cannot be compared, and after a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Policy {
+    /// `None` means no limit, like in the next field.
+    pub max_age_ms: Option<u64>,
+    pub max_bytes: Option<u64>,
+    pub max_message_bytes: u64,
+}
+
 /// A decision of the leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Upkeep {
@@ -68,6 +80,8 @@ pub enum Upkeep {
     Limits(ClusterLimits),
     /// Sets the limits, and switches the log to this format, which is at least 3.
     Format(u32, ClusterLimits),
+    /// Sets the policy. Needs format 4.
+    Policy(Policy),
     /// Deletes the records of topics without settings that were first written up to this log entry, which is the end of
     /// an index segment.
     Expire {
@@ -113,6 +127,16 @@ impl Default for ClusterLimits {
     }
 }
 
+impl Default for Policy {
+    fn default() -> Self {
+        Self {
+            max_age_ms: None,
+            max_bytes: None,
+            max_message_bytes: MAX_BODY_BYTES as u64,
+        }
+    }
+}
+
 impl ClusterLimits {
     /// The limits of a log in format 1.
     pub const FORMAT_1: Self = Self {
@@ -123,6 +147,7 @@ impl ClusterLimits {
 }
 
 crate::wire! { Compact: struct ClusterLimits { topics, tracked_records, delayed_records } }
+crate::wire! { Compact: struct Policy { max_age_ms, max_bytes, max_message_bytes } }
 
 impl Upkeep {
     pub fn encode(self) -> Bytes {
@@ -131,6 +156,7 @@ impl Upkeep {
             Self::Limits(limits) => put!(&mut out, LIMITS, limits),
             Self::Format(3, limits) => put!(&mut out, FORMAT_3, limits),
             Self::Format(later, limits) => put!(&mut out, LATER_FORMAT, later, limits),
+            Self::Policy(policy) => put!(&mut out, POLICY, policy),
             Self::Expire { last_index } => put!(&mut out, EXPIRE, last_index),
             Self::Erase => out.put_u8(ERASE),
             Self::Chunk(chunk) => {
@@ -148,6 +174,7 @@ impl Upkeep {
             LIMITS => Self::Limits(reader.get("limits")?),
             FORMAT_3 => Self::Format(3, reader.get("limits")?),
             LATER_FORMAT => Self::Format(read_format(&mut reader)?, reader.get("limits")?),
+            POLICY => Self::Policy(reader.get("policy")?),
             EXPIRE => Self::Expire {
                 last_index: reader.varint("expiry index")?,
             },
@@ -166,6 +193,7 @@ impl Upkeep {
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
             [LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
+            [POLICY, ..] => 4,
             [FORMAT_3 | ERASE, ..] => 3,
             _ => 2,
         }

@@ -2,6 +2,7 @@
 
 mod capacity;
 mod clock;
+mod configuration;
 mod groups;
 mod integrity;
 mod load;
@@ -32,6 +33,7 @@ pub(crate) fn render(status: &NodeStatus, counters: &Counters, rpcs_left_out: u6
     storage(&mut page, status);
     integrity::render(&mut page, &status.storage);
     capacity::render(&mut page, status);
+    configuration::render(&mut page, status);
     clock::clock(&mut page, &status.clock);
     local_counters(&mut page, counters, rpcs_left_out);
     load::render(&mut page, counters);

@@ -40,7 +40,10 @@ pub(super) async fn handle(
             metrics::render_older(&mut page, &status);
         }
         let expiry = "wiber_certificate_expiry_timestamp_seconds";
-        page.gauge(expiry, "When the node's certificate expires. Only with TLS.");
+        page.gauge(
+            expiry,
+            "When the first of the node's certificate, its chain and its CAs expires. Only with TLS.",
+        );
         if let Some(expires_s) = admin.gate.certificate_expires_s() {
             page.sample(expiry, &[], expires_s);
         }

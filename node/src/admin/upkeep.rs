@@ -49,10 +49,12 @@ async fn reload(
 ) -> Response {
     answer(async {
         json_body(&headers, body, EXAMPLE).await?;
-        let result = runtime::blocking(move || reloader.reload())
+        let reading = reloader.clone();
+        let result = runtime::blocking(move || reading.reload())
             .await
             .map_err(unavailable)?;
-        Ok(json!({ "needs_restart": result.map_err(|reason| (StatusCode::CONFLICT, reason))? }))
+        let needs_restart = result.map_err(|reason| (StatusCode::CONFLICT, reason))?;
+        Ok(json!({ "needs_restart": needs_restart, "differences": reloader.differences().await }))
     })
     .await
 }

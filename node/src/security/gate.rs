@@ -204,9 +204,9 @@ impl Gate {
         }
     }
 
-    /// Returns when the node's certificate expires, in Unix seconds.
+    /// Returns when the first of the node's certificates expires, in Unix seconds.
     pub(crate) fn certificate_expires_s(&self) -> Option<u64> {
-        self.access.certificate_expires_s()
+        wiber_net::expiry::earliest_s(&self.access.expiries())
     }
 
     /// Waits until a node that has shown these certificates would be refused.

@@ -75,18 +75,7 @@ impl Transport for TlsTransport {
     }
 
     fn warnings(&self) -> Vec<String> {
-        let expiry = self
-            .access
-            .security()
-            .and_then(|security| security.tls.expires_soon())
-            .map(|left| {
-                let when = match left.as_secs().div_ceil(86_400) {
-                    0 => "has expired".to_owned(),
-                    1 => "expires within a day".to_owned(),
-                    days => format!("expires within {days} days"),
-                };
-                format!("this node's certificate {when}; renew it, for example with `wiber certs`")
-            });
+        let expiry = self.access.expiry_warnings();
         let mut failures = self.failures.lock();
         failures.retain(|_, (_, at)| at.elapsed() < FAILURE_LIFETIME);
         failures

@@ -13,7 +13,7 @@ use wiber_protocol::{
     ids::LogId,
     membership::Membership,
     put,
-    upkeep::{ClusterLimits, read_format},
+    upkeep::{ClusterLimits, Policy, read_format},
 };
 
 const VERSION: u8 = 4;
@@ -21,7 +21,7 @@ const VERSION: u8 = 4;
 const VERSION_WITH_STREAMS: u8 = 6;
 /// The version in log format 3. It ends with the streams and the sweeps.
 const VERSION_WITH_SWEEPS: u8 = 7;
-/// The version in later log formats. It ends like that of format 3, and then has the number of the format.
+/// The version in later log formats. It ends like that of format 3, and then has the number of the format and the policy.
 const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
@@ -39,6 +39,8 @@ pub struct Checkpoint {
     pub erase_index: Option<u64>,
     /// `None` in log format 1.
     pub format: Option<(u32, ClusterLimits)>,
+    /// The default before log format 4.
+    pub policy: Policy,
     /// See [`super::Chunks::uncleaned`].
     pub uncleaned: u64,
     pub copied_bytes: u64,
@@ -96,6 +98,7 @@ impl Checkpoint {
         }
         if version == VERSION_WITH_FORMAT {
             put_varint(out, self.log_format().into());
+            put!(out, self.policy);
         }
     }
 
@@ -148,6 +151,9 @@ impl Checkpoint {
             } else {
                 3
             };
+        }
+        if version == VERSION_WITH_FORMAT {
+            checkpoint.policy = reader.get("policy")?;
         }
         checkpoint.format = limits.map(|limits| (number, limits));
         Ok((checkpoint, ends))

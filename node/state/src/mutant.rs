@@ -19,6 +19,8 @@ pub enum Mutant {
     SnapshotAtLastApplied,
     /// The leader computes the age of records from its wall clock, which can jump.
     AgeByWallClock,
+    /// The leader deletes records by the retention in its own file.
+    RetentionOfOwnFile,
     /// The error bound of cluster time is reported ten times too small.
     BoundTooSmall,
     /// A consumer gets a record that its group has already acknowledged or delivered to another consumer.

@@ -82,6 +82,7 @@ impl State {
                 cut_entry: checkpoint.cut_entry,
                 erase_index: checkpoint.erase_index,
                 copied_bytes: checkpoint.copied_bytes,
+                policy: checkpoint.policy,
                 chunks: Chunks {
                     uncleaned,
                     by_last_index: sum.chunks,
@@ -179,6 +180,7 @@ impl State {
                 .then_some((self.format.number, self.format.limits)),
             uncleaned: self.upkeep.chunks.uncleaned,
             copied_bytes: self.upkeep.copied_bytes,
+            policy: self.upkeep.policy,
             producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {
                 Forgotten::default()
             } else {

@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     ids::LogId,
-    upkeep::{Chunk, Upkeep},
+    upkeep::{Chunk, Policy, Upkeep},
 };
 
 use crate::{
@@ -34,6 +34,8 @@ pub struct UpkeepState {
     pub erase_index: Option<u64>,
     /// The size of all chunks that cleaning has written since the log began.
     pub copied_bytes: u64,
+    /// The value of the last [`Upkeep::Policy`].
+    pub policy: Policy,
     pub chunks: Chunks,
     pub ages: Ages,
     /// The rest of the current entry, see [`crate::State::begin`].
@@ -58,6 +60,7 @@ impl UpkeepState {
     ) {
         match step {
             Upkeep::Expire { last_index } => _ = self.expire(*last_index),
+            Upkeep::Policy(policy) => self.policy = *policy,
             Upkeep::Erase => self.erase_index = Some(log_index),
             Upkeep::Chunk(chunk) => {
                 self.copied_bytes += entry_bytes;

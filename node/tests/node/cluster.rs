@@ -5,6 +5,7 @@
 
 mod agreement;
 mod clocks;
+mod configuration;
 mod crashes;
 mod damage;
 #[cfg(target_os = "linux")]

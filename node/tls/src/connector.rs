@@ -11,7 +11,7 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 use crate::{
-    Credentials, Stream, TlsError,
+    Credentials, Expiry, Stream, TlsError,
     failure::{denied, explain, is_denied, is_plain_port},
     files,
 };
@@ -23,6 +23,8 @@ const MAX_ANSWER_BYTES: usize = 1_024;
 #[derive(Clone, Debug, Default)]
 pub struct Connector {
     tls: Option<Arc<ClientConfig>>,
+    /// When the first of the trusted certificate authorities expires.
+    ca_expiry: Option<Arc<Expiry>>,
     is_tls_optional: bool,
     credentials: Option<Credentials>,
     /// See [`Self::replace`].
@@ -33,9 +35,16 @@ pub struct Connector {
 impl Connector {
     /// Connects with TLS, and trusts only the certificate authorities in the PEM file `ca`. Reads the file at once.
     pub fn tls(ca: impl AsRef<Path>) -> Result<Self, TlsError> {
-        Ok(Self::with_config(
-            client(files::roots(ca.as_ref())?).with_no_client_auth(),
-        ))
+        let (roots, expiry) = files::roots(ca.as_ref())?;
+        Ok(Self {
+            ca_expiry: expiry.map(Arc::new),
+            ..Self::with_config(client(roots).with_no_client_auth())
+        })
+    }
+
+    /// Returns when the first of the trusted certificate authorities expires.
+    pub fn ca_expiry(&self) -> Option<Expiry> {
+        self.current().ca_expiry.as_deref().cloned()
     }
 
     pub(crate) fn with_config(config: ClientConfig) -> Self {

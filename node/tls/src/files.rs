@@ -7,13 +7,14 @@ use std::{
 };
 
 use rustls::{
-    CertificateError, RootCertStore, ServerConfig,
-    client::verify_server_cert_signed_by_trust_anchor,
+    RootCertStore, ServerConfig,
     crypto::CryptoProvider,
-    pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject as _},
-    server::{NoClientAuth, ParsedCertificate, danger::ClientCertVerifier},
+    pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject as _},
+    server::{NoClientAuth, danger::ClientCertVerifier},
     sign::{CertifiedKey, SingleCertAndKey},
 };
+
+use crate::expiry::Expiry;
 
 /// A file with certificates or with a key that cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -33,27 +34,11 @@ impl TlsError {
 }
 
 /// Returns the configuration of a server that asks its clients for no certificate. The file `cert` contains the
-/// server's certificate, followed by any intermediate certificates. Also returns when it expires, in Unix seconds.
-pub fn server_config(cert: &Path, key: &Path) -> Result<(Arc<ServerConfig>, u64), TlsError> {
+/// server's certificate, followed by any intermediate certificates. Also returns when they expire.
+pub fn server_config(cert: &Path, key: &Path) -> Result<(Arc<ServerConfig>, Vec<Expiry>), TlsError> {
     let own = certified_key(cert, key)?;
-    Ok((
-        server(own.clone(), Arc::new(NoClientAuth)),
-        expires_s(&own.cert[0]),
-    ))
-}
-
-/// Returns the end of the validity, in Unix seconds.
-pub(crate) fn expires_s(leaf: &CertificateDer<'_>) -> u64 {
-    let end = UnixTime::since_unix_epoch(std::time::Duration::MAX);
-    // rustls reveals the end of the validity only in this error.
-    match ParsedCertificate::try_from(leaf).and_then(|leaf| {
-        verify_server_cert_signed_by_trust_anchor(&leaf, &RootCertStore::empty(), &[], end, &[])
-    }) {
-        Err(rustls::Error::InvalidCertificate(CertificateError::ExpiredContext { not_after, .. })) => {
-            not_after.as_secs()
-        }
-        _ => u64::MAX,
-    }
+    let expiries = Expiry::of_chain(&own.cert, cert, "renew it");
+    Ok((server(own, Arc::new(NoClientAuth)), expiries))
 }
 
 pub(crate) fn server(own: Arc<CertifiedKey>, clients: Arc<dyn ClientCertVerifier>) -> Arc<ServerConfig> {
@@ -105,13 +90,14 @@ pub(crate) fn certified_key(cert: &Path, key: &Path) -> Result<Arc<CertifiedKey>
     }
 }
 
-/// Reads the certificates of one or more certificate authorities.
-pub(crate) fn roots(ca: &Path) -> Result<Arc<RootCertStore>, TlsError> {
-    let mut roots = RootCertStore::empty();
-    for certificate in certificates(ca)? {
+/// Reads the certificates of one or more certificate authorities. Also returns when the first one expires.
+pub(crate) fn roots(ca: &Path) -> Result<(Arc<RootCertStore>, Option<Expiry>), TlsError> {
+    let (mut roots, all) = (RootCertStore::empty(), certificates(ca)?);
+    let expiry = Expiry::of_authorities(&all, ca);
+    for certificate in all {
         roots.add(certificate).map_err(|error| TlsError::new(ca, error))?;
     }
-    Ok(Arc::new(roots))
+    Ok((Arc::new(roots), expiry))
 }
 
 /// Returns at least one certificate.

@@ -3,6 +3,7 @@
 
 mod connector;
 mod credentials;
+mod expiry;
 mod failure;
 mod files;
 
@@ -12,6 +13,7 @@ mod stream;
 pub use crate::{
     connector::Connector,
     credentials::{Credentials, CredentialsError},
+    expiry::Expiry,
     failure::{explain, is_denied},
     files::{TlsError, server_config},
     node::{NodeTls, can_name},

@@ -1,6 +1,6 @@
 //! The certificate of a node. The node shows it to its clients, and to the other nodes in both directions.
 
-use std::{io, path::Path, sync::Arc, time::Duration};
+use std::{io, path::Path, sync::Arc};
 
 use rustls::{
     ServerConfig,
@@ -12,10 +12,7 @@ use rustls::{
 use tokio::net::TcpStream;
 use tokio_rustls::TlsAcceptor;
 
-use crate::{Chain, Connector, Stream, TlsError, connector, failure, files};
-
-/// A certificate that expires within this time should be renewed.
-const RENEW_WITHIN: Duration = Duration::from_hours(30 * 24);
+use crate::{Chain, Connector, Expiry, Stream, TlsError, connector, expiry::RENEW_WITHIN_S, failure, files};
 
 /// The checked certificate and key of a node.
 #[derive(Clone, Debug)]
@@ -23,14 +20,14 @@ pub struct NodeTls {
     server: Arc<ServerConfig>,
     of_clients: Arc<dyn ClientCertVerifier>,
     connector: Connector,
-    /// The end of the certificate's validity, in Unix seconds.
-    expires_s: u64,
+    /// Those of the node's own certificate, of its intermediate ones and of the CA, in this order.
+    expiries: Vec<Expiry>,
 }
 
 impl NodeTls {
     /// Reads the three PEM files. Fails if others who connect to `host` would refuse the certificate. Blocks the thread.
     pub fn load(ca: &Path, cert: &Path, key: &Path, host: &str) -> Result<Self, TlsError> {
-        let (roots, own) = (files::roots(ca)?, files::certified_key(cert, key)?);
+        let ((roots, ca_expiry), own) = (files::roots(ca)?, files::certified_key(cert, key)?);
         let of_servers = WebPkiServerVerifier::builder_with_provider(roots.clone(), files::provider())
             .build()
             .map_err(|error| TlsError::new(ca, error))?;
@@ -45,13 +42,14 @@ impl NodeTls {
             .verify_server_cert(leaf, intermediates, &name, &[], UnixTime::now())
             .and_then(|_| of_clients.verify_client_cert(leaf, intermediates, UnixTime::now()))
             .map_err(|error| TlsError::new(cert, failure::in_words(&error)))?;
-        let expires_s = files::expires_s(leaf);
+        let mut expiries = Expiry::of_chain(&own.cert, cert, "renew it, for example with `wiber certs`");
+        expiries.extend(ca_expiry);
         let resolver = Arc::new(SingleCertAndKey::from(own.clone()));
         Ok(Self {
             server: files::server(own, of_clients.clone()),
             of_clients,
             connector: Connector::with_config(connector::client(roots).with_client_cert_resolver(resolver)),
-            expires_s,
+            expiries,
         })
     }
 
@@ -75,15 +73,15 @@ impl NodeTls {
         Ok(Stream::Tls(Box::new(tls.map_err(failure::explain)?.into())))
     }
 
-    /// Returns the end of the certificate's validity, in Unix seconds.
-    pub fn expires_s(&self) -> u64 {
-        self.expires_s
+    /// Returns when the certificates expire on which a handshake depends.
+    pub fn expiries(&self) -> &[Expiry] {
+        &self.expiries
     }
 
-    /// Returns the time until the certificate expires, if that is less than 30 days. Zero means that it has expired.
-    pub fn expires_soon(&self) -> Option<Duration> {
-        let left = Duration::from_secs(self.expires_s.saturating_sub(UnixTime::now().as_secs()));
-        (left < RENEW_WITHIN).then_some(left)
+    /// Returns whether the node's own certificate expires within 30 days.
+    pub fn expires_soon(&self) -> bool {
+        let soon_s = UnixTime::now().as_secs() + RENEW_WITHIN_S;
+        self.expiries.first().is_some_and(|own| own.at_s < soon_s)
     }
 }
 

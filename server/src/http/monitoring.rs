@@ -17,8 +17,8 @@ use wiber_telemetry::metrics::{CONTENT_TYPE, Histogram, Kind, Page, render_proce
 
 use crate::{
     cluster::Cluster,
+    notices::Notices,
     openapi::{Routes, Section},
-    reach::Https,
     request::ApiError,
     ws::Sockets,
 };
@@ -30,7 +30,7 @@ const OTHER: &str = "other";
 pub(super) struct Metrics {
     cluster: Cluster,
     sockets: Sockets,
-    https: Option<Https>,
+    notices: Arc<Notices>,
     /// The answered requests by route and method.
     requests: Mutex<BTreeMap<(String, &'static str), Requests>>,
 }
@@ -96,11 +96,11 @@ pub(super) async fn count(State(metrics): State<Arc<Metrics>>, request: Request,
 }
 
 impl Metrics {
-    pub(super) fn new(cluster: Cluster, sockets: Sockets, https: Option<Https>) -> Arc<Self> {
+    pub(super) fn new(cluster: Cluster, sockets: Sockets, notices: Arc<Notices>) -> Arc<Self> {
         Arc::new(Self {
             cluster,
             sockets,
-            https,
+            notices,
             requests: Mutex::default(),
         })
     }
@@ -109,10 +109,13 @@ impl Metrics {
         let mut page = Page::default();
         page.gauge("wiber_gateway_info", "Always 1. The label names the version.");
         page.sample("wiber_gateway_info", &[("version", env!("CARGO_PKG_VERSION"))], 1);
-        if let Some(https) = &self.https {
+        if let Some(expires_s) = wiber_net::expiry::earliest_s(&self.notices.expiries()) {
             let name = "wiber_certificate_expiry_timestamp_seconds";
-            page.gauge(name, "When the gateway's certificate expires.");
-            page.sample(name, &[], https.expires_s());
+            page.gauge(
+                name,
+                "When the first of the gateway's certificate, its chain and the nodes' CAs expires.",
+            );
+            page.sample(name, &[], expires_s);
         }
         let view = self.cluster.view();
         page.gauge(

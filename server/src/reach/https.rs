@@ -4,16 +4,16 @@ use std::{io, path::PathBuf, sync::Arc};
 
 use parking_lot::RwLock;
 use tokio_rustls::TlsAcceptor;
-use wiber_net::tls::server_config;
+use wiber_net::tls::{Expiry, server_config};
 
 /// Clones share the certificate and its expiry.
 #[derive(Clone)]
-pub(crate) struct Https(Arc<RwLock<(TlsAcceptor, u64)>>);
+pub(crate) struct Https(Arc<RwLock<(TlsAcceptor, Vec<Expiry>)>>);
 
 impl Https {
     pub(super) fn load(cert: PathBuf, key: PathBuf) -> io::Result<Self> {
         let paths = vec![cert.clone(), key.clone()];
-        let read = move || server_config(&cert, &key).map(|(config, expires_s)| (config.into(), expires_s));
+        let read = move || server_config(&cert, &key).map(|(config, expiries)| (config.into(), expiries));
         let https = Self(Arc::new(RwLock::new(read().map_err(io::Error::other)?)));
         let shared = https.0.clone();
         let apply = move || {
@@ -29,8 +29,8 @@ impl Https {
         self.0.read().0.clone()
     }
 
-    /// Returns the end of the validity, in Unix seconds.
-    pub(crate) fn expires_s(&self) -> u64 {
-        self.0.read().1
+    /// Returns when the certificate and its chain expire.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        self.0.read().1.clone()
     }
 }

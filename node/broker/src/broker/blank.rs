@@ -5,9 +5,8 @@ use std::{path::Path, sync::Arc};
 use wiber_folder::{atomic_file::DiskFiles, identity::Identity};
 use wiber_memory_disk::MemoryDisk;
 use wiber_protocol::{
-    config::{ClusterConfig, Limits, NetworkKind, Retention},
+    config::{ClusterConfig, FileSummary, Limits, NetworkKind, Retention},
     membership::Member,
-    upkeep::ClusterLimits,
 };
 use wiber_state::StateLimits;
 use wiber_storage::{LogOptions, Stamp};
@@ -46,7 +45,8 @@ impl Broker {
                 retention: Retention::default(),
                 limits: Limits::default(),
             },
-            cluster_limits: ClusterLimits::default(),
+            file: FileSummary::default(),
+            expected_cluster: None,
             first_log_format: 1,
             pinned_log_format: None,
             timings: Timings::of(NetworkKind::Lan),

@@ -96,6 +96,7 @@ impl Broker {
             configured: self.configured.clone(),
             without: self.form_without.clone(),
             join_only: self.join_only,
+            expected: self.expected_cluster,
             identity: self.local.identity.clone(),
             links: self.links.clone(),
             names: self.names.clone(),
@@ -103,7 +104,11 @@ impl Broker {
             refused: self.refused.clone(),
         };
         let board = self.board.clone();
+        let was_blank = self.local.identity.formed().is_none();
         discovery.run(move || board.touch()).await?;
+        if was_blank {
+            self.report_founding();
+        }
         let replica = self
             .start_replica(fatal.clone(), ended)
             .await
@@ -121,6 +126,23 @@ impl Broker {
             .expect("discovery ends only when the node has a cluster");
         bootstrap(&replica, &self.local.member, formed).await?;
         rejoin::run(&replica, &discovery).await
+    }
+
+    /// Warns if this node has just founded its cluster. A node cannot tell a first start from a missing volume.
+    fn report_founding(&self) {
+        let (own, formed) = (self.local.identity.raft_id(), self.local.identity.formed());
+        let Some(formed) = formed.filter(|formed| formed.founding.members.contains_key(&own)) else {
+            return;
+        };
+        self.board.has_founded.store(true, Ordering::Relaxed);
+        let folder = self.log_dir.parent().unwrap_or(&self.log_dir);
+        tracing::warn!(
+            target: "node",
+            "founded the new, empty cluster {}, because {} and the other nodes' folders had no data. If you expected data, \
+             stop the nodes and check the volumes and --data-root",
+            formed.cluster_id,
+            std::path::absolute(folder).as_deref().unwrap_or(folder).display()
+        );
     }
 
     /// Starts the tasks that a replica needs. They end when `ended` is cancelled or the engine stops.
@@ -147,7 +169,8 @@ impl Broker {
         runtime::spawn(failover::run(replica(), names(), counters));
         runtime::spawn(majority::run(replica(), names()));
         spawn_until(ended, elections::run(replica()));
-        spawn_until(ended, retention::propose(replica(), self.retention));
+        spawn_until(ended, crate::upkeep::agreement::run(replica()));
+        spawn_until(ended, retention::propose(replica()));
         spawn_until(ended, crate::upkeep::disk_space::run(replica()));
         spawn_until(ended, crate::upkeep::log_format::run(replica()));
         spawn_until(ended, crate::upkeep::cleaning::run(replica()));

@@ -10,13 +10,18 @@ use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 use wiber_folder::identity::{Identity, member};
 use wiber_protocol::{
-    config::ClusterConfig, membership::Member, rpc::MaxFormat, status::Formation, upkeep::ClusterLimits,
+    config::{ClusterConfig, FileSummary},
+    ids::ClusterId,
+    membership::Member,
+    rpc::MaxFormat,
+    status::Formation,
 };
 use wiber_state::StateLimits;
 use wiber_storage::LogOptions;
 
 use super::Broker;
 use crate::{
+    agreement::Agreement,
     budget::{input::MemoryBudget, output::OutputBudget},
     clock::{ClusterClock, Lamport},
     cluster::{
@@ -45,8 +50,10 @@ pub struct Start {
     pub commit: &'static str,
     pub machine: Machine,
     pub config: ClusterConfig,
-    /// The limits that this node gives the cluster while it leads.
-    pub cluster_limits: ClusterLimits,
+    /// What `cluster.yaml` says, with the retention and the limits.
+    pub file: FileSummary,
+    /// The value of `cluster_id` in `cluster.yaml`.
+    pub expected_cluster: Option<ClusterId>,
     /// The log format in which a new cluster begins.
     pub first_log_format: u32,
     /// The log format beyond which the cluster must not switch.
@@ -95,6 +102,7 @@ impl Broker {
             disk: Mutex::default(),
             shown_warnings: Mutex::default(),
             is_lame_duck: false.into(),
+            has_founded: false.into(),
             faults: start.machine.faults.clone(),
             configured: configured.clone(),
             local: local.clone(),
@@ -126,11 +134,8 @@ impl Broker {
             log_options: start.log_options,
             index_dir: start.index_dir,
             state_limits: start.state_limits,
-            retention: start.config.retention,
-            cluster_limits: Arc::new(Mutex::new(start.cluster_limits)),
             first_log_format: start.first_log_format,
             disk_space: watch::Sender::new(true),
-            max_message_bytes: start.config.limits.max_message_bytes.into(),
             output: Arc::new(OutputBudget::new(local.counters.clone())),
             input: MemoryBudget::new(),
             stamper: Arc::new(stamper),
@@ -142,6 +147,7 @@ impl Broker {
             configured,
             form_without: start.form_without,
             join_only: start.join_only,
+            expected_cluster: start.expected_cluster,
             given_up_entry: start.given_up_entry,
             local,
             links,
@@ -178,6 +184,7 @@ fn local(start: &Start) -> Arc<Local> {
         identity,
         max_format: MaxFormat::own(start.pinned_log_format),
         peer_formats: PeerFormats::default(),
+        agreement: Agreement::new(start.file.clone(), start.identity.continued_log.is_some()),
         clock: clock.clock().clone(),
         cluster_clock: clock.clone(),
         lamport: start.lamport.clone(),

@@ -139,7 +139,6 @@ impl Broker {
             raft: raft.clone(),
             state: state.clone(),
             local: self.local.clone(),
-            configured: self.cluster_limits.clone(),
             first: self.first_log_format.min(self.local.max_format.format),
             members_lock: tokio::sync::Mutex::default(),
         })

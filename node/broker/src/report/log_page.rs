@@ -104,6 +104,10 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
         EntryKind::Cut => cut(Cut::decode(payload)?.last_index),
         EntryKind::Upkeep => match Upkeep::decode(payload)? {
             Upkeep::Limits(_) => ("limits", Some("sets the limits of the cluster".to_owned())),
+            Upkeep::Policy(_) => (
+                "limits",
+                Some("sets the retention and the largest message".to_owned()),
+            ),
             Upkeep::Format(format, _) => (
                 "limits",
                 Some(format!("switches to log format {format} and sets the limits")),

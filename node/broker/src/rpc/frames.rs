@@ -74,6 +74,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::FollowersRead { .. }
         | Request::DiskSpace { .. }
         | Request::Entries { .. }
+        | Request::Configuration { .. }
         | Request::Hello(_)
         | Request::History(_) => 0,
     }

@@ -30,6 +30,7 @@ use wiber_protocol::{
 use self::worker::Worker;
 use super::{addresses::Addresses, peer_formats::PeerFormats};
 use crate::{
+    agreement::Agreement,
     clock::{Clock, ClusterClock, Lamport},
     observe::{counters::Counters, trace::Trace},
     platform::transport::Transport,
@@ -57,6 +58,7 @@ pub(crate) struct Local {
     /// The newest log format that this node accepts.
     pub max_format: MaxFormat,
     pub peer_formats: PeerFormats,
+    pub agreement: Agreement,
     pub clock: Arc<dyn Clock>,
     pub cluster_clock: Arc<ClusterClock>,
     pub lamport: Arc<Lamport>,

@@ -106,7 +106,7 @@ pub(crate) mod tests {
     use tokio::sync::watch;
     use wiber_folder::{atomic_file::DiskFiles, identity::Identity};
     use wiber_memory_disk::MemoryDisk;
-    use wiber_protocol::config::NetworkKind;
+    use wiber_protocol::config::{FileSummary, NetworkKind};
 
     use super::*;
     use crate::{
@@ -156,6 +156,7 @@ pub(crate) mod tests {
             run: 1,
             max_format: wiber_protocol::rpc::MaxFormat::own(None),
             peer_formats: PeerFormats::default(),
+            agreement: crate::agreement::Agreement::new(FileSummary::default(), false),
             rejected: watch::Sender::new(None),
             identity: SharedIdentity::new(identity, "/identity".into(), Arc::new(files)),
             clock,

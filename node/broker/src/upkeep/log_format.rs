@@ -1,8 +1,6 @@
-//! Gives a new log the newest format, and keeps the limits in the log equal to those of the leader's `cluster.yaml`.
+//! Gives a new log the newest format, and keeps the agreed settings in the log.
 
 use std::{sync::Arc, time::Duration};
-
-use wiber_protocol::upkeep::{ClusterLimits, Upkeep};
 
 use crate::{
     replica::{Replica, leader::Leader},
@@ -17,7 +15,7 @@ const FOUNDING: Duration = Duration::from_secs(5);
 
 const FOUNDING_PERIOD: Duration = Duration::from_millis(10);
 
-/// Commits the configured limits whenever this node leads and the log has other limits. Logs each limit that is
+/// Commits the agreed settings whenever this node leads and the log has others. Logs each limit that is
 /// nearly reached. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
     let format = &replica.log_format;
@@ -38,24 +36,11 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         if !format.has_applied(term) {
             continue;
         }
-        let limits = replica.state.read().cluster_limits();
-        let ((wanted, cause), configured) = (format.standing_demand(), format.configured());
+        let (wanted, cause) = format.standing_demand();
         if format.current() < wanted {
             format.switch(term, wanted, &cause).await;
-        } else if format.is_format_2()
-            && limits != configured
-            && format.commit(Upkeep::Limits(configured), term).await
-        {
-            let ClusterLimits {
-                topics,
-                tracked_records,
-                delayed_records,
-            } = configured;
-            tracing::info!(
-                target: "node",
-                "set the cluster's limits to those of this node's cluster.yaml: {topics} topics, {tracked_records} tracked \
-                 records, {delayed_records} delayed records"
-            );
+        } else {
+            replica.commit_agreed(term).await;
         }
     }
 }

@@ -1,6 +1,7 @@
 //! Retention: deletes the oldest records of topics without settings, by age and size.
 //!
-//! The leader decides and appends an entry, so that every node deletes the same records.
+//! The leader decides and appends an entry, so that every node deletes the same records. It goes by the retention that
+//! the voters agree on ([`crate::agreement`]).
 
 use std::{sync::Arc, time::Duration};
 
@@ -41,17 +42,25 @@ pub(crate) fn decide<'a>(
     cut
 }
 
-/// While this node is the leader, appends a retention entry to the log whenever records must be deleted. Returns at
-/// once if `retention` sets no limit, and otherwise runs forever.
-pub(crate) async fn propose(replica: Arc<Replica>, retention: Retention) {
-    if retention == Retention::default() {
-        return;
-    }
+/// While this node is the leader, appends a retention entry to the log whenever records must be deleted. Runs forever.
+pub(crate) async fn propose(replica: Arc<Replica>) {
     loop {
         replica.await_period(PERIOD).await;
         let Leader::Own { term } = replica.leader() else {
             continue;
         };
+        // Until then, the state may have an earlier policy.
+        if !replica.log_format.has_applied(term) {
+            continue;
+        }
+        let policy = replica.agreed().policy;
+        let retention = Retention {
+            max_age_ms: policy.max_age_ms,
+            max_bytes: policy.max_bytes,
+        };
+        if retention == Retention::default() {
+            continue;
+        }
         let clock_ms = replica.leader_clock.now_ms(term);
         let cut = {
             let state = replica.state.read();

@@ -34,8 +34,6 @@ pub(crate) struct LogFormat {
     pub(crate) log: Log,
     pub(crate) state: Arc<RwLock<State>>,
     pub(crate) local: Arc<Local>,
-    /// The limits in this node's `cluster.yaml`.
-    pub(crate) configured: Arc<parking_lot::Mutex<ClusterLimits>>,
     /// The format to which a log without any record is switched.
     pub(crate) first: u32,
     /// Held during the switch and while a learner is added, so that an older node cannot join after the members were
@@ -76,8 +74,9 @@ impl Obstacle {
 }
 
 impl LogFormat {
+    /// Returns the limits in this node's `cluster.yaml`.
     pub(crate) fn configured(&self) -> ClusterLimits {
-        *self.configured.lock()
+        self.local.agreement.own().limits
     }
 
     pub(crate) fn is_format_2(&self) -> bool {
@@ -193,9 +192,15 @@ impl LogFormat {
                 (first, Cause::Founding) if first > format => (first, &Cause::Founding),
                 _ => (format, cause),
             };
+            // Format 1 has no limits to keep. If the other files have other ones, the next comparison corrects them.
+            let limits = if self.is_format_2() {
+                self.state.read().cluster_limits()
+            } else {
+                self.configured()
+            };
             let step = match format {
-                2 => Upkeep::Limits(self.configured()),
-                _ => Upkeep::Format(format, self.configured()),
+                2 => Upkeep::Limits(limits),
+                _ => Upkeep::Format(format, limits),
             };
             if !self.commit(step, term).await {
                 return Switch::Undecided;

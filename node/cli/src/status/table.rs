@@ -11,7 +11,7 @@ use crate::{
     units,
 };
 
-const COLUMNS: [Column; 18] = [
+const COLUMNS: [Column; 19] = [
     Column::text("node"),
     Column::text("address"),
     Column::text("role"),
@@ -29,6 +29,7 @@ const COLUMNS: [Column; 18] = [
     Column::text("clock"),
     Column::plus_minus("bound"),
     Column::number("uptime"),
+    Column::text("version"),
     Column::text(""),
 ];
 
@@ -67,7 +68,7 @@ fn role(row: &NodeRow<'_>, status: &NodeStatus) -> Cell {
     }
 }
 
-fn status_cells(row: &NodeRow<'_>, status: &NodeStatus, committed: u64, verdict: &Verdict) -> [Cell; 16] {
+fn status_cells(row: &NodeRow<'_>, status: &NodeStatus, committed: u64, verdict: &Verdict) -> [Cell; 17] {
     let number = |value: u64| Cell::new(value.to_string());
     // The number of committed entries that the node has not applied yet. It is not exact, because the nodes answer at
     // slightly different times.
@@ -95,6 +96,7 @@ fn status_cells(row: &NodeRow<'_>, status: &NodeStatus, committed: u64, verdict:
         }),
         Cell::known_or_blank(clock.error_bound_ms, units::bound),
         Cell::new(uptime(status.uptime_ms)),
+        Cell::words(&super::configuration::version(status)),
         remarks(row, status, verdict),
     ]
 }

@@ -16,11 +16,17 @@ fn a_healthy_cluster_exits_with_0_and_a_killed_node_with_1() {
     let leader = cluster.wait_for_leader();
     let table = cluster.stdout_of(&["status"]);
     let lines: Vec<&str> = table.lines().collect();
-    assert_eq!(lines.len(), 4, "{table}");
+    assert_eq!(lines.len(), 7, "{table}");
     assert!(
         lines[0].starts_with("node  address") && !table.contains('\x1b'),
         "{table}"
     );
+    assert!(lines[1].contains(wiber_protocol::VERSION), "{table}");
+    assert!(
+        lines[4].contains("; new, founded from empty data folders; with `cluster_id: "),
+        "{table}"
+    );
+    assert_eq!(lines[5], "retention: keeps everything");
     assert!(lines[leader + 1].contains("  leader  "), "{table}");
     assert_eq!(table.matches("  follower  ").count(), 2, "{table}");
     wait_for("all nodes reach each other", TIMEOUT, || {
@@ -68,7 +74,7 @@ fn a_running_node_that_is_no_member_is_a_problem() {
         errors.starts_with("wiber: n1 is not a member: ").then_some(table)
     });
     assert!(table.contains("  not a member  "), "{table}");
-    assert_eq!(table.lines().count(), 4, "{table}");
+    assert_eq!(table.matches("  127.0.0.1:").count(), 3, "{table}");
 
     mistaken.kill();
     mistaken.wait();

@@ -46,11 +46,13 @@ impl Cluster {
             window,
             has_latecomer,
             first_log_format,
+            stale_node,
             ..
         } = *world.settings();
         let mut cluster = Self::calm(world, size, retention, window);
         for host in cluster.hosts.iter() {
             host.first_log_format.store(first_log_format, Relaxed);
+            host.has_stale_file.store(stale_node == Some(host.index), Relaxed);
         }
         if has_latecomer {
             cluster.forms_without_the_last();

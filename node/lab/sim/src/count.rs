@@ -119,6 +119,8 @@ counts! {
     Outvoted "oracle: wrong clock outvoted",
     ClocksAgain "oracle: cluster time right after healing",
     SetBack "oracle: cluster time set back after healing",
+    StaleFile "fault: a node starts with a shorter retention in its file",
+    PolicyAgreed "oracle: the retention in the log keeps what the current files keep",
     CutByAge "oracle: records deleted by age are old enough by true time",
     CutByBytes "oracle: records deleted by size exceed the limit",
     EndedByDisk "oracle: failed disk ends the node, which names the file",

@@ -64,6 +64,8 @@ pub struct Host {
     pub timings: &'static Timings,
     pub window: WindowLimits,
     pub first_log_format: AtomicU32,
+    /// Whether this node's file has a shorter retention than the others.
+    pub has_stale_file: AtomicBool,
     pub index: usize,
     pub name: String,
     pub clock: Arc<SimClock>,
@@ -139,6 +141,7 @@ impl Host {
         Arc::new(Self {
             window,
             first_log_format: AtomicU32::new(1),
+            has_stale_file: AtomicBool::new(false),
             name: config.nodes[index].id.clone(),
             clock: Arc::new(clock(&world, index)),
             dice: Dice::new(world.seed(), "host", index as u64),

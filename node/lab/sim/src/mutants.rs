@@ -27,6 +27,8 @@ pub enum Broken {
     SnapshotAtLastApplied,
     /// The leader measures the age of records by its wall clock.
     AgeByWallClock,
+    /// The leader deletes records by the retention in its own file.
+    RetentionOfOwnFile,
     /// The error bound of cluster time is reported ten times too small.
     BoundTooSmall,
     /// A consumer gets a record that its group has already acknowledged or delivered to another consumer.
@@ -129,6 +131,7 @@ impl Broken {
             | Self::SettingNotInCheckpoint
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts
+            | Self::RetentionOfOwnFile
             | Self::GapsNotInCheckpoint => (&[Fault::Crash], 1_500),
             Self::DedupOff
             | Self::BoundTooSmall
@@ -156,6 +159,7 @@ impl Broken {
             has_latecomer: false,
             clocks_are_ahead: false,
             retention: Retention::default(),
+            stale_node: (self == Self::RetentionOfOwnFile).then_some(0),
             window: WindowLimits::DEFAULT,
             faults: faults.to_vec(),
             fault_pause_ms,
@@ -211,6 +215,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::TruncateOffByOne) => Some(Mutant::TruncateOffByOne),
         Some(Broken::SnapshotAtLastApplied) => Some(Mutant::SnapshotAtLastApplied),
         Some(Broken::AgeByWallClock) => Some(Mutant::AgeByWallClock),
+        Some(Broken::RetentionOfOwnFile) => Some(Mutant::RetentionOfOwnFile),
         Some(Broken::BoundTooSmall) => Some(Mutant::BoundTooSmall),
         Some(Broken::HandOutUnchecked) => Some(Mutant::HandOutUnchecked),
         Some(Broken::BehindNodePulls) => Some(Mutant::BehindNodePulls),

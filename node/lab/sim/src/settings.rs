@@ -32,6 +32,8 @@ pub(crate) struct Settings {
     /// Whether all wall clocks are a minute ahead from the start.
     pub clocks_are_ahead: bool,
     pub retention: Retention,
+    /// The node whose file has a shorter retention.
+    pub stale_node: Option<usize>,
     pub window: WindowLimits,
     /// The faults from which the injector picks at random. Frequent faults are listed several times.
     pub faults: Vec<Fault>,
@@ -71,6 +73,8 @@ impl Settings {
             settings.first_log_format = NEWEST_LOG_FORMAT;
         }
         settings.switches_after = dice.permille(700).then(|| dice.pause(500, 7_000));
+        let dice = Dice::new(seed, "stale file", 0);
+        settings.stale_node = dice.permille(300).then(|| dice.pick(&[0, 1, 2]));
         settings
     }
 
@@ -127,6 +131,7 @@ impl Settings {
             has_latecomer: dice.permille(100),
             clocks_are_ahead: dice.permille(150),
             retention,
+            stale_node: None,
             window: window(&dice),
             faults: mixture(&dice),
             fault_pause_ms: dice.pick(fault_pauses_ms),

@@ -208,6 +208,22 @@ impl Cluster {
         self.path("cluster.yaml")
     }
 
+    /// Gives a node a file of its own: the common one with `text` appended. The first call must precede the node's start.
+    pub fn configure_node(&self, at: usize, text: &str) {
+        let config = fs::read_to_string(self.config()).expect("a configuration");
+        fs::write(self.own_config(at), config + text).expect("a configuration");
+    }
+
+    fn own_config(&self, at: usize) -> PathBuf {
+        self.path(&format!("cluster-of-{}.yaml", node_id(at)))
+    }
+
+    fn config_of(&self, at: usize) -> PathBuf {
+        Some(self.own_config(at))
+            .filter(|own| own.exists())
+            .unwrap_or_else(|| self.config())
+    }
+
     pub fn data_root(&self) -> PathBuf {
         self.path("data")
     }
@@ -231,7 +247,7 @@ impl Cluster {
             .open(self.stderr_file(at))
             .expect("a file for stderr");
         let binary = self.folder.path().join(&self.binary);
-        let mut command = node_command(&binary, &id, &self.config(), &self.data_root());
+        let mut command = node_command(&binary, &id, &self.config_of(at), &self.data_root());
         command.args(options);
         if let Some(open_files) = self.open_files {
             command = with_open_files(open_files, &command);

@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer};
 use serde_yaml::Value;
 
 use super::{MAX_NODE_ID_BYTES, MAX_PORT};
-use crate::{address, line::check_pattern, quantity, record::MAX_BODY_BYTES};
+use crate::{address, ids::ClusterId, line::check_pattern, quantity, record::MAX_BODY_BYTES};
 
 const SWITCH: &str = "`true` or `false`";
 const COUNT: &str = "a whole number above 0 without quotes, such as 100000";
@@ -12,7 +12,7 @@ const PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orde
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
-pub(super) const EXPECTED: [(&str, &str); 40] = [
+pub(super) const EXPECTED: [(&str, &str); 41] = [
     ("nodes", "a list of nodes, at least one, each `{ id, host, port }`"),
     ("nodes[]", "a node `{ id, host, port }`, if needed with `listen`, `advertise`, `nats`, `nats_monitor` and `nats_websocket`"),
     ("nodes[].id", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
@@ -53,6 +53,7 @@ pub(super) const EXPECTED: [(&str, &str); 40] = [
     ("users[].token", SWITCH),
     ("insecure", SWITCH),
     ("aliases", "a list of host names or addresses without a port"),
+    ("cluster_id", "the 32 digits 0-9 a-f that `wiber status` prints, in quotes"),
 ];
 
 /// Returns whether `value` is accepted for the key `place`, which must be one of [`EXPECTED`].
@@ -78,6 +79,7 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
         "limits.max_topics" | "limits.max_tracked_records" | "limits.max_delayed_records" => {
             value.as_u64().is_some_and(|count| count > 0)
         }
+        "cluster_id" => text.parse::<ClusterId>().is_ok(),
         "tls.dir" => !text.is_empty(),
         "tls.optional" | "tls.trust_loopback" | "users[].monitor" | "users[].token" | "nats.optional"
         | "insecure" => value.is_bool(),

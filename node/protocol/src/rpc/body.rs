@@ -1,9 +1,11 @@
 //! The bodies of the node-to-node frames: a request and a response type for each kind of RPC.
 
+use std::sync::Arc;
+
 use bytes::Bytes;
 
 use crate::{
-    config::NetworkKind,
+    config::{FileSummary, NetworkKind},
     event::RpcKind,
     ids::{ClusterId, LogId, RaftId, Vote},
     membership::{Member, Membership},
@@ -377,6 +379,10 @@ pub enum Request {
     DiskSpace {
         refuses_records: bool,
     },
+    /// A node asks what the receiver's `cluster.yaml` says. `known` is the checksum of the last answer.
+    Configuration {
+        known: Option<u32>,
+    },
     /// A node asks for the log entries `from..to`, because its own copies are damaged.
     Entries {
         from: u64,
@@ -411,6 +417,8 @@ pub enum Response {
         spare_bytes: u64,
     },
     Entries(EntriesReply),
+    /// `None` if the summary still has the known checksum.
+    Configuration(Option<Arc<FileSummary>>),
     /// The node did not complete the request, for example because the frame is for another cluster or another node,
     /// because the node is still starting, or because its disk is full.
     Refused(String),
@@ -430,7 +438,9 @@ impl Request {
             Self::Forward(_) | Self::Advance(_) | Self::Withdraw { .. } => RpcKind::Forward,
             Self::ReadIndex | Self::Grants { .. } | Self::FollowersRead { .. } => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
-            Self::History(_) | Self::DiskSpace { .. } | Self::Entries { .. } => RpcKind::History,
+            Self::History(_) | Self::DiskSpace { .. } | Self::Entries { .. } | Self::Configuration { .. } => {
+                RpcKind::History
+            }
         }
     }
 }
@@ -449,7 +459,9 @@ impl Response {
             Self::Forward(_) | Self::Advance(_) => RpcKind::Forward,
             Self::ReadIndex(_) | Self::Grants(_) => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
-            Self::History(_) | Self::DiskSpace { .. } | Self::Entries(_) => RpcKind::History,
+            Self::History(_) | Self::DiskSpace { .. } | Self::Entries(_) | Self::Configuration(_) => {
+                RpcKind::History
+            }
             Self::Refused(_) => return None,
         })
     }

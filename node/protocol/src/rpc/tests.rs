@@ -147,6 +147,7 @@ fn requests() -> Vec<Request> {
         Request::Withdraw { receiver: 9 },
         Request::ReadIndex,
         Request::Entries { from: 3, to: 9 },
+        Request::Configuration { known: Some(7) },
         Request::DiskSpace {
             refuses_records: true,
         },
@@ -208,6 +209,7 @@ fn responses() -> Vec<Response> {
         Response::Grants(Some(vec![(300, 1), (7, 2)])),
         Response::ReadIndex(ReadIndexReply::Failed("why".into())),
         Response::Hello(hello),
+        Response::Configuration(Some(std::sync::Arc::default())),
         Response::DiskSpace { spare_bytes: 7 },
         Response::Entries(EntriesReply {
             leads: true,

@@ -53,6 +53,7 @@ wire! { Fixed:
         16 => FollowersRead { term },
         17 => Advance(forward),
         18 => Withdraw { receiver },
+        24 => Configuration { known },
     }
     enum Response {
         1 => Probe(reply),
@@ -70,6 +71,7 @@ wire! { Fixed:
         14 => Entries(reply),
         15 => Grants(grants as Compact),
         17 => Advance(is_done),
+        24 => Configuration(summary as Compact),
         255 => Refused(reason),
     }
     struct ProbeRequest { name, configured }

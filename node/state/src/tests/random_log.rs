@@ -77,6 +77,11 @@ impl RandomLog {
             30 => Change::Upkeep(Upkeep::Limits(ClusterLimits::default())),
             130 => Change::Upkeep(Upkeep::Format(3, ClusterLimits::default())),
             600 => Change::Upkeep(Upkeep::Format(4, ClusterLimits::default())),
+            610 => Change::Upkeep(Upkeep::Policy(wiber_protocol::upkeep::Policy {
+                max_age_ms: Some(7),
+                max_bytes: None,
+                max_message_bytes: 9,
+            })),
             30.. if self.one_in(40)
                 && let Some(step) = self.upkeep() =>
             {

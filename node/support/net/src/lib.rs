@@ -3,6 +3,7 @@
 
 pub mod accept;
 pub mod admin;
+pub mod expiry;
 pub mod files;
 pub mod hangup;
 pub mod http;

@@ -35,13 +35,11 @@ fn of_node(node: &NodeView) -> Vec<String> {
     };
     let storage = &status.storage;
     texts.extend(storage.damage.as_ref().map(|_| format!("{id}’s log is damaged")));
-    let expiries = status.warnings.iter().filter_map(|warning| {
-        warning
-            .strip_prefix("this node's certificate ")?
-            .split(';')
-            .next()
+    let of_files = status.warnings.iter().filter_map(|warning| {
+        let fact = warning.strip_prefix("this node's ")?.split(';').next()?;
+        (fact.contains("certificate ") || fact.starts_with("cluster.yaml ")).then_some(fact)
     });
-    texts.extend(expiries.map(|when| format!("{id}’s certificate {when}")));
+    texts.extend(of_files.map(|fact| format!("{id}’s {fact}")));
     texts.extend((storage.repairs > 0).then(|| {
         format!(
             "{id} has repaired {}: check its disk",
@@ -120,6 +118,7 @@ async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
 
 pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>) -> Json<Attention> {
     let nodes = reports.gateway.cluster.view().nodes;
+    let notices = reports.gateway.notices.warnings();
     let mut attention = Attention::default();
     if nodes
         .iter()
@@ -148,7 +147,13 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         .iter()
         .flat_map(|node| of_node(node).into_iter().map(move |text| item(node, text)));
     let full = full_disks(&nodes).map(|(node, text)| item(node, text));
-    attention.items.splice(..0, full.into_iter().chain(of_nodes));
+    let of_gateway = notices.iter().map(|warning| AttentionItem {
+        text: warning.split(';').next().unwrap_or(warning).to_owned(),
+        path: "/".to_owned(),
+    });
+    attention
+        .items
+        .splice(..0, full.into_iter().chain(of_gateway).chain(of_nodes));
     // Nodes on one machine usually share a disk.
     let full = nodes.iter().filter(|node| node.live).filter_map(|node| {
         let storage = &node.status.as_ref()?.storage;
@@ -194,9 +199,12 @@ mod tests {
         status
             .warnings
             .push("this node's certificate expires within 3 days; renew it".to_owned());
+        status
+            .warnings
+            .push("this node's cluster.yaml differs in network; use the same file".to_owned());
         assert_eq!(
             of_node(&node).join(", ").replace('\u{a0}', " "),
-            "n1’s certificate expires within 3 days, n1 has repaired 2 damaged places: check its disk"
+            "n1’s certificate expires within 3 days, n1’s cluster.yaml differs in network, n1 has repaired 2 damaged places: check its disk"
         );
     }
 }

@@ -9,6 +9,8 @@
 //! - If a cluster exists and this node's Raft id is among its founding members, the node adopts that cluster.
 //! - If a cluster exists without this node's Raft id, the node asks to join.
 //!
+//! With `cluster_id` in `cluster.yaml`, a node takes no part in founding another cluster.
+//!
 //! A data folder never changes its cluster. A node whose data folder was deleted gets a new Raft id, so it never votes
 //! under its former id.
 
@@ -45,6 +47,8 @@ pub(crate) struct Discovery {
     pub without: Vec<String>,
     /// Whether the node may only join an existing cluster and never form a new one (`--rebuild`).
     pub join_only: bool,
+    /// The value of `cluster_id` in `cluster.yaml`.
+    pub expected: Option<ClusterId>,
     pub identity: SharedIdentity,
     pub links: Arc<Links>,
     pub names: Arc<Names>,
@@ -84,6 +88,24 @@ pub(crate) enum Step {
     Join { through: Member },
 }
 
+impl Step {
+    /// Refuses every step that would put a new, empty cluster in the place of the cluster `expected`. A node may still
+    /// join another cluster, because a restored cluster has a new id.
+    fn without_founding(self, expected: ClusterId) -> Self {
+        match self {
+            Self::Adopt(ref formed) if formed.cluster_id == expected => self,
+            Self::Bootstrap { .. } | Self::WaitForFounder { .. } | Self::Adopt(_) => Self::Conflict {
+                reason: format!(
+                    "cluster.yaml names the cluster {expected}, but this node's data folder is empty and no other node has \
+                     that cluster. Check the volumes and --data-root, or restore a backup. To begin a new, empty cluster, \
+                     remove `cluster_id` and restart the nodes"
+                ),
+            },
+            Self::Wait { .. } | Self::Conflict { .. } | Self::Join { .. } => self,
+        }
+    }
+}
+
 impl Discovery {
     /// Probes the configured nodes until this node has formed or joined a cluster and has stored that cluster in its
     /// data folder. Calls `changed` whenever the next [`Step`] differs from the previous one.
@@ -105,6 +127,9 @@ impl Discovery {
                              without --rebuild to form a new cluster"
                             .to_owned(),
                 };
+            }
+            if let Some(expected) = self.expected {
+                step = step.without_founding(expected);
             }
             if reported.as_ref() != Some(&step) {
                 self.report(&step);

@@ -66,6 +66,7 @@ impl Handlers {
             }),
             Request::Join(join) => Response::Join(self.joining.handle(join)),
             Request::Hello(hello) => self.introduce(hello).await,
+            Request::Configuration { known } => self.local.agreement.answer(known),
             Request::Entries { from, to } => match self.replica.get() {
                 Some(replica) => copies::answer(&replica, from..to).await,
                 None => {
@@ -180,6 +181,7 @@ impl Handlers {
             | Request::Join(_)
             | Request::Hello(_)
             | Request::Entries { .. }
+            | Request::Configuration { .. }
             | Request::Append(_)
             | Request::Forward(_) => Err(Refusal::Misdirected),
         }

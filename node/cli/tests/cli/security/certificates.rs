@@ -101,6 +101,40 @@ fn a_node_of_another_ca_is_refused_and_the_status_says_so() {
 }
 
 #[test]
+fn an_expiring_ca_of_a_bundle_and_an_expiring_intermediate_are_named() {
+    let mut cluster = Cluster::of(1);
+    cluster.configure("tls: { dir: certs }\n");
+    cluster.ok("certs");
+    let now = std::time::UNIX_EPOCH.elapsed().unwrap();
+    let in_days = |days: u64| now + std::time::Duration::from_hours(24 * days);
+    for (file, days) in [("certs/ca.pem", 9), ("certs/node-n1.pem", 20)] {
+        let mut params = rcgen::CertificateParams::default();
+        params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+        params.not_after = rcgen::date_time_ymd(1970, 1, 1) + in_days(days);
+        let added = params.self_signed(&rcgen::KeyPair::generate().unwrap()).unwrap();
+        fs::write(cluster.path(file), cluster.text_of(file) + &added.pem()).unwrap();
+    }
+    cluster.start();
+    let status = cluster.ok("status");
+    for text in [
+        "ca.pem) expires within 9 days",
+        "node-n1.pem) expires within 20 days",
+    ] {
+        assert!(status.contains(text), "{status}");
+        wait_for("the log line", TIMEOUT, || {
+            let log = fs::read_to_string(cluster.node_folder(0).join("logs/console.log")).ok()?;
+            log.contains(text).then_some(())
+        });
+    }
+    let (_, metrics) = cluster.get(0, "/metrics").unwrap();
+    let earliest = format!(
+        "\nwiber_certificate_expiry_timestamp_seconds {}\n",
+        in_days(9).as_secs()
+    );
+    assert!(metrics.contains(&earliest), "{metrics}");
+}
+
+#[test]
 fn a_running_cluster_turns_tls_on_node_by_node() {
     const OPTIONAL: &str = ", optional: true";
     let mut cluster = Cluster::start(3);

@@ -128,14 +128,20 @@ fn a_wrong_file_changes_nothing_and_is_reported() {
 #[test]
 fn limits_and_certificates_change_at_once() {
     let cluster = start();
-    cluster.configure("limits: { max_message: 4B, max_topics: 7 }\nretention: { max_age: 1d }\n");
+    cluster
+        .configure("limits: { max_message: 4B, max_topics: 7 }\nretention: { max_age: 24h }\nnetwork: wan\n");
     cluster.ok("certs --renew --days 3");
-    assert!(cluster.ok("reload").ends_with("wait for a restart: retention\n"));
+    assert!(cluster.ok("reload").ends_with("wait for a restart: network\n"));
     assert_eq!(
         ["four", "fives"].map(|text| cluster.run(&["pub", "t", text]).0),
         [Some(0), Some(1)]
     );
-    assert!(cluster.ok("status").contains("expires within 3 days"));
+    let status = cluster.ok("status");
+    assert!(status.contains("expires within 3 days"), "{status}");
+    assert!(
+        status.contains("\nretention: max_age 1d\nlimits: max_message 4B, "),
+        "{status}"
+    );
     wait_for("the new limit", TIMEOUT, || {
         (cluster.status(0)?["limits"]["topics"]["max"] == 7).then_some(())
     });

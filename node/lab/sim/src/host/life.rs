@@ -22,6 +22,7 @@ use wiber_folder::{
     identity::{Identity, member},
 };
 use wiber_node::{line::Clients, nats::Pipes};
+use wiber_protocol::config::{FileSummary, LimitsEntry, Retention};
 use wiber_state::StateLimits;
 use wiber_storage::{Disk, LogOptions, Stamp, Writer};
 
@@ -109,7 +110,8 @@ impl Host {
             },
             pinned_log_format: None,
             first_log_format: self.first_log_format.load(Relaxed),
-            cluster_limits: wiber_protocol::upkeep::ClusterLimits::default(),
+            file: self.file(),
+            expected_cluster: None,
             log_options: self.log_options(),
             lamport,
             clock: running.cluster_clock.clone(),
@@ -130,6 +132,19 @@ impl Host {
         );
         self.world.count(Count::Recovered);
         broker.live(&running.stop, &ended).await
+    }
+
+    /// Returns what this node's `cluster.yaml` says. The oracle knows only the file of the other nodes.
+    fn file(&self) -> FileSummary {
+        if !self.has_stale_file.load(Relaxed) {
+            return FileSummary::new(self.config.retention, LimitsEntry::default());
+        }
+        self.world.count(Count::StaleFile);
+        let retention = Retention {
+            max_age_ms: Some(1),
+            max_bytes: Some(1),
+        };
+        FileSummary::new(retention, LimitsEntry::default())
     }
 
     fn log_options(&self) -> LogOptions {

@@ -89,6 +89,11 @@ fn records_deleted_by_the_wall_clock_are_detected() {
 }
 
 #[test]
+fn records_deleted_by_a_stale_file_are_detected() {
+    is_detected_as(Broken::RetentionOfOwnFile, "retention settings");
+}
+
+#[test]
 fn cluster_time_with_too_small_a_bound_is_detected() {
     is_detected(Broken::BoundTooSmall);
 }

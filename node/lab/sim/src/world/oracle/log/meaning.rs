@@ -80,6 +80,7 @@ impl Inner {
                         world.count(Count::SwitchedAfterCut);
                     }
                 }
+                Upkeep::Policy(policy) => self.policy(world, who, policy),
                 Upkeep::Expire { last_index } => self.cut(world, who, stored.index, last_index),
                 // Cleaning is only counted, because it must change nothing that clients see.
                 Upkeep::Chunk(chunk) => {
@@ -235,6 +236,21 @@ impl Inner {
 }
 
 impl Inner {
+    /// Checks that a stale file has not shortened the retention in the log.
+    fn policy(&self, world: &World, who: &str, policy: wiber_protocol::upkeep::Policy) {
+        world.count(Count::PolicyAgreed);
+        let (max_age_ms, max_bytes) = (self.retention.max_age_ms, self.retention.max_bytes);
+        let keeps = |logged: Option<u64>, wanted: Option<u64>| {
+            logged.unwrap_or(u64::MAX) >= wanted.unwrap_or(u64::MAX)
+        };
+        if !keeps(policy.max_age_ms, max_age_ms) || !keeps(policy.max_bytes, max_bytes) {
+            world.fail(format!(
+                "{who} has {policy:?} in its log; retention settings: {:?}",
+                self.retention
+            ));
+        }
+    }
+
     /// Applies a retention cut and checks it. A cut is allowed if all deleted records have reached the maximum age, or
     /// if the remaining log still has at least the maximum size.
     fn cut(&mut self, world: &World, who: &str, index: u64, last: u64) {

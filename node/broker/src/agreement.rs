@@ -1,0 +1,138 @@
+//! What the members' `cluster.yaml` files say, and which retention and limits follow from that.
+//!
+//! The problem: each machine has its own copy of the file. If the leader went by its own, one stale copy would delete
+//! records as soon as its node leads.
+//!
+//! The method: every node asks the other members for a summary of their files (`upkeep/agreement.rs`), and applies the same
+//! [`rule`] to the answers. The leader writes the result to the log, as far as the log's format allows.
+
+mod differences;
+pub(crate) mod rule;
+
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+use wiber_protocol::{config::FileSummary, ids::RaftId, membership::Membership, rpc::Response};
+
+pub(crate) use self::differences::Comparison;
+use self::rule::Voice;
+
+/// How long an answer counts.
+const ANSWER_LIFETIME: Duration = Duration::from_secs(5);
+
+/// A summary with its checksum.
+#[derive(Clone)]
+struct File(Arc<FileSummary>, u32);
+
+impl File {
+    fn new(summary: Arc<FileSummary>) -> Self {
+        let checksum = summary.checksum();
+        Self(summary, checksum)
+    }
+}
+
+/// The last answer of a member.
+struct Heard {
+    at: Instant,
+    /// `None` if the member's version cannot tell.
+    file: Option<File>,
+    /// Whether the file kept more records than this node's file did at that time.
+    kept_more: bool,
+}
+
+/// This node's file, and what it knows of the other members' files.
+pub(crate) struct Agreement {
+    own: Mutex<File>,
+    heard: Mutex<BTreeMap<RaftId, Heard>>,
+    /// The `limits.max_message` that is in force. Every publish reads it.
+    max_message_bytes: AtomicU64,
+    /// Whether this node began its cluster with the log of an earlier one.
+    pub(crate) continues_log: bool,
+    /// The result of the last comparison.
+    pub(crate) comparison: Mutex<Arc<Comparison>>,
+}
+
+impl Agreement {
+    pub(crate) fn new(own: FileSummary, continues_log: bool) -> Self {
+        Self {
+            continues_log,
+            max_message_bytes: own.policy.max_message_bytes.into(),
+            own: Mutex::new(File::new(own.into())),
+            heard: Mutex::default(),
+            comparison: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn own(&self) -> Arc<FileSummary> {
+        self.own.lock().0.clone()
+    }
+
+    pub(crate) fn set_own(&self, own: FileSummary) {
+        *self.own.lock() = File::new(own.into());
+    }
+
+    pub(crate) fn max_message_bytes(&self) -> usize {
+        usize::try_from(self.max_message_bytes.load(Relaxed)).unwrap_or(usize::MAX)
+    }
+
+    pub(crate) fn set_max_message_bytes(&self, bytes: u64) {
+        self.max_message_bytes.store(bytes, Relaxed);
+    }
+
+    /// Answers a member that has the summary with the checksum `known`.
+    pub(crate) fn answer(&self, known: Option<u32>) -> Response {
+        let File(summary, checksum) = self.own.lock().clone();
+        Response::Configuration((known != Some(checksum)).then_some(summary))
+    }
+
+    /// Returns the last summary of a member, with its checksum.
+    pub(crate) fn last_of(&self, member: RaftId) -> Option<(Arc<FileSummary>, u32)> {
+        let File(summary, checksum) = self.heard.lock().get(&member)?.file.clone()?;
+        Some((summary, checksum))
+    }
+
+    /// Notes the answer of a member: its summary with the checksum, or `None` if its version cannot tell.
+    pub(crate) fn note(&self, member: RaftId, file: Option<(Arc<FileSummary>, u32)>) {
+        let (own, file) = (
+            self.own().policy,
+            file.map(|(summary, checksum)| File(summary, checksum)),
+        );
+        let heard = Heard {
+            at: Instant::now(),
+            kept_more: file
+                .as_ref()
+                .is_some_and(|file| rule::keeping(own, file.0.policy) != own),
+            file,
+        };
+        self.heard.lock().insert(member, heard);
+    }
+
+    /// Returns what each member says, and forgets former members. `own` is this node.
+    pub(crate) fn voices(&self, membership: &Membership, own: RaftId) -> BTreeMap<RaftId, Voice> {
+        let (own_file, mut heard) = (self.own(), self.heard.lock());
+        heard.retain(|id, _| membership.members.contains_key(id));
+        let voice = |id: RaftId| {
+            if id == own {
+                return Voice::Says(own_file.clone());
+            }
+            let Some(heard) = heard.get(&id) else {
+                return Voice::Silent;
+            };
+            match (&heard.file, heard.at.elapsed() < ANSWER_LIFETIME) {
+                (Some(file), true) => Voice::Says(file.0.clone()),
+                (None, true) => Voice::Older,
+                (Some(file), false) if heard.kept_more => Voice::KeptMore(file.0.clone()),
+                (_, false) => Voice::Silent,
+            }
+        };
+        membership.members.keys().map(|id| (*id, voice(*id))).collect()
+    }
+}

@@ -1,0 +1,169 @@
+//! Compares the members' files key by key.
+
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BTreeSet},
+};
+
+use wiber_protocol::{
+    config::FileSummary,
+    status::{Difference, FileValue, STATUS_DIFFERENCES},
+};
+
+/// A longer value is cut.
+const MAX_VALUE_CHARS: usize = 100;
+/// A warning names this many keys, and counts the rest.
+const NAMED_KEYS: usize = 3;
+
+/// How the members' files differ.
+#[derive(Debug, Default, PartialEq, Eq)]
+pub(crate) struct Comparison {
+    /// The first of the keys that differ.
+    pub differences: Vec<Difference>,
+    /// The keys in which another value is at least as common as this node's.
+    pub own_keys: Vec<String>,
+    /// The members whose files are unknown.
+    pub not_compared: Vec<String>,
+}
+
+impl Comparison {
+    /// Compares the files of the members, each with its name. `own` is the name of this node.
+    pub(crate) fn of(members: &BTreeMap<&str, Option<&FileSummary>>, own: &str) -> Self {
+        let unknown = members.iter().filter(|(_, file)| file.is_none());
+        let mut comparison = Self {
+            not_compared: unknown.map(|(name, _)| (*name).to_owned()).collect(),
+            ..Self::default()
+        };
+        let files: Vec<_> = members
+            .iter()
+            .filter_map(|(name, file)| Some((*name, (*file)?)))
+            .collect();
+        if files.windows(2).all(|pair| pair[0].1 == pair[1].1) {
+            return comparison;
+        }
+        let keys: BTreeSet<&String> = files.iter().flat_map(|(_, file)| file.keys.keys()).collect();
+        for key in &keys {
+            // A file without a user differs in that user, and not also in each of the user's rights.
+            let parent = key.rsplit_once('.').map(|(parent, _)| parent.to_owned());
+            let parent = parent.filter(|parent| keys.contains(parent));
+            let mut values: BTreeMap<Option<&String>, Vec<String>> = BTreeMap::new();
+            for (name, file) in &files {
+                if parent
+                    .as_ref()
+                    .is_none_or(|parent| file.keys.contains_key(parent))
+                {
+                    values
+                        .entry(file.keys.get(*key))
+                        .or_default()
+                        .push((*name).to_owned());
+                }
+            }
+            if values.len() > 1 {
+                comparison.add(key, values.into_iter().collect(), own);
+            }
+        }
+        // A long list of users must not hide the keys that delete or refuse messages.
+        let is_minor = |key: &str| !key.starts_with("retention.") && !key.starts_with("limits.");
+        comparison.own_keys.sort_by_key(|key| is_minor(key));
+        comparison
+            .differences
+            .sort_by_key(|difference| is_minor(&difference.key));
+        comparison.differences.truncate(STATUS_DIFFERENCES);
+        comparison
+    }
+
+    fn add(&mut self, key: &str, mut values: Vec<(Option<&String>, Vec<String>)>, own: &str) {
+        values.sort_by_key(|(_, nodes)| (Reverse(nodes.len()), nodes.clone()));
+        let is_tie = values[0].1.len() == values[1].1.len();
+        let own_place = values
+            .iter()
+            .position(|(_, nodes)| nodes.iter().any(|node| node == own));
+        if own_place.is_some_and(|place| place > 0 || is_tie) {
+            self.own_keys.push(key.to_owned());
+        }
+        let shown = |at: usize, value: &String| {
+            if FileSummary::is_secret(key) {
+                (if at == 0 { "one hash" } else { "another hash" }).to_owned()
+            } else if let Some((end, _)) = value.char_indices().nth(MAX_VALUE_CHARS) {
+                format!("{}…", &value[..end])
+            } else {
+                value.clone()
+            }
+        };
+        let values = values
+            .into_iter()
+            .enumerate()
+            .map(|(at, (value, nodes))| FileValue {
+                value: value.map(|value| shown(at, value)),
+                nodes,
+            });
+        self.differences.push(Difference {
+            key: key.to_owned(),
+            values: values.collect(),
+        });
+    }
+
+    /// Returns the warning of a node whose own file is the unusual one.
+    pub(crate) fn warning(&self) -> Option<String> {
+        let named = self.own_keys[..self.own_keys.len().min(NAMED_KEYS)].join(", ");
+        let keys = match self.own_keys.len() {
+            0 => return None,
+            1..=NAMED_KEYS => named,
+            all => format!("{named} and {} more", all - NAMED_KEYS),
+        };
+        Some(format!(
+            "this node's cluster.yaml differs in {keys}; use the same file on every machine"
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::config::ConfigFile;
+
+    use super::*;
+
+    #[test]
+    fn each_difference_is_named_once_and_without_a_hash() {
+        let user = |name: &str, digit: &str, rights: &str| {
+            format!(
+                "- {{ name: {name}, password_hash: 'sha256:{}'{rights} }}\n",
+                digit.repeat(64)
+            )
+        };
+        let file = |rest: String| {
+            let text = format!("nodes: [{{ id: n1, host: a, port: 1 }}]\ninsecure: true\nusers:\n{rest}");
+            ConfigFile::parse_bytes(text.as_bytes(), "c").unwrap().summary()
+        };
+        let new = file(user("ann", "1", "") + &user("bo", "1", "") + "retention: { max_age: 30d }");
+        let stale = file(user("ann", "2", ", manage: ['>']"));
+        let members = [
+            ("n1", Some(&new)),
+            ("n2", Some(&new)),
+            ("n3", Some(&stale)),
+            ("n4", None),
+        ]
+        .into();
+        let comparison = Comparison::of(&members, "n3");
+        let lines: Vec<_> = comparison.differences.iter().map(ToString::to_string).collect();
+        assert_eq!(
+            lines,
+            [
+                "cluster.yaml differs in retention.max_age: 30d on n1, n2; not set on n3",
+                "cluster.yaml differs in users.ann.manage: not set on n1, n2; [>] on n3",
+                "cluster.yaml differs in users.ann.password_hash: one hash on n1, n2; another hash on n3",
+                "cluster.yaml differs in users.bo: listed on n1, n2; not set on n3",
+            ]
+        );
+        assert_eq!(comparison.not_compared, ["n4"]);
+        assert!(
+            comparison
+                .warning()
+                .unwrap()
+                .contains("users.ann.password_hash and 1 more; ")
+        );
+        assert_eq!(Comparison::of(&members, "n1").warning(), None);
+        let two = [("n1", Some(&new)), ("n3", Some(&stale))].into();
+        assert_eq!(Comparison::of(&two, "n1").own_keys.len(), 4);
+    }
+}

@@ -1,0 +1,181 @@
+//! Decides the cluster's retention and limits from the voters' files.
+//!
+//! - **Retention keeps what the file of any voter keeps,** because a deletion cannot be undone. So the first file that keeps
+//!   more takes effect at once. Keeping less than before also needs the answers of a majority: a stale file is then never
+//!   the only one that is known.
+//! - **A limit changes when the files of a majority have the same new value.**
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    config::FileSummary,
+    upkeep::{ClusterLimits, Policy},
+};
+
+/// What is known about the file of a member.
+#[derive(Clone, Debug)]
+pub(crate) enum Voice {
+    Says(Arc<FileSummary>),
+    /// The member does not answer, and its file last kept more records than this node's. So a longer retention that only
+    /// one machine has so far survives a restart of that machine.
+    KeptMore(Arc<FileSummary>),
+    /// The member runs a version that cannot tell.
+    Older,
+    Silent,
+}
+
+impl Voice {
+    pub(crate) fn file(&self) -> Option<&FileSummary> {
+        match self {
+            Self::Says(file) | Self::KeptMore(file) => Some(file),
+            Self::Older | Self::Silent => None,
+        }
+    }
+}
+
+/// The settings of a cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Agreed {
+    pub policy: Policy,
+    pub limits: ClusterLimits,
+    /// Whether the known files keep less than `policy`, but are too few.
+    pub lacks_answers: bool,
+}
+
+/// The voters of a cluster with their files.
+pub(crate) struct Poll<'a> {
+    /// Each set needs a majority of its own.
+    pub sets: Vec<Vec<Voice>>,
+    /// This node's file. For the limits, a voter of an older version is taken to have it, too.
+    pub own: &'a FileSummary,
+    /// Whether voters of older versions count as answers for the retention.
+    pub counts_older: bool,
+}
+
+/// Returns `policy` with a retention that also keeps what `other` keeps.
+pub(super) fn keeping(policy: Policy, other: Policy) -> Policy {
+    let longer = |a: Option<u64>, b: Option<u64>| Some(a?.max(b?));
+    Policy {
+        max_age_ms: longer(policy.max_age_ms, other.max_age_ms),
+        max_bytes: longer(policy.max_bytes, other.max_bytes),
+        ..policy
+    }
+}
+
+impl Poll<'_> {
+    /// Returns the settings that follow those in force until now.
+    pub(crate) fn decide(&self, policy: Policy, limits: ClusterLimits) -> Agreed {
+        let has_answers = self.is_majority(|voice| match voice {
+            Voice::Says(_) => true,
+            Voice::Older => self.counts_older,
+            Voice::KeptMore(_) | Voice::Silent => false,
+        });
+        let of_files = self
+            .files()
+            .map(|file| file.policy)
+            .reduce(keeping)
+            .unwrap_or(policy);
+        let kept = if has_answers {
+            of_files
+        } else {
+            keeping(of_files, policy)
+        };
+        Agreed {
+            policy: Policy {
+                max_message_bytes: self.limit(|file| file.policy.max_message_bytes, policy.max_message_bytes),
+                ..kept
+            },
+            limits: ClusterLimits {
+                topics: self.limit(|file| file.limits.topics, limits.topics),
+                tracked_records: self.limit(|file| file.limits.tracked_records, limits.tracked_records),
+                delayed_records: self.limit(|file| file.limits.delayed_records, limits.delayed_records),
+            },
+            lacks_answers: kept != of_files,
+        }
+    }
+
+    fn files(&self) -> impl Iterator<Item = &FileSummary> {
+        self.sets.iter().flatten().filter_map(Voice::file)
+    }
+
+    /// Returns the value that a majority has, or else `before`.
+    fn limit(&self, of: impl Fn(&FileSummary) -> u64, before: u64) -> u64 {
+        let has_majority = |value: &u64| {
+            self.is_majority(|voice| match voice {
+                Voice::Says(file) => of(file) == *value,
+                Voice::Older => of(self.own) == *value,
+                Voice::KeptMore(_) | Voice::Silent => false,
+            })
+        };
+        self.files().map(&of).find(has_majority).unwrap_or(before)
+    }
+
+    fn is_majority(&self, counts: impl Fn(&Voice) -> bool) -> bool {
+        let of_set = |set: &Vec<Voice>| set.iter().filter(|voice| counts(voice)).count() * 2 > set.len();
+        !self.sets.is_empty() && self.sets.iter().all(of_set)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Voice::*, *};
+
+    /// A file in which the age and the limit of topics are both `value`.
+    fn file(value: u64) -> Arc<FileSummary> {
+        let mut file = FileSummary::default();
+        (file.policy.max_age_ms, file.limits.topics) = (Some(value), value);
+        file.into()
+    }
+
+    fn says(value: u64) -> Voice {
+        Says(file(value))
+    }
+
+    /// Returns the age and the limit that follow 30, on the first voter.
+    fn decide(sets: &[&[Voice]], counts_older: bool) -> (Option<u64>, u64) {
+        let poll = Poll {
+            sets: sets.iter().map(|set| set.to_vec()).collect(),
+            own: sets[0][0].file().unwrap(),
+            counts_older,
+        };
+        let agreed = poll.decide(file(30).policy, file(30).limits);
+        (agreed.policy.max_age_ms, agreed.limits.topics)
+    }
+
+    #[test]
+    fn one_file_neither_deletes_nor_changes_a_limit() {
+        for voters in [
+            &[says(2), says(30), says(30)][..],
+            &[says(2), says(30), Silent],
+            &[says(2), Silent, Silent],
+            &[says(2), says(30)],
+            &[says(2), Silent],
+        ] {
+            assert_eq!(decide(&[voters], false), (Some(30), 30), "{voters:?}");
+        }
+        assert_eq!(decide(&[&[says(2)], &[says(2), Silent]], false), (Some(30), 30));
+    }
+
+    #[test]
+    fn the_first_file_keeps_more_and_the_last_one_keeps_less() {
+        assert_eq!(decide(&[&[says(30), says(90), says(30)]], false), (Some(90), 30));
+        assert_eq!(
+            decide(&[&[says(30), KeptMore(file(90)), says(30)]], false),
+            (Some(90), 30)
+        );
+        assert_eq!(
+            decide(&[&[says(30), Says(Arc::default()), says(30)]], false),
+            (None, 30)
+        );
+        assert_eq!(decide(&[&[says(2), says(2), says(30)]], false), (Some(30), 2));
+        assert_eq!(decide(&[&[says(2), says(2), Silent]], false), (Some(2), 2));
+        assert_eq!(decide(&[&[says(2)]], false), (Some(2), 2));
+    }
+
+    #[test]
+    fn older_voters_hold_retention_back_until_they_count() {
+        assert_eq!(decide(&[&[says(2), Older, Older]], false), (Some(30), 2));
+        assert_eq!(decide(&[&[says(2), Older, Older]], true), (Some(2), 2));
+        assert_eq!(decide(&[&[says(2), says(30), Older]], true).0, Some(30));
+    }
+}

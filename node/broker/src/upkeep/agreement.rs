@@ -1,0 +1,236 @@
+//! Asks the other members what their `cluster.yaml` says, and keeps the settings in the log equal to those that follow from
+//! the answers ([`crate::agreement`]).
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use futures_util::future::join_all;
+use wiber_protocol::{
+    config::in_words,
+    ids::RaftId,
+    membership::Member,
+    rpc::{CONFIGURATION_FRAMES, Request, Response},
+    status::ConfigurationStatus,
+    upkeep::Upkeep,
+};
+use wiber_state::mutant::{self, Mutant};
+
+use crate::{
+    agreement::{
+        Agreement, Comparison,
+        rule::{Agreed, Poll, Voice},
+    },
+    replica::Replica,
+};
+
+/// How often the other members are asked.
+const PERIOD: Duration = Duration::from_secs(1);
+/// A warning is logged when it has lasted this many periods, because the machines get a new file one after the other.
+const QUIET_PERIODS: u32 = 5;
+/// For this long after its start, a node does not delete by its own file alone because the other voters are too old to
+/// tell theirs. That covers an upgrade. A longer pause could fill the disks.
+const UPGRADE_TIME: Duration = Duration::from_hours(1);
+/// The first log format that has [`Upkeep::Policy`].
+const POLICY_FORMAT: u32 = 4;
+
+/// Compares the files once per period, and logs what differs. Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>) {
+    let (mut seen, mut periods, mut logged) = (Vec::new(), 0, Vec::new());
+    replica.apply_files();
+    loop {
+        let comparison = replica.compare_files().await;
+        let differences = comparison.differences.iter().map(ToString::to_string);
+        let now: Vec<String> = differences
+            .chain(replica.retention_warning())
+            .chain(replica.wrong_cluster_id())
+            .collect();
+        periods = if now == seen {
+            QUIET_PERIODS.min(periods + 1)
+        } else {
+            0
+        };
+        seen = now;
+        if periods == QUIET_PERIODS && seen != logged {
+            for line in seen.iter().filter(|line| !logged.contains(*line)) {
+                tracing::warn!(target: "node", "{line}");
+            }
+            if seen.is_empty() {
+                tracing::info!(target: "node", "the running members have the same cluster.yaml");
+            }
+            logged.clone_from(&seen);
+        }
+        replica.await_period(PERIOD).await;
+    }
+}
+
+impl Replica {
+    fn agreement(&self) -> &Agreement {
+        &self.log_format.local.agreement
+    }
+
+    /// Asks all other members now, and returns how the files differ.
+    pub(crate) async fn compare_files(&self) -> Arc<Comparison> {
+        let members = self.raft.state(|state| state.membership()).members;
+        let others = members.iter().filter(|(id, _)| **id != self.own);
+        join_all(others.map(|(id, member)| self.ask_for_file(*id, member))).await;
+        self.apply_files()
+    }
+
+    /// A member that does not answer is not noted, so that its last answer expires.
+    async fn ask_for_file(&self, id: RaftId, member: &Member) -> Option<()> {
+        let (agreement, link) = (self.agreement(), self.links.get(member)?);
+        let file = if link.connected()?.frames() < CONFIGURATION_FRAMES {
+            None
+        } else {
+            let last = agreement.last_of(id);
+            let known = last.as_ref().map(|(_, checksum)| *checksum);
+            let asked = link.call(
+                Request::Configuration { known },
+                Some(id),
+                self.timings.comparison,
+            );
+            let Ok(Response::Configuration(changed)) = asked.await else {
+                return None;
+            };
+            Some(changed.map(|file| (file.clone(), file.checksum())).or(last)?)
+        };
+        agreement.note(id, file);
+        Some(())
+    }
+
+    /// Applies what is known of the files to this node, and returns how they differ.
+    pub(crate) fn apply_files(&self) -> Arc<Comparison> {
+        let (agreement, membership) = (self.agreement(), self.raft.state(|state| state.membership()));
+        agreement.set_max_message_bytes(self.agreed().policy.max_message_bytes);
+        let voices = agreement.voices(&membership, self.own);
+        let named = membership
+            .members
+            .iter()
+            .map(|(id, member)| (member.name.as_str(), voices[id].file()));
+        let files: BTreeMap<_, _> = named.collect();
+        let comparison = Arc::new(Comparison::of(&files, &self.log_format.local.member.name));
+        agreement.comparison.lock().clone_from(&comparison);
+        comparison
+    }
+
+    /// Returns the settings that follow from the voters' files and the log. The caller must hold no lock of the state.
+    pub(crate) fn agreed(&self) -> Agreed {
+        let (own, membership) = (
+            self.agreement().own(),
+            self.raft.state(|state| state.membership()),
+        );
+        let voices = self.agreement().voices(&membership, self.own);
+        let voice = |id| voices.get(id).cloned().unwrap_or(Voice::Silent);
+        let sets = membership.voter_sets.iter();
+        let mut sets: Vec<Vec<Voice>> = sets.map(|set| set.iter().map(voice).collect()).collect();
+        // After a restore, the first node is the only voter. Its file must not decide for the nodes that are about to join.
+        let identity = &self.log_format.local.identity;
+        if identity.awaits_any()
+            && self.agreement().continues_log
+            && let Some(formed) = identity.introduction()
+            && let Some(voters) = sets.last()
+        {
+            let is_voter = |name: &str| {
+                let mut ids = membership.voter_sets.iter().flatten();
+                ids.any(|id| {
+                    membership
+                        .members
+                        .get(id)
+                        .is_some_and(|member| member.name == name)
+                })
+            };
+            let absent = formed
+                .awaited
+                .iter()
+                .filter(|node| own.has_node(&node.name) && !is_voter(&node.name));
+            let with_absent = voters
+                .iter()
+                .cloned()
+                .chain(absent.map(|_| Voice::Silent))
+                .collect();
+            sets.push(with_absent);
+        }
+        if mutant::is_broken(Mutant::RetentionOfOwnFile) {
+            sets = vec![vec![Voice::Says(own.clone())]];
+        }
+        let (policy, limits) = {
+            let state = self.state.read();
+            let mut policy = state.upkeep.policy;
+            if state.log_format() < POLICY_FORMAT || state.record_count == 0 {
+                policy.max_message_bytes = own.policy.max_message_bytes;
+            }
+            (policy, state.cluster_limits())
+        };
+        let poll = Poll {
+            sets,
+            own: &own,
+            counts_older: self.started.elapsed() >= UPGRADE_TIME,
+        };
+        poll.decide(policy, limits)
+    }
+
+    /// As the leader of `term`, writes the agreed settings to the log if it has others.
+    pub(crate) async fn commit_agreed(&self, term: u64) {
+        let Agreed { policy, limits, .. } = self.agreed();
+        let steps = {
+            let state = self.state.read();
+            [
+                (state.is_format_2() && state.cluster_limits() != limits).then_some(Upkeep::Limits(limits)),
+                (state.log_format() >= POLICY_FORMAT && state.upkeep.policy != policy)
+                    .then_some(Upkeep::Policy(policy)),
+            ]
+        };
+        let mut is_changed = false;
+        for step in steps.into_iter().flatten() {
+            is_changed |= self.log_format.commit(step, term).await;
+        }
+        if is_changed {
+            let values: Vec<_> = in_words(policy, limits)
+                .map(|(key, value)| format!("{key} {value}"))
+                .collect();
+            tracing::info!(target: "node", "set the cluster's retention and limits from the voters' cluster.yaml: {}", values.join(", "));
+        }
+    }
+
+    /// Returns a warning if this leader deletes less than all known files say.
+    fn retention_warning(&self) -> Option<String> {
+        // At first, and without a majority, the others have had no chance to answer.
+        let is_settled = self.started.elapsed() > PERIOD * QUIET_PERIODS
+            && !self.majority_lost.load(std::sync::atomic::Ordering::Relaxed);
+        let waits = is_settled && self.raft.state(|state| state.is_leader()) && self.agreed().lacks_answers;
+        waits.then(|| {
+            "the retention of this node's cluster.yaml waits until most nodes have confirmed it; start or upgrade the \
+             other nodes, or remove them from the file"
+                .to_owned()
+        })
+    }
+
+    /// Returns a warning if this node's file names another cluster, as it does after a restore.
+    fn wrong_cluster_id(&self) -> Option<String> {
+        let (own, actual) = (self.agreement().own(), self.links.cluster_id()?.to_string());
+        let named = own.keys.get("cluster_id").filter(|named| **named != actual)?;
+        Some(format!(
+            "this node's cluster.yaml names the cluster {named}, but the node is in {actual}; if that is the right one, set \
+             `cluster_id` to it"
+        ))
+    }
+
+    /// Returns this part of the status, and its warnings.
+    pub(crate) fn configuration_status(&self, has_founded: bool) -> (ConfigurationStatus, Vec<String>) {
+        let wrong_id = self.wrong_cluster_id();
+        let (policy, comparison) = (self.agreed().policy, self.agreement().comparison.lock().clone());
+        let max_format = self.log_format.local.max_format;
+        let status = ConfigurationStatus {
+            max_age_ms: policy.max_age_ms,
+            max_bytes: policy.max_bytes,
+            max_message_bytes: self.agreement().max_message_bytes() as u64,
+            pinned_log_format: max_format.is_pinned.then_some(max_format.format),
+            has_cluster_id: self.agreement().own().keys.contains_key("cluster_id"),
+            has_founded,
+            differences: comparison.differences.clone(),
+            own_differences: comparison.own_keys.len().max(wrong_id.iter().len()) as u64,
+            not_compared: comparison.not_compared.clone(),
+        };
+        let warnings = [comparison.warning(), self.retention_warning(), wrong_id];
+        (status, warnings.into_iter().flatten().collect())
+    }
+}

@@ -1,0 +1,65 @@
+//! The lines of `wiber status` about the cluster as a whole: its id, the settings in force, and differing files.
+
+use wiber_protocol::{
+    config::in_words,
+    status::NodeStatus,
+    upkeep::{ClusterLimits, PIN_VARIABLE, Policy},
+};
+
+use crate::format::escaped;
+
+/// A cluster is called new while a process that founded it has run for less than this.
+const NEW_MS: u64 = 86_400_000;
+
+/// Returns a node's version with its commit, and the pin of its log format.
+pub(super) fn version(status: &NodeStatus) -> String {
+    let version = match (&status.version, &status.commit) {
+        (Some(version), Some(commit)) => format!("{version} ({commit})"),
+        _ => "older".to_owned(),
+    };
+    match status
+        .configuration
+        .as_ref()
+        .and_then(|known| known.pinned_log_format)
+    {
+        Some(pin) => format!("{version} {PIN_VARIABLE}={pin}"),
+        None => version,
+    }
+}
+
+/// Returns the lines, each with its line end. `status` is that of the leader if possible.
+pub(super) fn lines(status: &NodeStatus) -> Option<String> {
+    let (configuration, limits, id) = (status.configuration.as_ref()?, status.limits?, status.cluster_id?);
+    let policy = Policy {
+        max_age_ms: configuration.max_age_ms,
+        max_bytes: configuration.max_bytes,
+        max_message_bytes: configuration.max_message_bytes,
+    };
+    let limits = ClusterLimits {
+        topics: limits.topics.max,
+        tracked_records: limits.tracked_records.max,
+        delayed_records: limits.delayed_records.max,
+    };
+    let section = |prefix: &str| {
+        let values = in_words(policy, limits)
+            .filter_map(|(key, value)| Some(format!("{} {value}", key.strip_prefix(prefix)?)));
+        Some(values.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
+    };
+    let is_new = configuration.has_founded && status.uptime_ms < NEW_MS;
+    let cluster = [
+        Some(format!("cluster: {id}")),
+        is_new.then(|| "new, founded from empty data folders".to_owned()),
+        (!configuration.has_cluster_id)
+            .then(|| format!("with `cluster_id: \"{id}\"` in cluster.yaml, empty folders cannot replace it")),
+    ];
+    let mut lines = vec![
+        cluster.into_iter().flatten().collect::<Vec<_>>().join("; "),
+        format!(
+            "retention: {}",
+            section("retention.").as_deref().unwrap_or("keeps everything")
+        ),
+        format!("limits: {}", section("limits.")?),
+    ];
+    lines.extend(configuration.differences.iter().map(ToString::to_string));
+    Some(lines.iter().map(|line| escaped(line) + "\n").collect())
+}

@@ -1,0 +1,167 @@
+//! What a node tells the others about its configuration file, so that they can compare their files.
+//!
+//! Each key has one canonical text, so comments, order and spelling make no difference. Keys that describe one machine are
+//! left out: `listen`, `tls.dir`, and `host` beside `advertise`.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use bytes::BytesMut;
+
+use super::{ConfigFile, LimitsEntry, NetworkKind, Retention, UserEntry};
+use crate::{
+    address::host_and_port,
+    codec::Compact,
+    quantity::{exact_size, exact_time_span},
+    upkeep::{ClusterLimits, Policy},
+};
+
+/// The keys of a configuration file that should be the same on all nodes.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FileSummary {
+    pub policy: Policy,
+    pub limits: ClusterLimits,
+    /// The text of each key that has a value, by its path, such as `nodes.n1.nats`.
+    pub keys: BTreeMap<String, String>,
+}
+
+crate::wire! { Compact: struct FileSummary { policy, limits, keys } }
+
+/// Returns the keys of `retention` and `limits` that have a value, each with that value as a file would have it.
+pub fn in_words(policy: Policy, limits: ClusterLimits) -> impl Iterator<Item = (&'static str, String)> {
+    let count = |count: u64| Some(count.to_string());
+    let values = [
+        ("retention.max_age", policy.max_age_ms.map(exact_time_span)),
+        ("retention.max_bytes", policy.max_bytes.map(exact_size)),
+        ("limits.max_message", Some(exact_size(policy.max_message_bytes))),
+        ("limits.max_topics", count(limits.topics)),
+        ("limits.max_tracked_records", count(limits.tracked_records)),
+        ("limits.max_delayed_records", count(limits.delayed_records)),
+    ];
+    values.into_iter().filter_map(|(key, value)| Some((key, value?)))
+}
+
+impl FileSummary {
+    /// Returns the summary of these two sections.
+    pub fn new(retention: Retention, limits: LimitsEntry) -> Self {
+        let policy = Policy {
+            max_age_ms: retention.max_age_ms,
+            max_bytes: retention.max_bytes,
+            max_message_bytes: limits.max_message_bytes as u64,
+        };
+        let limits = limits.of_cluster();
+        let keys = in_words(policy, limits).map(|(key, value)| (key.to_owned(), value));
+        Self {
+            policy,
+            limits,
+            keys: keys.collect(),
+        }
+    }
+
+    pub fn checksum(&self) -> u32 {
+        let mut out = BytesMut::new();
+        crate::put!(&mut out, *self);
+        crc32c::crc32c(&out)
+    }
+
+    /// Returns whether the file lists this node.
+    pub fn has_node(&self, id: &str) -> bool {
+        self.keys.contains_key(&format!("nodes.{id}"))
+    }
+
+    /// Returns whether the text of `key` must not be shown to people.
+    pub fn is_secret(key: &str) -> bool {
+        key.starts_with("users.") && key.ends_with(".password_hash")
+    }
+
+    fn set(&mut self, key: &str, value: Option<impl ToString>) {
+        self.keys
+            .extend(value.map(|value| (key.to_owned(), value.to_string())));
+    }
+
+    fn add_user(&mut self, user: &UserEntry) {
+        let key = |name: &str| format!("users.{}.{name}", user.name);
+        self.set(&format!("users.{}", user.name), Some("listed"));
+        // A hash never leaves its node. Both hashes are valid, so their order does not matter.
+        let hashes = set_of([&user.password_hash].into_iter().chain(&user.next_password_hash));
+        self.set(
+            &key("password_hash"),
+            hashes.map(|text| crc32c::crc32c(text.as_bytes())),
+        );
+        self.set(&key("token"), Some(user.token));
+        self.set(&key("monitor"), Some(user.monitor));
+        self.set(&key("publish"), set_of(&user.publish));
+        self.set(&key("subscribe"), set_of(&user.subscribe));
+        self.set(&key("manage"), set_of(&user.manage));
+    }
+}
+
+/// Writes a list whose order and repetitions mean nothing. `None` if it is empty.
+fn set_of(items: impl IntoIterator<Item = impl AsRef<str>>) -> Option<String> {
+    let items: BTreeSet<String> = items.into_iter().map(|item| item.as_ref().to_owned()).collect();
+    (!items.is_empty()).then(|| format!("[{}]", Vec::from_iter(items).join(", ")))
+}
+
+impl ConfigFile {
+    pub fn summary(&self) -> FileSummary {
+        let mut summary = FileSummary::new(self.retention, self.limits);
+        for node in &self.nodes {
+            let (key, host) = (
+                format!("nodes.{}", node.id),
+                node.spec().host.to_ascii_lowercase(),
+            );
+            summary.set(&key, Some(host_and_port(&host, node.port)));
+            for (name, port) in node.nats_ports() {
+                summary.set(&format!("{key}.{name}"), Some(port));
+            }
+        }
+        let network = match self.network {
+            NetworkKind::Lan => "lan",
+            NetworkKind::Wan => "wan",
+        };
+        let lower = |text: &String| text.trim_end_matches('/').to_ascii_lowercase();
+        summary.set("network", Some(network));
+        summary.set("cluster_id", self.expected_cluster());
+        summary.set("insecure", Some(self.insecure));
+        summary.set("aliases", set_of(self.aliases.iter().map(lower)));
+        summary.set("nats.optional", Some(self.nats.optional));
+        summary.set("nats.origins", set_of(self.nats.origins.iter().map(lower)));
+        summary.set("nats.domain", self.nats.domain.as_ref());
+        summary.set("nats.no_auth_user", self.nats.no_auth_user.as_ref());
+        if let Some(tls) = &self.tls {
+            summary.set("tls", Some("set"));
+            summary.set("tls.optional", Some(tls.optional));
+            summary.set("tls.trust_loopback", Some(tls.trust_loopback));
+        }
+        summary.set("users", self.users.as_ref().map(|_| "set"));
+        for user in self.users.iter().flatten() {
+            summary.add_user(user);
+        }
+        summary
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn spelling_order_and_the_keys_of_one_machine_make_no_difference() {
+        let hash = format!("sha256:{}", "ab".repeat(32));
+        let summary = |text: String| ConfigFile::parse_bytes(text.as_bytes(), "c").unwrap().summary();
+        let one = summary(format!(
+            "nodes: [{{ id: n1, host: a, port: 1 }}, {{ id: n2, host: b, port: 1 }}]\n\
+             retention: {{ max_age: 1d, max_bytes: 1GiB }}\ntls: {{ dir: here }}\n\
+             users: [{{ name: ann, password_hash: '{hash}', publish: [x, y] }}]"
+        ));
+        let other = summary(format!(
+            "# A comment.\nusers: [{{ name: ann, publish: [y, x], password_hash: '{hash}', monitor: false }}]\n\
+             nodes: [{{ id: n2, host: B, port: 1, listen: 0.0.0.0 }}, {{ id: n1, host: c, advertise: a, port: 1 }}]\n\
+             retention: {{ max_bytes: 1024 MiB, max_age: 24h }}\ntls: {{ dir: /there }}\nnetwork: lan\n\
+             limits: {{ max_message: 1MiB }}"
+        ));
+        assert_eq!(one, other);
+        assert_eq!(one.keys["retention.max_age"], "1d");
+        assert_eq!(one.keys["retention.max_bytes"], "1GiB");
+        assert!(!format!("{one:?}").contains("abab"));
+    }
+}

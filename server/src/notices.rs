@@ -1,0 +1,143 @@
+//! What only the gateway can notice: its own certificates expire, or another cluster has replaced the one that it knew.
+//!
+//! Nodes whose folders are all empty cannot know of an earlier cluster. So the gateway remembers the cluster's id in two
+//! files: in its data root, and beside `cluster.yaml`, which survives a missing volume and a wrong `--data-root`. Either
+//! folder may be read-only.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    sync::Arc,
+    time::{Duration, Instant},
+};
+
+use parking_lot::Mutex;
+use tokio::sync::watch;
+use tokio_util::sync::CancellationToken;
+use wiber_net::{expiry, tls::Expiry};
+use wiber_protocol::ids::ClusterId;
+
+use crate::reach::Https;
+
+/// For this long, a replaced cluster needs attention.
+const REPLACED_TIME: Duration = Duration::from_hours(24);
+
+pub(crate) struct Notices {
+    https: Option<Https>,
+    /// The files with the id of the last known cluster.
+    files: [PathBuf; 2],
+    /// When the cluster was replaced, and the warning.
+    replaced: Mutex<Option<(Instant, String)>>,
+}
+
+impl Notices {
+    pub(crate) fn new(https: Option<Https>, config: &Path, data_root: &Path) -> Arc<Self> {
+        let name = config.file_name().unwrap_or_default().to_string_lossy();
+        Arc::new(Self {
+            https,
+            files: [
+                config.with_file_name(format!(".{name}.last-cluster")),
+                data_root.join(".last-cluster"),
+            ],
+            replaced: Mutex::default(),
+        })
+    }
+
+    /// Logs the warnings until `closing` is cancelled. `running` has the clusters of the running nodes.
+    pub(crate) fn start(self: &Arc<Self>, running: watch::Receiver<ClusterIds>, closing: &CancellationToken) {
+        let notices = self.clone();
+        let certificates = expiry::watch(move || notices.expiry_warnings(), |text| tracing::warn!("{text}"));
+        tokio::spawn(closing.clone().run_until_cancelled_owned(certificates));
+        tokio::spawn(
+            closing
+                .clone()
+                .run_until_cancelled_owned(self.clone().follow(running)),
+        );
+    }
+
+    /// Returns when the certificates of HTTPS expire, and those of the nodes' CA.
+    pub(crate) fn expiries(&self) -> Vec<Expiry> {
+        let own = self.https.iter().flat_map(Https::expiries);
+        own.chain(wiber_net::login::connector().ca_expiry()).collect()
+    }
+
+    fn expiry_warnings(&self) -> Vec<String> {
+        expiry::warnings(&self.expiries(), "the gateway")
+    }
+
+    /// Returns the warnings that hold now. The way out follows the first `;`.
+    pub(crate) fn warnings(&self) -> Vec<String> {
+        let replaced = self.replaced.lock().clone();
+        let recent = replaced.filter(|(at, _)| at.elapsed() < REPLACED_TIME);
+        recent
+            .map(|(_, text)| text)
+            .into_iter()
+            .chain(self.expiry_warnings())
+            .collect()
+    }
+
+    async fn follow(self: Arc<Self>, mut running: watch::Receiver<ClusterIds>) {
+        let mut known = None;
+        loop {
+            // While the nodes are in several clusters, they report that themselves.
+            let is_other = |ids: &ClusterIds| ids.len() == 1 && ids.first() != known.as_ref();
+            let Ok(Some(id)) = running.wait_for(is_other).await.map(|ids| ids.first().copied()) else {
+                return;
+            };
+            let (notices, before) = (self.clone(), known.replace(id));
+            if let Err(error) = tokio::task::spawn_blocking(move || notices.note(id, before)).await {
+                tracing::error!(%error, "cannot compare the cluster with the last known one");
+            }
+        }
+    }
+
+    /// Remembers the cluster `id`, and warns if another one was known. Blocks the thread.
+    fn note(&self, id: ClusterId, before: Option<ClusterId>) {
+        let read = |path: &PathBuf| fs::read_to_string(path).ok()?.trim().parse::<ClusterId>().ok();
+        let mut replaced = before;
+        for path in &self.files {
+            let stored = read(path);
+            if stored == Some(id) {
+                continue;
+            }
+            match fs::write(path, format!("{id}\n")) {
+                // A file that cannot be brought up to date would cause the warning at every start.
+                Ok(()) => replaced = replaced.or(stored),
+                Err(error) => tracing::debug!("cannot remember the cluster in {}: {error}", path.display()),
+            }
+        }
+        if let Some(before) = replaced {
+            let warning = format!(
+                "the cluster {id} has replaced the cluster {before}: unless you have restored it or removed its data, check \
+                 the volumes and --data-root; `cluster_id` in cluster.yaml keeps empty folders from founding a cluster"
+            );
+            tracing::warn!("{warning}");
+            *self.replaced.lock() = Some((Instant::now(), warning));
+        }
+    }
+}
+
+type ClusterIds = std::collections::BTreeSet<ClusterId>;
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_restarted_gateway_names_the_earlier_cluster_once() {
+        let folder = tempfile::tempdir().unwrap();
+        let warns = |config: &str, data_root: &str, id| {
+            let data_root = folder.path().join(data_root);
+            fs::create_dir_all(&data_root).unwrap();
+            let notices = Notices::new(None, &folder.path().join(config), &data_root);
+            notices.note(ClusterId(id), None);
+            notices.replaced.lock().is_some()
+        };
+        assert!(!warns("cluster.yaml", "data", 1) && !warns("cluster.yaml", "data", 1));
+        assert!(warns("cluster.yaml", "wrong", 2));
+        assert!(!warns("cluster.yaml", "wrong", 2));
+        // The folder of this file cannot be written.
+        assert!(warns("missing/cluster.yaml", "wrong", 3));
+        assert!(!warns("missing/cluster.yaml", "wrong", 3));
+    }
+}
