@@ -272,11 +272,10 @@ tests:
 
   - interval: 1m
     input_series:
-      - { series: 'wiber_disk_full_in_seconds{job="wiber-bad",instance="a"}', values: "7200-60x40" }
-      - { series: 'wiber_disk_free_bytes{job="wiber-bad",instance="b"}', values: "5x40" }
-      - { series: 'wiber_disk_size_bytes{job="wiber-bad",instance="b"}', values: "100x40" }
+      - { series: 'wiber_disk_filling{job="wiber-bad",instance="a"}', values: "0x20 1x19" }
+      - { series: 'wiber_disk_filling{job="wiber-bad",instance="b"}', values: "1x40" }
       - { series: 'wiber_reload_failed{job="wiber-bad"}', values: "1x40" }
-      - { series: 'wiber_disk_full_in_seconds{job="wiber-good"}', values: "900000x25 600x14" }
+      - { series: 'wiber_disk_filling{job="wiber-good"}', values: "0x27 1x12" }
       - { series: 'wiber_reload_failed{job="wiber-good"}', values: "0x28 1x11" }
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="WiberDiskFilling",alertstate="firing"})

@@ -83,13 +83,13 @@ groups:
           description: "Free disk space, or delete records. The node continues by itself."
 
       - alert: WiberDiskFilling
-        expr: wiber_disk_full_in_seconds < 86400 or wiber_disk_free_bytes < wiber_disk_size_bytes / 10
-        for: 10m
+        expr: wiber_disk_filling == 1 unless wiber_disk_full == 1
+        for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The disk of {{ $labels.instance }} is over 90% full, or will be full within a day."
-          description: "Add disk space, delete records, or set a retention."
+          summary: "The disk of {{ $labels.instance }} is nearly full, or will be full within a day."
+          description: "`wiber status` names the largest topics. Delete records, set a retention, or add disk space."
 
       - alert: WiberReloadFailed
         expr: wiber_reload_failed == 1

@@ -17,7 +17,7 @@
 //! /backup   a backup of the cluster, as `wiber backup` stores it
 //! /switch-format POST: switches the cluster to a newer log format
 //! /reload   POST: reads the configuration and the certificates again
-//! /clean    how far deleted records have left the disk; POST: makes them leave
+//! /clean    how far deleted records have left the disk; POST: makes them leave, until POST /clean/cancel
 //! /faults/clock  POST: injects a clock fault, if the node runs with --allow-faults
 //! /faults/set    POST: likewise, a fault of a link or of the disk
 //! /faults/allow  POST: switches faults on, with the key of `wiber up`

@@ -2,7 +2,6 @@
 //! [`wiber_broker::Session`], and formats the answer.
 
 mod admin;
-mod free_space;
 pub mod line;
 pub mod logging;
 pub mod nats;

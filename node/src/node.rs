@@ -14,7 +14,7 @@ use wiber_broker::{
 use wiber_net::{listening::Listener, ports::Ports};
 
 use crate::{
-    admin, free_space,
+    admin,
     line::{self, Clients, LAG_RECORDS},
     nats,
     node::connection_limits::ConnectionLimits,
@@ -54,13 +54,12 @@ pub(crate) async fn run(
     ]
     .concat();
     start.machine.probes = Some(guarded(UdpProbes::new(ports.time, &host)?, &access, &start));
-    let log_dir = start.log_dir.clone();
     let (clock, silence) = (start.clock.clone(), start.timings.silence);
     let broker = Arc::new(Broker::new(start));
     let ended = CancellationToken::new();
     let _ends_with_this = ended.clone().drop_guard();
     let reloader = Reloader::start(settings, broker.clone())?;
-    runtime::spawn(free_space::watch(log_dir, broker.clone()));
+    runtime::spawn(broker.clone().watch_disk());
     let gate = |limit| Gate::new(access.clone(), broker.clone(), limit);
     let port = nats::Port::start(broker.nats_node(), nats, ended.clone());
     let hub = port.hub.clone();

@@ -25,10 +25,10 @@ use wiber_protocol::{
     config::FileSummary,
     ids::ClusterId,
     membership::Member,
-    status::{Difference, DiskStatus, Formation},
+    status::{Difference, Formation},
 };
 use wiber_state::StateLimits;
-use wiber_storage::LogOptions;
+use wiber_storage::{DiskSize, LogOptions};
 
 use crate::{
     budget::{input::MemoryBudget, output::OutputBudget},
@@ -186,9 +186,10 @@ impl Broker {
             .is_some_and(Option::is_some)
     }
 
-    /// Puts the free space into the node's status.
-    pub fn show_disk(&self, disk: Option<DiskStatus>) {
-        *self.board.disk.lock() = disk;
+    /// Measures the file system with the log.
+    pub(crate) async fn measure_disk(&self) -> std::io::Result<DiskSize> {
+        let (disk, dir) = (self.machine.disk.clone(), self.log_dir.clone());
+        crate::platform::runtime::blocking(move || disk.size(&dir)).await?
     }
 
     pub fn counters(&self) -> &Arc<Counters> {

@@ -46,5 +46,8 @@ pub use self::{
     report::backup::BackupError,
     session::*,
     timings::Timings,
-    upkeep::{cleaning::EraseError, log_format::SwitchError},
+    upkeep::{
+        cleaning::{Cancelled, EraseError},
+        log_format::SwitchError,
+    },
 };

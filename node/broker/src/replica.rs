@@ -31,8 +31,7 @@ use crate::{
 };
 
 pub struct Replica {
-    /// Taken from the reading of a chunk until its commit. An erasure in between would leave copies of deleted records behind it.
-    pub(crate) copy_turn: tokio::sync::Semaphore,
+    pub(crate) cleaner: crate::upkeep::cleaning::Cleaner,
     pub(crate) own: RaftId,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,

@@ -162,6 +162,12 @@ impl Submission {
         })
     }
 
+    /// Returns whether every record deletes a delayed message.
+    fn only_cancels(&self) -> bool {
+        let cancels = |record| matches!(Command::of(record), Command::Topic(TopicAction::Cancel { .. }));
+        self.records.iter().all(cancels)
+    }
+
     /// Returns whether members only leave. None can join on a full disk, so these records take little space.
     fn only_leaves(&self) -> bool {
         self.records.iter().all(|record| matches!(Command::of(record), Command::Work(op) if matches!(op.action, WorkAction::Leave { .. })))

@@ -30,14 +30,17 @@ const LEFT_OVER_CHECKS: u32 = 10;
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
-    "The leader writes all stored messages again, and each node deletes its older files. Clients continue meanwhile. Backups and \
-     set-aside folders stay as they are. An older cluster switches to log format 3.\n\n",
+    "The leader writes all stored messages again, and each node deletes its older files. Clients continue meanwhile. Ctrl-C \
+     ends only the waiting; --cancel ends the work. Backups and set-aside folders stay as they are. An older cluster switches to log format 3.\n\n",
     exit_codes!("if every member has confirmed it", "if not")
 ))]
 pub(crate) struct CleanOptions {
     /// Stop waiting after this time; the cluster goes on [default: wait until it is done]
     #[arg(long, value_name = "TIME", value_parser = when::time_span)]
     timeout: Option<Duration>,
+    /// End the cleaning that an earlier command has begun
+    #[arg(long)]
+    cancel: bool,
     #[command(flatten)]
     nodes: NodesOptions,
 }
@@ -51,15 +54,21 @@ struct Begun {
 struct Progress {
     raft_id: RaftId,
     clean_before: u64,
+    /// Absent for nodes of older versions.
+    cleans_up_to: Option<u64>,
+}
+
+#[derive(Deserialize)]
+struct Ended {
+    cancelled: bool,
+    may_resume: bool,
 }
 
 pub(crate) fn run(options: &CleanOptions) -> anyhow::Result<()> {
-    options
-        .nodes
-        .run(async |nodes| clean(nodes, options.timeout).await)
+    options.nodes.run(async |nodes| clean(nodes, options).await)
 }
 
-async fn clean(nodes: &[NodeSpec], timeout: Option<Duration>) -> anyhow::Result<()> {
+async fn clean(nodes: &[NodeSpec], options: &CleanOptions) -> anyhow::Result<()> {
     members::check_access(nodes).await?;
     let mut cleaning = Cleaning {
         nodes,
@@ -68,24 +77,28 @@ async fn clean(nodes: &[NodeSpec], timeout: Option<Duration>) -> anyhow::Result<
         is_left_over: Cell::default(),
     };
     let (since, mut reported, mut left_over) = (Instant::now(), Instant::now(), 0);
+    let mut has_hinted = false;
     loop {
-        let Refusal { reason, may_pass } = match cleaning.step().await {
-            Ok(names) => {
-                return print(&format!(
-                    "everything that was deleted before this command has left the disks of {names}\n"
-                ))
-                .map(drop);
-            }
+        let result = if options.cancel {
+            cleaning.cancel().await
+        } else {
+            cleaning.step().await
+        };
+        let Refusal { reason, may_pass } = match result {
+            Ok(done) => return print(&format!("{done}\n")).map(drop),
             Err(refusal) => refusal,
         };
         ensure!(may_pass, reason);
         left_over += u32::from(cleaning.is_left_over.take());
         ensure!(
-            timeout.is_none_or(|timeout| since.elapsed() < timeout),
+            options.timeout.is_none_or(|timeout| since.elapsed() < timeout),
             "not done yet: {reason}"
         );
         if reported.elapsed() >= REPORT_PERIOD {
             warn(&format!("waiting: {reason}"));
+            if cleaning.index.is_some() && !std::mem::replace(&mut has_hinted, true) {
+                warn("the cluster goes on after Ctrl-C; `wiber clean --cancel` stops it");
+            }
             reported = Instant::now();
             cleaning
                 .index
@@ -112,7 +125,25 @@ fn not_yet(reason: String) -> Refusal {
 }
 
 impl Cleaning<'_> {
-    /// Returns the names of the members if all of them are done.
+    async fn cancel(&self) -> Result<String, Refusal> {
+        let leader = self.leader().await?;
+        let Ended {
+            cancelled,
+            may_resume,
+        } = ask(&leader, post("/clean/cancel", "{}")).await?;
+        Ok(if may_resume {
+            let id = leader.id;
+            format!(
+                "cancelled until {id} restarts or another node leads; after `wiber switch-format`, cancelling lasts"
+            )
+        } else if cancelled {
+            "cancelled; deleted data may still be on the disks".to_owned()
+        } else {
+            "no `wiber clean` is in progress".to_owned()
+        })
+    }
+
+    /// Returns the closing line if all members are done.
     async fn step(&mut self) -> Result<String, Refusal> {
         let leader = self.leader().await?;
         let index = match self.index {
@@ -122,12 +153,30 @@ impl Cleaning<'_> {
                 .insert(ask::<Begun>(&leader, post("/clean", "{}")).await?.index),
         };
         let status: NodeStatus = ask(&leader, get("/status")).await?;
+        let Progress { cleans_up_to, .. } = ask(&leader, get("/clean")).await?;
+        if status.applied_index >= index && cleans_up_to.is_some_and(|end| end < index) {
+            return Err(Refusal {
+                reason: "cancelled by `wiber clean --cancel`; deleted data may still be on the disks"
+                    .to_owned(),
+                may_pass: false,
+            });
+        }
+        if let Some(paused) = status
+            .warnings
+            .iter()
+            .find(|text| text.starts_with("cleaning is paused"))
+        {
+            return Err(not_yet(paused.clone()));
+        }
         let done = join_all(status.members.iter().map(|member| self.check(member, index))).await;
         let done: Vec<&str> = done.into_iter().collect::<Result<_, _>>()?;
         if done.is_empty() {
             return Err(not_yet(format!("{} is starting", leader.id)));
         }
-        Ok(done.join(", "))
+        Ok(format!(
+            "everything that was deleted before this command has left the disks of {}",
+            done.join(", ")
+        ))
     }
 
     async fn leader(&self) -> Result<NodeSpec, Refusal> {
@@ -159,6 +208,7 @@ impl Cleaning<'_> {
         let Progress {
             raft_id,
             clean_before,
+            ..
         } = ask(&node, get("/clean")).await?;
         if raft_id != member.raft_id {
             return Err(not_yet(format!("another node answers at the address of {id}")));

@@ -20,7 +20,7 @@ mod wire;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use body::{
-    AppendReply, AppendRequest, EntriesReply, FormedCluster, ForwardReply, ForwardRequest, Hello,
+    AppendReply, AppendRequest, DiskReport, EntriesReply, FormedCluster, ForwardReply, ForwardRequest, Hello,
     HistoryReply, HistoryRequest, JoinReply, JoinRequest, LogMark, MAX_LOG_MARKS, MaxFormat, ProbeReply,
     ProbeRequest, PublishOutcome, ReadIndexReply, Request, Response, SnapshotChunk, TransferReply,
     TransferRequest, VoteReply, VoteRequest,
@@ -45,10 +45,12 @@ const VERSION: u8 = 1;
 /// | 5 | and entries and snapshots in log format 3, [`Request::Entries`], [`Request::Grants`] |
 /// | 6 | and [`Request::FollowersRead`] |
 /// | 7 | and [`Request::Advance`], [`Request::Withdraw`] |
-/// | 8 | and [`Request::Configuration`] |
+/// | 8 | and [`Request::Configuration`], [`Request::DiskReport`] |
 pub const FRAMES: u32 = 8;
 /// The first value of [`FRAMES`] that includes [`Request::Configuration`].
 pub const CONFIGURATION_FRAMES: u32 = 8;
+/// The first value of [`FRAMES`] that includes [`Request::DiskReport`].
+pub const DISK_REPORT_FRAMES: u32 = 8;
 /// The first value of [`FRAMES`] that includes [`Request::Advance`].
 pub const ADVANCE_FRAMES: u32 = 7;
 /// The first value of [`FRAMES`] that includes [`Request::FollowersRead`].

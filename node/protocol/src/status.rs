@@ -16,7 +16,7 @@ mod verdict;
 use serde::{Deserialize, Serialize};
 
 #[cfg(not(target_arch = "wasm32"))]
-pub use self::capacity::{CleaningStatus, LimitUse, LimitsStatus};
+pub use self::capacity::{CleaningStatus, Filling, LimitUse, LimitsStatus, TopicSize};
 pub use self::clock::{
     ClockFault, ClockPeer, ClockState, ClockStatus, Falseticker, InjectedFault, MAX_DRIFT_PPM, MAX_SKEW_MS,
     OffsetRange, ProbeState,
@@ -332,6 +332,10 @@ pub struct StorageStatus {
     pub lost_tail: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub disk: Option<DiskStatus>,
+    /// Present if the disk will soon be full, or is full.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub filling: Option<Filling>,
 }
 
 /// The file system with a node's log.
@@ -340,6 +344,6 @@ pub struct StorageStatus {
 pub struct DiskStatus {
     pub size_bytes: u64,
     pub free_bytes: u64,
-    /// The time until the free space is gone, if it has been shrinking steadily.
+    /// The time until the node refuses messages, if the room for them has been shrinking.
     pub full_in_s: Option<u64>,
 }

@@ -8,7 +8,8 @@
 //!          later format    format: u8 · limits
 //!          policy          max_age_ms: option · max_bytes: option · max_message_bytes: varint
 //!          expire, cut     last_index: varint
-//!          erase           nothing
+//!          erase, seal, cancel erase
+//!                          nothing
 //!          chunk           first_index: varint · last_index: varint · count: varint · { place }* · batch
 //! place  = log_index - first_index: varint · ordinal: varint · term: varint · offset: varint
 //! ```
@@ -33,6 +34,8 @@ const FORMAT_3: u8 = 4;
 const ERASE: u8 = 5;
 const LATER_FORMAT: u8 = 6;
 const POLICY: u8 = 12;
+const SEAL: u8 = 16;
+const CANCEL_ERASE: u8 = 17;
 
 /// The log format of new clusters.
 pub const NEWEST_LOG_FORMAT: u32 = crate::settings::newest_format();
@@ -90,6 +93,10 @@ pub enum Upkeep {
     Chunk(Chunk),
     /// Ends an index segment and begins a file of the log. Cleaning then deletes the log up to here at any cost. Needs format 3.
     Erase,
+    /// Ends the cleaning that an [`Self::Erase`] has asked for. Needs format 4.
+    CancelErase,
+    /// Ends an index segment and a file of the log, so that a cut can free everything up to here. Needs format 4.
+    Seal,
     /// Deletes the log up to this entry, which is the end of an index segment. Later chunks contain all of its live
     /// records.
     Cut {
@@ -159,6 +166,8 @@ impl Upkeep {
             Self::Policy(policy) => put!(&mut out, POLICY, policy),
             Self::Expire { last_index } => put!(&mut out, EXPIRE, last_index),
             Self::Erase => out.put_u8(ERASE),
+            Self::CancelErase => out.put_u8(CANCEL_ERASE),
+            Self::Seal => out.put_u8(SEAL),
             Self::Chunk(chunk) => {
                 out.put_u8(CHUNK);
                 chunk.put(&mut out);
@@ -180,6 +189,8 @@ impl Upkeep {
             },
             CHUNK => return Chunk::read(reader).map(Self::Chunk),
             ERASE => Self::Erase,
+            CANCEL_ERASE => Self::CancelErase,
+            SEAL => Self::Seal,
             CUT => Self::Cut {
                 last_index: reader.varint("cut index")?,
             },
@@ -193,7 +204,7 @@ impl Upkeep {
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
             [LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
-            [POLICY, ..] => 4,
+            [POLICY | SEAL | CANCEL_ERASE, ..] => 4,
             [FORMAT_3 | ERASE, ..] => 3,
             _ => 2,
         }
@@ -201,6 +212,10 @@ impl Upkeep {
 
     pub fn is_erase(payload: &[u8]) -> bool {
         payload == [ERASE]
+    }
+
+    pub fn is_seal(payload: &[u8]) -> bool {
+        payload == [SEAL]
     }
 
     /// Returns whether an encoded decision is a [`Chunk`], without decoding it.

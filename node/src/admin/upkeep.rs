@@ -1,4 +1,4 @@
-//! `/reload` and `/clean`.
+//! `/reload`, `/clean` and `/clean/cancel`.
 
 use std::sync::Arc;
 
@@ -11,7 +11,7 @@ use axum::{
     routing::{get, post},
 };
 use serde_json::{Value, json};
-use wiber_broker::{CleanError, platform::runtime};
+use wiber_broker::{Cancelled, CleanError, EraseError, platform::runtime};
 
 use super::{
     Refusal,
@@ -27,6 +27,7 @@ pub(crate) fn routes(reloader: Arc<Reloader>) -> Router {
     Router::new()
         .route("/reload", post(reload).with_state(reloader))
         .route("/clean", get(progress).post(clean))
+        .route("/clean/cancel", post(cancel))
 }
 
 /// Answers with the document, or with the refusal as JSON.
@@ -63,7 +64,7 @@ async fn clean(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Re
     answer(async {
         json_body(&headers, body, EXAMPLE).await?;
         let index = controls.clean().await.map_err(|error| match error {
-            CleanError::NoSpace { .. } | CleanError::OldFormat(_) => {
+            CleanError::NotNow(EraseError::DiskFull(_)) | CleanError::OldFormat(_) => {
                 (StatusCode::CONFLICT, error.to_string())
             }
             error => unavailable(error),
@@ -73,10 +74,26 @@ async fn clean(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Re
     .await
 }
 
+async fn cancel(Operate(controls): Operate, headers: HeaderMap, body: Body) -> Response {
+    answer(async {
+        json_body(&headers, body, EXAMPLE).await?;
+        let cancelled = controls.cancel_clean().await.map_err(unavailable)?;
+        Ok(json!({
+            "cancelled": cancelled != Cancelled::Nothing,
+            "may_resume": cancelled == Cancelled::ByThisLeader,
+        }))
+    })
+    .await
+}
+
 async fn progress(Operate(controls): Operate, Monitor(report): Monitor) -> Response {
     answer(async {
         let clean_before = controls.cleaned_before().await.map_err(unavailable)?;
-        Ok(json!({ "raft_id": report.status().raft_id, "clean_before": clean_before }))
+        Ok(json!({
+            "raft_id": report.status().raft_id,
+            "clean_before": clean_before,
+            "cleans_up_to": controls.cleans_up_to().map_err(unavailable)?,
+        }))
     })
     .await
 }

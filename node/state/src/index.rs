@@ -49,6 +49,11 @@ impl Index {
         self.growing.retained_bytes
     }
 
+    /// Returns the size of the entries in the growing segment.
+    pub fn unsealed_bytes(&self) -> u64 {
+        self.growing.bytes
+    }
+
     /// Adds a sealed segment, and queues the job that saves it.
     pub(crate) fn push(&mut self, segment: Arc<SealedSegment>) {
         self.segments.push_back(segment.meta.clone());

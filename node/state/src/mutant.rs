@@ -53,6 +53,8 @@ pub enum Mutant {
     SweepsNotInCheckpoint,
     /// Cleaning does not copy the last live record of each chunk.
     CleaningSkipsRecord,
+    /// No disk space is reserved for the copies of cleaning.
+    NoRoomToClean,
     /// An erasure begins no new file, so deleted records stay in the old one.
     EraseKeepsFile,
     /// The records of an atomic batch are stored or refused one by one.

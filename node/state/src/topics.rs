@@ -39,6 +39,8 @@ pub(super) fn put_topic(out: &mut BytesMut, name: &str, topic: Option<&Topic>, s
 /// Sums over all topics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Totals {
+    /// The stored records.
+    pub records: u64,
     /// The stored records with a key or a time to live.
     pub tracked_records: u64,
     /// Those of them that count for the limit. See [`crate::Row::is_light`].
@@ -90,6 +92,7 @@ impl Facts {
         let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
         Self {
             totals: Totals {
+                records: topic.records(),
                 tracked_records: topic.table().map_or(0, Table::records),
                 limited_records: topic.table().map_or(0, Table::limited_rows),
                 weight: weight(topic.records(), topic.bytes()),
@@ -110,6 +113,7 @@ impl Summary {
         const LATEST: usize = 4 * STATUS_TOPICS;
         let sum = |of: fn(Totals) -> u64| of(self.totals) + of(new.totals) - of(old.totals);
         self.totals = Totals {
+            records: sum(|totals| totals.records),
             tracked_records: sum(|totals| totals.tracked_records),
             limited_records: sum(|totals| totals.limited_records),
             weight: sum(|totals| totals.weight),

@@ -30,7 +30,7 @@ pub struct UpkeepState {
     pub cut: Option<LogId>,
     /// The index of the entry that decided the cut. `None` for a cut in log format 1, which needed no copies.
     pub cut_entry: Option<u64>,
-    /// The index of the last [`Upkeep::Erase`].
+    /// The index of the last [`Upkeep::Erase`], unless it was cancelled.
     pub erase_index: Option<u64>,
     /// The size of all chunks that cleaning has written since the log began.
     pub copied_bytes: u64,
@@ -62,6 +62,8 @@ impl UpkeepState {
             Upkeep::Expire { last_index } => _ = self.expire(*last_index),
             Upkeep::Policy(policy) => self.policy = *policy,
             Upkeep::Erase => self.erase_index = Some(log_index),
+            Upkeep::CancelErase => self.erase_index = None,
+            Upkeep::Seal => index.growing.is_ended = true,
             Upkeep::Chunk(chunk) => {
                 self.copied_bytes += entry_bytes;
                 index.growing.weight += weight_of(chunk, topics);

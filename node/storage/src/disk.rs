@@ -8,6 +8,13 @@ use std::{io, path::Path, sync::Arc};
 /// The unit of direct writes, in bytes.
 pub const BLOCK_BYTES: usize = 4096;
 
+/// The size of a file system, and how much of it programs without privileges can still use.
+#[derive(Clone, Copy, Debug)]
+pub struct DiskSize {
+    pub size_bytes: u64,
+    pub free_bytes: u64,
+}
+
 /// A file system and a clock.
 pub trait Disk: Send + Sync {
     /// Creates an empty file for reading and writing. Fails if the file exists.
@@ -30,6 +37,8 @@ pub trait Disk: Send + Sync {
     /// Makes the earlier creations, renamings and removals of files in `dir` durable, so that a power failure cannot
     /// undo them.
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
+    /// Measures the file system that has the folder `dir`, or will have it.
+    fn size(&self, dir: &Path) -> io::Result<DiskSize>;
     /// Returns the time in microseconds since an arbitrary start. The time never goes back.
     fn now_us(&self) -> u64;
 }

@@ -89,6 +89,7 @@ mod reader;
 mod real_disk;
 mod recovery;
 mod repair;
+mod reserve;
 mod scan;
 mod segment;
 mod shared;
@@ -114,11 +115,11 @@ pub use crate::real_disk::RealDisk;
 pub use crate::{
     api::{Done, LogOptions, LogStats, MAX_VOTE_BYTES, NoObserver, Observer, Recovered},
     damage::read_closed,
-    disk::{BLOCK_BYTES, Disk, DiskFile},
+    disk::{BLOCK_BYTES, Disk, DiskFile, DiskSize},
     entry::{MAX_ENTRY_BYTES, Mark, Stamp, StoredEntry},
     error::{Damage, OpenError},
     gap::{Gap, Patch},
-    log::{Log, Scrubbed, is_damage},
+    log::{Loan, Log, Reserved, Scrubbed, is_damage},
     lost_tail::LostTail,
     shared::{Command, QUEUE_BYTES, QUEUE_COMMANDS, UNFLUSHED_BYTES},
     writer::Writer,

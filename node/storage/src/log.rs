@@ -5,6 +5,7 @@
 mod check;
 mod mark;
 mod read;
+mod space;
 mod version;
 
 use std::{
@@ -32,7 +33,10 @@ use crate::{
     writer_thread,
 };
 
-pub use self::check::{Scrubbed, is_damage};
+pub use self::{
+    check::{Scrubbed, is_damage},
+    space::{Loan, Reserved},
+};
 
 /// A segmented log with one writer. Clones share the log. The writer ends when the last clone is dropped, or at
 /// [`Log::close`].
@@ -114,6 +118,7 @@ impl Log {
             purged_files: Vec::new(),
             failed: false,
             must_roll: false,
+            refused_at_us: 0,
         };
         writer.reserve_disk_space()?;
         let inner = Inner {
@@ -200,7 +205,8 @@ impl Log {
         });
     }
 
-    /// Makes the next entry the first of a file, so that a purge up to there leaves nothing. A full disk prevents this.
+    /// Makes the next entry the first of a file, so that a purge up to there leaves nothing. That fails only if the
+    /// reserved space is used up.
     pub fn roll(&self) {
         self.command(Box::new(drop), |_, _| Task::Roll);
     }
@@ -237,31 +243,9 @@ impl Log {
         self.inner.shared.push(&mut locked, task);
     }
 
-    /// Returns false if the disk is full. Appends then use up the log's reserved space, so callers should refuse every
-    /// new entry that they can refuse. The log checks a full disk again every second.
-    pub fn has_disk_space(&self) -> bool {
-        self.inner.shared.lock().has_disk_space
-    }
-
     /// Returns the size of the frames that are not flushed yet. See [`crate::UNFLUSHED_BYTES`].
     pub fn unflushed_bytes(&self) -> u64 {
         self.inner.shared.lock().unflushed_bytes
-    }
-
-    /// Returns [`LogOptions::reserve_bytes`].
-    pub fn reserve_bytes(&self) -> u64 {
-        self.inner.options.reserve_bytes
-    }
-
-    /// Keeps `bytes` of disk space reserved in addition to [`LogOptions::reserve_bytes`], from the next write on. The disk
-    /// counts as full while it lacks the space.
-    pub fn reserve_extra(&self, bytes: u64) {
-        self.inner.shared.lock().extra_bytes = bytes;
-    }
-
-    /// Returns how much of the reserved disk space was left at the last check, in bytes.
-    pub fn spare_bytes(&self) -> u64 {
-        self.inner.shared.lock().spare_bytes
     }
 
     /// Returns `(term, index)` of the last entry, whether it is flushed or not. For an empty log, returns

@@ -10,7 +10,7 @@ use std::{
 };
 
 use crate::{
-    disk::{Disk, DiskFile},
+    disk::{Disk, DiskFile, DiskSize},
     free_descriptor::wait_for_descriptor,
 };
 
@@ -115,6 +115,15 @@ impl Disk for RealDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         wait_for_descriptor(dir, || File::open(dir))?.sync_all()
+    }
+
+    fn size(&self, dir: &Path) -> io::Result<DiskSize> {
+        let existing = dir.ancestors().find(|path| path.exists());
+        let disk = rustix::fs::statvfs(existing.unwrap_or(Path::new(".")))?;
+        Ok(DiskSize {
+            size_bytes: disk.f_blocks.saturating_mul(disk.f_frsize),
+            free_bytes: disk.f_bavail.saturating_mul(disk.f_frsize),
+        })
     }
 
     fn now_us(&self) -> u64 {

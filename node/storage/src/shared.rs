@@ -19,6 +19,7 @@ use crate::{
     format::frame_bytes,
     gap::Patch,
     open_files::OpenFiles,
+    reserve::Demand,
     state::State,
 };
 
@@ -71,6 +72,11 @@ pub(crate) enum Task {
     },
     /// Begins a new segment.
     Roll,
+    /// Releases a part of the reserved disk space.
+    Lend {
+        bytes: u64,
+        done: Done,
+    },
     /// Checks that the disk accepts writes, by saving the log's start position again.
     Probe {
         done: Done,
@@ -95,6 +101,7 @@ impl Task {
             | Self::RaiseVersion { done, .. }
             | Self::Patch { done, .. }
             | Self::SettleLostTail { done }
+            | Self::Lend { done, .. }
             | Self::Probe { done }
             | Self::Barrier { done } => Some(done),
             Self::Committed { .. } | Self::Roll => None,
@@ -141,8 +148,7 @@ pub(crate) struct Locked {
     pub(crate) has_disk_space: bool,
     /// How much of the reserved disk space was left at the last check.
     pub(crate) spare_bytes: u64,
-    /// See [`crate::Log::reserve_extra`].
-    pub(crate) extra_bytes: u64,
+    pub(crate) demand: Demand,
     /// Whether the writer has its own thread. Without one, callers must not wait for space in the queue, because
     /// nothing would empty it.
     pub(crate) has_thread: bool,
@@ -192,7 +198,7 @@ impl Shared {
                 unflushed_bytes: 0,
                 has_disk_space: true,
                 spare_bytes: 0,
-                extra_bytes: 0,
+                demand: Demand::default(),
                 has_thread: false,
             }),
             work: Condvar::new(),

@@ -25,6 +25,8 @@ const WRITE_CHUNK_BYTES: usize = 4 << 20;
 /// Small flushes, up to this size in bytes, also write zeros after the data, which makes the next flushes faster.
 /// Larger flushes would gain too little.
 const FILL_FOR_BYTES: usize = 16 << 10;
+/// A full disk keeps less free space than this outside the reservation.
+const RESERVE_STEP_BYTES: u64 = 64 << 10;
 
 pub(crate) struct Tail {
     pub(crate) id: SegmentId,
@@ -116,7 +118,7 @@ impl Tail {
         let created = with_context("create", &path, disk.create(&path)).and_then(|file| {
             with_context("write", &path, file.write_at(&header.encode(), 0))?;
             let mut tail = Self::resume(disk, path.clone(), file, &Segment::new(id, header), end)?;
-            tail.reserve(reserve_bytes, reserve_bytes)?;
+            tail.reserve_exactly(reserve_bytes)?;
             with_context("fsync", &path, tail.file.sync_all())?;
             with_context("fsync", dir, disk.sync_dir(dir))?;
             Ok(tail)
@@ -132,35 +134,45 @@ impl Tail {
         created
     }
 
-    /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. Fails if the disk has less free space,
-    /// but then reserves a part of it. After a restart, that part is what was reserved before. If possible, reserves
-    /// `slack_bytes` more, so that the next calls have nothing to do.
-    pub(crate) fn reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<(), Failure> {
-        let len = self.len_bytes();
-        if ahead_bytes > 0 && len + ahead_bytes > self.reserved_bytes {
-            let mut size = len + ahead_bytes + slack_bytes;
-            let mut reserved = with_context("reserve disk space for", &self.path, self.file.reserve(size));
-            if reserved.as_ref().is_err_and(Failure::is_full) {
-                size = len + ahead_bytes;
-                reserved = with_context("reserve disk space for", &self.path, self.file.reserve(size));
-            }
-            if reserved.as_ref().is_err_and(Failure::is_full) {
-                self.reserve_part(ahead_bytes);
-            }
-            reserved?;
+    fn reserve_exactly(&mut self, ahead_bytes: u64) -> Result<(), Failure> {
+        let size = self.len_bytes() + ahead_bytes;
+        if ahead_bytes > 0 && size > self.reserved_bytes {
+            with_context("reserve disk space for", &self.path, self.file.reserve(size))?;
             self.reserved_bytes = size;
         }
         Ok(())
     }
 
-    /// Reserves as many sixteenths of `ahead_bytes` as the disk has space for, if that is more than is reserved now.
-    fn reserve_part(&mut self, ahead_bytes: u64) {
-        let len = self.len_bytes();
-        let sizes = (1..16).rev().map(|part| len + ahead_bytes * part / 16);
-        let reserved = sizes
-            .take_while(|size| *size > self.reserved_bytes)
-            .find(|size| self.file.reserve(*size).is_ok());
-        self.reserved_bytes = reserved.unwrap_or(self.reserved_bytes);
+    fn fits(&mut self, ahead_bytes: u64) -> Result<bool, Failure> {
+        match self.reserve_exactly(ahead_bytes) {
+            Err(failure) if failure.is_full() => Ok(false),
+            reserved => reserved.map(|()| true),
+        }
+    }
+
+    /// Reserves disk space for at least `ahead_bytes` more bytes in the segment. Returns `false` if the disk has less free
+    /// space, but then reserves what there is. After a restart, that is what was reserved before. If possible, reserves
+    /// `slack_bytes` more, so that the next calls have nothing to do.
+    pub(crate) fn try_reserve(&mut self, ahead_bytes: u64, slack_bytes: u64) -> Result<bool, Failure> {
+        if self.spare_bytes() >= ahead_bytes
+            || (slack_bytes > 0 && self.fits(ahead_bytes + slack_bytes)?)
+            || self.fits(ahead_bytes)?
+        {
+            return Ok(true);
+        }
+        // A bisection. It begins with the smallest step, because mostly nothing is free.
+        let step = (ahead_bytes / 64).clamp(1, RESERVE_STEP_BYTES);
+        let (mut too_many, mut tried) = (ahead_bytes, self.spare_bytes() + step);
+        while tried < too_many {
+            if !self.fits(tried)? {
+                too_many = tried;
+            }
+            tried = self
+                .spare_bytes()
+                .midpoint(too_many)
+                .max(self.spare_bytes() + step);
+        }
+        Ok(false)
     }
 
     /// Returns how much of the reserved disk space is left.

@@ -150,7 +150,7 @@ impl Writer {
         for segment in removed {
             self.shared.open_files.forget(segment.id);
             self.purged_files
-                .push(segment_path(&self.dir, segment.base_index));
+                .push((segment_path(&self.dir, segment.base_index), segment.len_bytes));
         }
     }
 
@@ -168,8 +168,10 @@ impl Writer {
 
     pub(crate) fn unlink_purged(&mut self) -> Result<(), Failure> {
         let count = self.purged_files.len().min(UNLINKS_PER_TURN);
-        for path in self.purged_files.drain(..count).collect::<Vec<_>>() {
+        for (path, len_bytes) in self.purged_files.drain(..count).collect::<Vec<_>>() {
             self.unlink_segment(&path)?;
+            let demand = &mut self.shared.lock().demand;
+            demand.copied_bytes = demand.copied_bytes.saturating_sub(len_bytes);
         }
         Ok(())
     }

@@ -20,7 +20,6 @@ use crate::{
     lost_tail::LostTail,
     segment::{Segment, SegmentId},
     shared::{Command, DISK_SPACE_CHECK_INTERVAL, Phase, Shared, Task},
-    summary,
     tail::{End, Tail},
     terms::TermRuns,
     vote::{Committed, SLOT_BYTES, Slots, Start},
@@ -49,11 +48,13 @@ pub struct Writer {
     pub(crate) waiting: VecDeque<Task>,
     /// Callbacks of appends whose frames are not synced yet.
     pub(crate) staged: VecDeque<Done>,
-    /// Purged segments that are not unlinked yet.
-    pub(crate) purged_files: Vec<PathBuf>,
+    /// Purged segments that are not unlinked yet, each with its size.
+    pub(crate) purged_files: Vec<(PathBuf, u64)>,
     pub(crate) failed: bool,
     /// Whether the newest segment is full and the next one could not be created yet.
     pub(crate) must_roll: bool,
+    /// When the disk last had too little space for the reserve.
+    pub(crate) refused_at_us: u64,
 }
 
 impl Writer {
@@ -107,15 +108,21 @@ impl Writer {
     }
 
     fn run(&mut self) -> Result<(), Failure> {
+        let end_index = self.tail.end.index;
         let flushed = self.run_commands();
         if flushed.as_ref().is_err_and(|failure| !failure.waits_for_space()) {
             return flushed;
         }
         // Deleting files may make space for the commands that wait for it.
+        let frees_space = self.has_purged_files();
         self.unlink_purged()?;
         flushed?;
         // Reserve disk space last, so that no callback has to wait for it.
-        self.reserve_disk_space()
+        if self.tail.end.index > end_index && !frees_space {
+            self.reserve_after_append()
+        } else {
+            self.reserve_disk_space()
+        }
     }
 
     fn run_commands(&mut self) -> Result<(), Failure> {
@@ -151,16 +158,12 @@ impl Writer {
                 self.save_start(self.start)
             }
             Task::Roll => {
-                if self.tail.end.index > self.tail.header.base_index
-                    && !self.roll()?
-                    && self.tail.spare_bytes() > self.options.reserve_bytes
-                {
-                    // The old segment has the space for the new one.
-                    self.tail.release_reservation()?;
-                    self.roll()?;
+                if self.tail.end.index > self.tail.header.base_index {
+                    self.roll_anyhow()?;
                 }
-                self.reserve_disk_space()
+                Ok(())
             }
+            Task::Lend { bytes, .. } => self.lend(*bytes),
             Task::Probe { .. } => self.save_start(self.start),
             Task::Committed { term, index } => self.save_committed(*term, *index),
             Task::Append { .. } | Task::Barrier { .. } => Ok(()),
@@ -195,57 +198,6 @@ impl Writer {
             self.terms.push(entry.index, entry.term);
         }
         Ok(())
-    }
-
-    /// Starts a new segment. Returns `false` if the disk is full. New entries then go into the reserved space of the
-    /// old segment.
-    pub(crate) fn roll(&mut self) -> Result<bool, Failure> {
-        let unused = self.tail.unused_reservation();
-        match self.open_segment(self.tail.end, self.options.reserve_bytes) {
-            Ok(()) => {
-                unused.release()?;
-                let sealed = self.shared.lock().state.segments.iter().nth_back(1).cloned();
-                if let Some(sealed) = sealed
-                    .filter(|sealed| sealed.suspicion.is_none() && self.options.unchecked_below.is_some())
-                {
-                    summary::write(&*self.disk, &self.dir, &sealed, &self.terms);
-                }
-                Ok(true)
-            }
-            Err(failure) if failure.is_full() => Ok(false),
-            Err(failure) => Err(failure),
-        }
-    }
-
-    /// Reserves disk space for the next entries, and reports whether the disk is full. All frames must be synced before
-    /// the call.
-    pub(crate) fn reserve_disk_space(&mut self) -> Result<(), Failure> {
-        let (reserve_bytes, extra_bytes) = (self.options.reserve_bytes, self.shared.lock().extra_bytes);
-        let mut has_segment = !self.must_roll || self.roll()?;
-        if !has_segment && extra_bytes > 0 && self.tail.spare_bytes() > reserve_bytes + reserve_bytes / 8 {
-            // The old segment has the space for the new one. It could never be deleted if it stayed the newest.
-            self.tail.release_reservation()?;
-            has_segment = self.roll()?;
-        }
-        let is_reserved = (has_segment || extra_bytes > 0)
-            && match self.tail.reserve(reserve_bytes + extra_bytes, reserve_bytes) {
-                Ok(()) => true,
-                Err(failure) if failure.is_full() => false,
-                Err(failure) => return Err(failure),
-            };
-        self.report_disk_space(has_segment && is_reserved, self.tail.spare_bytes());
-        Ok(())
-    }
-
-    fn report_disk_space(&mut self, has_disk_space: bool, spare_bytes: u64) {
-        let before = {
-            let mut locked = self.shared.lock();
-            locked.spare_bytes = spare_bytes;
-            std::mem::replace(&mut locked.has_disk_space, has_disk_space)
-        };
-        if before != has_disk_space {
-            self.observer.disk_space_changed(has_disk_space);
-        }
     }
 
     /// Syncs all staged frames, updates the shared state, and calls the callbacks of the appends.

@@ -190,6 +190,7 @@ impl Broker {
         // Start the index writer before the engine, because the engine may wait for the index writer.
         runtime::spawn(write_index(writer, fatal.clone(), ended.clone()));
         store.note_applied(state.read().applied);
+        store.note_cut_entry(state.read().upkeep.cut_entry);
         let histories = Arc::new(Histories::new(store.clone(), deleted, self.names.clone()));
         let (own, timings) = (self.local.identity.raft_id(), self.local.timings);
         let network = Network::new(self.links.clone(), histories.clone(), timings.append);
@@ -201,7 +202,7 @@ impl Broker {
         let (publisher, queues) = Publisher::new();
         let leader_clock = Arc::new(LeaderClock::new(state.clone(), self.local.clock.clone()));
         let log_format = self.start_log_format(&raft, &store, &state, ended);
-        let disk_space = Arc::new(DiskSpace::new(store.log().clone()));
+        let disk_space = Arc::new(DiskSpace::new(store.log().clone(), flushed.clone()));
         let batcher = Batcher {
             advances: Arc::default(),
             disk_space: disk_space.clone(),
@@ -234,7 +235,7 @@ impl Broker {
             local_members,
             summary: Mutex::default(),
             outlines: Arc::default(),
-            copy_turn: tokio::sync::Semaphore::new(1),
+            cleaner: crate::upkeep::cleaning::Cleaner::default(),
             rates,
             publisher,
             advances,

@@ -10,8 +10,10 @@
 
 use std::{io, sync::atomic::Ordering::Relaxed};
 
+use tokio::sync::oneshot;
 use wiber_folder::atomic_file::{at, is_full, temporary};
 use wiber_state::{SealedSegment, State};
+use wiber_storage::{BLOCK_BYTES, Loan};
 
 use super::{Index, Written};
 
@@ -32,6 +34,19 @@ impl Index {
         let reserved = self.reserve_for_snapshot(&mut self.writing.lock(), size_bytes);
         self.is_snapshot_refused.store(reserved.is_err(), Relaxed);
         reserved
+    }
+
+    /// Takes the space for a snapshot from the log's reserve. The snapshot lets the log delete files, which returns the space.
+    /// Without `size_bytes`, it is the node's own snapshot.
+    pub(crate) async fn borrow_room(&self, size_bytes: Option<u64>) -> Loan {
+        let (sender, lent) = oneshot::channel();
+        let bytes = size_bytes.unwrap_or_else(|| *self.expected_bytes.borrow()) + BLOCK_BYTES as u64;
+        let loan = self
+            .log
+            .lend(bytes, Box::new(move |result| drop(sender.send(result))));
+        // A log that has failed ends the node.
+        drop(lent.await);
+        loan
     }
 
     /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it.

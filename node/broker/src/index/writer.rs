@@ -67,15 +67,27 @@ impl IndexWriter {
                 return std::future::pending().await;
             }
         }
-        match self.write(job.clone()).await {
+        let mut written = self.write(job.clone()).await;
+        if matches!(job, Job::Cut { .. }) && written.as_ref().is_err_and(is_full) {
+            let _loan = self.index.borrow_room(None).await;
+            written = self.write(job.clone()).await;
+        }
+        match written {
             Ok(()) => self.done(&job),
             Err(error) if is_full(&error) => {
                 if !self.index.is_disk_full.swap(true, Relaxed) {
                     tracing::warn!(target: "storage", "disk full: index writes paused, unsaved segments stay in memory until disk space is free: {error}");
                     self.done.notify_waiters();
                 }
-                // During the pause, a retention cut may move to the front of the queue and then free disk space.
-                tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
+                // A cut moves to the front of the queue and frees disk space, so it ends the pause.
+                let has_new_cut = async {
+                    while matches!(job, Job::Cut { .. })
+                        || !matches!(self.state.read().index.jobs().1, Some(Job::Cut { .. }))
+                    {
+                        self.work.notified().await;
+                    }
+                };
+                drop(tokio::time::timeout(DISK_FULL_RETRY_INTERVAL, has_new_cut).await);
             }
             Err(error) => return Err(error),
         }

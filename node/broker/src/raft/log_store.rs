@@ -71,9 +71,18 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
+    /// Chunks before this entry are copies of entries that this log does not have, so no deletion returns their space.
+    own_copies_from: RwLock<u64>,
 }
 
 impl LogStore {
+    /// Appends the `waiting` entries as the last ones of a file. If the write fails, the next one fails, too.
+    fn end_file(&self, waiting: &mut Vec<StoredEntry>) -> io::Result<()> {
+        self.log.append(std::mem::take(waiting), Box::new(drop))?;
+        self.log.roll();
+        Ok(())
+    }
+
     pub(crate) fn new(log: Log, recovered: &Recovered, names: Arc<Names>, trace: Trace) -> io::Result<Self> {
         let vote = recovered
             .vote
@@ -91,6 +100,7 @@ impl LogStore {
             proposed_memberships: RwLock::default(),
             lost_from: recovered.lost.map(|lost| lost.from),
             bound: LostBound::of(recovered.lost),
+            own_copies_from: RwLock::new(0),
         };
         let store = Self {
             log,
@@ -157,6 +167,11 @@ impl LogStore {
     pub(crate) fn note_applied(&self, applied: Option<ids::LogId>) {
         let mut committed = self.shared.committed.write();
         *committed = applied.map(convert::log_id).max(*committed);
+    }
+
+    /// Stores the entry that decided the cut of a restored state.
+    pub(crate) fn note_cut_entry(&self, cut_entry: Option<u64>) {
+        *self.shared.own_copies_from.write() = cut_entry.unwrap_or(0);
     }
 
     /// Returns the sizes of the newest entries, oldest first.
@@ -354,15 +369,16 @@ impl RaftLogStorage<TypeConfig> for LogStore {
         let mut waiting = Vec::with_capacity(entries.len());
         for entry in entries.iter().map(LogEntry::encode) {
             raise_version_for(&self.log, &entry);
-            if entry.kind == EntryKind::Upkeep
-                && Upkeep::is_erase(&entry.payload())
-                && !mutant::is_broken(Mutant::EraseKeepsFile)
-            {
-                // If this write fails, the one below fails, too.
-                self.log.append(std::mem::take(&mut waiting), Box::new(drop))?;
-                self.log.roll();
+            let is_step = |test: fn(&[u8]) -> bool| entry.kind == EntryKind::Upkeep && test(&entry.payload());
+            if is_step(Upkeep::is_erase) && !mutant::is_broken(Mutant::EraseKeepsFile) {
+                self.end_file(&mut waiting)?;
+            } else if is_step(Upkeep::is_chunk) && entry.log_id.index >= *self.shared.own_copies_from.read() {
+                self.log.note_copy(entry.bytes().len() as u64);
             }
             waiting.push(stored(&entry));
+            if is_step(Upkeep::is_seal) {
+                self.end_file(&mut waiting)?;
+            }
         }
         self.mark(&entries);
         log_trace::appended(&self.trace, &entries);

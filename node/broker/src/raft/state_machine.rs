@@ -293,6 +293,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
             State::restore(limits, snapshot, []).map_err(invalid)
         });
         let state = state.await??;
+        self.log.note_cut_entry(state.upkeep.cut_entry);
         let old = std::mem::replace(&mut *self.state.write(), state);
         runtime::spawn(runtime::blocking(move || drop(old)));
         self.local_members.dismiss_all();

@@ -128,6 +128,11 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                 "cut",
                 Some("asks cleaning to delete the log up to here".to_owned()),
             ),
+            Upkeep::CancelErase => ("cut", Some("cancels `wiber clean`".to_owned())),
+            Upkeep::Seal => (
+                "cut",
+                Some("ends a step in which the log can be deleted".to_owned()),
+            ),
             Upkeep::Cut { last_index } => cut(last_index),
         },
     };

@@ -24,8 +24,8 @@ use wiber_protocol::{
     ids::RaftId,
     membership::Member,
     status::{
-        Audit, CleaningStatus, ClockFault, ClockStatus, DiskStatus, Fault, Formation, InjectedFault,
-        NodeStatus, PeerStatus, Role, STATUS_GROUPS, StorageStatus,
+        Audit, CleaningStatus, ClockFault, ClockStatus, Fault, Formation, InjectedFault, NodeStatus,
+        PeerStatus, Role, STATUS_GROUPS, StorageStatus,
     },
 };
 use wiber_state::State;
@@ -44,6 +44,7 @@ use crate::{
         slowness,
     },
     rpc::{link::Local, links::Links, names::Names},
+    upkeep::disk_space::{self, Measured},
 };
 
 /// If the last successful flush is older than this, `/readyz` tests the disk with a new flush.
@@ -56,7 +57,7 @@ pub(crate) struct StatusBoard {
     pub warnings: Vec<String>,
     /// Warnings that come and go, by name.
     pub shown_warnings: Mutex<std::collections::BTreeMap<&'static str, Option<String>>>,
-    pub disk: Mutex<Option<DiskStatus>>,
+    pub disk: Mutex<Measured>,
     pub faults: Option<Faults>,
     /// The address of the node's NATS port.
     pub nats: Mutex<Option<String>>,
@@ -199,10 +200,8 @@ impl StatusBoard {
                 format!("no majority answers the leader {name}: it accepts no messages until one does");
             status.warnings.push(lost);
         }
-        if status.storage.is_full {
-            let full =
-                "the disk is full: this node rejects messages until disk space is free; reads continue";
-            status.warnings.push(full.to_owned());
+        if state.is_leader() {
+            status.warnings.extend(replica.cleaner.obstacle());
         }
     }
 
@@ -295,7 +294,11 @@ impl StatusSource for StatusBoard {
             status.peers = self.configured_peers();
             status.warnings.extend(self.refused.lock().clone());
         }
-        status.storage.disk = *self.disk.lock();
+        let measured = self.disk.lock().clone();
+        status
+            .warnings
+            .extend(disk_space::sentence(&measured, status.storage.is_full));
+        (status.storage.disk, status.storage.filling) = (measured.disk, measured.filling);
         if let Some(disk) = status.storage.disk.as_mut().filter(|_| status.storage.is_full) {
             disk.full_in_s = Some(0);
         }

@@ -73,6 +73,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::ReadIndex
         | Request::FollowersRead { .. }
         | Request::DiskSpace { .. }
+        | Request::DiskReport { .. }
         | Request::Entries { .. }
         | Request::Configuration { .. }
         | Request::Hello(_)

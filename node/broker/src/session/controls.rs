@@ -9,11 +9,11 @@ use crate::{
     refusal::Unavailable,
     report::{backup::BackupError, status::BackupParts},
     rights::{ClusterRight, Forbidden},
-    upkeep::{cleaning::EraseError, log_format::SwitchError},
+    upkeep::{
+        cleaning::{Cancelled, EraseError},
+        log_format::SwitchError,
+    },
 };
-
-/// The copies of one round of cleaning, and the file that it ends in.
-const ROUND_BYTES: u64 = 128 << 20;
 
 /// The controls of a node, for a user who may operate the cluster.
 pub struct Controls(Session);
@@ -23,8 +23,6 @@ pub struct Controls(Session);
 pub enum CleanError {
     #[error(transparent)]
     Unavailable(#[from] Unavailable),
-    #[error("nothing was done, because the copies need {mib} MiB of free disk space")]
-    NoSpace { mib: u64 },
     #[error("this needs log format 3, but {0}")]
     OldFormat(String),
     #[error(transparent)]
@@ -105,16 +103,22 @@ impl Controls {
     /// Makes everything that is deleted by now leave the disks. That is done when [`Self::cleaned_before`] has reached the
     /// returned index on every member.
     pub async fn clean(&self) -> Result<u64, CleanError> {
-        let (replica, storage) = (self.0.broker.serving()?, self.0.broker.source.status().storage);
-        let needed = storage.bytes.min(ROUND_BYTES);
-        if storage.is_full || storage.disk.is_some_and(|disk| disk.free_bytes < needed) {
-            let mib = needed.div_ceil(1 << 20);
-            return Err(CleanError::NoSpace { mib });
-        }
+        let replica = self.0.broker.serving()?;
+        replica.check_room_to_erase().await?;
         if let Err(SwitchError::Blocked(obstacle)) = replica.switch_format(3, "clean").await {
             return Err(CleanError::OldFormat(obstacle));
         }
         Ok(replica.erase().await?)
+    }
+
+    /// Ends what [`Self::clean`] has begun.
+    pub async fn cancel_clean(&self) -> Result<Cancelled, CleanError> {
+        Ok(self.0.broker.serving()?.cancel_erasure().await?)
+    }
+
+    /// Returns the entry up to which the log is cut, or will be because of [`Self::clean`].
+    pub fn cleans_up_to(&self) -> Result<u64, CleanError> {
+        Ok(self.0.broker.serving()?.erases_up_to())
     }
 
     /// Returns the index of the first entry of which this node's files may have something.

@@ -5,14 +5,23 @@
 //! proposed only after a new survey has found no live record before it.
 
 mod copy;
+mod erasure;
 mod plan;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::AtomicU64},
+    time::Duration,
+};
 
-use tokio::time::{Instant, sleep};
+use parking_lot::Mutex;
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep},
+};
 use wiber_protocol::upkeep::Upkeep;
-use wiber_state::{State, Survey};
+use wiber_state::{Survey, Usage};
 
+use super::disk_space::members::{self, Pressure};
 use crate::{
     platform::runtime,
     raft::{Decision, Proposal},
@@ -20,6 +29,7 @@ use crate::{
     write::disk_space::Purpose,
 };
 
+pub use self::erasure::{Cancelled, EraseError};
 pub(crate) use self::{
     copy::Round,
     plan::{Plan, decide},
@@ -30,18 +40,46 @@ const PERIOD: Duration = Duration::from_secs(1);
 /// While clients publish, the pause after a chunk is this multiple of the time that the chunk took. A chunk
 /// delays several publishes, and these must be far fewer than the 1 % that decide a p99.
 const PAUSE_PER_WORK: u32 = 256;
-/// Somebody waits for an erasure. This makes the pause as long as the work.
-const ERASING_URGENCY: u64 = 4;
+/// Somebody waits for an erasure, or a disk is nearly full. This makes the pause as long as the work.
+const HIGH_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
+/// How long a round waits for the space of the cut before it.
+const DELETING: Duration = Duration::from_secs(3);
+
+/// What the task of cleaning shares with others.
+pub(crate) struct Cleaner {
+    /// Taken from the reading of a chunk until its commit. An erasure in between would leave copies of deleted records behind it.
+    copy_turn: Semaphore,
+    /// The entry of an erasure that is cancelled, although the log's format cannot say so.
+    cancelled: AtomicU64,
+    /// Why cleaning is paused although somebody waits for it.
+    obstacle: Mutex<Option<String>>,
+}
+
+impl Default for Cleaner {
+    fn default() -> Self {
+        Self {
+            copy_turn: Semaphore::new(1),
+            cancelled: AtomicU64::new(0),
+            obstacle: Mutex::default(),
+        }
+    }
+}
+
+impl Cleaner {
+    pub(crate) fn obstacle(&self) -> Option<String> {
+        self.obstacle.lock().clone()
+    }
+}
 
 /// The reason why cleaning stopped before it was done.
 #[derive(Debug, thiserror::Error)]
 enum Interrupted {
     #[error("the entry was not committed")]
     NotCommitted,
-    #[error("the disk has no space for copies")]
-    DiskFull,
+    #[error("the disks lack {} MiB for copies of the oldest records; delete these, or free space", .0.div_ceil(1 << 20))]
+    NoRoom(u64),
     #[error("cannot read the log: {0}")]
     Io(#[from] std::io::Error),
 }
@@ -52,25 +90,36 @@ struct Situation {
     segments: usize,
     expired: Option<u64>,
     unerased: Option<u64>,
-    /// The dead bytes, in eighths of a segment.
+    pressure: Pressure,
+    /// The dead bytes, in eighths of a segment. Under pressure, the unit is the least that is worth cleaning.
     dead: u64,
 }
 
 impl Situation {
     /// Returns `None` if there is certainly nothing to clean.
-    fn of(state: &State) -> Option<Self> {
+    fn of(replica: &Replica) -> Option<Self> {
+        let (pressure, unerased) = (members::pressure(replica), replica.unerased());
+        let state = replica.state.read();
+        let unit = if pressure.is_high {
+            least_gain(replica)
+        } else {
+            state.limits.segment_bytes / 8
+        };
         let situation = Self {
             segments: state.index.segments().count(),
-            unerased: state.upkeep.unerased(),
+            unerased,
             expired: state.upkeep.ages.expired.map(|age| age.last_index),
-            dead: state
-                .usage()
-                .dead_bytes
-                .div_ceil((state.limits.segment_bytes / 8).max(1)),
+            pressure,
+            dead: state.usage().dead_bytes.div_ceil(unit.max(1)),
         };
-        (state.is_format_2() && state.is_complete() && (situation.dead > 0 || situation.unerased.is_some()))
-            .then_some(situation)
+        let has_reason = situation.dead > 0 || unerased.is_some() || pressure.is_high;
+        (state.is_format_2() && state.is_complete() && has_reason).then_some(situation)
     }
+}
+
+/// Returns the fewest bytes that are worth cleaning on a full disk.
+fn least_gain(replica: &Replica) -> u64 {
+    replica.disk_space.smallest_step() / 4
 }
 
 /// Cleans the log while this node is the leader. Runs forever.
@@ -79,14 +128,21 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     loop {
         replica.await_period(PERIOD).await;
         let Leader::Own { term } = replica.leader() else {
+            replica.cleaner.obstacle.lock().take();
             continue;
         };
-        let situation = Situation::of(&replica.state.read());
-        if situation.is_none() || situation == clean_in {
+        let Some(situation) = Situation::of(&replica).filter(|now| Some(*now) != clean_in) else {
+            replica.cleaner.obstacle.lock().take();
             continue;
-        }
-        match clean(&replica, term).await {
-            Ok(()) => (clean_in, is_reported) = (situation, false),
+        };
+        let result = clean(&replica, term).await;
+        let is_awaited = situation.pressure.is_high || situation.unerased.is_some();
+        *replica.cleaner.obstacle.lock() = match &result {
+            Err(error @ Interrupted::NoRoom(_)) if is_awaited => Some(format!("cleaning is paused: {error}")),
+            _ => None,
+        };
+        match result {
+            Ok(()) => (clean_in, is_reported) = (Some(situation), false),
             Err(error) if is_reported || matches!(error, Interrupted::NotCommitted) => {
                 tracing::debug!(target: "storage", "cleaning is paused: {error}");
             }
@@ -98,64 +154,12 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     }
 }
 
-/// Why an erasure does not begin.
-#[derive(Debug, thiserror::Error)]
-pub enum EraseError {
-    #[error("{}", super::log_format::SwitchError::NotLeading)]
-    NotLeading,
-    #[error("the log does not have format 3 yet; try again")]
-    OldFormat,
-    #[error("the disk has no space for copies; free some")]
-    DiskFull,
-    #[error("a large deletion is still in progress; try again")]
-    Deleting,
-}
-
-impl Replica {
-    /// Makes everything that is deleted by now leave the disks. That is done when [`Self::erased_before`] has reached the returned
-    /// index on every member. Needs log format 3.
-    pub async fn erase(&self) -> Result<u64, EraseError> {
-        let Leader::Own { term } = self.leader() else {
-            return Err(EraseError::NotLeading);
-        };
-        if !self.log_format.has_applied(term) {
-            return Err(EraseError::NotLeading);
-        }
-        if self.log_format.current() < 3 {
-            return Err(EraseError::OldFormat);
-        }
-        if self.disk_space.is_full() {
-            return Err(EraseError::DiskFull);
-        }
-        if self.state.read().due_ms() == Some(0) {
-            return Err(EraseError::Deleting);
-        }
-        let attempt = async {
-            let _turn = self.copy_turn.acquire().await;
-            commit(self, term, Upkeep::Erase.into()).await.ok()?;
-            self.state.read().upkeep.erase_index
-        };
-        tokio::time::timeout(crate::timings::COMMIT_TIMEOUT, attempt)
-            .await
-            .ok()
-            .flatten()
-            .ok_or(EraseError::NotLeading)
-    }
-
-    /// Returns the index of the first entry of which this node's files may have something.
-    pub(crate) async fn erased_before(&self) -> std::io::Result<u64> {
-        let log = self.log.log().clone();
-        // The log is purged after the index.
-        let purged = log.purged().map_or(0, |(_, index)| index);
-        Ok(purged.min(runtime::blocking(move || log.first_in_files()).await??))
-    }
-}
-
 /// Cleans until nothing more is worth it.
 async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
+    let mut deleted_by = Instant::now();
     loop {
         let began = Instant::now();
-        let unerased = replica.state.read().upkeep.unerased();
+        let (unerased, pressure) = (replica.unerased(), members::pressure(replica));
         let mut survey = Survey::new(&replica.state.read());
         while survey.step(&replica.state.read()) {
             tokio::task::yield_now().await;
@@ -164,29 +168,87 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         let segments = survey.finish();
         // Surveys without a result must take only a small part of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
-        let forced = unerased.and_then(|last_index| plan::force(&segments, snapshot_bytes, last_index));
-        match forced.or_else(|| decide(&segments, snapshot_bytes)) {
+        let force = |index: Option<u64>| plan::force(&segments, snapshot_bytes, index?);
+        let worth_it = || plan::last_resort(&segments, purged_bytes(replica), least_gain(replica));
+        let wanted = force(unerased)
+            .or_else(|| decide(&segments, snapshot_bytes))
+            .or_else(|| force(pressure.is_high.then(worth_it).flatten()))
+            .or_else(|| force(pressure.cut));
+        let step = match wanted {
+            Some(Plan::Copy(last_index)) => await_room(replica, &segments, last_index, deleted_by).await,
+            Some(cut) => Ok(cut),
+            None if seal(replica, term, pressure).await? => continue,
             None => {
                 sleep(pause).await;
                 return Ok(());
             }
-            Some(Plan::Cut(last_index)) => {
+        };
+        match step {
+            Ok(Plan::Cut(last_index)) => {
                 tracing::info!(target: "storage", "cleaning deletes the log up to entry {last_index}");
                 commit(replica, term, Upkeep::Cut { last_index }.into()).await?;
+                replica.cleaner.obstacle.lock().take();
                 await_deletion(replica).await;
+                deleted_by = Instant::now() + DELETING;
             }
-            Some(Plan::Copy(last_index)) => {
-                // A round that cannot end would use up the reserve of a full disk and free nothing.
-                let round = segments.iter().take_while(|(last, _)| *last <= last_index);
-                let live_bytes: u64 = round.map(|(_, usage)| usage.live_bytes).sum();
-                if live_bytes >= replica.disk_space.budget(Purpose::Copies) {
-                    sleep(pause).await;
-                    return Err(Interrupted::DiskFull);
-                }
-                copy(replica, term, last_index).await?;
+            Ok(Plan::Copy(last_index)) => copy(replica, term, last_index).await?,
+            Err(error) => {
+                sleep(pause).await;
+                return Err(error);
             }
         }
     }
+}
+
+/// Shortens a round to the room that the members have. A round that cannot end would use up their reserves and free nothing.
+async fn await_room(
+    replica: &Replica,
+    segments: &[(u64, Usage)],
+    last_index: u64,
+    until: Instant,
+) -> Result<Plan, Interrupted> {
+    loop {
+        match plan::fit(segments, last_index, members::room_for_copies(replica).await) {
+            Err(_) if Instant::now() < until => sleep(PERIOD / 50).await,
+            fitted => return fitted.map_err(Interrupted::NoRoom),
+        }
+    }
+}
+
+/// Returns the part of the oldest file that is cut off. Only from format 4 on does further cleaning end with a whole file.
+fn purged_bytes(replica: &Replica) -> u64 {
+    let log = replica.log.log();
+    let first_index = log.purged().map_or(0, |(_, index)| index + 1);
+    if replica.log_format.current() >= 4 {
+        log.bytes_before(first_index)
+    } else {
+        0
+    }
+}
+
+/// Ends the growing index segment if a full disk needs its space. Returns whether it did.
+async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, Interrupted> {
+    let (space, least_bytes) = (&replica.disk_space, least_gain(replica));
+    let (format, usage, unsealed_bytes) = {
+        let state = replica.state.read();
+        (state.log_format(), state.usage(), state.index.unsealed_bytes())
+    };
+    let gain = Usage {
+        dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
+        ..usage
+    };
+    let is_needed = pressure.cut.is_some() || (pressure.is_high && plan::is_last_resort(gain, least_bytes));
+    if !is_needed || unsealed_bytes.max(space.unsealed_bytes()) < least_bytes {
+        return Ok(false);
+    }
+    let step = match format {
+        4.. => Upkeep::Seal,
+        // It also makes cleaning copy the whole log, as it must to reach the end.
+        3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
+        _ => return Ok(false),
+    };
+    space.note_seal();
+    commit(replica, term, step.into()).await.map(|()| true)
 }
 
 /// Waits while the snapshot of a cut is written or a backup keeps the log, so that copies do not pile up on the disk.
@@ -209,12 +271,13 @@ async fn await_deletion(replica: &Replica) {
 async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Interrupted> {
     let mut round = Round::new(replica.live_reader(), last_index);
     let (mut records, mut has_copied) = (0, false);
+    let is_urgent = replica.unerased().is_some() || members::pressure(replica).is_high;
     loop {
         if replica.disk_space.budget(Purpose::Copies) == 0 {
-            return Err(Interrupted::DiskFull);
+            return Err(Interrupted::NoRoom(1));
         }
         let began = Instant::now();
-        let turn = replica.copy_turn.acquire().await;
+        let turn = replica.cleaner.copy_turn.acquire().await;
         let read = runtime::blocking(move || {
             let proposal = round.next_chunk()?.map(|chunk| Upkeep::Chunk(chunk).into());
             Ok::<_, Interrupted>((round, proposal))
@@ -238,8 +301,8 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
             let urgency = (usage.dead_bytes / usage.live_bytes.max(1))
                 .saturating_sub(1)
                 .min(15);
-            let urgency = if replica.state.read().upkeep.unerased().is_some() {
-                urgency.max(ERASING_URGENCY)
+            let urgency = if is_urgent {
+                urgency.max(HIGH_URGENCY)
             } else {
                 urgency
             };

@@ -1,32 +1,42 @@
-//! Keeps [`crate::write::disk_space::DiskSpace`] up to date: the reserves of this node, and the space of the followers.
+//! Keeps enough disk space reserved that a full disk can always be freed.
+//!
+//! Cleaning must copy the live records of a file before it can delete the file. So each node reserves the space for the
+//! largest such step, as if everything were live, and refuses messages when it cannot. On a small disk the leader ends
+//! files and index segments together and early, which keeps the step small.
+
+mod forecast;
+pub(crate) mod members;
+mod warning;
 
 use std::{
-    collections::BTreeMap,
     sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
 };
 
-use futures_util::future::join_all;
-use wiber_protocol::{
-    ids::RaftId,
-    membership::Member,
-    rpc::{FORMAT_2_FRAMES, Request, Response},
-};
+use tokio::time::{Instant, sleep};
+use wiber_protocol::upkeep::Upkeep;
 use wiber_state::{
     Key, State, Topic,
     mutant::{self, Mutant},
 };
 
+pub(crate) use self::warning::{Measured, sentence};
 use crate::{
-    replica::Replica,
-    write::disk_space::{PERIOD, UNLIMITED},
+    platform::runtime,
+    replica::{Replica, leader::Leader},
+    write::disk_space::{DiskSpace, PERIOD},
 };
 
 /// More than the two log entries take that deliver and acknowledge a single message, without the names of its stream and
 /// its consumer.
 const CONSUMING_BYTES: u64 = 384;
-
 /// The limit of the extra reserve. A larger work queue relies on cleaning, which has space for its copies long before.
 const MAX_EXTRA_BYTES: u64 = 1 << 30;
+/// About as much larger than its original is the copy of a record.
+const COPY_OVERHEAD_BYTES: u64 = 8;
+/// While space is scarce and the log grows, the reserve follows it this closely.
+const SCARCE_PERIOD: Duration = Duration::from_millis(10);
+const MEASURING_PERIOD: Duration = Duration::from_secs(2);
 
 /// Returns the space that it takes to deliver and acknowledge all messages of the work queues one by one.
 fn consuming_bytes(state: &State) -> u64 {
@@ -48,67 +58,144 @@ fn consuming_bytes(state: &State) -> u64 {
     of_queues.sum()
 }
 
+/// Returns the most that a log grows while all of it is copied, one index segment after the other. `segments` has the last
+/// index and the size of each, `files` the first index and the size of each file.
+fn largest_step(segments: impl Iterator<Item = (u64, u64)>, files: &[(u64, u64)]) -> u64 {
+    let mut sealed_files = files.windows(2).map(|pair| (pair[1].0, pair[0].1)).peekable();
+    let (mut copied, mut freed, mut largest) = (0_u64, 0, 0);
+    for (last_index, bytes) in segments {
+        copied += bytes;
+        largest = copied.saturating_sub(freed).max(largest);
+        while let Some((_, file_bytes)) = sealed_files.next_if(|(end, _)| end - 1 <= last_index) {
+            freed += file_bytes;
+        }
+    }
+    largest
+}
+
+fn reserve_for_cleaning(replica: &Replica) {
+    let (space, files) = (&replica.disk_space, replica.disk_space.log.segments());
+    let (step, records) = {
+        let state = replica.state.read();
+        let sealed = state.index.segments().map(|meta| (meta.last.index, meta.bytes));
+        let segments = sealed.chain([(u64::MAX, state.index.unsealed_bytes())]);
+        let records = state.topics.totals().records + state.delayed.count();
+        (largest_step(segments, &files), records)
+    };
+    // The reserve moves to each new file, which takes time. So it has only a part of the overhead while the disk has the rest.
+    let (room_bytes, mut overhead) = (space.report().room_bytes(), records * COPY_OVERHEAD_BYTES);
+    if !space.is_scarce(room_bytes.saturating_sub(overhead)) {
+        overhead = overhead.min(4 * space.log.reserve_bytes());
+    }
+    if !mutant::is_broken(Mutant::NoRoomToClean) {
+        space
+            .log
+            .reserve_for_copies(step + step / 16 + overhead, space.is_scarce(room_bytes));
+    }
+}
+
+impl DiskSpace {
+    /// Returns whether the log is divided into small steps if a member has only so much room: less than 1 GiB.
+    fn is_scarce(&self, room_bytes: u64) -> bool {
+        room_bytes < 64 * self.log.reserve_bytes()
+    }
+
+    /// Returns the size at which a file of the log shall end. `None` if every member has plenty of room.
+    fn step_bytes(&self) -> Option<u64> {
+        let (own, others) = (self.report(), self.of_members.lock());
+        let reports = others.iter().map(|(_, report)| report).chain([&own]);
+        let scarce = reports.filter(|report| self.is_scarce(report.room_bytes()));
+        let capacity_bytes = scarce.map(|report| report.capacity_bytes).min()?;
+        // A member that is far too small must not divide a large log into countless files.
+        let step = (capacity_bytes / 32).max(own.log_bytes / 256);
+        Some(step.clamp(self.smallest_step(), 2 * self.log.reserve_bytes()))
+    }
+
+    /// Returns how much the newest file has grown since it began, or since the last attempt to end it.
+    pub(crate) fn unsealed_bytes(&self) -> u64 {
+        let (first_index, bytes) = self.log.segments().pop().unwrap_or_default();
+        match *self.sealed_at.lock() {
+            (index, earlier_bytes) if index == first_index => bytes.saturating_sub(earlier_bytes),
+            _ => bytes,
+        }
+    }
+
+    /// Notes an attempt to end the newest file.
+    pub(crate) fn note_seal(&self) {
+        *self.sealed_at.lock() = self.log.segments().pop().unwrap_or_default();
+    }
+}
+
+/// Ends the log's newest file if it has reached `step_bytes`.
+async fn end_step(replica: &Replica, step_bytes: u64) {
+    let space = &replica.disk_space;
+    if space.unsealed_bytes() < step_bytes {
+        return;
+    }
+    if replica.log_format.current() < 4 {
+        // The index segments stay large, but a cut frees nearly all of one.
+        space.note_seal();
+        space.log.roll();
+    } else if let Leader::Own { term } = replica.leader() {
+        space.note_seal();
+        // The reserve cannot wait for the commit. If the entry is lost, this step ends with the next one.
+        drop(replica.raft.propose(Upkeep::Seal.into(), term).await);
+    }
+}
+
 /// Adjusts the reserves of the log and the index, and keeps track of the followers' space while this node leads. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
-    let space = &replica.disk_space;
-    let (mut earlier_last, mut was_full) = (None, false);
+    tokio::join!(biased; measure(&replica), keep_reserves(&replica), members::watch(&replica));
+}
+
+async fn measure(replica: &Replica) {
     loop {
-        if !mutant::is_broken(Mutant::NoRoomToConsume) {
-            let extra_bytes = consuming_bytes(&replica.state.read()).min(MAX_EXTRA_BYTES);
-            space.extra_bytes.store(extra_bytes, Relaxed);
-            space.log.reserve_extra(extra_bytes);
+        let log = replica.disk_space.log.clone();
+        let usable = move || Ok(log.disk_size()?.free_bytes + log.file_bytes() + log.spare_bytes());
+        match runtime::blocking(usable).await.flatten() {
+            Ok(bytes) => replica.disk_space.usable_bytes.store(bytes, Relaxed),
+            Err(error) => tracing::debug!(target: "storage", "cannot measure the free space: {error}"),
         }
-        replica.index.expect(&replica.state.read());
-        replica.await_period(PERIOD).await;
-        let (leads, committed, last) = replica
-            .raft
-            .state(|state| (state.is_leader(), state.commit_index(), state.last_log_index()));
-        let is_full = space.is_full();
-        if !leads {
-            *space.of_majority.lock() = UNLIMITED;
-        } else if (is_full || was_full || committed < earlier_last)
-            && let Some(spare_bytes) = ask_members(&replica, is_full).await
-        {
-            *space.of_majority.lock() = spare_bytes;
-        }
-        (earlier_last, was_full) = (last, is_full);
+        replica.await_period(MEASURING_PERIOD).await;
     }
 }
 
-/// Returns the spare bytes that a majority has, or `None` if no majority answers.
-async fn ask_members(replica: &Replica, refuses_records: bool) -> Option<u64> {
-    let membership = replica.raft.state(|state| state.membership());
-    let asked = membership
-        .members
-        .iter()
-        .map(|(id, member)| async move { Some((*id, ask(replica, *id, member, refuses_records).await?)) });
-    let answers: BTreeMap<RaftId, u64> = join_all(asked).await.into_iter().flatten().collect();
-    let of_sets = membership.voter_sets.iter().map(|voters| {
-        let mut spare: Vec<u64> = voters.iter().filter_map(|id| answers.get(id).copied()).collect();
-        spare.sort_unstable();
-        spare.into_iter().nth_back(voters.len() / 2)
-    });
-    of_sets.min().flatten()
+async fn keep_reserves(replica: &Replica) {
+    let space = &replica.disk_space;
+    let (mut flushed, mut counted_at) = (space.flushed.clone(), None);
+    loop {
+        if counted_at.is_none_or(|at: Instant| at.elapsed() >= PERIOD / 2) {
+            counted_at = Some(Instant::now());
+            if !mutant::is_broken(Mutant::NoRoomToConsume) {
+                let extra_bytes = consuming_bytes(&replica.state.read()).min(MAX_EXTRA_BYTES);
+                space.extra_bytes.store(extra_bytes, Relaxed);
+                space.log.reserve_extra(extra_bytes);
+            }
+            replica.index.expect(&replica.state.read());
+        }
+        reserve_for_cleaning(replica);
+        let step_bytes = space.step_bytes();
+        if let Some(step_bytes) = step_bytes {
+            end_step(replica, step_bytes).await;
+        }
+        tokio::select! {
+            biased;
+            () = replica.await_period(PERIOD) => {}
+            Ok(()) = flushed.changed(), if step_bytes.is_some() => sleep(SCARCE_PERIOD).await,
+        }
+    }
 }
 
-async fn ask(replica: &Replica, id: RaftId, member: &Member, refuses_records: bool) -> Option<u64> {
-    // The leader's own disk is checked at each use.
-    if id == replica.own {
-        return Some(UNLIMITED);
-    }
-    let link = replica.links.get(member)?;
-    if link.connected()?.frames() < FORMAT_2_FRAMES {
-        return Some(UNLIMITED);
-    }
-    match link
-        .call(
-            Request::DiskSpace { refuses_records },
-            Some(id),
-            replica.timings.comparison,
-        )
-        .await
-    {
-        Ok(Response::DiskSpace { spare_bytes }) => Some(spare_bytes),
-        _ => None,
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_step_reaches_to_the_first_cut_that_frees_a_file() {
+        let step = |files: &[(u64, u64)]| largest_step([(9, 100), (19, 100), (29, 60)].into_iter(), files);
+        assert_eq!(step(&[(0, 100), (10, 100), (20, 60)]), 100);
+        assert_eq!(step(&[(0, 110), (11, 100), (21, 50)]), 200);
+        assert_eq!(step(&[(0, 260)]), 260);
+        assert_eq!(step(&[(0, 50), (5, 210)]), 210);
     }
 }

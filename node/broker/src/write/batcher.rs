@@ -81,7 +81,8 @@ impl Batcher {
         let deletes_consumed = |name: &str| self.log_format.state.read().streams.deletes_consumed(name);
         submission.may_free_space()
             || (self.disk_space.budget(Purpose::Expiry) > 0 && submission.only_leaves())
-            || (self.disk_space.budget(Purpose::Consuming) > 0 && submission.only_consumes(deletes_consumed))
+            || (self.disk_space.budget(Purpose::Consuming) > 0
+                && (submission.only_cancels() || submission.only_consumes(deletes_consumed)))
     }
 
     pub(super) async fn run(self, own: mpsc::Receiver<Submission>, of_followers: mpsc::Receiver<Submission>) {

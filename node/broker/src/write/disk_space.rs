@@ -6,7 +6,8 @@
 //! it refuses new records and tells the followers, which then accept everything that it sends.
 //!
 //! Consuming a message can take more space than the message frees, and space returns only in whole segments. So no fixed
-//! reserve lasts for every work queue. Each node reserves extra space for every message that waits in one.
+//! reserve lasts for every work queue. Each node reserves extra space for every message that waits in one, and for the
+//! largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
 
 use std::{
     sync::atomic::{AtomicU64, Ordering::Relaxed},
@@ -14,8 +15,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
-use wiber_protocol::{ids::RaftId, rpc::Response};
+use tokio::{sync::watch, time::Instant};
+use wiber_protocol::{ids::RaftId, rpc::DiskReport};
 use wiber_storage::Log;
 
 use crate::timings::Timings;
@@ -30,20 +31,20 @@ pub(crate) const UNLIMITED: u64 = u64::MAX;
 pub(crate) enum Purpose {
     /// The deliveries and acknowledgements of a work queue.
     Consuming,
-    Copies,
     Expiry,
+    Copies,
     TopicChange,
-    /// The entries of a leader that refuses new records. The rest is for elections and cuts.
+    /// The entries of a leader that refuses new records, or that waits with a cut. The rest is for elections and cuts.
     Replication,
 }
 
 impl Purpose {
-    /// Returns how many sixteenths of the log's reserve the purpose leaves.
-    fn kept_sixteenths(self) -> u64 {
+    /// Returns how many thirty-seconds of the log's fixed reserve the purpose leaves.
+    fn kept_parts(self) -> u64 {
         match self {
-            Self::Consuming => 8,
-            Self::Copies => 4,
-            Self::Expiry => 3,
+            Self::Consuming => 16,
+            Self::Expiry => 6,
+            Self::Copies => 3,
             Self::TopicChange => 2,
             Self::Replication => 1,
         }
@@ -53,20 +54,32 @@ impl Purpose {
 /// The space for new log entries.
 pub(crate) struct DiskSpace {
     pub(crate) log: Log,
+    /// The index of the newest flushed entry.
+    pub(crate) flushed: watch::Receiver<Option<u64>>,
     /// The space that the log reserves for consuming the work queues.
     pub(crate) extra_bytes: AtomicU64,
+    /// The free space and the log's own, at the last measurement. Writing the log does not change the sum.
+    pub(crate) usable_bytes: AtomicU64,
     /// While this node leads, the spare bytes that a majority has.
     pub(crate) of_majority: Mutex<u64>,
-    /// The leader that refuses new records, and until when this node relies on that.
+    /// While this node leads, the last answers of the other members.
+    pub(crate) of_members: Mutex<Vec<(RaftId, DiskReport)>>,
+    /// The first index and the size of the log's newest file when this node last tried to end it.
+    pub(crate) sealed_at: Mutex<(u64, u64)>,
+    /// The leader that lets this node spend its reserve, and until when this node relies on that.
     refusing_leader: Mutex<Option<(RaftId, Instant)>>,
 }
 
 impl DiskSpace {
-    pub(crate) fn new(log: Log) -> Self {
+    pub(crate) fn new(log: Log, flushed: watch::Receiver<Option<u64>>) -> Self {
         Self {
             log,
+            flushed,
             extra_bytes: AtomicU64::new(0),
+            usable_bytes: AtomicU64::new(UNLIMITED),
             of_majority: Mutex::new(UNLIMITED),
+            of_members: Mutex::default(),
+            sealed_at: Mutex::default(),
             refusing_leader: Mutex::new(None),
         }
     }
@@ -78,11 +91,27 @@ impl DiskSpace {
 
     /// Returns how many bytes may still be appended for `purpose`.
     pub(crate) fn budget(&self, purpose: Purpose) -> u64 {
-        let mut kept_bytes = self.log.reserve_bytes() / 16 * purpose.kept_sixteenths();
-        if matches!(purpose, Purpose::Copies) {
-            kept_bytes += self.extra_bytes.load(Relaxed);
-        }
-        self.spare_bytes().saturating_sub(kept_bytes)
+        let (spare_bytes, reserve_bytes) = (self.spare_bytes(), self.log.reserve_bytes());
+        let further_bytes = match purpose {
+            // Redeliveries must not use up the space for cleaning. If that is missing anyway, only consuming can help.
+            Purpose::Consuming => Some(self.log.reserved().unspent_bytes)
+                .filter(|bytes| spare_bytes >= bytes + reserve_bytes / 4)
+                .unwrap_or(0),
+            Purpose::Copies if self.budget(Purpose::Consuming) > 0 => self.extra_bytes.load(Relaxed),
+            _ => 0,
+        };
+        spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.kept_parts() + further_bytes)
+    }
+
+    /// Returns whether this follower replaces its log with a snapshot of `leader` although its disk is full. It then lacks
+    /// its records for a while, which only a log of some size is worth.
+    pub(crate) fn gives_up_log_for(&self, leader: RaftId) -> bool {
+        self.is_refusing(leader) && self.log.file_bytes() >= self.smallest_step()
+    }
+
+    /// Returns the size below which the log is not divided further.
+    pub(crate) fn smallest_step(&self) -> u64 {
+        self.log.reserve_bytes() / 4
     }
 
     /// Returns how many bytes of any entries this follower accepts from `leader` on a full disk.
@@ -104,12 +133,24 @@ impl DiskSpace {
         refusing.is_some_and(|(id, until)| id == leader && Instant::now() < until)
     }
 
-    /// Answers [`Request::DiskSpace`].
-    pub(crate) fn answer(&self, leader: RaftId, refuses_records: bool, timings: &Timings) -> Response {
+    /// Answers a leader's question for the disk space.
+    pub(crate) fn answer(&self, leader: RaftId, spends_reserve: bool, timings: &Timings) -> DiskReport {
         let until = Instant::now() + 2 * (PERIOD + timings.comparison);
-        *self.refusing_leader.lock() = refuses_records.then_some((leader, until));
-        Response::DiskSpace {
+        *self.refusing_leader.lock() = spends_reserve.then_some((leader, until));
+        self.report()
+    }
+
+    pub(crate) fn report(&self) -> DiskReport {
+        let reserved = self.log.reserved();
+        DiskReport {
             spare_bytes: self.own_spare_bytes(),
+            log_bytes: self.log.file_bytes(),
+            capacity_bytes: self
+                .usable_bytes
+                .load(Relaxed)
+                .saturating_sub(reserved.wanted_bytes),
+            copy_bytes: reserved.unspent_bytes,
+            end_index: self.log.last().map_or(0, |(_, index)| index + 1),
         }
     }
 

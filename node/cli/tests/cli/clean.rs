@@ -31,6 +31,10 @@ fn what_was_deleted_leaves_every_disk_and_the_rest_stays() {
         cluster.ok(line);
     }
     assert_ne!(files_with(&cluster, "SECRET"), "");
+    assert_eq!(
+        cluster.ok("clean --cancel").trim(),
+        "no `wiber clean` is in progress"
+    );
     let absent = cluster.follower();
     cluster.kill(absent);
     let (code, _, errors) = cluster.run(&["clean", "--timeout", "3s"]);

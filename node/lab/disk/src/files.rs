@@ -6,7 +6,7 @@ use std::{
     sync::Arc,
 };
 
-use wiber_storage::{BLOCK_BYTES, Disk, DiskFile};
+use wiber_storage::{BLOCK_BYTES, Disk, DiskFile, DiskSize};
 
 use super::{Change, Content, DiskOp, Inner, MemoryDisk, NameChange};
 
@@ -94,6 +94,18 @@ impl Disk for MemoryDisk {
             change.apply(&path, &mut inner.durable_names);
         }
         Ok(())
+    }
+
+    fn size(&self, _: &Path) -> io::Result<DiskSize> {
+        const UNLIMITED_BYTES: u64 = 1 << 50;
+        let inner = self.inner.lock();
+        let files = inner.names.values().map(|file| &inner.files[*file]);
+        let used_bytes: usize = files.map(|file| file.now.len().max(file.reserved)).sum();
+        let free_bytes = inner.free_bytes.unwrap_or(UNLIMITED_BYTES);
+        Ok(DiskSize {
+            size_bytes: used_bytes as u64 + free_bytes,
+            free_bytes,
+        })
     }
 
     fn now_us(&self) -> u64 {

@@ -7,7 +7,7 @@ use std::{
 };
 
 use wiber_memory_disk::{DiskOp, MemoryDisk};
-use wiber_storage::{Disk, DiskFile};
+use wiber_storage::{Disk, DiskFile, DiskSize};
 
 use crate::{
     count::Count,
@@ -95,6 +95,10 @@ impl Disk for SimDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.seen(dir, self.memory.sync_dir(dir))
+    }
+
+    fn size(&self, dir: &Path) -> io::Result<DiskSize> {
+        self.memory.size(dir)
     }
 
     fn now_us(&self) -> u64 {

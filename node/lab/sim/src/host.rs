@@ -66,6 +66,8 @@ pub struct Host {
     pub first_log_format: AtomicU32,
     /// Whether this node's file has a shorter retention than the others.
     pub has_stale_file: AtomicBool,
+    /// Whether a file of the log is four times as large as its reserve, as on a real node.
+    pub has_large_files: AtomicBool,
     pub index: usize,
     pub name: String,
     pub clock: Arc<SimClock>,
@@ -155,6 +157,7 @@ impl Host {
             step_takes_power: AtomicBool::new(false),
             excused: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
+            has_large_files: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             damaged: Mutex::default(),
             join_only: AtomicBool::new(false),

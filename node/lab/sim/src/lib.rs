@@ -15,6 +15,7 @@ pub mod dice;
 mod directed;
 pub mod disk;
 mod faults;
+mod filling;
 mod firewall;
 mod full_disk;
 mod full_work_queue;

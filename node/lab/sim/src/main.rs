@@ -33,6 +33,9 @@ struct Args {
     /// Restore the data folders of some nodes from earlier copies, instead of all other faults
     #[arg(long)]
     restored: bool,
+    /// Fill the disks with records and delete a part of them, instead of all other faults
+    #[arg(long, conflicts_with = "restored")]
+    filling: bool,
     /// Break this guarantee on purpose, to see that a check fails
     #[arg(long, value_enum)]
     broken: Option<Broken>,
@@ -53,9 +56,22 @@ fn main() -> ExitCode {
     }
 }
 
+impl Args {
+    /// Returns the option of the scenario that replaces the usual clients and faults, if there is one.
+    fn scenario(&self) -> &'static str {
+        match (self.restored, self.filling) {
+            (true, _) => " --restored",
+            (_, true) => " --filling",
+            _ => "",
+        }
+    }
+}
+
 fn simulate(plan: Plan, args: &Args) -> Outcome {
     if args.restored {
         run::restored(plan).0
+    } else if args.filling {
+        run::filling(plan)
     } else {
         run::run(plan)
     }
@@ -134,12 +150,12 @@ fn many(args: &Args) -> ExitCode {
         started.elapsed().as_secs_f64()
     );
     if let Some((seed, failure)) = shared.failed.lock().take() {
-        let scenario = if args.restored { " --restored" } else { "" };
+        let scenario = args.scenario();
         println!("FAILED: seed {seed}: {failure}\nreplay: ./dev sim{scenario} --seed {seed}");
         return ExitCode::FAILURE;
     }
     let zeros = shared.counters.zeros();
-    if !args.restored && done >= RUNS_THAT_MUST_SHOW_ALL && !zeros.is_empty() {
+    if args.scenario().is_empty() && done >= RUNS_THAT_MUST_SHOW_ALL && !zeros.is_empty() {
         println!(
             "FAILED: these faults or checks never occurred, so the run does not cover them: {}",
             zeros.join("; ")
@@ -193,7 +209,7 @@ fn work(shared: &Shared, args: &Args, end: u64, started: &Stopwatch) {
 fn verdict(outcome: &Outcome, args: &Args) -> Option<String> {
     let operations = outcome.counters.get(Count::Operations);
     outcome.failure.clone().or_else(|| {
-        (operations < OPERATIONS && !args.restored).then(|| {
+        (operations < OPERATIONS && args.scenario().is_empty()).then(|| {
             format!("only {operations} operations were completed, but at least {OPERATIONS} are required")
         })
     })

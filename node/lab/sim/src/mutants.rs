@@ -60,6 +60,8 @@ pub enum Broken {
     GapsNotInCheckpoint,
     /// Cleaning does not copy the last live record of each chunk.
     CleaningSkipsRecord,
+    /// No disk space is reserved for the copies of cleaning. Only the scenario with filling disks (`--filling`) detects this.
+    NoRoomToClean,
     /// An erasure begins no new file, so deleted records stay in the old one.
     EraseKeepsFile,
     /// The records of an atomic batch are stored or refused one by one.
@@ -143,7 +145,7 @@ impl Broken {
             | Self::LeaderTaskRepeated
             | Self::LongIdsNotInCheckpoint
             | Self::DowntimeNotCounted => (&[Fault::Crash, Fault::PowerLossOfAll], 1_500),
-            Self::HistoriesNotCompared => return,
+            Self::HistoriesNotCompared | Self::NoRoomToClean => return,
         };
         let needs_format_2 = matches!(
             self,
@@ -227,6 +229,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::HistoriesNotCompared) => Some(Mutant::HistoriesNotCompared),
         Some(Broken::GapsNotInCheckpoint) => Some(Mutant::GapsNotInCheckpoint),
         Some(Broken::CleaningSkipsRecord) => Some(Mutant::CleaningSkipsRecord),
+        Some(Broken::NoRoomToClean) => Some(Mutant::NoRoomToClean),
         Some(Broken::EraseKeepsFile) => Some(Mutant::EraseKeepsFile),
         Some(Broken::BatchNotAtomic) => Some(Mutant::BatchNotAtomic),
         Some(Broken::KeyNotLocked) => Some(Mutant::KeyNotLocked),

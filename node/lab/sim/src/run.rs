@@ -21,7 +21,7 @@ use crate::{
     count::{Count, Counters},
     dice::Dice,
     faults::Faults,
-    firewall, full_disk, full_work_queue, fuzz,
+    filling, firewall, full_disk, full_work_queue, fuzz,
     mutants::{self, Broken},
     network::Noise,
     process, restored, say,
@@ -117,6 +117,18 @@ pub fn restored(plan: Plan) -> (Outcome, bool) {
         has_conflict.set(restored::run(&cluster, retention).await);
     });
     (outcome, has_conflict.get())
+}
+
+/// Fills the disks with records, and deletes a part of them.
+pub fn filling(plan: Plan) -> Outcome {
+    run_in(plan, async |world| {
+        let cluster = filling::cluster(world);
+        cluster.start_unwatched();
+        if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+            return world.fail("the cluster did not form in time".to_owned());
+        }
+        filling::run(&cluster).await;
+    })
 }
 
 /// Calls `what` with a healthy cluster of `size` nodes. Retention deletes nothing.

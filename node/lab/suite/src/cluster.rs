@@ -2,7 +2,7 @@
 
 use std::{
     fs::{self, File},
-    os::unix::{fs::MetadataExt as _, process::CommandExt as _},
+    os::unix::process::CommandExt as _,
     path::PathBuf,
     process::{Child, Command, Stdio},
     sync::Arc,
@@ -199,13 +199,10 @@ impl Cluster {
         running.filter_map(|child| machine::memory(child.id())).collect()
     }
 
-    /// Returns the disk space that the files in a folder of the first node take.
+    /// Returns the size of the files in a folder of the first node, without the space that they reserve.
     pub(super) fn disk_bytes(&self, folder: &str) -> anyhow::Result<u64> {
-        const BLOCK_BYTES: u64 = 512;
         let files = fs::read_dir(self.folder.join("data").join(&self.nodes[0].id).join(folder))?;
-        files
-            .map(|file| Ok(file?.metadata()?.blocks() * BLOCK_BYTES))
-            .sum()
+        files.map(|file| Ok(file?.metadata()?.len())).sum()
     }
 
     /// Returns the processor time that each running node has used so far. Empty if the system does not report it.

@@ -383,6 +383,10 @@ pub enum Request {
     Configuration {
         known: Option<u32>,
     },
+    /// Like `DiskSpace`, with a longer answer. The leader says whether a full follower shall spend its reserve on all entries.
+    DiskReport {
+        spends_reserve: bool,
+    },
     /// A node asks for the log entries `from..to`, because its own copies are damaged.
     Entries {
         from: u64,
@@ -416,12 +420,39 @@ pub enum Response {
     DiskSpace {
         spare_bytes: u64,
     },
+    DiskReport(DiskReport),
     Entries(EntriesReply),
     /// `None` if the summary still has the known checksum.
     Configuration(Option<Arc<FileSummary>>),
     /// The node did not complete the request, for example because the frame is for another cluster or another node,
     /// because the node is still starting, or because its disk is full.
     Refused(String),
+}
+
+/// A member's disk space.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct DiskReport {
+    /// The reserved space that is left on a full disk, or `u64::MAX` if the disk is not full.
+    pub spare_bytes: u64,
+    /// The size of the log's files.
+    pub log_bytes: u64,
+    /// The size of the log at which the disk is full.
+    pub capacity_bytes: u64,
+    /// The reserved space that cleaning may use without making the disk full.
+    pub copy_bytes: u64,
+    /// The index after the last entry of the log.
+    pub end_index: u64,
+}
+
+impl DiskReport {
+    pub fn is_full(&self) -> bool {
+        self.spare_bytes < u64::MAX
+    }
+
+    /// Returns by how many bytes the log can grow until the disk is full.
+    pub fn room_bytes(&self) -> u64 {
+        self.capacity_bytes.saturating_sub(self.log_bytes)
+    }
 }
 
 impl Request {
@@ -438,9 +469,11 @@ impl Request {
             Self::Forward(_) | Self::Advance(_) | Self::Withdraw { .. } => RpcKind::Forward,
             Self::ReadIndex | Self::Grants { .. } | Self::FollowersRead { .. } => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
-            Self::History(_) | Self::DiskSpace { .. } | Self::Entries { .. } | Self::Configuration { .. } => {
-                RpcKind::History
-            }
+            Self::History(_)
+            | Self::DiskSpace { .. }
+            | Self::DiskReport { .. }
+            | Self::Entries { .. }
+            | Self::Configuration { .. } => RpcKind::History,
         }
     }
 }
@@ -459,9 +492,11 @@ impl Response {
             Self::Forward(_) | Self::Advance(_) => RpcKind::Forward,
             Self::ReadIndex(_) | Self::Grants(_) => RpcKind::ReadIndex,
             Self::Hello(_) => RpcKind::Hello,
-            Self::History(_) | Self::DiskSpace { .. } | Self::Entries(_) | Self::Configuration(_) => {
-                RpcKind::History
-            }
+            Self::History(_)
+            | Self::DiskSpace { .. }
+            | Self::DiskReport(_)
+            | Self::Entries(_)
+            | Self::Configuration(_) => RpcKind::History,
             Self::Refused(_) => return None,
         })
     }

@@ -151,6 +151,7 @@ fn requests() -> Vec<Request> {
         Request::DiskSpace {
             refuses_records: true,
         },
+        Request::DiskReport { spends_reserve: true },
         Request::Hello(hello),
         Request::History(HistoryRequest { at: vec![1, 40] }),
     ]
@@ -211,6 +212,13 @@ fn responses() -> Vec<Response> {
         Response::Hello(hello),
         Response::Configuration(Some(std::sync::Arc::default())),
         Response::DiskSpace { spare_bytes: 7 },
+        Response::DiskReport(DiskReport {
+            spare_bytes: 1,
+            log_bytes: 2,
+            capacity_bytes: 3,
+            copy_bytes: 4,
+            end_index: 5,
+        }),
         Response::Entries(EntriesReply {
             leads: true,
             last: None,

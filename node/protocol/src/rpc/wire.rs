@@ -5,7 +5,7 @@
 use bytes::{BufMut, Bytes, BytesMut};
 
 use super::body::{
-    AppendReply, AppendRequest, EntriesReply, FormedCluster, ForwardReply, ForwardRequest, Hello,
+    AppendReply, AppendRequest, DiskReport, EntriesReply, FormedCluster, ForwardReply, ForwardRequest, Hello,
     HistoryReply, HistoryRequest, JoinReply, JoinRequest, LogMark, MaxFormat, ProbeReply, ProbeRequest,
     PublishOutcome, ReadIndexReply, Request, Response, SnapshotChunk, TransferReply, TransferRequest,
     VoteReply, VoteRequest,
@@ -54,6 +54,7 @@ wire! { Fixed:
         17 => Advance(forward),
         18 => Withdraw { receiver },
         24 => Configuration { known },
+        31 => DiskReport { spends_reserve },
     }
     enum Response {
         1 => Probe(reply),
@@ -72,8 +73,10 @@ wire! { Fixed:
         15 => Grants(grants as Compact),
         17 => Advance(is_done),
         24 => Configuration(summary as Compact),
+        31 => DiskReport(report),
         255 => Refused(reason),
     }
+    struct DiskReport { spare_bytes, log_bytes, capacity_bytes, copy_bytes, end_index }
     struct ProbeRequest { name, configured }
     struct ProbeReply { name, raft_id, formed, configured }
     struct FormedCluster { cluster_id, founding, awaited }

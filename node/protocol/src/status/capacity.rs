@@ -14,6 +14,24 @@ pub struct CleaningStatus {
     pub copied_bytes: u64,
 }
 
+/// What is left of a disk that is filling, and what fills it.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Filling {
+    /// The space for further messages, including what cleaning can return.
+    pub room_bytes: u64,
+    /// Up to three topics, the largest one first.
+    pub largest_topics: Vec<TopicSize>,
+}
+
+/// A topic, and the total size of its stored and delayed message bodies.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct TopicSize {
+    pub name: String,
+    pub bytes: u64,
+}
+
 /// The use of the cluster's limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

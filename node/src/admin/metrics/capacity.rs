@@ -40,8 +40,14 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
         page.single(
             Kind::Gauge,
             "wiber_disk_full_in_seconds",
-            "The time until the free space is gone, at the pace of the last hour.",
+            "The time until the node refuses messages, at the recent growth.",
             seconds,
+        );
+        page.single(
+            Kind::Gauge,
+            "wiber_disk_filling",
+            "1 if the disk will soon be full, or is full.",
+            u8::from(status.storage.filling.is_some()),
         );
     }
     if let Some(limits) = status.limits {

@@ -1,6 +1,6 @@
 //! The index tells which log entries contain a topic's records. Each index segment covers a range of log entries.
 //!
-//! The newest segment grows in memory. When it reaches a size limit, it is *sealed*: written to a file that never
+//! The newest segment grows in memory. When it reaches a size limit or the leader ends it, it is *sealed*: written to a file that never
 //! changes. All nodes seal a segment at the same log entry. Retention deletes whole segments.
 //!
 //! A sealed segment has three tables of fixed-width rows, with the same bytes in memory and in the file:
@@ -76,6 +76,8 @@ pub(crate) struct GrowingSegment {
     pub retained_bytes: u64,
     /// The first log entry that was not cleaned when the segment began.
     pub uncleaned: u64,
+    /// Whether the leader has ended the segment with its newest entry.
+    pub is_ended: bool,
 
     /// The number of tracked records that were stored in this segment.
     pub rows: usize,
@@ -101,7 +103,9 @@ impl GrowingSegment {
     }
 
     pub(crate) fn is_full(&self, limits: StateLimits) -> bool {
-        self.bytes >= limits.segment_bytes || self.lamport_before.len() >= limits.segment_entries as usize
+        self.is_ended
+            || self.bytes >= limits.segment_bytes
+            || self.lamport_before.len() >= limits.segment_entries as usize
     }
 
     /// Returns the log index after the last entry.

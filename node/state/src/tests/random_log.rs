@@ -137,6 +137,8 @@ impl RandomLog {
             Upkeep::Expire { last_index },
             Upkeep::Cut { last_index },
             Upkeep::Erase,
+            Upkeep::CancelErase,
+            Upkeep::Seal,
             Upkeep::Chunk(Chunk {
                 first_index,
                 last_index,

@@ -278,3 +278,38 @@ fn closing_a_log_that_waits_for_free_space_reports_the_lost_writes() {
     };
     assert!(called.iter().all(|(_, result)| is_refused(result)), "{called:?}");
 }
+
+#[test]
+fn copies_use_their_reserve_without_filling_the_disk_and_deleted_files_return_it() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(1 << 20)).unwrap();
+    driven.log.reserve_for_copies(30_000, true);
+    driven.store(entries(0..50, 1, 500));
+    disk.set_free_bytes(Some(5_000));
+    for round in 1..=5 {
+        let first = round * 50;
+        driven.log.roll();
+        driven.log.note_copy(50 * 552);
+        driven.store(entries(first..first + 50, 1, 500));
+        assert!(driven.log.has_disk_space() && driven.log.spare_bytes() < 20_000);
+        driven.log.purge(1, first - 1, Acks::default().done());
+        driven.turn();
+        assert_eq!(driven.log.stats().segments, 1);
+        assert!(driven.log.has_disk_space() && driven.log.spare_bytes() >= 40_000);
+    }
+}
+
+#[test]
+fn lent_space_stays_free_until_the_loan_ends() {
+    let disk = MemoryDisk::new();
+    let mut driven = Driven::open(&disk, reserving(1 << 20)).unwrap();
+    disk.set_free_bytes(Some(0));
+    driven.log.reserve_extra(RESERVE_BYTES);
+    let loan = driven.log.lend(4_000, Acks::default().done());
+    driven.turn();
+    driven.writer.turn(Vec::new());
+    assert_eq!(driven.log.disk_size().unwrap().free_bytes, 4_000);
+    drop(loan);
+    driven.writer.turn(Vec::new());
+    assert_eq!(driven.log.spare_bytes(), 2 * RESERVE_BYTES);
+}

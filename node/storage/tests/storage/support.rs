@@ -13,8 +13,8 @@ use std::{
 
 use wiber_memory_disk::MemoryDisk;
 use wiber_storage::{
-    Disk, DiskFile, Done, Log, LogOptions, NoObserver, Observer, OpenError, Recovered, Stamp, StoredEntry,
-    Writer,
+    Disk, DiskFile, DiskSize, Done, Log, LogOptions, NoObserver, Observer, OpenError, Recovered, Stamp,
+    StoredEntry, Writer,
 };
 
 pub(crate) const DIR: &str = "/log";
@@ -234,6 +234,10 @@ impl Disk for HookedDisk {
 
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.disk.sync_dir(dir)
+    }
+
+    fn size(&self, dir: &Path) -> io::Result<DiskSize> {
+        self.disk.size(dir)
     }
 
     fn now_us(&self) -> u64 {

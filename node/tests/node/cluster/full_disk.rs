@@ -59,3 +59,53 @@ fn deleting_the_big_topic_frees_full_disks() {
     check_freed_by("TOPIC big --purge", &[200, 120, 122]);
     check_freed_by("TOPIC big --set --max-age 3000", &[120]);
 }
+
+/// Regression: the disk stayed full, because the copies of the live records at the start of the log found no space.
+#[test]
+#[ignore = "needs mount namespaces: cargo test --test node full_disks -- --ignored"]
+fn a_warning_comes_first_and_deleting_behind_live_records_frees_full_disks() {
+    let cluster = start_on_disks(&[100]);
+    let text = "x".repeat(500_000);
+    let status = || cluster.status(0).expect("a status");
+    // The node's first sample of its disk must precede the growth.
+    cluster.await_answer(0, "PUB first message", "OK ");
+    wait_for("a second has passed", TIMEOUT, || {
+        (status()["uptime_ms"].as_u64() > Some(1_500)).then_some(())
+    });
+    assert_eq!(status()["warnings"], serde_json::json!([]));
+    for number in 0..140 {
+        let topic = if number < 60 { "kept" } else { "big" };
+        cluster.await_answer(0, &format!("PUB {topic} --id {number} {text}"), "OK ");
+    }
+    wait_for("the status warns", TIMEOUT, || {
+        let warnings = status()["warnings"].to_string();
+        [
+            "the disk is filling",
+            "at the recent growth",
+            "topics: big (38 MiB), kept (28 MiB)",
+        ]
+        .iter()
+        .all(|words| warnings.contains(words))
+        .then_some(())
+    });
+    wait_for("the log warns", TIMEOUT, || {
+        let log = fs::read_to_string(cluster.path("n1.stderr")).ok()?;
+        log.contains("the disk is filling").then_some(())
+    });
+    let mut conn = cluster.conn(0);
+    while conn
+        .try_ask(&format!("PUB big {text}"))
+        .expect("an answer")
+        .starts_with("OK ")
+    {}
+    let (code, refusal) = cluster.post(0, "/clean", "{}").expect("an answer");
+    assert!(
+        code == 409 && format!("{refusal:?}").contains("n1 is full"),
+        "{refusal:?}"
+    );
+    cluster.await_answer(0, "TOPIC big --delete", "OK topic_");
+    for number in 0..60 {
+        cluster.await_answer(0, &format!("PUB kept --id later-{number} {text}"), "OK ");
+    }
+    assert_eq!(cluster.settled_history("kept").len(), 120);
+}

@@ -8,7 +8,7 @@ use wiber_api::{
     view::NodeView,
     words::{bytes, counted, duration, encoded, list},
 };
-use wiber_protocol::overview::OverviewQuery;
+use wiber_protocol::{overview::OverviewQuery, status::Filling};
 
 use super::{Reports, groups, overview};
 use crate::{
@@ -16,12 +16,6 @@ use crate::{
     sample::Sample,
 };
 
-/// A disk is named if it will be full within this time.
-const FORECAST_S: u64 = 86_400;
-/// Before a node has run this long, one burst of writes makes a forecast.
-const OBSERVED_MS: u64 = 600_000;
-/// A disk is also named if less than this, and less than a tenth of it, is free.
-const LOW_BYTES: u64 = 10_000_000_000;
 /// A cluster with more topics is in real use, and is offered no sample traffic.
 const FEW_TOPICS: u64 = 2;
 /// The Cluster page must not wait for a leader that hangs.
@@ -54,7 +48,14 @@ fn full_disks(nodes: &[NodeView]) -> Option<(&NodeView, String)> {
         |node: &&NodeView| node.live && node.status.as_ref().is_some_and(|status| status.storage.is_full);
     let full: Vec<_> = nodes.iter().filter(is_full).collect();
     let names: Vec<_> = full.iter().map(|node| node.id.clone()).collect();
-    Some((full.first()?, format!("the disk is full on {}", list(&names))))
+    let first = full.first()?;
+    let topic = first.status.as_ref()?.storage.filling.as_ref().map(largest_topic);
+    let text = format!(
+        "the disk is full on {}{}",
+        list(&names),
+        topic.unwrap_or_default()
+    );
+    Some((first, text))
 }
 
 /// Returns the size of the node's disk and a sentence, if that disk is filling.
@@ -63,20 +64,27 @@ fn filling_disk(node: &NodeView) -> Option<(u64, String)> {
         .status
         .as_ref()
         .filter(|status| node.live && !status.storage.is_full)?;
-    let disk = status.storage.disk?;
+    let (disk, filling) = (status.storage.disk?, status.storage.filling.as_ref()?);
     let forecast = disk
         .full_in_s
-        .filter(|seconds| *seconds < FORECAST_S && status.uptime_ms >= OBSERVED_MS)
         .map(|seconds| format!(" and will be full in {}", duration(seconds * 1_000)));
-    (forecast.is_some() || disk.free_bytes < LOW_BYTES.min(disk.size_bytes / 10)).then(|| {
-        (
-            disk.size_bytes,
-            format!(
-                "{}’s disk has {} free{}",
-                node.id,
-                bytes(disk.free_bytes),
-                forecast.unwrap_or_default()
-            ),
+    let text = format!(
+        "{}’s disk has {} free{}{}",
+        node.id,
+        bytes(disk.free_bytes),
+        forecast.unwrap_or_default(),
+        largest_topic(filling)
+    );
+    Some((disk.size_bytes, text))
+}
+
+fn largest_topic(filling: &Filling) -> String {
+    let largest = filling.largest_topics.first();
+    largest.map_or_else(String::new, |topic| {
+        format!(
+            "; the largest topic is {} with {}",
+            topic.name,
+            bytes(topic.bytes)
         )
     })
 }
@@ -172,22 +180,27 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_disk_is_named_for_low_space_or_a_lasting_loss() {
+    fn a_disk_is_named_if_its_node_finds_it_filling() {
+        use wiber_protocol::status::{DiskStatus, TopicSize};
         let mut node = wiber_api::fixture::live("n1", wiber_protocol::status::Role::Leader, 1);
-        for (free_bytes, full_in_s, uptime_ms, is_named) in [
-            (500, Some(60), 0, false),
-            (500, Some(60), OBSERVED_MS, true),
-            (40, None, 0, true),
-        ] {
-            let status = node.status.as_mut().unwrap();
-            status.storage.disk = Some(wiber_protocol::status::DiskStatus {
-                size_bytes: 1_000,
-                free_bytes,
-                full_in_s,
-            });
-            status.uptime_ms = uptime_ms;
-            assert_eq!(filling_disk(&node).is_some(), is_named);
-        }
+        node.status.as_mut().unwrap().storage.disk = Some(DiskStatus {
+            size_bytes: 1_000,
+            free_bytes: 40,
+            full_in_s: Some(60),
+        });
+        assert_eq!(filling_disk(&node), None);
+        node.status.as_mut().unwrap().storage.filling = Some(Filling {
+            room_bytes: 40,
+            largest_topics: vec![TopicSize {
+                name: "logs".to_owned(),
+                bytes: 900,
+            }],
+        });
+        let (_, text) = filling_disk(&node).unwrap();
+        assert!(
+            text.contains("will be full in") && text.contains("topic is logs"),
+            "{text}"
+        );
     }
 
     #[test]

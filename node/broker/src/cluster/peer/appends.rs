@@ -57,7 +57,13 @@ async fn run_stream(
                 return Some(());
             }
             let accepted = accepted_entries(replica, &append);
-            if accepted == 0 && !append.entries.is_empty() {
+            // The leader sends a snapshot only when the engine has told it where this log ends.
+            let is_probe = || {
+                waiting.is_empty()
+                    && append.prev.map(|prev| prev.index) > replica.log.log().last().map(|(_, index)| index)
+                    && replica.disk_space.gives_up_log_for(append.vote.voted_for)
+            };
+            if accepted == 0 && !append.entries.is_empty() && !is_probe() {
                 waiting.push_back(header);
                 refuse(waiting, answers, &refused("the disk is full")).await?;
                 return Some(());

@@ -174,8 +174,16 @@ impl Handlers {
                 Ok(Response::ReadIndex(read_index(replica).await))
             }
             Request::DiskSpace { refuses_records } => {
-                Ok(replica.disk_space.answer(from, refuses_records, replica.timings))
+                let report = replica.disk_space.answer(from, refuses_records, replica.timings);
+                Ok(Response::DiskSpace {
+                    spare_bytes: report.spare_bytes,
+                })
             }
+            Request::DiskReport { spends_reserve } => Ok(Response::DiskReport(replica.disk_space.answer(
+                from,
+                spends_reserve,
+                replica.timings,
+            ))),
             Request::History(history) => Ok(Response::History(replica.histories.answer(history).await?)),
             Request::Probe(_)
             | Request::Join(_)
@@ -193,19 +201,20 @@ impl Handlers {
         chunk: SnapshotChunk,
         from: RaftId,
     ) -> Result<Response, Refusal> {
-        if !replica.log.log().has_disk_space() {
+        let gives_up_log = replica.disk_space.gives_up_log_for(from);
+        if !replica.log.log().has_disk_space() && !gives_up_log {
             return Err(Refusal::DiskFull);
         }
         let whole = self.incoming.lock().take(from, &chunk)?;
         let Some(whole) = whole else {
             if chunk.offset == 0 {
                 // Refuse early, so that the leader does not send a large snapshot again and again.
-                make_room(replica, chunk.total_bytes).await?;
+                make_room(replica, chunk.total_bytes, gives_up_log).await?;
             }
             return Ok(Response::Snapshot(chunk.vote));
         };
         conflict::check_snapshot(replica, &chunk, from).await?;
-        make_room(replica, chunk.total_bytes).await?;
+        make_room(replica, chunk.total_bytes, gives_up_log).await?;
         Ok(Response::Snapshot(
             replica.raft.install_snapshot(&chunk, whole.freeze()).await?,
         ))
@@ -213,12 +222,20 @@ impl Handlers {
 }
 
 /// Reserves disk space for a snapshot. Other errors than a full disk are reported when the snapshot is installed.
-async fn make_room(replica: &Replica, size_bytes: u64) -> Result<(), Refusal> {
-    let index = replica.index.clone();
-    match runtime::blocking(move || index.make_room(size_bytes)).await {
-        Ok(Err(error)) if is_full(&error) => Err(Refusal::DiskFull),
-        _ => Ok(()),
+async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Result<(), Refusal> {
+    let reserve = || async {
+        let index = replica.index.clone();
+        match runtime::blocking(move || index.make_room(size_bytes)).await {
+            Ok(Err(error)) if is_full(&error) => Err(Refusal::DiskFull),
+            _ => Ok(()),
+        }
+    };
+    let reserved = reserve().await;
+    if reserved.is_ok() || !may_borrow {
+        return reserved;
     }
+    let _loan = replica.index.borrow_room(Some(size_bytes)).await;
+    reserve().await
 }
 
 /// Returns the address of another running process with the Raft id of `hello`, if there is one.

@@ -8,7 +8,7 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex};
-use wiber_storage::{Disk, DiskFile};
+use wiber_storage::{Disk, DiskFile, DiskSize};
 
 /// The time that is added to each flush.
 #[derive(Default)]
@@ -85,6 +85,10 @@ impl Disk for Slow<dyn Disk> {
     fn sync_dir(&self, dir: &Path) -> io::Result<()> {
         self.delay.wait();
         self.inner.sync_dir(dir)
+    }
+
+    fn size(&self, dir: &Path) -> io::Result<DiskSize> {
+        self.inner.size(dir)
     }
 
     fn now_us(&self) -> u64 {

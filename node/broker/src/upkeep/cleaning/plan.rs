@@ -5,6 +5,8 @@ use wiber_state::Usage;
 
 /// Cleaning copies at most this many live bytes for each dead byte that it frees. So it begins when a third is dead.
 const COPIES_PER_DEAD_BYTE: u64 = 2;
+/// The same if a disk is nearly full.
+const LAST_RESORT_COPIES: u64 = 100;
 /// One round cleans at least this multiple of the snapshot's size, if so much is worth cleaning.
 const ROUND_PER_SNAPSHOT: u64 = 4;
 
@@ -39,9 +41,47 @@ pub(crate) fn decide(segments: &[(u64, Usage)], snapshot_bytes: u64) -> Option<P
     first_round(&segments[..=best], snapshot_bytes)
 }
 
-/// Like [`decide`], if the log up to `last_index` must go whatever that costs.
-pub(crate) fn force(segments: &[(u64, Usage)], snapshot_bytes: u64, last_index: u64) -> Option<Plan> {
-    let segments = &segments[..segments.partition_point(|(last, _)| *last <= last_index)];
+/// Returns whether a part of the log is worth cleaning on a disk that is nearly full.
+pub(crate) fn is_last_resort(usage: Usage, least_bytes: u64) -> bool {
+    usage.dead_bytes >= least_bytes.max(usage.live_bytes / LAST_RESORT_COPIES)
+}
+
+/// Returns the end of the shortest prefix that is worth cleaning on a disk that is nearly full. `purged_bytes` are cut off
+/// already, but still in the first file.
+pub(crate) fn last_resort(segments: &[(u64, Usage)], purged_bytes: u64, least_bytes: u64) -> Option<u64> {
+    let mut prefix = Usage {
+        live_bytes: 0,
+        dead_bytes: purged_bytes,
+    };
+    let end = segments.iter().find(|(_, usage)| {
+        prefix.live_bytes += usage.live_bytes;
+        prefix.dead_bytes += usage.dead_bytes;
+        is_last_resort(prefix, least_bytes)
+    });
+    Some(end?.0)
+}
+
+/// Shortens the round that ends at `last_index`, so that its copies fit into `room_bytes`. Fails with the bytes that are
+/// missing if not even one segment fits.
+pub(crate) fn fit(segments: &[(u64, Usage)], last_index: u64, room_bytes: u64) -> Result<Plan, u64> {
+    let (mut live_bytes, mut plan) = (0, None);
+    for (last, usage) in segments.iter().take_while(|(last, _)| *last <= last_index) {
+        live_bytes += usage.live_bytes;
+        if live_bytes > room_bytes {
+            break;
+        }
+        plan = Some(if live_bytes == 0 {
+            Plan::Cut(*last)
+        } else {
+            Plan::Copy(*last)
+        });
+    }
+    plan.ok_or(live_bytes.saturating_sub(room_bytes))
+}
+
+/// Like [`decide`], if the log up to the segment with the entry `index` must go whatever that costs.
+pub(crate) fn force(segments: &[(u64, Usage)], snapshot_bytes: u64, index: u64) -> Option<Plan> {
+    let segments = segments.get(..=segments.partition_point(|(last, _)| *last < index))?;
     match segments
         .iter()
         .take_while(|(_, usage)| usage.live_bytes == 0)
@@ -66,6 +106,32 @@ fn first_round(prefix: &[(u64, Usage)], snapshot_bytes: u64) -> Option<Plan> {
 mod tests {
     use super::*;
 
+    fn segments(live: &[u64]) -> Vec<(u64, Usage)> {
+        let usage = live.iter().map(|live| Usage {
+            live_bytes: *live,
+            dead_bytes: 100 - live,
+        });
+        (0..).zip(usage).collect()
+    }
+
+    #[test]
+    fn a_round_is_as_short_as_the_room_demands() {
+        let segments = segments(&[0, 60, 60, 60]);
+        assert_eq!(fit(&segments, 2, 1_000), Ok(Plan::Copy(2)));
+        assert_eq!(fit(&segments, 3, 119), Ok(Plan::Copy(1)));
+        assert_eq!(fit(&segments, 3, 59), Ok(Plan::Cut(0)));
+        assert_eq!(fit(&segments[1..], 3, 50), Err(10));
+    }
+
+    #[test]
+    fn a_full_disk_is_cleaned_for_a_hundredth() {
+        let segments = segments(&[100, 100, 99, 97, 100]);
+        assert_eq!(decide(&segments, 0), None);
+        assert_eq!(last_resort(&segments, 0, 1), Some(3));
+        assert_eq!(last_resort(&segments, 0, 5), None);
+        assert_eq!(last_resort(&segments, 5, 5), Some(0));
+    }
+
     #[test]
     fn cleaning_begins_when_it_frees_enough_for_its_cost() {
         let cases: [(&[u64], u64, Option<Plan>); 9] = [
@@ -80,12 +146,7 @@ mod tests {
             (&[10, 10, 100, 100], 100, Some(Plan::Copy(1))),
         ];
         for (live, snapshot_bytes, expected) in cases {
-            let usage = live.iter().map(|live| Usage {
-                live_bytes: *live,
-                dead_bytes: 100 - live,
-            });
-            let segments: Vec<_> = (0..).zip(usage).collect();
-            assert_eq!(decide(&segments, snapshot_bytes), expected, "{live:?}");
+            assert_eq!(decide(&segments(live), snapshot_bytes), expected, "{live:?}");
         }
     }
 }

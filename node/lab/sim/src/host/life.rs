@@ -157,6 +157,10 @@ impl Host {
         if self.is_watched.load(Relaxed) && self.world.settings().nats == Some(Nats::FullWorkQueue) {
             options.reserve_bytes = SMALL_RESERVE_BYTES;
         }
+        if self.has_large_files.load(Relaxed) {
+            (options.segment_bytes, options.reserve_bytes) =
+                (2 * SMALL_RESERVE_BYTES, SMALL_RESERVE_BYTES / 2);
+        }
         options
     }
 

@@ -6,6 +6,7 @@ use std::{
     time::Duration,
 };
 
+use wiber_broker::Cancelled;
 use wiber_broker::{Replica, platform::runtime};
 use wiber_memory_disk::DiskCounts;
 use wiber_protocol::pattern::Pattern;
@@ -207,6 +208,26 @@ fn finding_a_time_takes_few_reads_in_a_log_of_any_length() {
                 "{few:?} {many:?}"
             );
         }
+    });
+    assert_eq!(outcome.failure, None);
+}
+
+#[test]
+fn a_cancelled_erasure_stays_cancelled_and_copies_nothing_more() {
+    let outcome = healthy(1, 1, async |cluster| {
+        let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
+        publish(&mut wire, 1).await;
+        let replica = cluster.hosts[0].replica().expect("a running node");
+        replica.switch_format(4, "switch-format").await.expect("a leader");
+        assert_eq!(replica.cancel_erasure().await.ok(), Some(Cancelled::Nothing));
+        replica.erase().await.expect("a leader");
+        assert_eq!(replica.cancel_erasure().await.ok(), Some(Cancelled::ForGood));
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let upkeep = replica.state().upkeep.clone();
+        assert_eq!(
+            (upkeep.unerased(), upkeep.cut, upkeep.copied_bytes),
+            (None, None, 0)
+        );
     });
     assert_eq!(outcome.failure, None);
 }

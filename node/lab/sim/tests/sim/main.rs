@@ -3,6 +3,7 @@
 mod assertions;
 mod determinism;
 mod distance;
+mod filling;
 mod fuzz;
 mod healthy;
 mod mutants;

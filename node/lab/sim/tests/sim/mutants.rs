@@ -3,7 +3,7 @@
 
 use wiber_sim::{
     mutants::Broken,
-    run::{Outcome, Plan, catch_panics, restored, run},
+    run::{Outcome, Plan, catch_panics, filling, restored, run},
 };
 
 const SEEDS: u64 = 100;
@@ -211,6 +211,12 @@ fn a_checkpoint_without_long_ids_is_detected() {
 #[test]
 fn a_session_that_outlives_downtime_is_detected() {
     is_detected_as(Broken::DowntimeNotCounted, "outlives");
+}
+
+#[test]
+fn a_disk_that_fills_without_room_to_clean_is_detected() {
+    let failure = is_detected_by(filling, Broken::NoRoomToClean);
+    assert!(failure.contains("after a deletion"), "{failure}");
 }
 
 #[test]

@@ -1,0 +1,114 @@
+//! Begins and cancels an erasure, which makes cleaning delete the whole log up to an entry.
+//!
+//! Its copies go into space that the members have reserved for them, so an erasure makes no disk full.
+
+use std::sync::atomic::Ordering::Relaxed;
+
+use tokio::time::timeout;
+use wiber_protocol::upkeep::Upkeep;
+
+use super::commit;
+use crate::{
+    platform::runtime,
+    replica::{Replica, leader::Leader},
+    timings::COMMIT_TIMEOUT,
+    upkeep::{disk_space::members, log_format::SwitchError},
+};
+
+/// Why an erasure does not begin or end.
+#[derive(Debug, thiserror::Error)]
+pub enum EraseError {
+    #[error("{}", SwitchError::NotLeading)]
+    NotLeading,
+    #[error("the log does not have format 3 yet; try again")]
+    OldFormat,
+    #[error("nothing was done, because the disk of {0} is full; delete records or free space, and try again")]
+    DiskFull(String),
+    #[error("a large deletion is still in progress; try again")]
+    Deleting,
+}
+
+/// The result of cancelling an erasure.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Cancelled {
+    /// No erasure was in progress.
+    Nothing,
+    ForGood,
+    /// Before log format 4, only this process knows of it.
+    ByThisLeader,
+}
+
+impl Replica {
+    fn leading_term(&self) -> Result<u64, EraseError> {
+        match self.leader() {
+            Leader::Own { term } if self.log_format.has_applied(term) => Ok(term),
+            _ => Err(EraseError::NotLeading),
+        }
+    }
+
+    /// Fails unless this node leads, and every member that answers has its space for copies.
+    pub(crate) async fn check_room_to_erase(&self) -> Result<(), EraseError> {
+        self.leading_term()?;
+        let full = members::full(self).await;
+        if full.is_empty() {
+            Ok(())
+        } else {
+            Err(EraseError::DiskFull(full.join(" and ")))
+        }
+    }
+
+    /// Makes everything that is deleted by now leave the disks. That is done when [`Self::erased_before`] has reached the returned
+    /// index on every member. Needs log format 3.
+    pub async fn erase(&self) -> Result<u64, EraseError> {
+        let term = self.leading_term()?;
+        if self.log_format.current() < 3 {
+            return Err(EraseError::OldFormat);
+        }
+        if self.state.read().due_ms() == Some(0) {
+            return Err(EraseError::Deleting);
+        }
+        let attempt = async {
+            let _turn = self.cleaner.copy_turn.acquire().await;
+            commit(self, term, Upkeep::Erase.into()).await.ok()?;
+            self.state.read().upkeep.erase_index
+        };
+        let index = timeout(COMMIT_TIMEOUT, attempt).await;
+        index.ok().flatten().ok_or(EraseError::NotLeading)
+    }
+
+    /// Ends the erasure after its current round.
+    pub async fn cancel_erasure(&self) -> Result<Cancelled, EraseError> {
+        let term = self.leading_term()?;
+        let Some(index) = self.state.read().upkeep.unerased() else {
+            return Ok(Cancelled::Nothing);
+        };
+        if self.log_format.current() < 4 {
+            self.cleaner.cancelled.store(index, Relaxed);
+            return Ok(Cancelled::ByThisLeader);
+        }
+        match timeout(COMMIT_TIMEOUT, commit(self, term, Upkeep::CancelErase.into())).await {
+            Ok(Ok(())) => Ok(Cancelled::ForGood),
+            _ => Err(EraseError::NotLeading),
+        }
+    }
+
+    /// Returns the entry up to which an erasure must still delete the log.
+    pub(super) fn unerased(&self) -> Option<u64> {
+        let unerased = self.state.read().upkeep.unerased();
+        unerased.filter(|index| *index != self.cleaner.cancelled.load(Relaxed))
+    }
+
+    /// Returns the entry up to which the log is cut, or will be by an erasure.
+    pub(crate) fn erases_up_to(&self) -> u64 {
+        let cut = || Some(self.state.read().upkeep.cut?.index);
+        self.unerased().or_else(cut).unwrap_or(0)
+    }
+
+    /// Returns the index of the first entry of which this node's files may have something.
+    pub(crate) async fn erased_before(&self) -> std::io::Result<u64> {
+        let log = self.log.log().clone();
+        // The log is purged after the index.
+        let purged = log.purged().map_or(0, |(_, index)| index);
+        Ok(purged.min(runtime::blocking(move || log.first_in_files()).await??))
+    }
+}

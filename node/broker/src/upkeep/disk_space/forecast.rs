@@ -1,0 +1,173 @@
+//! Decides from the samples of the last hour whether a disk is filling, and when it will be full.
+//!
+//! What cleaning can return counts as room, so its ups and downs make no forecast. A growth is steady if each third of a
+//! stretch of samples goes beyond the third before it, which one large file does not.
+
+use std::{collections::VecDeque, time::Duration};
+
+pub(super) const PERIOD: Duration = Duration::from_secs(5);
+/// The stretches in which a steady growth is looked for, in samples: from half a minute to an hour.
+const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
+/// A stretch warns of a time that is at most this multiple of its own length. So an hour warns of a day.
+const REACH: u64 = 24;
+/// The growth of other programs' files counts from this many samples on: ten minutes.
+const OF_OTHERS: usize = 120;
+/// A disk that others use is nearly full with less than this, and less than a tenth of its size.
+const LOW_BYTES: u64 = 1 << 30;
+
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Sample {
+    /// The space for further messages.
+    pub room_bytes: u64,
+    pub live_bytes: u64,
+    /// The number of records that were ever deleted.
+    pub deleted: u64,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Forecast {
+    pub is_filling: bool,
+    pub full_in_s: Option<u64>,
+}
+
+#[derive(Default)]
+pub(super) struct History(VecDeque<Sample>);
+
+impl History {
+    pub(super) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    /// Adds the newest sample of a file system with `size_bytes`.
+    pub(super) fn add(&mut self, now: Sample, size_bytes: u64) -> Forecast {
+        if self.0.len() == STRETCHES[STRETCHES.len() - 1] {
+            self.0.pop_front();
+        }
+        self.0.push_back(now);
+        let samples = &*self.0.make_contiguous();
+        let stretches = STRETCHES.into_iter().filter_map(|len| {
+            let seconds = time_left(samples, len)?;
+            (seconds <= REACH * len as u64 * PERIOD.as_secs()).then_some(seconds)
+        });
+        let soon = stretches.min().or_else(|| mostly_used(samples));
+        let is_low = now.room_bytes < now.live_bytes / 19
+            || (now.live_bytes < size_bytes / 2 && now.room_bytes < LOW_BYTES.min(size_bytes / 10));
+        Forecast {
+            is_filling: soon.is_some() || is_low,
+            full_in_s: soon.or_else(|| time_left(samples, samples.len())),
+        }
+    }
+}
+
+fn peak(samples: &[Sample], of: fn(&Sample) -> u64) -> u64 {
+    samples.iter().map(of).max().unwrap_or(0)
+}
+
+/// Continues the steady growth in the last `len` samples, if there is one.
+fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
+    let third = (len >= STRETCHES[0]).then_some(len / 3)?;
+    let (earlier, stretch) = samples.split_at(samples.len().checked_sub(3 * third)?);
+    let peaks = |of| [0, 1, 2].map(|part| peak(&stretch[part * third..][..third], of));
+    let rise =
+        |[first, middle, last]: [u64; 3]| middle.saturating_sub(first).min(last.saturating_sub(middle));
+    let live = peaks(|sample| sample.live_bytes);
+    // Retention deletes in steps, and the log grows steadily in between.
+    let is_new_peak = live[1] > peak(earlier, |sample| sample.live_bytes);
+    let own = if is_new_peak { rise(live) } else { 0 };
+    let mut room = peaks(|sample| sample.room_bytes);
+    room.reverse();
+    let is_lowest = earlier.iter().all(|sample| sample.room_bytes > room[1]);
+    let of_all = if len >= OF_OTHERS && is_lowest {
+        rise(room)
+    } else {
+        0
+    };
+    let seconds = third as u64 * PERIOD.as_secs();
+    stretch
+        .last()?
+        .room_bytes
+        .saturating_mul(seconds)
+        .checked_div(own.max(of_all))
+}
+
+/// Continues the average growth, if messages have taken three quarters of their space and deletions do not keep up.
+fn mostly_used(samples: &[Sample]) -> Option<u64> {
+    let (first, now) = (samples.first()?, samples.last()?);
+    let older = &samples[..samples.len() / 2];
+    let is_level = now.live_bytes <= peak(older, |sample| sample.live_bytes) / 100 * 101;
+    let is_steady = is_level && now.deleted > older.last()?.deleted;
+    if is_steady || now.room_bytes >= now.live_bytes / 3 {
+        return None;
+    }
+    let seconds = (samples.len() as u64 - 1) * PERIOD.as_secs();
+    let growth = now.live_bytes.checked_sub(first.live_bytes)?;
+    now.room_bytes.saturating_mul(seconds).checked_div(growth)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MB: u64 = 1_000_000;
+
+    /// Returns the forecasts for a disk of 1 TB, on which messages can have `space(n)` and have `live(n)` megabytes at the
+    /// sample `n`.
+    fn forecasts(count: u64, space: impl Fn(u64) -> u64, live: impl Fn(u64) -> u64) -> Vec<Forecast> {
+        let (mut history, mut deleted) = (History::default(), 0);
+        let forecast = |n: u64| {
+            deleted += u64::from(live(n) < live(n.saturating_sub(1)));
+            let sample = Sample {
+                room_bytes: (space(n) - live(n)) * MB,
+                live_bytes: live(n) * MB,
+                deleted,
+            };
+            history.add(sample, 1_000_000 * MB)
+        };
+        (0..count).map(forecast).collect()
+    }
+
+    fn last(forecasts: &[Forecast]) -> (bool, Option<u64>) {
+        let last = forecasts.last().unwrap();
+        (last.is_filling, last.full_in_s)
+    }
+
+    #[test]
+    fn the_sooner_a_disk_is_full_the_shorter_is_the_growth_that_warns() {
+        assert_eq!(last(&forecasts(6, |_| 10_000, |n| 100 * n)), (true, Some(475)));
+        assert_eq!(last(&forecasts(6, |_| 10_000, |n| n)), (false, Some(49_975)));
+        assert_eq!(last(&forecasts(720, |_| 10_000, |n| n)), (true, Some(46_405)));
+        assert_eq!(
+            last(&forecasts(120, |n| 20_000 - 100 * n, |_| 1)),
+            (true, Some(404))
+        );
+    }
+
+    #[test]
+    fn a_burst_that_takes_most_of_the_space_and_a_nearly_full_disk_warn() {
+        assert_eq!(
+            last(&forecasts(9, |_| 10_000, |n| n.min(1) * 8_000)),
+            (true, Some(10))
+        );
+        assert_eq!(last(&forecasts(9, |_| 900, |_| 1)), (true, None));
+        assert_eq!(last(&forecasts(1, |_| 900_000, |_| 890_000)), (true, None));
+    }
+
+    #[test]
+    fn retention_and_other_programs_on_a_large_disk_do_not_warn() {
+        let is_calm = |forecasts: &[Forecast]| forecasts.iter().all(|forecast| !forecast.is_filling);
+        for tooth in [3, 16, 64, 200] {
+            let sawtooth = forecasts(900, |_| 10_000, |n| 8_500 + n % tooth * 64 / tooth);
+            assert!(
+                is_calm(&sawtooth[2 * usize::try_from(tooth).unwrap()..]),
+                "{tooth}"
+            );
+        }
+        assert!(is_calm(&forecasts(900, |_| 5_000, |_| 10)));
+        assert!(is_calm(&forecasts(100, |n| 20_000 - 100 * n, |_| 10)));
+        assert!(is_calm(&forecasts(
+            900,
+            |n| if n < 400 { 90_000 } else { 5_000 },
+            |_| 10
+        )));
+    }
+}

@@ -1,0 +1,225 @@
+//! What the leader knows of the members' disks, and what follows for publishing and cleaning.
+//!
+//! Publishing goes on while a majority has room, so a full member falls behind. It can get neither a deletion nor the cut
+//! that would free it. Once the live records would fit on its disk, the leader helps: if the member's reserve takes the
+//! missing entries, it lets the member spend it. Otherwise it cleans beyond the end of the member's log, so that a
+//! snapshot replaces that log.
+
+use std::time::Duration;
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+use wiber_protocol::{
+    ids::RaftId,
+    membership::Member,
+    rpc::{DISK_REPORT_FRAMES, DiskReport, FORMAT_2_FRAMES, Request, Response},
+};
+use wiber_state::mutant::{self, Mutant};
+
+use crate::{
+    replica::Replica,
+    write::disk_space::{PERIOD, Purpose, UNLIMITED},
+};
+
+/// How often the leader asks while the log changes and no disk is full.
+const SCARCE_PAUSE: Duration = Duration::from_secs(1);
+const PLENTY_PAUSE: Duration = Duration::from_secs(10);
+
+/// What a full member needs to get room again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Help {
+    /// Only that cleaning goes on.
+    Cleaning,
+    /// The permission to spend its reserve on entries or a snapshot.
+    Permission,
+    /// A cut of the log at this entry or later.
+    Cut(u64),
+}
+
+/// How urgently the members need cleaning.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Pressure {
+    /// Whether a disk is nearly full, so that cleaning is worth almost any cost.
+    pub is_high: bool,
+    /// A full member needs a cut at this entry or later.
+    pub cut: Option<u64>,
+}
+
+/// Returns `None` if the member is not full, or if the live records alone would fill it.
+fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
+    let (log, step) = (&replica.disk_space.log, replica.disk_space.smallest_step());
+    if !member.is_full() || member.log_bytes < step {
+        return None;
+    }
+    let (live_bytes, cut, cut_entry) = {
+        let state = replica.state.read();
+        (state.usage().live_bytes, state.upkeep.cut, state.upkeep.cut_entry)
+    };
+    if member.capacity_bytes < live_bytes + live_bytes / 50 + step / 4 {
+        return None;
+    }
+    let lag_bytes = log
+        .file_bytes()
+        .saturating_sub(log.bytes_before(member.end_index));
+    Some(if cut.is_some_and(|cut| cut.index >= member.end_index) {
+        Help::Permission
+    } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
+        Help::Cut(member.end_index)
+    } else if cut_entry >= Some(member.end_index) {
+        Help::Permission
+    } else {
+        Help::Cleaning
+    })
+}
+
+/// Judges by the members' last answers.
+pub(crate) fn pressure(replica: &Replica) -> Pressure {
+    if mutant::is_broken(Mutant::NoRoomToConsume) {
+        // As in a large log, of which the entries that fit into the fixed reserve are less than a hundredth.
+        return Pressure::default();
+    }
+    let space = &replica.disk_space;
+    let others = space.of_members.lock().clone();
+    let mut pressure = Pressure {
+        is_high: space.is_full(),
+        cut: None,
+    };
+    for report in others.iter().map(|(_, report)| report).chain([&space.report()]) {
+        let help = help_for(replica, report);
+        let is_nearly_full = !report.is_full()
+            && space.is_scarce(report.room_bytes())
+            && report.room_bytes() < report.capacity_bytes / 16;
+        pressure.is_high |= is_nearly_full || help.is_some();
+        if let Some(Help::Cut(index)) = help {
+            pressure.cut = pressure.cut.max(Some(index));
+        }
+    }
+    pressure
+}
+
+/// Returns how many bytes cleaning may copy now. Unless publishing has stopped anyway, they make no member full.
+pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
+    let space = &replica.disk_space;
+    if space.is_full() || space.step_bytes().is_some() {
+        ask_all(replica, false).await;
+    }
+    if space.is_full() {
+        return space.budget(Purpose::Copies);
+    }
+    let (own, others) = (space.report(), space.of_members.lock());
+    // The members may share one disk.
+    let count = others.len() as u64 + 1;
+    let reports = others.iter().map(|(_, report)| report).chain([&own]);
+    let rooms = reports
+        .filter(|report| !report.is_full())
+        .map(|report| report.copy_bytes + report.room_bytes() / count);
+    rooms.min().unwrap_or(0)
+}
+
+/// Returns the names of the members whose disks are full.
+pub(crate) async fn full(replica: &Replica) -> Vec<String> {
+    ask_all(replica, false).await;
+    let mut reports = replica.disk_space.of_members.lock().clone();
+    reports.push((replica.own, replica.disk_space.report()));
+    let full = reports.iter().filter(|(_, report)| report.is_full());
+    let members = replica.raft.state(|state| state.membership()).members;
+    let mut names: Vec<_> = full
+        .filter_map(|(id, _)| Some(members.get(id)?.name.clone()))
+        .collect();
+    names.sort();
+    names
+}
+
+/// Keeps the members' answers up to date while this node leads. Runs forever.
+pub(super) async fn watch(replica: &Replica) {
+    let space = &replica.disk_space;
+    let (mut earlier_last, mut was_full) = (None, false);
+    // When the members were last asked, and where the log ended then.
+    let mut asked: Option<(Instant, Option<u64>)> = None;
+    loop {
+        replica.await_period(PERIOD).await;
+        let (leads, committed, last, has_laggard) = replica.raft.state(|state| {
+            let committed = state.commit_index();
+            let lags = |(id, _)| id != replica.own && state.match_index(id) < committed;
+            (
+                state.is_leader(),
+                committed,
+                state.last_log_index(),
+                state.members().any(lags),
+            )
+        });
+        let is_full = space.is_full();
+        if leads {
+            let is_stalled = committed < earlier_last;
+            let has_full_member = space.of_members.lock().iter().any(|(_, report)| report.is_full());
+            let is_due = asked.is_none_or(|(at, end)| {
+                let pause = space.step_bytes().map_or(PLENTY_PAUSE, |_| SCARCE_PAUSE);
+                (has_laggard || end != last) && at.elapsed() >= pause
+            });
+            if is_due || is_full || was_full || is_stalled || has_full_member {
+                ask_all(replica, is_stalled).await;
+                asked = Some((Instant::now(), last));
+            }
+        } else {
+            *space.of_majority.lock() = UNLIMITED;
+            space.of_members.lock().clear();
+            asked = None;
+        }
+        (earlier_last, was_full) = (last, is_full);
+    }
+}
+
+async fn ask_all(replica: &Replica, is_stalled: bool) {
+    let space = &replica.disk_space;
+    let (membership, is_full) = (replica.raft.state(|state| state.membership()), space.is_full());
+    let earlier = space.of_members.lock().clone();
+    let others = membership.members.iter().filter(|(id, _)| **id != replica.own);
+    let asked = others.map(|(id, member)| {
+        let known = earlier.iter().find(|(of, _)| of == id);
+        let spends_reserve =
+            is_full || known.and_then(|(_, report)| help_for(replica, report)) == Some(Help::Permission);
+        async move { Some((*id, ask(replica, *id, member, spends_reserve).await?)) }
+    });
+    let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();
+    let spare_of = |id: &RaftId| {
+        let answer = answers.iter().find(|(of, _)| of == id);
+        // The leader's own disk is checked at each use.
+        answer.map_or((*id == replica.own).then_some(UNLIMITED), |(_, report)| {
+            Some(report.spare_bytes)
+        })
+    };
+    let of_sets = membership.voter_sets.iter().map(|voters| {
+        let mut sizes: Vec<u64> = voters.iter().filter_map(spare_of).collect();
+        sizes.sort_unstable();
+        sizes.into_iter().nth_back(voters.len() / 2)
+    });
+    // As long as entries are committed, a member that does not answer may be the one with space.
+    let is_certain = is_full || is_stalled || answers.len() + 1 >= membership.members.len();
+    if let Some(spare_bytes) = of_sets.min().flatten().filter(|_| is_certain) {
+        *space.of_majority.lock() = spare_bytes;
+    }
+    *space.of_members.lock() = answers;
+}
+
+async fn ask(replica: &Replica, id: RaftId, member: &Member, spends_reserve: bool) -> Option<DiskReport> {
+    let of_older_version = |spare_bytes| DiskReport {
+        spare_bytes,
+        log_bytes: 0,
+        capacity_bytes: UNLIMITED,
+        copy_bytes: 0,
+        end_index: 0,
+    };
+    let link = replica.links.get(member)?;
+    let request = match link.connected()?.frames() {
+        DISK_REPORT_FRAMES.. => Request::DiskReport { spends_reserve },
+        FORMAT_2_FRAMES.. => Request::DiskSpace {
+            refuses_records: spends_reserve,
+        },
+        _ => return Some(of_older_version(UNLIMITED)),
+    };
+    match link.call(request, Some(id), replica.timings.comparison).await {
+        Ok(Response::DiskReport(report)) => Some(report),
+        Ok(Response::DiskSpace { spare_bytes }) => Some(of_older_version(spare_bytes)),
+        _ => None,
+    }
+}

@@ -1,0 +1,120 @@
+//! The disk space of a log: what it uses, and what it reserves (`reserve.rs`).
+
+use std::{io, sync::Arc};
+
+use super::Log;
+use crate::{
+    api::Done,
+    disk::DiskSize,
+    segment::position_of,
+    shared::{Phase, Shared, Task},
+};
+
+/// The reserved disk space of a log, in bytes.
+#[derive(Clone, Copy, Debug)]
+pub struct Reserved {
+    /// What was left at the last check.
+    pub spare_bytes: u64,
+    /// The disk is full while less than this is left.
+    pub wanted_bytes: u64,
+    /// The part of `wanted_bytes` that copies may still use.
+    pub unspent_bytes: u64,
+    /// The size of the copies for which no file was deleted yet.
+    pub copied_bytes: u64,
+}
+
+/// Keeps the log from reserving more disk space, until it is dropped. See [`Log::lend`].
+pub struct Loan(Arc<Shared>);
+
+impl Drop for Loan {
+    fn drop(&mut self) {
+        self.0.lock().demand.loans -= 1;
+    }
+}
+
+impl Log {
+    /// Returns false if the disk is full. Appends then use up the log's reserved space, so callers should refuse every
+    /// new entry that they can refuse. The log checks a full disk again every second.
+    pub fn has_disk_space(&self) -> bool {
+        self.inner.shared.lock().has_disk_space
+    }
+
+    /// Returns [`crate::LogOptions::reserve_bytes`].
+    pub fn reserve_bytes(&self) -> u64 {
+        self.inner.options.reserve_bytes
+    }
+
+    /// Keeps `bytes` of disk space reserved in addition to [`Self::reserve_bytes`], from the next write on. The disk
+    /// counts as full while it lacks the space.
+    pub fn reserve_extra(&self, bytes: u64) {
+        self.inner.shared.lock().demand.extra_bytes = bytes;
+    }
+
+    /// Also keeps `bytes` reserved for entries that are announced with [`Self::note_copy`]. If space `is_scarce`, the log
+    /// reserves hardly more than it needs.
+    pub fn reserve_for_copies(&self, bytes: u64, is_scarce: bool) {
+        let mut locked = self.inner.shared.lock();
+        (locked.demand.for_copies, locked.demand.is_scarce) = (bytes, is_scarce);
+        let is_short = locked.spare_bytes < locked.demand.wanted_bytes(self.reserve_bytes());
+        if is_short && locked.has_disk_space && locked.phase == Phase::Open && !locked.has_work() {
+            let done = Box::new(drop);
+            self.inner.shared.push(&mut locked, Task::Barrier { done });
+        }
+    }
+
+    /// Notes that the next `bytes` are copies, after which as many bytes of old files can be deleted.
+    pub fn note_copy(&self, bytes: u64) {
+        self.inner.shared.lock().demand.copied_bytes += bytes;
+    }
+
+    /// Gives up to `bytes` of the reserved space to another file. `done` is called when they are free.
+    pub fn lend(&self, bytes: u64, done: Done) -> Loan {
+        self.inner.shared.lock().demand.loans += 1;
+        self.command(done, |_, done| Task::Lend { bytes, done });
+        Loan(Arc::clone(&self.inner.shared))
+    }
+
+    /// Returns how much of the reserved disk space was left at the last check, in bytes.
+    pub fn spare_bytes(&self) -> u64 {
+        self.inner.shared.lock().spare_bytes
+    }
+
+    pub fn reserved(&self) -> Reserved {
+        let locked = self.inner.shared.lock();
+        Reserved {
+            spare_bytes: locked.spare_bytes,
+            wanted_bytes: locked.demand.wanted_bytes(self.reserve_bytes()),
+            unspent_bytes: locked.demand.unspent_bytes(),
+            copied_bytes: locked.demand.copied_bytes,
+        }
+    }
+
+    /// Measures the file system with the log. Blocks.
+    pub fn disk_size(&self) -> io::Result<DiskSize> {
+        self.inner.disk.size(&self.inner.dir)
+    }
+
+    /// Returns the size of all segment files.
+    pub fn file_bytes(&self) -> u64 {
+        self.bytes_before(u64::MAX)
+    }
+
+    /// Returns how many bytes of the files come before the entry at `index`. The result may be 64 KiB and one entry too low.
+    pub fn bytes_before(&self, index: u64) -> u64 {
+        let locked = self.inner.shared.lock();
+        let segments = &locked.state.segments;
+        let Some(at) = position_of(segments, index) else {
+            return 0;
+        };
+        let within = if index >= segments[at].end_index {
+            segments[at].len_bytes
+        } else {
+            segments[at].nearest(index).1
+        };
+        within
+            + segments[..at]
+                .iter()
+                .map(|segment| segment.len_bytes)
+                .sum::<u64>()
+    }
+}

@@ -1,0 +1,145 @@
+//! Keeps disk space reserved behind the end of the log, so that the log can be written and shortened on a full disk.
+//!
+//! The space belongs to the newest segment, and moves on with each new one. The disk counts as full while the log has less
+//! than it wants. A part of the space is for copies of the oldest entries, after which their files can be deleted. That part
+//! may be used up without making the disk full, because deleting the files returns it.
+
+use crate::{
+    disk::BLOCK_BYTES, failure::Failure, shared::DISK_SPACE_CHECK_INTERVAL, summary, writer::Writer,
+};
+
+/// What the log reserves in addition to [`crate::LogOptions::reserve_bytes`].
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Demand {
+    /// See [`crate::Log::reserve_extra`].
+    pub(crate) extra_bytes: u64,
+    /// See [`crate::Log::reserve_for_copies`].
+    pub(crate) for_copies: u64,
+    pub(crate) is_scarce: bool,
+    /// The size of the copies for which no file was deleted yet.
+    pub(crate) copied_bytes: u64,
+    /// The number of [`crate::Loan`]s. While there is one, the reservation does not grow.
+    pub(crate) loans: u32,
+}
+
+impl Demand {
+    /// Returns the space for copies that is not used yet.
+    pub(crate) fn unspent_bytes(self) -> u64 {
+        self.for_copies.saturating_sub(self.copied_bytes)
+    }
+
+    pub(crate) fn wanted_bytes(self, reserve_bytes: u64) -> u64 {
+        reserve_bytes + self.extra_bytes + self.unspent_bytes()
+    }
+}
+
+impl Writer {
+    /// Starts a new segment with `reserve_bytes` of reserved space, or with what the old one had. Returns `false` if the disk
+    /// is full. New entries then go into the reserved space of the old segment.
+    fn roll_reserving(&mut self, reserve_bytes: u64) -> Result<bool, Failure> {
+        let wanted_bytes = self.shared.lock().demand.wanted_bytes(self.options.reserve_bytes);
+        let (unused, spare_bytes) = (self.tail.unused_reservation(), self.tail.spare_bytes());
+        match self.open_segment(self.tail.end, reserve_bytes) {
+            Ok(()) => {
+                unused.release()?;
+                // Other programs would take the space.
+                self.tail.try_reserve(spare_bytes.min(wanted_bytes), 0)?;
+                let sealed = self.shared.lock().state.segments.iter().nth_back(1).cloned();
+                if let Some(sealed) = sealed
+                    .filter(|sealed| sealed.suspicion.is_none() && self.options.unchecked_below.is_some())
+                {
+                    summary::write(&*self.disk, &self.dir, &sealed, &self.terms);
+                }
+                Ok(true)
+            }
+            Err(failure) if failure.is_full() => Ok(false),
+            Err(failure) => Err(failure),
+        }
+    }
+
+    /// Starts a new segment if the disk has free space for it.
+    pub(crate) fn roll(&mut self) -> Result<bool, Failure> {
+        self.roll_reserving(self.options.reserve_bytes)
+    }
+
+    /// Starts a new segment, if necessary in the reserved space of the old one, which could never be deleted if it stayed
+    /// the newest.
+    pub(crate) fn roll_anyhow(&mut self) -> Result<bool, Failure> {
+        if self.roll()? {
+            return Ok(true);
+        }
+        let header_bytes = (self.options.reserve_bytes / 32).min(2 * BLOCK_BYTES as u64);
+        let Some(moved_bytes @ 1..) = self.tail.spare_bytes().checked_sub(header_bytes) else {
+            return Ok(false);
+        };
+        self.tail.release_reservation()?;
+        let has_rolled = self.roll_reserving(moved_bytes)? || self.roll_reserving(0)?;
+        self.tail.try_reserve(moved_bytes, 0)?;
+        Ok(has_rolled)
+    }
+
+    /// Gives up to `bytes` of the reserved space back to the file system.
+    pub(crate) fn lend(&mut self, bytes: u64) -> Result<(), Failure> {
+        let spare_bytes = self.tail.spare_bytes();
+        let least_bytes = spare_bytes.min(self.options.reserve_bytes / 32);
+        self.tail.release_reservation()?;
+        self.tail
+            .try_reserve(spare_bytes.saturating_sub(bytes).max(least_bytes), 0)?;
+        Ok(())
+    }
+
+    /// Like [`Self::reserve_disk_space`], but while the disk is full, it looks for free space only once in a while. Nodes that
+    /// share a disk write at the same moments, and would take the space that another one moves to a new segment.
+    pub(crate) fn reserve_after_append(&mut self) -> Result<(), Failure> {
+        let is_due = self.shared.lock().has_disk_space
+            || self.must_roll
+            || u128::from(self.disk.now_us().saturating_sub(self.refused_at_us))
+                >= DISK_SPACE_CHECK_INTERVAL.as_micros();
+        if is_due {
+            return self.reserve_disk_space();
+        }
+        self.report_reserved();
+        Ok(())
+    }
+
+    /// Reserves disk space for the next entries, and reports whether the disk is full. All frames must be synced before
+    /// the call.
+    pub(crate) fn reserve_disk_space(&mut self) -> Result<(), Failure> {
+        let (reserve_bytes, demand) = (self.options.reserve_bytes, self.shared.lock().demand);
+        if demand.loans > 0 {
+            self.report_reserved();
+            return Ok(());
+        }
+        // A large reservation must last for several segments.
+        let is_large = demand.extra_bytes > 0 || demand.for_copies > reserve_bytes / 4;
+        let has_segment = !self.must_roll || if is_large { self.roll_anyhow() } else { self.roll() }?;
+        // On a shared disk, the slack of one node is missing in the reserve of another.
+        let slack_bytes = reserve_bytes / if demand.is_scarce { 16 } else { 1 };
+        let is_reserved = (has_segment || is_large)
+            && self
+                .tail
+                .try_reserve(demand.wanted_bytes(reserve_bytes), slack_bytes)?;
+        if !is_reserved {
+            self.refused_at_us = self.disk.now_us();
+        }
+        self.report_disk_space(has_segment && is_reserved, self.tail.spare_bytes());
+        Ok(())
+    }
+
+    fn report_reserved(&mut self) {
+        let wanted_bytes = self.shared.lock().demand.wanted_bytes(self.options.reserve_bytes);
+        let spare_bytes = self.tail.spare_bytes();
+        self.report_disk_space(!self.must_roll && spare_bytes >= wanted_bytes, spare_bytes);
+    }
+
+    pub(crate) fn report_disk_space(&mut self, has_disk_space: bool, spare_bytes: u64) {
+        let before = {
+            let mut locked = self.shared.lock();
+            locked.spare_bytes = spare_bytes;
+            std::mem::replace(&mut locked.has_disk_space, has_disk_space)
+        };
+        if before != has_disk_space {
+            self.observer.disk_space_changed(has_disk_space);
+        }
+    }
+}
