@@ -56,7 +56,7 @@ impl Pattern {
 
     /// Returns whether the pattern is a plain topic name, without `*` and `>`.
     pub fn is_literal(&self) -> bool {
-        memchr::memchr2(b'*', b'>', self.0.as_bytes()).is_none()
+        !self.0.bytes().any(|byte| matches!(byte, b'*' | b'>'))
             || !self.0.split('.').any(|part| part == ANY_PART || part == REST)
     }
 
@@ -89,8 +89,8 @@ impl Pattern {
         loop {
             (pattern, name) = match pattern {
                 b">" => return true,
-                b"*" => return memchr::memchr(b'.', name).is_none(),
-                [b'*', b'.', rest @ ..] => match memchr::memchr(b'.', name) {
+                b"*" => return first_dot(name).is_none(),
+                [b'*', b'.', rest @ ..] => match first_dot(name) {
                     Some(dot) => (rest, &name[dot + 1..]),
                     None => return false,
                 },
@@ -110,6 +110,13 @@ impl Pattern {
     }
 }
 
+/// Most parts are short, and for them a loop is quicker than `memchr`.
+fn first_dot(name: &[u8]) -> Option<usize> {
+    const SHORT: usize = 16;
+    let near = name.iter().take(SHORT).position(|byte| *byte == b'.');
+    near.or_else(|| Some(SHORT + memchr::memchr(b'.', name.get(SHORT..)?)?))
+}
+
 /// Returns the length of the equal parts at the start of two texts, with their dots. Returns `None` if the texts are equal.
 fn equal_parts(a: &[u8], b: &[u8]) -> Option<usize> {
     let words = a.as_chunks::<8>().0.iter().zip(b.as_chunks::<8>().0);
@@ -119,7 +126,12 @@ fn equal_parts(a: &[u8], b: &[u8]) -> Option<usize> {
         .zip(&b[equal..])
         .take_while(|(a, b)| a == b)
         .count();
-    (equal < a.len().max(b.len())).then(|| memchr::memrchr(b'.', &a[..equal]).map_or(0, |dot| dot + 1))
+    (equal < a.len().max(b.len())).then(|| {
+        a[..equal]
+            .iter()
+            .rposition(|byte| *byte == b'.')
+            .map_or(0, |dot| dot + 1)
+    })
 }
 
 #[cfg(test)]
@@ -177,7 +189,7 @@ mod tests {
         #[test]
         fn a_name_matches_if_each_of_its_parts_does(
             pattern in r"(abcdefg\.)?((a|\*|\*a|>a|)\.){0,3}(a|\*|>|>a|)",
-            name in r"(abcdefg\.)?((a|\*|\*a|>a|)\.){0,3}(a|\*|>|>a|)",
+            name in r"(abcdefg\.)?((a|b{15,17}|\*|\*a|>a|)\.){0,3}(a|\*|>|>a|)",
         ) {
             let [wanted, parts] = [&pattern, &name].map(|text| text.split('.').collect::<Vec<_>>());
             let has_length = wanted.len() == parts.len() || (wanted.last() == Some(&REST) && wanted.len() < parts.len());
