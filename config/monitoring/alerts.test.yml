@@ -154,6 +154,17 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'wiber_gateway_waiting_used{job="wiber-bad"}', values: "91x40" }
+      - { series: 'wiber_gateway_waiting_max{job="wiber-bad"}', values: "100x40" }
+      - { series: 'wiber_gateway_waiting_used{job="wiber-good"}', values: "90x40" }
+      - { series: 'wiber_gateway_waiting_max{job="wiber-good"}', values: "100x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberGatewayCrowded",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
       - { series: 'wiber_gateway_requests_total{job="wiber-bad",status="503"}', values: "0+20x40" }
       - { series: 'wiber_gateway_requests_total{job="wiber-bad",status="200"}', values: "0+99x40" }
       - { series: 'wiber_gateway_requests_total{job="wiber-good",status="503"}', values: "0+1x40" }

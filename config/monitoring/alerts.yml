@@ -242,6 +242,15 @@ groups:
           summary: "{{ $labels.instance }} uses over 80% of its limit of open files."
           description: "Close unused connections, or raise the limit."
 
+      - alert: WiberGatewayCrowded
+        expr: wiber_gateway_waiting_used / wiber_gateway_waiting_max > 0.9
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The gateway {{ $labels.instance }} has over 90% of the waiting clients that it allows."
+          description: "Add a gateway, or raise its limit of open files."
+
       - alert: WiberGatewayErrors
         expr: |
           sum by (job, instance) (rate(wiber_gateway_requests_total{status=~"5.."}[5m]))

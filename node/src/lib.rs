@@ -1,6 +1,9 @@
 //! The ports of a Wiber node, and the program around them. A port parses, calls its user's
 //! [`wiber_broker::Session`], and formats the answer.
 
+// The futures of a connection are nested deeper than the compiler's default limit.
+#![recursion_limit = "256"]
+
 mod admin;
 pub mod line;
 pub mod logging;

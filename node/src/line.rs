@@ -1,6 +1,7 @@
 //! The client port. It serves the line protocol of `docs/protocol.md`: each client has one connection and pipelines
 //! its commands.
 
+mod channels;
 mod connection;
 mod order;
 mod refusals;
@@ -38,6 +39,8 @@ pub struct Clients {
     lag_records: u64,
     register: Mutex<register::Register>,
     machines: Arc<Watch>,
+    /// The places for the channels of all connections.
+    channels: Arc<tokio::sync::Semaphore>,
 }
 
 impl Clients {
@@ -51,6 +54,7 @@ impl Clients {
             node,
             pace: Mutex::default(),
             register: Mutex::default(),
+            channels: Arc::new(tokio::sync::Semaphore::new(channels::MAX_CHANNELS)),
             turns: tokio::sync::Semaphore::new(subscription::pace::AT_ONCE),
             messages,
             records,

@@ -94,6 +94,13 @@ impl Cluster {
         view
     }
 
+    /// Returns the id of the cluster, once a member has named it.
+    pub(crate) fn id(&self) -> Option<String> {
+        let builder = self.inner.builder.lock();
+        let mut members = builder.view().nodes.iter().filter(|node| node.takes_part());
+        members.find_map(|node| Some(node.status.as_ref()?.cluster_id?.to_string()))
+    }
+
     /// Returns the newest membership that any node knows. The view can show it a moment later.
     pub(crate) fn members(&self) -> Option<MemberList> {
         self.inner.builder.lock().members()

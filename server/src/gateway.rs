@@ -8,16 +8,17 @@ use std::{io, net::SocketAddr, path::PathBuf, sync::Arc, time::Duration};
 
 use tokio::{net::TcpListener, sync::oneshot};
 use tokio_util::sync::CancellationToken;
-use wiber_client::{Client, ClientOptions};
 use wiber_protocol::config::{ClusterConfig, ConfigError, ConfigFile};
 use wiber_telemetry::log::LogFormat;
 
 use crate::{
     cluster::Cluster,
-    connection_limits::{self, max_connections},
+    connection_limits::ConnectionLimits,
+    connections::{Connection, Connections},
     faults::{Faults, Player},
     http::{self, leptos_options},
     messages::Messages,
+    node_connections,
     node_events::spawn_readers,
     node_login::{self, NodeLoginError},
     notices::Notices,
@@ -26,6 +27,9 @@ use crate::{
     supervisor::{Launcher, NodesStarted, Supervisor, is_this_machine},
     ws::Sockets,
 };
+
+/// How many new connections can wait to be accepted. Thousands of clients reconnect together after a restart.
+const BACKLOG: i32 = 4_096;
 
 /// The gateway of a Wiber cluster: serves its web page and HTTP API, and supervises its nodes.
 #[derive(Debug, clap::Parser)]
@@ -70,6 +74,9 @@ pub(crate) struct GatewayOptions {
     /// Seconds between two pings on a WebSocket; for tests
     #[arg(long, hide = true, default_value_t = 15, value_parser = clap::value_parser!(u64).range(1..=15))]
     ping_interval: u64,
+    /// Seconds until a client that takes nothing of its answer is disconnected; for tests
+    #[arg(long, hide = true, default_value_t = 20, value_parser = clap::value_parser!(u64).range(1..=600))]
+    send_timeout: u64,
     #[command(flatten)]
     pub(crate) lifetime: LifetimeOptions,
 }
@@ -127,6 +134,7 @@ pub(crate) struct Gateway {
     /// How many files and connections this process may open.
     open_files: usize,
     ping_interval: Duration,
+    send_timeout: Duration,
 }
 
 impl Gateway {
@@ -158,6 +166,7 @@ impl Gateway {
         let port = wanted.port();
         let listen = async {
             let listener = TcpListener::bind(wanted).await?;
+            socket2::SockRef::from(&listener).listen(BACKLOG)?;
             let address = listener.local_addr()?;
             Ok((listener, address))
         };
@@ -189,6 +198,7 @@ impl Gateway {
             launcher,
             open_files,
             ping_interval: Duration::from_secs(options.ping_interval),
+            send_timeout: Duration::from_secs(options.send_timeout),
         })
     }
 
@@ -204,20 +214,22 @@ impl Gateway {
         closing: CancellationToken,
         start_nodes: Option<oneshot::Sender<NodesStarted>>,
     ) {
-        if let Some(warning) = connection_limits::warning(self.open_files) {
+        let limits = ConnectionLimits::new(self.open_files);
+        if let Some(warning) = limits.warning(self.open_files) {
             tracing::warn!("{warning}");
         }
-        let max_connections = max_connections(self.open_files);
+        let connections = Connections::new(limits, self.send_timeout);
+        tokio::spawn(
+            closing
+                .clone()
+                .run_until_cancelled_owned(connections.clone().sweep()),
+        );
         let cluster = Cluster::new(&self.config);
         let data_root = self.launcher.data_root.clone();
         let notices = Notices::new(self.tls.clone(), &self.launcher.config, &data_root);
         notices.start(cluster.ids(), &closing);
         let supervisor = Supervisor::new(&self.config, self.launcher, cluster.clone());
-        let client = Client::new_secure(
-            &self.config,
-            ClientOptions::default(),
-            wiber_net::login::connector(),
-        );
+        let client = node_connections::client(&self.config, &connections);
         client.set_witnesses(&self.config.nodes);
         spawn_readers(&self.config, &cluster, &supervisor, client.clone());
         let faults = Faults {
@@ -225,8 +237,8 @@ impl Gateway {
             supervisor: supervisor.clone(),
         };
         let player = Player::new(faults, client.clone());
-        let messages = Messages::new(client, cluster.clone());
-        let sockets = Sockets::new(max_connections, self.ping_interval, closing.clone());
+        let messages = Messages::new(client.metered(Connection::new(&connections)), cluster.clone());
+        let sockets = Sockets::new(self.ping_interval, closing.clone());
         let state = request::GatewayState {
             trends: crate::trends::Trends::start(cluster.clone(), &closing),
             sample: crate::sample::Sample::new(closing.clone()).into(),
@@ -242,11 +254,11 @@ impl Gateway {
         };
         let reloading = Arc::clone(&self.access.keyring).follow_files();
         tokio::spawn(closing.clone().run_until_cancelled_owned(reloading));
-        let router = http::router(state, sockets.clone(), self.access);
+        let router = http::router(state, sockets.clone(), &connections, self.access);
         let serving = tokio::spawn(http::serve(
             self.listener,
             self.tls,
-            max_connections,
+            connections,
             router,
             closing.clone(),
         ));

@@ -5,6 +5,7 @@
 //! [`access`] checks the origin, the token and the role, and [`body`] limits the size of the request.
 
 mod access;
+mod answer_body;
 mod batch;
 mod body;
 mod clients;
@@ -48,16 +49,26 @@ use axum::{
 
 pub(crate) use self::{access::Access, page::options as leptos_options, serve::serve, site::page_files};
 use crate::{
+    connections::Connections,
     openapi,
     request::GatewayState,
     ws::{self, Sockets},
 };
 
 /// Returns the router with all routes and middlewares.
-pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) -> Router {
+pub(crate) fn router(
+    gateway: GatewayState,
+    sockets: Sockets,
+    connections: &Arc<Connections>,
+    access: Access,
+) -> Router {
     let access = Arc::new(access);
     let prefix = access.reach.prefix().to_owned();
-    let metrics = monitoring::Metrics::new(gateway.cluster.clone(), sockets.clone(), gateway.notices.clone());
+    let metrics = monitoring::Metrics::new(
+        gateway.cluster.clone(),
+        connections.clone(),
+        gateway.notices.clone(),
+    );
     let mut api = records::routes()
         .merge(batch::routes())
         .merge(trace::routes())
@@ -91,7 +102,7 @@ pub(crate) fn router(gateway: GatewayState, sockets: Sockets, access: Access) ->
         // Turns off axum's own limit of 2 MB, which is too small for a large message in JSON. `body::limit` sets a
         // higher one.
         .layer(DefaultBodyLimit::disable())
-        .layer(from_fn(body::limit))
+        .layer(from_fn_with_state(body::budget(), body::limit))
         .layer(from_fn_with_state((access.clone(), table), access::check))
         .layer(from_fn(error_codes::add))
         .layer(from_fn_with_state(access, access::origins::share))

@@ -15,7 +15,9 @@
 //! | [`http`], [`ws`] | the HTTP routes and the WebSocket routes |
 //! | [`reach`] | the address, the public URL and the tokens with which other machines reach the gateway |
 //! | [`request`] | what these routes share: handler state, parameters, error answers |
-//! | [`connection_limits`] | limits the open connections and WebSockets |
+//! | [`connection_limits`] | shares the file descriptors |
+//! | [`connections`] | the limits, the budget and the timeout of the clients' connections |
+//! | [`node_connections`] | lets waiting clients share a connection to a node |
 //! | [`openapi`] | registers routes together with their description, and makes the API reference of them |
 //! | [`logging`] | the gateway's own log |
 //! | [`tail`] | follows the log file of a node |
@@ -30,6 +32,7 @@ mod activity;
 mod batch_message;
 mod cluster;
 mod connection_limits;
+mod connections;
 mod faults;
 mod gateway;
 mod http;
@@ -38,6 +41,7 @@ mod lifetime;
 mod logging;
 mod members;
 mod messages;
+mod node_connections;
 mod node_events;
 mod node_login;
 mod notices;

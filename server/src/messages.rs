@@ -2,7 +2,7 @@
 
 mod text;
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use async_stream::stream;
 use futures_util::{Stream, StreamExt as _};
@@ -11,8 +11,8 @@ use wiber_api::service::{
     HISTORY_LIMIT, HistoryPage, MessageView, PublishReport, PublishRequest, ServiceError,
 };
 use wiber_client::{
-    Client, Consistency, Detailed, Group, GroupOptions, LineError, Member, PublishError, ReadError, ReadFrom,
-    ReadPage, Refusal, Restart, Subscribe, Subscription, SubscriptionEvent,
+    Client, Consistency, Detailed, Group, GroupOptions, LineError, Member, Meter, PublishError, ReadError,
+    ReadFrom, ReadPage, Refusal, Restart, Subscribe, Subscription, SubscriptionEvent,
 };
 
 use self::text::{exact_publish, message_view, stored_text};
@@ -80,6 +80,11 @@ pub(crate) struct Messages {
 impl Messages {
     pub(crate) fn new(client: Client, cluster: Cluster) -> Self {
         Self { client, cluster }
+    }
+
+    /// Returns a clone whose records count towards `meter`, which is the connection of the client that gets them.
+    pub(crate) fn metered(&self, meter: Arc<impl Meter>) -> Self {
+        Self::new(self.client.metered(meter), self.cluster.clone())
     }
 
     /// Publishes a message to a conversation.
@@ -161,7 +166,7 @@ impl Messages {
         Ok(stream! {
             tokio::pin!(recreated);
             let mut expected = loop {
-                match messages.last(&convo, from.map_or(DEFAULT_HISTORY, |_| 1)).await {
+                match Box::pin(messages.last(&convo, from.map_or(DEFAULT_HISTORY, |_| 0))).await {
                     Ok(page) => break first_offset(&page, from),
                     Err(error) => yield FollowEvent::Disconnected { detail: error.detail().to_owned() },
                 }

@@ -6,6 +6,7 @@
 mod cluster;
 mod convo;
 mod events;
+mod framing;
 mod logs;
 mod member;
 mod page;
@@ -20,16 +21,21 @@ use axum::{
         FromRequestParts, WebSocketUpgrade,
         ws::{Message, Utf8Bytes},
     },
-    http::{StatusCode, request::Parts},
-    response::Response,
+    http::{HeaderValue, StatusCode, header, request::Parts},
+    response::{IntoResponse as _, Response},
 };
 use futures_util::{Stream, StreamExt as _};
+use hyper::upgrade::OnUpgrade;
+use hyper_util::rt::TokioIo;
 use serde::Serialize;
-use tokio::{sync::Semaphore, time::timeout};
+use tokio::time::{Instant, timeout};
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
+use tungstenite::handshake::derive_accept_key;
 use wiber_api::{live::codec::PageFrame, view::LiveFrame};
 
+use self::{framing::Decoder, pump::Pump};
 use crate::{
+    connections::{Connection, Waiting},
     openapi::{Describe, Operation, Routes, Section},
     reach::Grant,
     request::{ApiError, GatewayState},
@@ -89,30 +95,19 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
 /// The open WebSockets of the gateway. Clones refer to the same sockets.
 #[derive(Clone)]
 pub(crate) struct Sockets {
-    /// Maximum number of open WebSockets. Further upgrades are answered with 503.
-    limit: usize,
     ping_interval: Duration,
-    slots: Arc<Semaphore>,
     tasks: TaskTracker,
     closing: CancellationToken,
 }
 
 impl Sockets {
-    /// Creates an empty set of at most `limit` WebSockets. When `closing` is cancelled, all WebSockets in the set are
-    /// closed.
-    pub(crate) fn new(limit: usize, ping_interval: Duration, closing: CancellationToken) -> Self {
+    /// Creates an empty set. When `closing` is cancelled, all WebSockets in the set are closed.
+    pub(crate) fn new(ping_interval: Duration, closing: CancellationToken) -> Self {
         Self {
-            limit,
             ping_interval,
-            slots: Arc::new(Semaphore::new(limit)),
             tasks: TaskTracker::new(),
             closing,
         }
-    }
-
-    /// Returns the number of open WebSockets and its limit.
-    pub(crate) fn open_and_limit(&self) -> (usize, usize) {
-        (self.limit - self.slots.available_permits(), self.limit)
     }
 
     /// Waits up to one second until every socket has sent its close frame.
@@ -126,9 +121,10 @@ impl Sockets {
     fn accept(
         &self,
         upgrade: Upgrade,
+        kind: Waiting,
         frames: impl Stream<Item = Utf8Bytes> + Send + 'static,
     ) -> Result<Response, ApiError> {
-        self.open(upgrade, frames.map(Message::Text), None)
+        self.open(upgrade, kind, frames.map(Message::Text), None)
     }
 
     /// Accepts a WebSocket upgrade and sends `frames` until they end. Text messages from the browser go to `input`. While
@@ -136,39 +132,53 @@ impl Sockets {
     fn open(
         &self,
         upgrade: Upgrade,
+        kind: Waiting,
         frames: impl Stream<Item = Message> + Send + 'static,
         input: Option<pump::Input>,
     ) -> Result<Response, ApiError> {
-        let slot = Arc::clone(&self.slots).try_acquire_owned().map_err(|_| {
-            ApiError::new(
-                StatusCode::SERVICE_UNAVAILABLE,
-                format!("Too many WebSockets: {} are open. Try again later.", self.limit),
-            )
-        })?;
-        // Shutdown waits for this token, so that every socket can send its close frame. The token must exist before the
-        // browser gets the answer to its upgrade.
-        let (tracked, closing, ping_interval) =
-            (self.tasks.token(), self.closing.clone(), self.ping_interval);
-        let Upgrade { upgrade, revoked } = upgrade;
+        let Upgrade {
+            answer,
+            upgraded,
+            connection,
+            revoked,
+        } = upgrade;
+        let place = connection.wait_for(kind)?;
         let max_bytes = if input.is_some() {
             MAX_MEMBER_BYTES
         } else {
             MAX_INCOMING_BYTES
         };
-        let upgrade = upgrade
-            .protocols(["wiber"])
-            .max_message_size(max_bytes)
-            .max_frame_size(max_bytes);
-        Ok(upgrade.on_upgrade(async move |socket| {
-            pump::pump(socket, frames, input, ping_interval, closing, revoked).await;
-            drop((slot, tracked));
-        }))
+        let (frames, closing, ping_interval) = (frames.boxed(), self.closing.clone(), self.ping_interval);
+        // Shutdown waits for this task, so that every socket can send its close frame.
+        self.tasks.spawn(async move {
+            // The upgrade fails if the connection is lost before the answer is sent.
+            let Ok(socket) = upgraded.await else { return };
+            let mut pump = Pump {
+                socket: TokioIo::new(socket),
+                connection: connection.clone(),
+                decoder: Decoder::new(max_bytes),
+                input,
+                ping_interval,
+                last_received: Instant::now(),
+                closing,
+                revoked,
+            };
+            tokio::select! {
+                () = connection.closed() => {}
+                () = pump.run(frames) => {}
+            }
+            drop(place);
+        });
+        Ok(*answer)
     }
 }
 
 /// The extractor for a WebSocket upgrade.
 pub(crate) struct Upgrade {
-    upgrade: WebSocketUpgrade,
+    /// The answer that accepts the upgrade (RFC 6455, section 4.2.2).
+    answer: Box<Response>,
+    upgraded: OnUpgrade,
+    connection: Arc<Connection>,
     /// Cancelled when the request's token is no longer valid.
     revoked: CancellationToken,
 }
@@ -177,17 +187,37 @@ impl<S: Send + Sync> FromRequestParts<S> for Upgrade {
     type Rejection = ApiError;
 
     async fn from_request_parts(parts: &mut Parts, state: &S) -> Result<Self, ApiError> {
-        let upgrade = WebSocketUpgrade::from_request_parts(parts, state).await;
+        let refusal = |status, reason: &str| {
+            ApiError::new(status, format!("This path is for WebSockets only: {reason}."))
+        };
+        let upgraded = parts.extensions.get::<OnUpgrade>().cloned();
+        let checked = WebSocketUpgrade::from_request_parts(parts, state).await;
+        let checked = checked.map_err(|rejection| refusal(rejection.status(), &rejection.body_text()))?;
+        let (Some(upgraded), Some(connection), Some(key)) = (
+            upgraded,
+            parts.extensions.get::<Arc<Connection>>().cloned(),
+            parts.headers.get(header::SEC_WEBSOCKET_KEY),
+        ) else {
+            return Err(refusal(
+                StatusCode::BAD_REQUEST,
+                "the connection cannot be upgraded",
+            ));
+        };
+        let protocol: Option<HeaderValue> = checked.protocols(["wiber"]).selected_protocol().cloned();
+        let answer = (
+            StatusCode::SWITCHING_PROTOCOLS,
+            [(header::CONNECTION, "upgrade"), (header::UPGRADE, "websocket")],
+            [(header::SEC_WEBSOCKET_ACCEPT, derive_accept_key(key.as_bytes()))],
+            protocol.map(|protocol| [(header::SEC_WEBSOCKET_PROTOCOL, protocol)]),
+            (),
+        );
         let grant = parts.extensions.get::<Grant>();
-        let revoked = grant.map(|grant| grant.revoked.clone()).unwrap_or_default();
-        upgrade
-            .map(|upgrade| Self { upgrade, revoked })
-            .map_err(|rejection| {
-                ApiError::new(
-                    rejection.status(),
-                    format!("This path is for WebSockets only: {}.", rejection.body_text()),
-                )
-            })
+        Ok(Self {
+            answer: answer.into_response().into(),
+            upgraded,
+            connection,
+            revoked: grant.map(|grant| grant.revoked.clone()).unwrap_or_default(),
+        })
     }
 }
 

@@ -1,6 +1,11 @@
 //! Pages and events whose records have their keys. [`crate::RecordLine`] has no field for a key.
 
-use crate::{Consistency, RecordDetails};
+use std::sync::Arc;
+
+use crate::{
+    Consistency, RecordDetails, Restart,
+    meter::{Held, Holding, Meter},
+};
 
 /// An event of a subscription or of a group member, with all fields of a record.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -12,6 +17,19 @@ pub enum Detailed<E> {
     Live,
     /// A [`crate::SubscriptionEvent`] or [`crate::MemberEvent`] other than `Record`.
     Other(E),
+}
+
+/// An event that waits for the program, with the restart that it reports and the memory that it counts for.
+pub(crate) type Queued<E> = (Detailed<E>, Option<Restart>, Option<Held>);
+
+impl<E> Detailed<E> {
+    pub(crate) fn queued(self, meter: Option<&Arc<dyn Meter>>) -> Queued<E> {
+        let held = match (&self, meter) {
+            (Self::Record(record), Some(meter)) => Some(Held::record(meter, Holding::Queued, record)),
+            _ => None,
+        };
+        (self, None, held)
+    }
 }
 
 /// Like [`crate::ReadPage`], with all fields of the records.

@@ -26,7 +26,7 @@ use wiber_protocol::{
 };
 
 pub(crate) use self::greeting::NotOpened;
-use crate::{ClientOptions, Incoming, Outgoing, Outside, connection_error::ConnectionError};
+use crate::{ClientOptions, Connecting, Incoming, Outgoing, Outside, connection_error::ConnectionError};
 
 /// A census answers for this long whether a node is refused. So the retries of commands cause few connections.
 const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
@@ -106,7 +106,16 @@ impl Dialer {
 
     /// Connects to `node`, if it is in the client's cluster.
     pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec) -> Result<Opened, NotOpened> {
-        let (incoming, outgoing, line) = greeting::greet(&*self.outside, node, &self.options).await?;
+        self.open_with(self.outside.connect(node), node).await
+    }
+
+    /// Like [`Self::open`], with the future that connects.
+    pub(crate) async fn open_with(
+        self: &Arc<Self>,
+        connecting: Connecting<'_>,
+        node: &NodeSpec,
+    ) -> Result<Opened, NotOpened> {
+        let (incoming, outgoing, line) = greeting::greet(connecting, node, &self.options).await?;
         let cluster = match line {
             Some(line) => Some(self.admit(node, line).await.map_err(NotOpened::Failed)?),
             None => None,
@@ -120,7 +129,7 @@ impl Dialer {
 
     /// Asks `node` for its cluster. Returns `None` if it names none, for whatever reason.
     pub(crate) async fn ask(&self, node: &NodeSpec) -> Option<NodesLine> {
-        let greeted = greeting::greet(&*self.outside, node, &self.options).await;
+        let greeted = greeting::greet(self.outside.connect(node), node, &self.options).await;
         greeted.ok()?.2
     }
 

@@ -24,7 +24,7 @@ pub use self::{
     lease::Lease,
 };
 use self::{deliveries::Deliveries, lease::Leases, member::MemberTask};
-use crate::{Client, Detailed, Restart, origin::Origin};
+use crate::{Client, Detailed, Restart, detailed::Queued, origin::Origin};
 
 /// Maximum number of nacks that wait to be sent. [`MemberHandle::nack`] waits until there is room.
 const MAX_WAITING_NACKS: usize = 64;
@@ -177,7 +177,7 @@ pub enum MemberEvent {
 /// ```
 #[derive(Debug)]
 pub struct Member {
-    events: mpsc::Receiver<(Detailed<MemberEvent>, Option<Restart>)>,
+    events: mpsc::Receiver<Queued<MemberEvent>>,
     restart: Option<Restart>,
     handle: MemberHandle,
     _task: AbortOnDropHandle<()>,
@@ -199,7 +199,7 @@ impl Member {
     /// Like [`Self::next`], with the keys of the records.
     pub async fn next_detailed(&mut self) -> Option<Detailed<MemberEvent>> {
         let event;
-        (event, self.restart) = self.events.recv().await?;
+        (event, self.restart, _) = self.events.recv().await?;
         match &event {
             Detailed::Record(record) => self.handle.deliveries.taken(record),
             _ if self.restart.is_some() => self.handle.deliveries.told(),
@@ -343,6 +343,7 @@ impl Client {
             group: group.to_owned(),
             options,
             events,
+            meter: self.meter.clone(),
             nacks: given_back,
         };
         Ok(Member {

@@ -35,7 +35,8 @@
 //! A node answers the commands of one connection in order, so a slow command delays those behind it. A [`Client`]
 //! therefore keeps up to three connections to each node: one for publishes and other changes, one for strong reads,
 //! which may wait for a majority, and one for local reads. Each is opened when first needed. Each subscription, each
-//! member of a consumer group and each waiting pull has a connection of its own.
+//! member of a consumer group and each waiting pull has a connection of its own, unless [`Outside::connect_reader`]
+//! lets them share one.
 
 #![warn(missing_docs)]
 
@@ -50,6 +51,8 @@ mod group;
 mod keys;
 mod link;
 mod listing;
+mod meter;
+mod newer_node;
 mod nodes;
 mod options;
 mod ordered;
@@ -100,10 +103,11 @@ pub use crate::{
     group::work::{DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobResults, WorkError, Worker, WorkerEvent},
     group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Lease, Member, MemberEvent, MemberHandle},
     listing::TopicPages,
+    meter::{Holding, Meter, Need, Room},
     options::ClientOptions,
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
     origin::Restart,
-    outside::{Connecting, Incoming, Outgoing, Outside},
+    outside::{Connecting, ConnectingReader, Incoming, Outgoing, Outside},
     publish::{DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published},
     read::{Read, ReadError, ReadFrom, ReadPage},
     read_all::ReadAll,
@@ -113,6 +117,10 @@ pub use crate::{
     topic_change::{TopicChange, TopicError},
 };
 
+/// So many pulls of metered clients connect and ask at once. The others wait, so that a crowd does not run into its timeouts
+/// together.
+const MAX_BEGINNING_PULLS: usize = 256;
+
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped
 /// and all subscriptions and group members have ended.
 #[derive(Clone, Debug)]
@@ -120,6 +128,7 @@ pub struct Client {
     inner: Arc<Inner>,
     /// The inbox for replies. It is not a field of [`Inner`], because the two would keep each other alive.
     inbox: Arc<Inbox>,
+    meter: Option<Arc<dyn Meter>>,
 }
 
 #[derive(Debug)]
@@ -136,6 +145,8 @@ struct Inner {
     sequence: AtomicU64,
     /// Rises whenever a discovery of nodes must end. A discovery holds the lock while it changes the nodes.
     discovery_epoch: Mutex<u64>,
+    /// The turns of the metered pulls that begin.
+    pull_turns: tokio::sync::Semaphore,
 }
 
 impl Client {
@@ -168,8 +179,10 @@ impl Client {
                 outside,
                 sequence: AtomicU64::new(0),
                 discovery_epoch: Mutex::new(0),
+                pull_turns: tokio::sync::Semaphore::new(MAX_BEGINNING_PULLS),
             }),
             inbox: Arc::default(),
+            meter: None,
         }
     }
 

@@ -3,10 +3,13 @@
 
 use std::sync::{Arc, PoisonError, RwLock};
 
-use tokio::sync::watch;
+use tokio::{
+    sync::{Mutex, watch},
+    time::Instant,
+};
 use wiber_protocol::{config::NodeSpec, line::Consistency};
 
-use crate::{dialer::Dialer, link::Link, spare::Spare};
+use crate::{dialer::Dialer, link::Link, reasons::Reason, spare::Spare};
 
 /// A node and the connections to it.
 #[derive(Debug)]
@@ -14,6 +17,8 @@ pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
     pub(crate) publishes: Link,
     pub(crate) spare: Spare,
+    /// The last answer to whether the node has the newest records, and its time. The lock is held during the question.
+    pub(crate) has_newest: Mutex<Option<(Result<(), Reason>, Instant)>>,
     strong_reads: Link,
     local_reads: Link,
     /// Whether the client uses the node. A node that is used again keeps its connections and its position.
@@ -52,6 +57,7 @@ impl Nodes {
                 spec: spec.clone(),
                 publishes: Link::open(spec, dialer),
                 spare: Spare::default(),
+                has_newest: Mutex::default(),
                 strong_reads: Link::open(spec, dialer),
                 local_reads: Link::open(spec, dialer),
                 is_used: watch::Sender::new(true),

@@ -20,11 +20,25 @@ pub type Outgoing = Box<dyn AsyncWrite + Send + Unpin>;
 /// The future that opens a connection.
 pub type Connecting<'a> = Pin<Box<dyn Future<Output = io::Result<(Incoming, Outgoing)>> + Send + 'a>>;
 
+/// The future of [`Outside::connect_reader`]. It also returns whether the connection is shared.
+pub type ConnectingReader<'a> =
+    Pin<Box<dyn Future<Output = io::Result<(Incoming, Outgoing, bool)>> + Send + 'a>>;
+
 /// Supplies a client with connections and random numbers; see [`crate::Client::within`].
 pub trait Outside: fmt::Debug + Send + Sync + 'static {
     /// Connects to the client port of `node`. The client drops the future when
     /// [`crate::ClientOptions::connect_timeout`] passes.
     fn connect<'a>(&'a self, node: &'a NodeSpec) -> Connecting<'a>;
+
+    /// Like [`Self::connect`], for a subscription, a member or a pull. These can share a TCP connection if each gets a
+    /// channel of it. A shared connection must fail by itself when the node falls silent, because the client seldom
+    /// checks it.
+    fn connect_reader<'a>(&'a self, node: &'a NodeSpec) -> ConnectingReader<'a> {
+        Box::pin(async move {
+            let (incoming, outgoing) = self.connect(node).await?;
+            Ok((incoming, outgoing, false))
+        })
+    }
 
     /// Returns a uniformly distributed random number. The client uses it for the jitter of waits and for unique ids.
     fn random_u64(&self) -> u64;
@@ -57,11 +71,11 @@ impl Outside for Machine {
 
 /// Connects to `node`, with `limit` as the timeout.
 pub(crate) async fn connect(
-    outside: &dyn Outside,
+    connecting: Connecting<'_>,
     node: &NodeSpec,
     limit: Duration,
 ) -> Result<(Incoming, Outgoing), ConnectionError> {
-    timeout(limit, outside.connect(node))
+    timeout(limit, connecting)
         .await
         .unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
         .map_err(|error| match error.to_string() {

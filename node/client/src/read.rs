@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::line::{
     Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, OriginLine, ReadCommand, ReadSelect,
@@ -10,13 +11,16 @@ use wiber_protocol::line::{
 };
 
 use crate::{
-    Client, DetailedPage, Inner,
+    Client, DetailedPage, Inner, Meter, Need,
     connection_error::ConnectionError,
     dialer::ClusterId,
     link::Answer,
     reasons::{Reason, Reasons},
     refusal::explained,
 };
+
+/// See [`Need::Page`].
+const SMALL_PAGE_BYTES: usize = 1 << 20;
 
 /// The position at which a read starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -101,6 +105,13 @@ impl Read {
         self
     }
 
+    /// Returns whether a higher limit of bytes could add records to `page`.
+    fn may_have_more_than(&self, page: &DetailedPage) -> bool {
+        let has_older = self.from == ReadFrom::Last && page.first_offset() > page.log_start_offset.max(1);
+        (1..self.limit.min(MAX_READ_RECORDS)).contains(&(page.records.len() as u64))
+            && (has_older || page.next_offset <= page.high_watermark)
+    }
+
     fn command(&self) -> Result<Bytes, LineError> {
         let limit = self.limit.min(MAX_READ_RECORDS);
         let (start, limit) = match self.from {
@@ -181,7 +192,7 @@ impl Client {
     /// # Errors
     /// See [`ReadError`].
     pub async fn read_page(&self, read: &Read) -> Result<ReadPage, ReadError> {
-        self.inner.read_page(read).await.map(Into::into)
+        self.read_page_detailed(read).await.map(Into::into)
     }
 
     /// Like [`Client::read_page`], with the keys of the records.
@@ -189,6 +200,34 @@ impl Client {
     /// # Errors
     /// See [`ReadError`].
     pub async fn read_page_detailed(&self, read: &Read) -> Result<DetailedPage, ReadError> {
+        match &self.meter {
+            Some(meter) if read.limit > 0 => Box::pin(self.read_within(&**meter, read)).await,
+            _ => self.inner.read_page(read).await,
+        }
+    }
+
+    /// Reads a page when `meter` has room for it. Most pages are much smaller than they may be, so a read waits for the
+    /// room of a large page only after a small one has proved too small.
+    async fn read_within(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
+        if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
+            let _room = meter.room(Need::Page).await;
+            return self.inner.read_page(read).await;
+        }
+        let large = Need::LargePage(read.max_bytes.min(MAX_READ_BYTES));
+        let _room = if let Some(room) = meter.room(large).now_or_never() {
+            room
+        } else {
+            let room = meter.room(Need::Page).await;
+            let page = self
+                .inner
+                .read_page(&read.clone().max_bytes(SMALL_PAGE_BYTES))
+                .await?;
+            if !read.may_have_more_than(&page) {
+                return Ok(page);
+            }
+            drop((page, room));
+            meter.room(large).await
+        };
         self.inner.read_page(read).await
     }
 

@@ -22,7 +22,7 @@ use wiber_protocol::{
 };
 
 use self::{order::Order, position::Position, task::SubscriptionTask};
-use crate::{Client, Detailed, Inner, Restart, origin::Origin};
+use crate::{Client, Detailed, Inner, Meter, Restart, detailed::Queued, origin::Origin};
 
 /// Maximum number of events that wait for the consumer. When this many wait, the subscription stops receiving.
 const MAX_WAITING_EVENTS: usize = 64;
@@ -157,14 +157,18 @@ pub enum SubscriptionEvent {
 /// A running subscription. Dropping it ends the subscription.
 #[derive(Debug)]
 pub struct Subscription {
-    events: mpsc::Receiver<(Detailed<SubscriptionEvent>, Option<Restart>)>,
+    events: mpsc::Receiver<Queued<SubscriptionEvent>>,
     restart: Option<Restart>,
     denial: watch::Receiver<Option<String>>,
     _task: AbortOnDropHandle<()>,
 }
 
 impl Subscription {
-    pub(crate) fn open(client: &Arc<Inner>, subscribe: &Subscribe) -> Result<Self, LineError> {
+    pub(crate) fn open(
+        client: &Arc<Inner>,
+        subscribe: &Subscribe,
+        meter: Option<Arc<dyn Meter>>,
+    ) -> Result<Self, LineError> {
         let pattern = subscribe.pattern()?;
         let (events, receiver) = mpsc::channel(MAX_WAITING_EVENTS);
         let (tell_denial, denial) = watch::channel(None);
@@ -177,9 +181,10 @@ impl Subscription {
             pending_restart: None,
             is_table: subscribe.table,
             pattern,
-            order: subscribe.order.map(Order::new),
+            order: subscribe.order.map(|hold| Order::new(hold, meter.clone())),
             table_end: subscribe.table.then_some(0),
             events,
+            meter,
         };
         let task = AbortOnDropHandle::new(tokio::spawn(task.run()));
         Ok(Self {
@@ -220,7 +225,7 @@ impl Subscription {
     /// Like [`Self::next`], with the keys of the records and the end of the table.
     pub async fn next_detailed(&mut self) -> Detailed<SubscriptionEvent> {
         match self.events.recv().await {
-            Some((event, restart)) => {
+            Some((event, restart, _)) => {
                 self.restart = restart;
                 event
             }
@@ -236,7 +241,7 @@ impl Client {
     /// # Errors
     /// If the subscription is invalid: a wrong name or pattern, or a pattern with an offset as its start.
     pub fn subscribe_to(&self, subscribe: &Subscribe) -> Result<Subscription, LineError> {
-        Subscription::open(&self.inner, subscribe)
+        Subscription::open(&self.inner, subscribe, self.meter.clone())
     }
 
     /// Subscribes to `topic`. Starts at the offset `from`, or with the next record published if `from` is `None`.

@@ -1,8 +1,10 @@
 //! The client's connection to one node, for a single subscription or a single group member.
 
-use std::pin::Pin;
+mod intake;
 
-use bytes::Bytes;
+use std::{pin::Pin, time::Duration};
+
+use bytes::{BufMut as _, Bytes};
 use tokio::{
     io::AsyncReadExt as _,
     sync::watch,
@@ -13,8 +15,9 @@ use wiber_protocol::{
     line::{Command, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, OriginLine},
 };
 
+pub(crate) use self::intake::Intake;
 use crate::{
-    ClientOptions, Inner,
+    Inner,
     connection_error::ConnectionError,
     dialer::{ClusterId, NotOpened, Opened},
     nodes::Node,
@@ -23,6 +26,8 @@ use crate::{
 };
 
 const READ_CHUNK_BYTES: usize = 64 << 10;
+/// A shared connection notices a dead node by itself, so its readers wait this many times longer before a `PING`.
+pub(crate) const SHARED_KEEPALIVES: u32 = 15;
 
 /// A connection that receives lines, sends commands, and detects a dead node.
 pub(crate) struct Wire {
@@ -33,7 +38,11 @@ pub(crate) struct Wire {
     incoming: Incoming,
     sender: Sender,
     splitter: LineSplitter,
-    options: ClientOptions,
+    /// See [`crate::Outside::connect_reader`].
+    pub(crate) is_shared: bool,
+    /// `None` without a meter.
+    pub(crate) intake: Option<Intake>,
+    keepalive: Duration,
     /// Since when the client has been waiting for data or, after a `PING`, for its answer. `None` after data has
     /// arrived.
     silent_since: Option<Instant>,
@@ -45,8 +54,14 @@ pub(crate) struct Wire {
 
 impl Wire {
     pub(crate) async fn connect(client: &Inner, node: &Node) -> Result<Self, ConnectionError> {
-        let options = client.options;
-        let opened = client.dialer.open(&node.spec).await;
+        let mut is_shared = false;
+        let connecting = Box::pin(async {
+            let (incoming, outgoing);
+            (incoming, outgoing, is_shared) = client.outside.connect_reader(&node.spec).await?;
+            Ok((incoming, outgoing))
+        });
+        // The box keeps the greeting out of the memory of every waiting reader.
+        let opened = Box::pin(client.dialer.open_with(connecting, &node.spec)).await;
         let Opened {
             incoming,
             outgoing,
@@ -61,7 +76,9 @@ impl Wire {
             incoming,
             sender: Sender::new(outgoing),
             splitter: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
-            options,
+            is_shared,
+            intake: None,
+            keepalive: client.options.keepalive * if is_shared { SHARED_KEEPALIVES } else { 1 },
             silent_since: None,
             asked: false,
             is_used: node.is_used.subscribe(),
@@ -103,14 +120,38 @@ impl Wire {
         std::future::pending().await
     }
 
+    /// Returns whether a part of a line or answer has arrived, whose rest may wait for the meter.
+    pub(crate) fn is_receiving(&mut self) -> bool {
+        let intake = self.intake.as_ref();
+        intake.is_some_and(|intake| intake.unfinished_bytes(self.splitter.buffer()) > 0)
+    }
+
+    /// Waits until the meter allows another line. Cancel safe.
+    async fn await_turn(&mut self) -> Result<(), ConnectionError> {
+        let meter = (self.intake.as_ref()).and_then(|intake| intake.pacing(self.splitter.buffer()));
+        let Some(pause) = meter.as_ref().and_then(|meter| meter.pause()) else {
+            return Ok(());
+        };
+        tokio::select! {
+            biased;
+            () = pause => Ok(()),
+            reason = self.send() => Err(reason),
+        }
+    }
+
     /// Waits for the next line. Cancel safe.
     ///
     /// Sends a `PING` if no data arrives for the time `keepalive`. Returns an error if no data arrives for the same
     /// time again.
     pub(crate) async fn next(&mut self) -> Result<Bytes, ConnectionError> {
-        let keepalive = self.options.keepalive;
+        let keepalive = self.keepalive;
         loop {
-            match self.splitter.next_line() {
+            self.await_turn().await?;
+            let line = self.splitter.next_line();
+            if let (Some(Line::Text(line)), Some(intake)) = (&line, &mut self.intake) {
+                intake.took(line.len(), self.splitter.buffer());
+            }
+            match line {
                 Some(Line::Text(line)) if self.asked && &line[..] == b"PONG" => {
                     self.asked = false;
                     continue;
@@ -121,15 +162,20 @@ impl Wire {
                 }
                 None => {}
             }
-            let silent_since = *self.silent_since.get_or_insert_with(Instant::now);
             let received = self.splitter.buffer();
-            received.reserve(READ_CHUNK_BYTES);
+            let max_bytes = match &mut self.intake {
+                Some(intake) => intake.next_read_bytes(received).await,
+                None => usize::MAX,
+            };
+            received.reserve(max_bytes.min(READ_CHUNK_BYTES));
+            let mut received = received.limit(max_bytes);
+            let silent_since = *self.silent_since.get_or_insert_with(Instant::now);
             tokio::select! {
                 // Read data that has already arrived before checking the timeout: it shows that the connection is
                 // alive.
                 biased;
                 () = &mut self.left => return Err(ConnectionError::ClusterReplaced),
-                read = self.incoming.read_buf(received) => match read {
+                read = self.incoming.read_buf(&mut received) => match read {
                     Ok(0) => return Err(ConnectionError::Closed),
                     Ok(_) => self.silent_since = None,
                     Err(e) => return Err(ConnectionError::Receive(e)),

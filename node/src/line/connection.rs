@@ -9,7 +9,7 @@ mod commands;
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
 use bytes::BufMut;
-use futures_util::future::BoxFuture;
+use futures_util::{FutureExt as _, future::BoxFuture};
 use tokio::{
     io::AsyncReadExt,
     net::TcpStream,
@@ -45,7 +45,11 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
     if gate.is_open() {
         strangers::await_first_byte(&stream, &clients.node).await;
     }
-    let serve = |read, write, session| serve(session, address, read, write, clients);
+    let serve = async move |read, write, session: Session| {
+        if let Some(halves) = Box::pin(serve(session.clone(), address, read, write, clients.clone())).await {
+            Box::pin(super::channels::serve(session, address, halves, clients)).await;
+        }
+    };
     gate.admit_lines(stream, Duration::MAX, serve).await;
 }
 
@@ -53,17 +57,17 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
 ///
 /// The future is boxed, so that its code is compiled in this crate and not again in the caller's.
 pub fn run(session: Session, read: Input, write: Output, clients: Arc<Clients>) -> BoxFuture<'static, ()> {
-    Box::pin(serve(session, None, read, write, clients))
+    Box::pin(serve(session, None, read, write, clients).map(drop))
 }
 
-/// Serves one client until its connection ends.
-async fn serve(
+/// Serves one client until its connection ends. Returns the connection instead if the client asks for channels.
+pub(super) async fn serve(
     session: Session,
     address: Option<SocketAddr>,
     read: Input,
     write: Output,
     clients: Arc<Clients>,
-) {
+) -> Option<(Input, Output)> {
     let (steps, queue) = mpsc::channel(PENDING_STEPS);
     let input_ended = CancellationToken::new();
     let progress = Progress::default();
@@ -91,15 +95,15 @@ async fn serve(
     tokio::select! {
         biased;
         // The client can no longer receive answers, so no further command is read.
-        () = &mut responder => return,
+        _ = &mut responder => return None,
         expects_answers = reader.run(read) => if !expects_answers {
-            return;
+            return None;
         },
     }
     // The client sends no more commands. The responder sends the pending answers and then ends the client's
     // subscriptions.
     input_ended.cancel();
-    responder.await;
+    responder.await
 }
 
 struct Reader<'a> {
@@ -135,6 +139,9 @@ impl Reader<'_> {
                     .step(Step::Line(strangers::nats_refusal(self.session)))
                     .await
                     .is_some();
+            }
+            if is_first && **lines.buffer() == *wiber_net::channels::REQUEST {
+                return self.step(Step::Channels(input)).await.is_some();
             }
             while let Some(line) = lines.next_line() {
                 // Release the memory permit now, because the command may take a while. An open batch still needs it.

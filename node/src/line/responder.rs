@@ -22,7 +22,7 @@ use wiber_protocol::{
 };
 
 use super::{Clients, order::Progress, refusals, subscription::Form};
-use crate::socket::Output;
+use crate::socket::{Input, Output};
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -45,6 +45,8 @@ pub(super) enum Step {
     /// The group and the receipt of a `RECEIPT`.
     Receipt(Box<(Key, String)>),
     Quit,
+    /// The client asks for channels, so the connection carries no further lines.
+    Channels(Input),
 }
 
 impl Step {
@@ -63,7 +65,7 @@ impl From<std::io::Error> for Disconnected {
 }
 
 /// Answers the commands of a client. Returns when the client sends no more commands and has all answers, or when the
-/// connection is lost.
+/// connection is lost. Returns the connection if it goes on with channels.
 pub(super) async fn run(
     write: Output,
     steps: mpsc::Receiver<Step>,
@@ -72,7 +74,7 @@ pub(super) async fn run(
     address: Option<SocketAddr>,
     input_ended: CancellationToken,
     progress: &Progress,
-) {
+) -> Option<(Input, Output)> {
     let (pages, deliveries) = mpsc::channel(PENDING_PAGES);
     let account = Account::open(session.output());
     let mut responder = Responder {
@@ -99,10 +101,12 @@ pub(super) async fn run(
         finished = responder.answer_all(steps, deliveries) => finished,
         () = account.disconnected() => Err(Disconnected),
     };
-    if finished.is_ok() {
-        // An error is ignored, because the client may already be gone.
-        drop(responder.write.shutdown().await);
+    if let Some(input) = finished.ok()? {
+        return Some((input, responder.write));
     }
+    // An error is ignored, because the client may already be gone.
+    drop(responder.write.shutdown().await);
+    None
 }
 
 struct Responder<'a> {
@@ -174,7 +178,7 @@ impl Responder<'_> {
         &mut self,
         mut steps: mpsc::Receiver<Step>,
         mut deliveries: mpsc::Receiver<Queued>,
-    ) -> Result<(), Disconnected> {
+    ) -> Result<Option<Input>, Disconnected> {
         loop {
             share_thread().await;
             let step = tokio::select! {
@@ -194,9 +198,13 @@ impl Responder<'_> {
                 Some(Step::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
-                    return self.flush().await;
+                    return self.flush().await.map(|()| None);
                 }
-                None => return self.flush().await,
+                Some(Step::Channels(input)) => {
+                    self.out.extend_from_slice(wiber_net::channels::ACCEPTED);
+                    return self.flush().await.map(|()| Some(input));
+                }
+                None => return self.flush().await.map(|()| None),
             }
             self.progress.note_answered();
             if before != (self.last_number, self.subscriptions.len()) {

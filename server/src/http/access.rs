@@ -35,6 +35,7 @@ use self::{
     source::{Place, Source},
 };
 use crate::{
+    connections::Connection,
     openapi::{Route, Security},
     reach::{Grant, Keyring, PublicUrl, ReachOptions},
     request::ApiError,
@@ -188,7 +189,13 @@ pub(super) async fn check_role(
 /// Returns a request that the gateway sends to itself for the user whose own request has the extensions `user`.
 pub(super) fn inner_request(user: &Extensions) -> Option<request::Builder> {
     let (role, is_local) = (*user.get::<UserRole>()?, *user.get::<IsLocal>()?);
-    Some(Request::builder().extension(role).extension(is_local))
+    let connection = user.get::<Arc<Connection>>()?.clone();
+    Some(
+        Request::builder()
+            .extension(role)
+            .extension(is_local)
+            .extension(connection),
+    )
 }
 
 /// Returns the lowest role that may send a request. Only `operate` may use a route or a method that is not in `routes`.

@@ -10,7 +10,7 @@ use std::{
 
 use axum::{
     body::{Body, Bytes, HttpBody as _},
-    extract::{FromRequest, Request},
+    extract::{FromRequest, Request, State},
     http::StatusCode,
     middleware::Next,
     response::{IntoResponse as _, Response},
@@ -18,6 +18,7 @@ use axum::{
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
 use schemars::JsonSchema;
 use serde_json::json;
+use tokio::sync::Semaphore;
 use tower_http::timeout::TimeoutBody;
 
 use crate::{
@@ -31,11 +32,30 @@ const MAX_BODY_BYTES: usize = 4 << 20;
 /// Timeout for the next chunk of a request's body.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
+/// Requests wait while the large bodies of others add up to this size. A body of unknown size counts as the largest.
+const ALL_BODIES_BYTES: usize = 1 << 30;
+/// A body up to this size never waits.
+const SMALL_BODY_BYTES: u32 = 16 << 10;
+
+/// Returns the state of [`limit`], which has a permit for each byte.
+pub(super) fn budget() -> Arc<Semaphore> {
+    Arc::new(Semaphore::new(ALL_BODIES_BYTES))
+}
+
 /// Rejects a body over [`MAX_BODY_BYTES`]: at once if the request has a `Content-Length`, otherwise while reading.
-pub(super) async fn limit(request: Request, next: Next) -> Response {
+pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request, next: Next) -> Response {
     if request.body().size_hint().lower() > MAX_BODY_BYTES as u64 {
         return too_large().into_response();
     }
+    let bytes = request
+        .body()
+        .size_hint()
+        .upper()
+        .unwrap_or(MAX_BODY_BYTES as u64);
+    let _room = match u32::try_from(bytes) {
+        Ok(bytes) if bytes > SMALL_BODY_BYTES => budget.acquire_many(bytes).await.ok(),
+        _ => None,
+    };
     let was_too_large = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&was_too_large);
     let request = request.map(|body| {

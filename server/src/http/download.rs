@@ -1,14 +1,20 @@
 //! An answer that the browser saves as a file.
 
+use std::sync::Arc;
+
 use axum::{
     body::Body,
     http::header,
     response::{IntoResponse, Response},
 };
-use futures_util::Stream;
+use futures_util::{Stream, StreamExt as _};
 use wiber_api::words::encoded;
 
-use crate::openapi::{Describe, Operation};
+use crate::{
+    connections::{Connection, Waiting},
+    openapi::{Describe, Operation},
+    request::ApiError,
+};
 
 pub(super) struct Download {
     name: String,
@@ -18,13 +24,18 @@ pub(super) struct Download {
 impl Download {
     /// An error among the `parts` breaks the connection, so that nobody takes a part for the whole.
     pub(super) fn new(
+        connection: &Arc<Connection>,
         name: String,
         parts: impl Stream<Item = anyhow::Result<Vec<u8>>> + Send + 'static,
-    ) -> Self {
-        Self {
+    ) -> Result<Self, ApiError> {
+        let place = connection.wait_for(Waiting::Download)?;
+        let parts = parts.inspect(move |_| {
+            let _kept_to_the_end = &place;
+        });
+        Ok(Self {
             name,
             body: Body::from_stream(parts),
-        }
+        })
     }
 }
 

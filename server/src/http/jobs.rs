@@ -1,8 +1,8 @@
 //! The routes of a worker: it pulls the records of a group, and answers each by its receipt.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use axum::{Json, extract::State};
+use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{RecordDetails, WorkError};
@@ -14,6 +14,7 @@ use super::{
 };
 use crate::{
     batch_message::BatchMessage,
+    connections::{Connection, Waiting},
     messages::CHANGE_TIMEOUT,
     openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
@@ -68,20 +69,29 @@ struct Pulled {
 
 async fn pull(
     State(gateway): State<GatewayState>,
+    Extension(connection): Extension<Arc<Connection>>,
     PathOf((topic, group)): GroupPath,
     _: QueryOf<NoParams>,
     JsonBody(Pull { max, wait_ms }): JsonBody<Pull>,
 ) -> Result<Json<Pulled>, ApiError> {
-    let pulled = gateway
+    let group = gateway
         .messages
-        .group(&topic, &group)?
-        .pull(max, Duration::from_millis(wait_ms))
-        .await;
+        .metered(connection.clone())
+        .group(&topic, &group)?;
+    let place = (wait_ms > 0)
+        .then(|| connection.wait_for(Waiting::Pull))
+        .transpose();
+    // Without a place to wait, a worker still gets the records that are there.
+    let wait = Duration::from_millis(if place.is_ok() { wait_ms } else { 0 });
+    let pulled = group.pull(max, wait).await;
     // The worker has no records, so it does not matter whether a node has tried to deliver some.
     let records = pulled.map_err(|error| match error {
         WorkError::Unknown(reason) => WorkError::Unavailable(reason),
         other => other,
     })?;
+    if records.is_empty() {
+        place?;
+    }
     Ok(Json(Pulled { records }))
 }
 

@@ -17,10 +17,10 @@ use wiber_telemetry::metrics::{CONTENT_TYPE, Histogram, Kind, Page, render_proce
 
 use crate::{
     cluster::Cluster,
+    connections::Connections,
     notices::Notices,
     openapi::{Routes, Section},
     request::ApiError,
-    ws::Sockets,
 };
 
 /// The label for all unknown paths and methods, so that clients cannot create new series.
@@ -29,7 +29,7 @@ const OTHER: &str = "other";
 /// The sources of the gateway's metrics.
 pub(super) struct Metrics {
     cluster: Cluster,
-    sockets: Sockets,
+    connections: Arc<Connections>,
     notices: Arc<Notices>,
     /// The answered requests by route and method.
     requests: Mutex<BTreeMap<(String, &'static str), Requests>>,
@@ -96,10 +96,10 @@ pub(super) async fn count(State(metrics): State<Arc<Metrics>>, request: Request,
 }
 
 impl Metrics {
-    pub(super) fn new(cluster: Cluster, sockets: Sockets, notices: Arc<Notices>) -> Arc<Self> {
+    pub(super) fn new(cluster: Cluster, connections: Arc<Connections>, notices: Arc<Notices>) -> Arc<Self> {
         Arc::new(Self {
             cluster,
-            sockets,
+            connections,
             notices,
             requests: Mutex::default(),
         })
@@ -129,18 +129,13 @@ impl Metrics {
                 u8::from(node.live),
             );
         }
-        let (open, limit) = self.sockets.open_and_limit();
-        for (name, help, value) in [
-            (
-                "wiber_gateway_has_leader",
-                "1 if the gateway sees a leader.",
-                usize::from(view.leader().is_some()),
-            ),
-            ("wiber_gateway_websockets_open", "Open WebSockets.", open),
-            ("wiber_gateway_websockets_max", "Limit of open WebSockets.", limit),
-        ] {
-            page.single(Kind::Gauge, name, help, value);
-        }
+        page.single(
+            Kind::Gauge,
+            "wiber_gateway_has_leader",
+            "1 if the gateway sees a leader.",
+            u8::from(view.leader().is_some()),
+        );
+        self.connections.render(&mut page);
         self.render_requests(&mut page);
         render_process(&mut page);
         page.text

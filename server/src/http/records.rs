@@ -1,9 +1,9 @@
 //! The routes `/api/topics/{topic}/records` and `/api/topics/{topic}/request`. The first one publishes and reads
 //! messages. The second one publishes a message and waits for the reply.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use axum::{Json, extract::State};
+use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{
@@ -16,6 +16,7 @@ use wiber_protocol::{
 
 use super::message::Message;
 use crate::{
+    connections::{Connection, Waiting},
     messages::CHANGE_TIMEOUT,
     openapi::{Routes, Section, schemas::MessageId},
     request::{self, ApiError, GatewayState, PathOf, QueryOf, from_params},
@@ -280,6 +281,7 @@ from_params!(RequestQuery {
 async fn request(
     State(gateway): State<GatewayState>,
     PathOf(topic): PathOf<String>,
+    Extension(connection): Extension<Arc<Connection>>,
     QueryOf(RequestQuery { timeout_ms }): QueryOf<RequestQuery>,
     Message { body, headers }: Message,
 ) -> Result<Json<RecordLine>, ApiError> {
@@ -289,6 +291,7 @@ async fn request(
         ));
     }
     let client = gateway.messages.running_client()?;
+    let _place = connection.wait_for(Waiting::Reply)?;
     let reply = client.request(&topic, body, Duration::from_millis(timeout_ms));
     Ok(Json(reply.await?))
 }

@@ -1,8 +1,8 @@
 //! Accepts HTTP connections and serves requests on them.
 //!
-//! The number of connections is limited. A client must send a request's head within a time limit, so that slow clients
-//! cannot occupy all connections (slowloris). Connections from other machines that have not sent a valid token yet get at
-//! most half of the limit. WebSockets have their own limit ([`crate::ws`]).
+//! A client must send a request's head within a time limit, so that slow clients cannot occupy all connections (slowloris).
+//! Connections from other machines that have not sent a valid token yet get at most half of the limit. [`crate::connections`]
+//! has the other limits.
 
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 
@@ -12,29 +12,39 @@ use axum::{
     http::{StatusCode, header},
     middleware::from_fn,
 };
+use futures_util::{FutureExt as _, TryFutureExt as _};
 use hyper::{Request, body::Incoming, service::service_fn};
 use tokio::{
     io::{AsyncRead, AsyncWrite},
-    net::{TcpListener, TcpStream},
+    net::TcpListener,
     sync::Semaphore,
-    time::timeout,
+    time::{Instant, timeout},
 };
 use tokio_rustls::TlsAcceptor;
 use tokio_util::{sync::CancellationToken, task::TaskTracker};
 use tower::ServiceExt as _;
 use wiber_net::{
-    accept::{Accepted, Acceptor, AtLimit},
+    accept::{Accepted, Acceptor, AtLimit, LogInterval, Refuser},
     http::{self, HeadLimits},
     pending::Pending,
 };
 
-use super::{access::Authenticated, error_codes, large_head::ExplainLargeHead, unread_body::discard_on_drop};
-use crate::{reach::Https, request::ApiError};
+use super::{
+    access::Authenticated, answer_body::AnswerBody, error_codes, large_head::ExplainLargeHead,
+    unread_body::discard_on_drop,
+};
+use crate::{
+    connections::{Connection, Connections, Watched},
+    reach::Https,
+    request::ApiError,
+};
 
 /// Maximum number of HTTPS connections beyond the limit that are being answered with 503. Further ones are closed.
 const MAX_TLS_REFUSALS: usize = 32;
 /// The first byte that a TLS client sends (RFC 8446, section 5.1).
 const TLS_HANDSHAKE: u8 = 22;
+/// The encrypted output that may wait for a client, outside the budget: one TLS record.
+const TLS_BUFFER_BYTES: usize = 16 << 10;
 const HEAD_LIMITS: HeadLimits = HeadLimits {
     timeout: Duration::from_secs(10),
     bytes: 32 << 10,
@@ -42,26 +52,21 @@ const HEAD_LIMITS: HeadLimits = HeadLimits {
 /// Timeout for the requests that are still in progress at shutdown.
 const DRAIN_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// Serves up to `limit` connections at once until `closing` is cancelled, then waits up to [`DRAIN_TIMEOUT`] for the
-/// requests in progress. Requests that take longer are aborted.
+/// Serves connections until `closing` is cancelled, then waits up to [`DRAIN_TIMEOUT`] for the requests in progress.
+/// Requests that take longer are aborted.
 pub(crate) async fn serve(
     listener: TcpListener,
     tls: Option<Https>,
-    limit: usize,
+    all: Arc<Connections>,
     router: Router,
     closing: CancellationToken,
 ) {
-    // An HTTPS client can read 503 only after a handshake, so the acceptor cannot send that answer.
-    let mut acceptor = match tls {
-        None => Acceptor::new(listener, limit, AtLimit::Http, closing.clone()),
-        Some(_) => Acceptor::new(
-            listener,
-            limit + MAX_TLS_REFUSALS,
-            AtLimit::Close,
-            closing.clone(),
-        ),
-    };
-    let within_limit = Arc::new(Semaphore::new(limit));
+    // The limit is not the acceptor's, because an idle connection gives way to a new one.
+    let mut acceptor = Acceptor::new(listener, Semaphore::MAX_PERMITS, AtLimit::Close, closing.clone())
+        .allowing_pauses(Arc::default());
+    let limit = all.limits.connections();
+    let (refuser, mut refusal_logged) = (Refuser::new(AtLimit::Http), LogInterval::default());
+    let tls_refusals = Arc::new(Semaphore::new(MAX_TLS_REFUSALS));
     let too_many = refusing(ApiError::new(
         StatusCode::SERVICE_UNAVAILABLE,
         format!("Too many connections: {limit} are open. Try again later."),
@@ -69,36 +74,56 @@ pub(crate) async fn serve(
     let strangers = Pending::new(limit.div_ceil(2));
     let connections = TaskTracker::new();
     while let Some(Accepted { stream, peer, slot }) = acceptor.next().await {
-        // Ignore an error: without this option, small responses are only late.
-        let _ = stream.set_nodelay(true);
-        let permit = Arc::clone(&within_limit).try_acquire_owned();
+        let admitted = all.admit().await;
+        if admitted.is_none() && refusal_logged.has_passed(Instant::now()) {
+            tracing::warn!("refusing new connections: {limit} are in use, which is the maximum");
+        }
+        let (permit, router) = match admitted {
+            Some(permit) => (permit, router.clone()),
+            None if tls.is_none() => {
+                refuser.refuse(stream, limit);
+                continue;
+            }
+            // An HTTPS client can read 503 only after a handshake.
+            None if let Ok(permit) = tls_refusals.clone().try_acquire_owned() => (permit, too_many.clone()),
+            None => continue,
+        };
+        let socket = Watched::new(stream, &all, permit);
         let stranger = (!peer.ip().to_canonical().is_loopback()).then(|| strangers.add(peer.ip()));
-        let authenticated = CancellationToken::new();
-        let connection = Connection {
+        let (connection, authenticated) = (socket.connection.clone(), CancellationToken::new());
+        let server = Server {
+            connection: connection.clone(),
             authenticated: Authenticated(authenticated.clone()),
             peer,
-            router: if permit.is_ok() { &router } else { &too_many }.clone(),
+            router,
             closing: closing.clone(),
         };
-        let tls = tls.as_ref().map(Https::acceptor);
+        // The box is freed when the connection becomes a WebSocket.
+        let serving = match &tls {
+            None => server.serve(socket).boxed(),
+            Some(tls) => server.serve_tls(socket, tls.acceptor()).boxed(),
+        };
         connections.spawn(async move {
             let serving = async {
-                match tls {
-                None => connection.serve(stream).await,
-                Some(tls) => Box::pin(connection.serve_tls(stream, tls)).await,
+                let ended = match stranger {
+                    None => serving.await,
+                    Some(stranger) => tokio::select! {
+                        ended = serving => ended,
+                        () = stranger.await_expiry(authenticated) => Err(io::Error::other("no valid token in time")),
+                    },
+                };
+                if let Err(error) = ended {
+                    tracing::debug!(%error, %peer, "connection closed with an error");
                 }
+                // A WebSocket goes on in another task.
+                std::future::pending::<()>().await;
             };
-            let served = match stranger {
-                None => serving.await,
-                Some(stranger) => tokio::select! {
-                    served = serving => served,
-                    () = stranger.await_expiry(authenticated) => Err(io::Error::other("no valid token in time")),
-                },
-            };
-            if let Err(error) = served {
-                tracing::debug!(%error, %peer, "connection closed with an error");
+            tokio::select! {
+                biased;
+                () = connection.closed() => {}
+                () = slot.vanished() => connection.close(),
+                () = serving => {}
             }
-            drop((permit, slot));
         });
     }
     drop(acceptor);
@@ -111,30 +136,34 @@ pub(crate) async fn serve(
     }
 }
 
-/// The state of one accepted connection.
-struct Connection {
+/// Serves one accepted connection.
+struct Server {
+    connection: Arc<Connection>,
     authenticated: Authenticated,
     peer: SocketAddr,
     router: Router,
     closing: CancellationToken,
 }
 
-impl Connection {
+impl Server {
     async fn serve(self, stream: impl AsyncRead + AsyncWrite + Unpin + Send + 'static) -> io::Result<()> {
         let service = service_fn(move |request: Request<Incoming>| {
             let mut request = discard_on_drop(request);
             request.extensions_mut().insert(ConnectInfo(self.peer));
             request.extensions_mut().insert(self.authenticated.clone());
-            self.router.clone().oneshot(request)
+            request.extensions_mut().insert(self.connection.clone());
+            let serving = self.connection.serve();
+            let answering = self.router.clone().oneshot(request);
+            answering.map_ok(|answer| answer.map(|body| AnswerBody { body, serving }))
         });
         http::serve(ExplainLargeHead::new(stream), service, HEAD_LIMITS, self.closing)
             .await
             .map_err(io::Error::other)
     }
 
-    async fn serve_tls(mut self, stream: TcpStream, tls: TlsAcceptor) -> io::Result<()> {
+    async fn serve_tls(mut self, stream: Watched, tls: TlsAcceptor) -> io::Result<()> {
         let mut first = [0];
-        timeout(HEAD_LIMITS.timeout, stream.peek(&mut first)).await??;
+        timeout(HEAD_LIMITS.timeout, stream.stream.peek(&mut first)).await??;
         if first != [TLS_HANDSHAKE] {
             self.router = refusing(ApiError::new(
                 StatusCode::BAD_REQUEST,
@@ -142,8 +171,9 @@ impl Connection {
             ));
             return self.serve(stream).await;
         }
-        let stream = timeout(HEAD_LIMITS.timeout, tls.accept(stream)).await??;
-        self.serve(stream).await
+        let accepting = tls.accept_with(stream, |tls| tls.set_buffer_limit(Some(TLS_BUFFER_BYTES)));
+        let stream = timeout(HEAD_LIMITS.timeout, Box::pin(accepting)).await??;
+        self.serve(Box::new(stream)).await
     }
 }
 

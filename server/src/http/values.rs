@@ -1,8 +1,8 @@
 //! The routes that list previews of the current values of keys, and download a file of a NATS object store.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
-use axum::{Json, extract::State, http::StatusCode};
+use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Deserialize;
 use tokio::time::Instant;
@@ -14,6 +14,7 @@ use wiber_client::{Read, ReadFrom, RecordDetails};
 
 use super::download::Download;
 use crate::{
+    connections::Connection,
     openapi::{Routes, Section},
     request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
@@ -145,6 +146,7 @@ from_params!(FileQuery {
 async fn file(
     State(gateway): State<GatewayState>,
     PathOf(topic): PathOf<String>,
+    Extension(connection): Extension<Arc<Connection>>,
     QueryOf(FileQuery { offset }): QueryOf<FileQuery>,
 ) -> Result<Download, ApiError> {
     let client = gateway.messages.running_client()?.clone();
@@ -167,22 +169,24 @@ async fn file(
         page.log_start_offset,
         0,
     );
-    Ok(Download::new(
+    Download::new(
+        &connection,
         name,
         async_stream::try_stream! {
             while sent < size && next < offset {
                 let read = Read::new(&topic, ReadFrom::Offset(next)).key(&key).limit(u64::MAX).max_bytes(READ_BYTES);
                 let page = client.read_page(&read).await?;
                 next = page.next_offset.max(next + 1);
+                let mut bytes = Vec::new();
                 for chunk in page.records {
-                    let bytes = chunk.body()?;
-                    sent += bytes.len() as u64;
-                    yield bytes;
+                    bytes.extend(chunk.body()?);
                 }
+                sent += bytes.len() as u64;
+                yield bytes;
             }
             if sent != size {
                 Err(anyhow::anyhow!("the chunks of the file do not have its size"))?;
             }
         },
-    ))
+    )
 }

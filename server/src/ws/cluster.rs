@@ -7,7 +7,10 @@ use tokio::sync::broadcast::error::RecvError;
 use wiber_api::view::LiveFrame;
 
 use super::{LiveState, Upgrade, json};
-use crate::request::{ApiError, NoParams, QueryOf};
+use crate::{
+    connections::Waiting,
+    request::{ApiError, NoParams, QueryOf},
+};
 
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
@@ -28,5 +31,5 @@ pub(super) async fn open(
             }
         }
     };
-    sockets.accept(upgrade, frames)
+    sockets.accept(upgrade, Waiting::Dashboard, frames)
 }

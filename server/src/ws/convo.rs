@@ -16,6 +16,7 @@ use wiber_api::service::MessageView;
 
 use super::{LiveState, Upgrade, json};
 use crate::{
+    connections::Waiting,
     messages::FollowEvent,
     request::{ApiError, PathOf},
 };
@@ -40,7 +41,10 @@ pub(super) async fn open(
     PathOf(convo): PathOf<String>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
-    let events = gateway.messages.follow_new(&convo)?;
+    let events = gateway
+        .messages
+        .metered(upgrade.connection.clone())
+        .follow_new(&convo)?;
     let frames = stream! {
         tokio::pin!(events);
         let mut is_new = true;
@@ -81,5 +85,5 @@ pub(super) async fn open(
             }
         }
     };
-    sockets.accept(upgrade, frames)
+    sockets.accept(upgrade, Waiting::Socket, frames)
 }

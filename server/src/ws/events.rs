@@ -3,9 +3,10 @@
 //! The id of an event is `<cluster>:from:<offset>:<log index>` for a topic, and `<cluster>:after:<Lamport time>` for a pattern. The event
 //! `connected` has one, too, so a client that has got no record yet misses none.
 
-use std::{convert::Infallible, time::Duration};
+use std::{convert::Infallible, sync::Arc, time::Duration};
 
 use axum::{
+    Extension,
     extract::State,
     http::{StatusCode, request::Parts},
     response::{
@@ -24,13 +25,12 @@ use super::{
 };
 use crate::{
     cluster::Cluster,
+    connections::{Connection, Waiting},
     messages::{CLUSTER_REPLACED, Messages},
     reach::Grant,
     request::{ApiError, PathOf, QueryOf, from_params},
 };
 
-/// A stream keeps its HTTP connection. It counts as two WebSockets, so that half of the connections stay free for requests.
-const SLOTS: u32 = 2;
 /// How long a browser waits before it connects again.
 const RETRY: Duration = Duration::from_secs(1);
 
@@ -60,6 +60,7 @@ from_params!(EventsQuery {
 
 pub(super) async fn open(
     State(LiveState { gateway, sockets }): State<LiveState>,
+    Extension(connection): Extension<Arc<Connection>>,
     PathOf(pattern): PathOf<String>,
     QueryOf(query): QueryOf<EventsQuery>,
     request: Parts,
@@ -82,30 +83,27 @@ pub(super) async fn open(
     if position.is_replaced() {
         return Err(ApiError::new(StatusCode::GONE, CLUSTER_REPLACED));
     }
-    let slot = sockets.slots.try_acquire_many_owned(SLOTS).map_err(|_| {
-        ApiError::new(
-            StatusCode::SERVICE_UNAVAILABLE,
-            "Too many event streams and WebSockets are open. Try again later.",
-        )
-    })?;
+    let place = connection.wait_for(Waiting::Stream)?;
+    let messages = gateway.messages.metered(connection);
     let follow = move |start| {
-        gateway
-            .messages
+        messages
             .subscribe(&Subscribe::new(&pattern).start(start))
             .map(|events| events.map(frame).boxed())
     };
     let mut frames = follow(start)?;
     let events = async_stream::stream! {
-        let _slot = slot;
+        let _place = place;
         while let Some(mut frame) = frames.next().await {
             if let Frame::Connected { next_offset, .. } = frame
-                && position.has_restarted(next_offset).await
+                && Box::pin(position.has_restarted(next_offset)).await
                 && let Ok(from_start) = follow(SubscribeStart::Beginning)
             {
                 let detail = Some("the topic began at offset 1 again".to_owned());
                 (frames, frame) = (from_start, Frame::Skipped { from: None, to: 1, detail });
             }
             let Some(event) = position.event(&frame) else { break };
+            // The frame must not stay in memory while the client is slow.
+            drop(frame);
             yield event;
         }
     };
@@ -124,15 +122,6 @@ pub(super) async fn open(
         Sse::new(events.map(Ok::<_, Infallible>)).keep_alive(KeepAlive::default()),
     )
         .into_response())
-}
-
-fn cluster_id(source: &Cluster) -> Option<String> {
-    source
-        .view()
-        .nodes
-        .iter()
-        .filter(|node| node.takes_part())
-        .find_map(|node| Some(node.status.as_ref()?.cluster_id?.to_string()))
 }
 
 fn parse_id(id: &str) -> Option<(String, SubscribeStart, u64)> {
@@ -170,7 +159,7 @@ impl Position {
     /// Returns whether the topic's offsets have begun at 1 again. Waits until that and the cluster's id are known: the gateway may
     /// reach a node before it has that node's status.
     async fn has_restarted(&mut self, next_offset: Option<u64>) -> bool {
-        while cluster_id(&self.source).is_none() {
+        while self.source.id().is_none() {
             sleep(RETRY / 10).await;
         }
         if self.is_replaced() || next_offset <= Some(1) {
@@ -194,7 +183,7 @@ impl Position {
 
     /// Returns whether the stream began in another cluster.
     fn is_replaced(&mut self) -> bool {
-        let Some(now) = cluster_id(&self.source) else {
+        let Some(now) = self.source.id() else {
             return false;
         };
         if self.cluster.is_empty() {

@@ -12,6 +12,7 @@ use wiber_telemetry::log::{Line, colours_allowed};
 
 use super::{LiveState, Upgrade, json};
 use crate::{
+    connections::Waiting,
     request::{ApiError, PathOf, QueryOf, from_params},
     tail::{NewLines, Tail},
 };
@@ -95,6 +96,7 @@ pub(super) async fn open(
         .ok()
         .filter(|index| !gateway.supervisor.is_local(**index))
         .map(|index| gateway.supervisor.spec(*index).host);
+    let connection = upgrade.connection.clone();
     let frames = stream! {
         // Errors are sent as frames, because a browser cannot read the answer to a rejected upgrade.
         if let Err(error) = known {
@@ -105,6 +107,11 @@ pub(super) async fn open(
             yield json(&query.unavailable(format!("{id} runs on {host}, so its log can only be read there.")));
             return;
         }
+        let Some(_descriptor) = connection.all.descriptor().await else {
+            yield json(&Frame::Error { detail: "Too many files and connections are open. Try again later.".to_owned() });
+            return;
+        };
+        let charge = |lines: &[String]| connection.charge(lines.iter().map(String::len).sum());
         let opened = {
             let path = path.clone();
             blocking(move || Tail::open(&path, query.tail)).await
@@ -119,9 +126,11 @@ pub(super) async fn open(
         if !tail.exists() {
             yield json(&Frame::Info { detail: format!("{id} has not printed anything yet.") });
         }
+        let waiting = charge(&last);
         for frame in query.frames(last) {
             yield json(&frame);
         }
+        drop(waiting);
         loop {
             let polled = blocking(move || tail.poll().map(|new| (tail, new))).await;
             let NewLines { lines, has_more } = match polled {
@@ -135,6 +144,7 @@ pub(super) async fn open(
                 }
             };
             if !lines.is_empty() {
+                let _waiting = charge(&lines);
                 for frame in query.frames(lines) {
                     yield json(&frame);
                 }
@@ -144,7 +154,7 @@ pub(super) async fn open(
             }
         }
     };
-    sockets.accept(upgrade, frames)
+    sockets.accept(upgrade, Waiting::Dashboard, frames)
 }
 
 /// Converts a line of `--log-format json` to text. Returns other lines unchanged.

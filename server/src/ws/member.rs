@@ -82,7 +82,10 @@ pub(super) fn frames(
                     Err(error) => error_frame(error, None),
                 },
             };
-            yield json(&frame);
+            // The frame must not stay in memory while the client is slow.
+            let text = json(&frame);
+            drop(frame);
+            yield text;
         }
         yield json(&Frame::cluster_replaced());
     };

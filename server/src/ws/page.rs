@@ -15,6 +15,7 @@ use wiber_api::{live::codec::Encoder, view::LiveFrame};
 use super::{LiveState, Upgrade, json};
 use crate::{
     cluster::{PageFeed, now_ms},
+    connections::Waiting,
     request::{ApiError, QueryOf, from_params},
 };
 
@@ -53,5 +54,5 @@ pub(super) async fn open(
             }
         }
     };
-    sockets.open(upgrade, messages, None)
+    sockets.open(upgrade, Waiting::Dashboard, messages, None)
 }

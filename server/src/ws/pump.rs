@@ -3,137 +3,176 @@
 //! Memory use is limited. While the browser does not read, no new frames are produced. While earlier messages of the
 //! browser wait to be handled, no new ones are read.
 
-use std::{error::Error as _, time::Duration};
+use std::{pin::pin, sync::Arc, time::Duration};
 
-use axum::extract::ws::{CloseFrame, Message, Utf8Bytes, WebSocket, close_code};
-use futures_util::{SinkExt as _, Stream, StreamExt as _, future::BoxFuture};
+use axum::extract::ws::{Message, Utf8Bytes};
+use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::BoxStream};
+use hyper::upgrade::Upgraded;
+use hyper_util::rt::TokioIo;
 use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
     sync::mpsc,
-    time::{Instant, MissedTickBehavior, interval_at, timeout},
+    time::{Instant, MissedTickBehavior, interval_at, sleep, timeout},
 };
 use tokio_util::sync::CancellationToken;
-use tungstenite::error::CapacityError;
+use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
-/// If the browser sends nothing for this many intervals between pings (45 s), not even an answer to one, the connection is
-/// closed. That must be longer than [`SEND_TIMEOUT`], because the gateway reads nothing while it sends.
+use super::framing::{self, Decoder, Received, Violation};
+use crate::connections::Connection;
+
+/// If the browser gives no sign of life for this many intervals between pings (45 s), the connection is closed.
 const IDLE_PINGS: u32 = 3;
-/// Timeout for sending frames. After it, the connection to the browser is closed.
-const SEND_TIMEOUT: Duration = Duration::from_secs(20);
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
-/// Maximum number of frames that are written to the socket together.
-const MAX_BATCH: usize = 64;
+/// Frames that are ready are written to the socket together, up to this size.
+const BATCH_BYTES: usize = 32 << 10;
 
 /// The side of a socket that takes the client's text messages.
 pub(super) struct Input {
     pub commands: mpsc::Sender<Utf8Bytes>,
     /// Returns whether the client may still work on a record that it got up to this time. A busy worker does not read,
-    /// so neither timeout applies to it.
+    /// so no timeout applies to it.
     pub is_busy: Box<dyn Fn(Instant) -> BoxFuture<'static, bool> + Send + Sync>,
 }
 
-/// Sends `frames` until they end, the connection is lost, or `closing` is cancelled. Text messages from the browser go
-/// to the channel `input`. If `input` is `None`, they are ignored. Also ends when the user's token is `revoked`.
-pub(super) async fn pump(
-    socket: WebSocket,
-    frames: impl Stream<Item = Message>,
-    input: Option<Input>,
-    ping_interval: Duration,
-    closing: CancellationToken,
-    revoked: CancellationToken,
-) {
-    let (mut sink, mut incoming) = socket.split();
-    let frames = frames.ready_chunks(MAX_BATCH);
-    tokio::pin!(frames);
-    let mut pings = interval_at(Instant::now() + ping_interval, ping_interval);
-    pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    let (idle_timeout, mut last_received) = (ping_interval * IDLE_PINGS, Instant::now());
-    // A message from the browser that waits for free space in `input`.
-    let mut pending = None;
-    let (code, reason) = loop {
-        let batch = tokio::select! {
-            () = closing.cancelled() => break (close_code::AWAY, "the gateway is shutting down"),
-            () = revoked.cancelled() => break (close_code::POLICY, "the token is no longer valid"),
-            permit = reserve(input.as_ref().map(|input| &input.commands)), if pending.is_some() => {
-                if let (Some(permit), Some(text)) = (permit, pending.take()) {
-                    permit.send(text);
-                }
-                continue;
-            }
-            message = incoming.next(), if pending.is_none() => match message {
-                Some(Ok(Message::Close(_))) => break (close_code::NORMAL, ""),
-                Some(Ok(message)) => {
-                    last_received = Instant::now();
-                    if let (Message::Text(text), Some(_)) = (message, &input) {
-                        pending = Some(text);
-                    }
-                    continue;
-                }
-                Some(Err(error)) if let Some(refusal) = too_large(&error) => {
-                    // An error is ignored, because the connection is closed next.
-                    let _ = timeout(CLOSE_TIMEOUT, sink.feed(refusal)).await;
-                    break (close_code::SIZE, "the message is too large");
-                }
-                // The connection was lost, or the browser violated the protocol.
-                Some(Err(_)) | None => return,
-            },
-            batch = frames.next() => match batch {
-                Some(batch) => batch,
-                None => break (close_code::NORMAL, ""),
-            },
-            _ = pings.tick() => {
-                if last_received.elapsed() > idle_timeout && !is_busy(input.as_ref(), last_received + idle_timeout).await {
-                    return;
-                }
-                vec![Message::Ping(bytes::Bytes::new())]
-            }
+pub(super) struct Pump {
+    pub socket: TokioIo<Upgraded>,
+    pub connection: Arc<Connection>,
+    pub decoder: Decoder,
+    /// If `None`, the browser's messages are ignored.
+    pub input: Option<Input>,
+    pub ping_interval: Duration,
+    pub last_received: Instant,
+    pub closing: CancellationToken,
+    /// Cancelled when the user's token is no longer valid.
+    pub revoked: CancellationToken,
+}
+
+impl Pump {
+    /// Sends `frames` until they end, the connection is lost, the gateway shuts down or the token is revoked.
+    pub(super) async fn run(&mut self, frames: BoxStream<'static, Message>) {
+        let Some((code, reason)) = self.exchange(frames).await else {
+            return;
         };
-        let sending = async {
-            for message in batch {
-                sink.feed(message).await?;
-            }
-            sink.flush().await
-        };
-        let began = Instant::now();
-        tokio::pin!(sending);
+        let mut out = Vec::new();
+        if code == CloseCode::Size {
+            let max_bytes = self.decoder.max_bytes;
+            let detail = format!(
+                "A message to this socket has at most {max_bytes} bytes. Send larger ones over HTTP."
+            );
+            let refusal = serde_json::json!({"event": "error", "detail": detail, "code": "too_large"});
+            write(Message::Text(super::json(&refusal)), &mut out);
+        }
+        let payload = [&u16::from(code).to_be_bytes(), reason.as_bytes()].concat();
+        framing::write(OpCode::Control(Control::Close), &payload, &mut out);
+        // An error is ignored, because the connection is closed next.
+        let _ = timeout(CLOSE_TIMEOUT, send(&mut self.socket, &out)).await;
+        if code == CloseCode::Size {
+            // The rest of the message is unread, so closing resets the connection. The client needs a moment to read before that.
+            sleep(CLOSE_TIMEOUT).await;
+        }
+    }
+
+    /// Returns the code and the reason of the close frame, or `None` if none can be sent.
+    async fn exchange(&mut self, frames: BoxStream<'static, Message>) -> Option<(CloseCode, &'static str)> {
+        let mut frames = frames.fuse();
+        let mut pings = interval_at(Instant::now() + self.ping_interval, self.ping_interval);
+        pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
+        // A message from the browser that waits for free space in `input`.
+        let mut pending = None;
         loop {
-            match timeout(SEND_TIMEOUT, &mut sending).await {
-                Ok(Ok(())) => break,
-                Err(_)
-                    if !closing.is_cancelled()
-                        && !revoked.is_cancelled()
-                        && is_busy(input.as_ref(), last_received + idle_timeout).await => {}
-                _ => return,
+            let mut out = Vec::new();
+            tokio::select! {
+                () = self.closing.cancelled() => return Some((CloseCode::Away, "the gateway is shutting down")),
+                () = self.revoked.cancelled() => return Some((CloseCode::Policy, "the token is no longer valid")),
+                () = pass_on(self.input.as_ref(), &mut pending), if pending.is_some() => continue,
+                received = receive(&mut self.socket, &mut self.decoder), if pending.is_none() => {
+                    self.last_received = Instant::now();
+                    match received? {
+                        Ok(Received::Text(text)) => pending = Some(text.into()),
+                        Ok(Received::Ping(data)) => framing::write(OpCode::Control(Control::Pong), &data, &mut out),
+                        Ok(Received::Close(code)) => return Some((code, "")),
+                        Ok(Received::Other) => {}
+                        Err(Violation::TooLarge) => return Some((CloseCode::Size, "the message is too large")),
+                        Err(Violation::Malformed) => return None,
+                    }
+                }
+                frame = frames.next() => match frame {
+                    Some(frame) => {
+                        write(frame, &mut out);
+                        while out.len() < BATCH_BYTES && let Some(Some(frame)) = frames.next().now_or_never() {
+                            write(frame, &mut out);
+                        }
+                    }
+                    None => return Some((CloseCode::Normal, "")),
+                },
+                _ = pings.tick() => {
+                    let idle_at = self.idle_at();
+                    if Instant::now() > idle_at && !is_busy(self.input.as_ref(), idle_at).await {
+                        return None;
+                    }
+                    framing::write(OpCode::Control(Control::Ping), &[], &mut out);
+                }
+            }
+            if !out.is_empty() {
+                self.send(&out).await?;
             }
         }
-        if began.elapsed() > SEND_TIMEOUT {
-            // The client reads again, and nothing was read from it meanwhile.
-            last_received = Instant::now();
+    }
+
+    /// Returns when the browser counts as gone. A slow reader gets its pings late, so reading is a sign of life, too.
+    fn idle_at(&self) -> Instant {
+        let resumed_at = self.connection.resumed_at().unwrap_or(self.last_received);
+        self.last_received.max(resumed_at) + self.ping_interval * IDLE_PINGS
+    }
+
+    /// Sends frames. The connection's timeout ends a wait for the browser, unless a worker is busy.
+    async fn send(&mut self, out: &[u8]) -> Option<()> {
+        let (_charge, idle_at) = (self.connection.charge(out.len()), self.idle_at());
+        // A worker counts as busy until the cluster has said otherwise.
+        self.connection.set_excused(self.input.is_some());
+        let mut sending = pin!(send(&mut self.socket, out));
+        loop {
+            if let Ok(sent) = timeout(self.connection.all.send_timeout / 2, &mut sending).await {
+                return sent;
+            }
+            if self.closing.is_cancelled() || self.revoked.is_cancelled() {
+                return None;
+            }
+            self.connection
+                .set_excused(is_busy(self.input.as_ref(), idle_at).await);
         }
-    };
-    let close = Message::Close(Some(CloseFrame {
-        code,
-        reason: reason.into(),
-    }));
-    // An error is ignored, because the connection is closed next.
-    let _ = timeout(CLOSE_TIMEOUT, sink.send(close)).await;
-    if code == close_code::SIZE {
-        // The rest of the message is unread, so closing resets the connection. The client needs a moment to read before that.
-        tokio::time::sleep(CLOSE_TIMEOUT).await;
     }
 }
 
-/// Returns the refusal if `error` is about the size of a message.
-fn too_large(error: &axum::Error) -> Option<Message> {
-    let tungstenite::Error::Capacity(CapacityError::MessageTooLong { max_size, .. }) =
-        error.source()?.downcast_ref()?
-    else {
-        return None;
+fn write(message: Message, out: &mut Vec<u8>) {
+    let kind = if matches!(message, Message::Text(_)) {
+        Data::Text
+    } else {
+        Data::Binary
     };
-    let detail =
-        format!("A message to this socket has at most {max_size} bytes. Send larger ones over HTTP.");
-    Some(Message::Text(super::json(
-        &serde_json::json!({"event": "error", "detail": detail, "code": "too_large"}),
-    )))
+    framing::write(OpCode::Data(kind), &message.into_data(), out);
+}
+
+async fn send(socket: &mut TokioIo<Upgraded>, out: &[u8]) -> Option<()> {
+    socket.write_all(out).await.ok()?;
+    socket.flush().await.ok()
+}
+
+/// Waits for the next frame. Returns `None` if the connection is lost. Cancel safe.
+async fn receive(
+    socket: &mut TokioIo<Upgraded>,
+    decoder: &mut Decoder,
+) -> Option<Result<Received, Violation>> {
+    loop {
+        if let Some(received) = decoder.take().transpose() {
+            return Some(received);
+        }
+        socket
+            .read_buf(decoder.buffer())
+            .await
+            .ok()
+            .filter(|bytes| *bytes > 0)?;
+    }
 }
 
 async fn is_busy(input: Option<&Input>, until: Instant) -> bool {
@@ -143,7 +182,13 @@ async fn is_busy(input: Option<&Input>, until: Instant) -> bool {
     }
 }
 
-/// Waits for free space in the channel `input`. Returns `None` if the channel's receiver was dropped.
-async fn reserve(input: Option<&mpsc::Sender<Utf8Bytes>>) -> Option<mpsc::Permit<'_, Utf8Bytes>> {
-    input?.reserve().await.ok()
+/// Waits for free space in `input`, and moves the `pending` message there. Drops it if nothing takes messages.
+async fn pass_on(input: Option<&Input>, pending: &mut Option<Utf8Bytes>) {
+    let permit = match input {
+        Some(input) => input.commands.reserve().await.ok(),
+        None => None,
+    };
+    if let (Some(text), Some(permit)) = (pending.take(), permit) {
+        permit.send(text);
+    }
 }

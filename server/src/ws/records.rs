@@ -20,6 +20,7 @@ use wiber_protocol::line::{MAX_ORDER_MS, check_group};
 use super::{LiveState, Upgrade, json, member};
 use crate::{
     batch_message::StoredResult,
+    connections::Waiting,
     messages::{CLUSTER_REPLACED, Messages},
     request::{ApiError, PathOf, QueryOf, from_params},
 };
@@ -224,9 +225,12 @@ pub(super) async fn open(
     QueryOf(mut query): QueryOf<RecordsQuery>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
-    let start = query.start()?;
+    let (start, messages) = (
+        query.start()?,
+        gateway.messages.metered(upgrade.connection.clone()),
+    );
     if role < UserRole::Operate {
-        query.keep_group_settings(&gateway.messages, &pattern).await?;
+        query.keep_group_settings(&messages, &pattern).await?;
     }
     if let Some((group, options)) = query.membership()? {
         let options = if role < UserRole::Operate {
@@ -234,8 +238,8 @@ pub(super) async fn open(
         } else {
             options
         };
-        let (input, frames) = member::frames(&gateway.messages, &pattern, group, options)?;
-        return sockets.open(upgrade, frames.map(Message::Text), Some(input));
+        let (input, frames) = member::frames(&messages, &pattern, group, options)?;
+        return sockets.open(upgrade, Waiting::Socket, frames.map(Message::Text), Some(input));
     }
     let mut subscribe = Subscribe::new(pattern).start(start);
     if let Some(hold_ms) = query.order {
@@ -244,9 +248,9 @@ pub(super) async fn open(
     if query.table {
         subscribe = subscribe.table();
     }
-    let events = gateway.messages.subscribe(&subscribe)?;
+    let events = messages.subscribe(&subscribe)?;
     let frames = events.map(frame).chain(stream::iter([Frame::cluster_replaced()]));
-    sockets.accept(upgrade, frames.map(|frame| json(&frame)))
+    sockets.accept(upgrade, Waiting::Socket, frames.map(|frame| json(&frame)))
 }
 
 impl Frame {

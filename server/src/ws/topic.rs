@@ -9,6 +9,7 @@ use wiber_api::service::MessageView;
 
 use super::{LiveState, Upgrade, json};
 use crate::{
+    connections::Waiting,
     messages::FollowEvent,
     request::{ApiError, PathOf, QueryOf, from_params},
 };
@@ -37,12 +38,13 @@ pub(super) async fn open(
     QueryOf(TopicQuery { from }): QueryOf<TopicQuery>,
     upgrade: Upgrade,
 ) -> Result<Response, ApiError> {
-    let frames = gateway.messages.follow(convo, from)?.map(|event| {
+    let messages = gateway.messages.metered(upgrade.connection.clone());
+    let frames = messages.follow(convo, from)?.map(|event| {
         json(&match event {
             FollowEvent::Connected { next_offset } => Frame::Connected { next_offset },
             FollowEvent::Message(payload) => Frame::Message { payload },
             FollowEvent::Disconnected { detail } => Frame::Disconnected { detail },
         })
     });
-    sockets.accept(upgrade, frames)
+    sockets.accept(upgrade, Waiting::Socket, frames)
 }

@@ -86,6 +86,28 @@ pub(crate) fn ask(
     read_answer(&mut stream, &request)
 }
 
+/// Sends a request, such as `GET /`, and returns its connection without reading.
+pub(crate) fn send(port: u16, request: &str, body: &str) -> TcpStream {
+    let (mut stream, length) = (connect(port), body.len());
+    let head =
+        format!("{request} HTTP/1.1\r\nhost: localhost\r\nconnection: close\r\ncontent-length: {length}");
+    stream
+        .write_all(format!("{head}\r\n\r\n{body}").as_bytes())
+        .unwrap();
+    stream
+}
+
+/// Reads until `text` has arrived. It may read beyond it.
+pub(crate) fn read_until(stream: &mut TcpStream, text: &str) {
+    let (mut seen, mut chunk) = (Vec::new(), vec![0; 64 << 10]);
+    while !String::from_utf8_lossy(&seen).contains(text) {
+        seen.drain(..seen.len().saturating_sub(text.len()));
+        let count = stream.read(&mut chunk).unwrap();
+        assert!(count > 0, "the connection ended before `{text}`");
+        seen.extend_from_slice(&chunk[..count]);
+    }
+}
+
 /// Reads an answer until the gateway closes the connection. `request` names the request if there is no answer.
 pub(crate) fn read_answer(stream: &mut TcpStream, request: &str) -> Answer {
     let (mut bytes, start) = (Vec::new(), Instant::now());

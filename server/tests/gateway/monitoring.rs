@@ -55,6 +55,13 @@ fn promtool() -> Command {
     command
 }
 
+/// Returns the value of a series, whose name is given without `wiber_gateway_`.
+pub(crate) fn gateway_metric(home: &Home, series: &str) -> usize {
+    let (metrics, start) = (home.get("/api/metrics"), format!("wiber_gateway_{series} "));
+    let value = metrics.text().lines().find_map(|line| line.strip_prefix(&start));
+    value.unwrap().parse().unwrap()
+}
+
 #[test]
 fn the_gateway_is_healthy_without_nodes_and_counts_requests_by_route() {
     let home = Home::new(1);

@@ -9,7 +9,7 @@ use wiber_protocol::{
     line::{NodesLine, Reply},
 };
 
-use crate::{ClientOptions, Incoming, Outgoing, Outside, connection_error::ConnectionError, outside};
+use crate::{ClientOptions, Connecting, Incoming, Outgoing, connection_error::ConnectionError, outside};
 
 /// The connection is given up if the answer has more bytes than this.
 const MAX_LINE_BYTES: usize = 1 << 20;
@@ -24,11 +24,11 @@ pub(crate) enum NotOpened {
 
 /// Returns the connection and the node's answer to `NODES`, which is `None` for a node of the first release.
 pub(super) async fn greet(
-    outside: &dyn Outside,
+    connecting: Connecting<'_>,
     node: &NodeSpec,
     options: &ClientOptions,
 ) -> Result<(Incoming, Outgoing, Option<NodesLine>), NotOpened> {
-    let connected = outside::connect(outside, node, options.connect_timeout).await;
+    let connected = outside::connect(connecting, node, options.connect_timeout).await;
     let (mut incoming, mut outgoing) = connected.map_err(NotOpened::Failed)?;
     let limit = options.attempt_timeout.saturating_mul(2);
     let line = timeout(limit, ask(&mut incoming, &mut outgoing))

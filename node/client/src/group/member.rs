@@ -14,7 +14,12 @@ use wiber_protocol::{
 
 use super::{GroupOptions, MemberEvent, deliveries::Deliveries, lease::Leases};
 use crate::{
-    Detailed, Inner, Restart, connection_error::ConnectionError, origin::Origin, reasons::Reasons, wire::Wire,
+    Detailed, Inner, Meter,
+    connection_error::ConnectionError,
+    detailed::Queued,
+    origin::Origin,
+    reasons::Reasons,
+    wire::{Intake, Wire},
 };
 
 pub(super) struct MemberTask {
@@ -29,7 +34,8 @@ pub(super) struct MemberTask {
     pub(super) drain: Option<CancellationToken>,
     /// Whether the member has ever joined the group.
     pub(super) was_member: bool,
-    pub(super) events: mpsc::Sender<(Detailed<MemberEvent>, Option<Restart>)>,
+    pub(super) events: mpsc::Sender<Queued<MemberEvent>>,
+    pub(super) meter: Option<Arc<dyn Meter>>,
     pub(super) nacks: mpsc::Receiver<u64>,
 }
 
@@ -97,7 +103,8 @@ impl MemberTask {
                 }
             }
             node = leader.unwrap_or_else(|| self.client.after(node));
-            self.wait(backoff.next()).await;
+            let factor = self.meter.as_ref().map_or(1, |meter| meter.backoff_factor());
+            self.wait(backoff.next() * factor).await;
         }
     }
 
@@ -127,7 +134,7 @@ impl MemberTask {
 
     async fn emit(&self, event: MemberEvent) -> Result<(), Disconnect> {
         self.events
-            .send((Detailed::Other(event), None))
+            .send((Detailed::Other(event), None, None))
             .await
             .map_err(|_| Disconnect::Dropped)
     }
@@ -139,11 +146,12 @@ impl MemberTask {
         wire: &mut Wire,
         event: Detailed<MemberEvent>,
     ) -> Result<(), Disconnect> {
+        let event = event.queued(self.meter.as_ref());
         loop {
             tokio::select! {
                 biased;
                 permit = self.events.reserve() => {
-                    permit.map_err(|_| Disconnect::Dropped)?.send((event, None));
+                    permit.map_err(|_| Disconnect::Dropped)?.send(event);
                     return Ok(());
                 }
                 reason = wire.send() => return Err(reason.into()),
@@ -180,7 +188,7 @@ impl MemberTask {
                 biased;
                 permit = self.events.reserve() => {
                     let event = Detailed::Other(MemberEvent::Disconnected { reason });
-                    permit.map_err(|_| Disconnect::Dropped)?.send((event, Some(restart)));
+                    permit.map_err(|_| Disconnect::Dropped)?.send((event, Some(restart), None));
                     return Ok(());
                 }
                 // These nacks are outdated.
@@ -195,6 +203,7 @@ impl MemberTask {
         let node = client.nodes.get(node);
         let spec = &node.spec;
         let mut wire = Wire::connect(&client, &node).await?;
+        wire.intake = self.meter.as_ref().map(Intake::for_records);
         self.check_origin(&mut wire, &spec.id).await?;
         let mut drain = self.drain.clone();
         let max_in_flight = self.options.in_flight() as u64;

@@ -170,7 +170,7 @@ impl Dispatch {
     }
 
     fn subscribe(&self, start: SubscribeStart) -> Subscription {
-        Subscription::open(&self.client, &Subscribe::new(&self.topic).start(start))
+        Subscription::open(&self.client, &Subscribe::new(&self.topic).start(start), None)
             .expect("an inbox's name is a valid topic name")
     }
 

@@ -3,7 +3,7 @@
 //!
 //! This is done in the client, because a node would lose the held-back records when the connection breaks.
 
-use std::time::Duration;
+use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wiber_protocol::{
@@ -11,22 +11,27 @@ use wiber_protocol::{
     reorder::{Origin, Released, Reorder, ReorderLimits},
 };
 
+use crate::meter::{Held, Holding, Meter};
+
 /// Maximum number of held-back records. If there are more, the earliest ones are delivered at once.
 const MAX_HELD_RECORDS: usize = 65_536;
 const MAX_HELD_BYTES: usize = 64 << 20;
 /// The approximate size in bytes of a record without its text and data.
 const RECORD_BYTES: usize = 256;
 
+type HeldBack = (Box<RecordDetails>, Option<Held>);
+
 /// The buffer of records that are held back until they can be delivered in order.
 pub(super) struct Order {
-    buffer: Reorder<Box<RecordDetails>>,
+    buffer: Reorder<HeldBack>,
+    meter: Option<Arc<dyn Meter>>,
     /// When the buffer was created. Hold times are measured in microseconds since then.
     begun: Instant,
     hold: Duration,
 }
 
 impl Order {
-    pub(super) fn new(hold: Duration) -> Self {
+    pub(super) fn new(hold: Duration, meter: Option<Arc<dyn Meter>>) -> Self {
         Self {
             buffer: Reorder::new(ReorderLimits {
                 hold_us: micros(hold),
@@ -35,12 +40,13 @@ impl Order {
             }),
             begun: Instant::now(),
             hold,
+            meter,
         }
     }
 
     /// Returns an empty buffer with the same hold time, which knows no earlier records.
     pub(super) fn renewed(&self) -> Self {
-        Self::new(self.hold)
+        Self::new(self.hold, self.meter.clone())
     }
 
     pub(super) fn push(&mut self, record: Box<RecordDetails>) {
@@ -50,11 +56,15 @@ impl Order {
             node: record.node.as_str().into(),
         };
         let bytes = RECORD_BYTES + record.text.len() + record.data.as_ref().map_or(0, String::len);
-        self.buffer.push(self.now_us(), origin, bytes, record);
+        let held = (self.meter.as_ref()).map(|meter| Held::record(meter, Holding::HeldBack, &record));
+        self.buffer.push(self.now_us(), origin, bytes, (record, held));
     }
 
-    /// Removes and returns the next record that is due, if there is one.
+    /// Removes and returns the next record that is due, if there is one. All are due while memory is scarce.
     pub(super) fn pop(&mut self) -> Option<Box<RecordDetails>> {
+        if (self.meter.as_ref()).is_some_and(|meter| meter.is_scarce(Holding::HeldBack)) {
+            return self.pop_any();
+        }
         self.buffer.pop(self.now_us()).map(marked)
     }
 
@@ -74,9 +84,10 @@ impl Order {
     }
 }
 
-fn marked(mut released: Released<Box<RecordDetails>>) -> Box<RecordDetails> {
-    released.item.line.late = released.late;
-    released.item
+fn marked(released: Released<HeldBack>) -> Box<RecordDetails> {
+    let (mut record, _) = released.item;
+    record.line.late = released.late;
+    record
 }
 
 fn micros(time: Duration) -> u64 {

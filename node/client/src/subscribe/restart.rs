@@ -73,7 +73,7 @@ impl SubscriptionTask {
         self.order = self.order.as_ref().map(Order::renewed);
         let to = self.position.number().unwrap_or_default();
         let event = Detailed::Other(SubscriptionEvent::Skipped { from: None, to });
-        let sent = self.events.send((event, Some(restart))).await;
+        let sent = self.events.send((event, Some(restart), None)).await;
         sent.map_err(|_| Disconnect::Dropped)
     }
 }

@@ -14,25 +14,22 @@ use wiber_protocol::{
 
 use super::{SubscriptionEvent, order::Order, position::Position, restart::PendingRestart};
 use crate::{
-    Detailed, Inner, Refusal, Restart,
+    Detailed, Inner, Meter, Refusal, Restart,
     connection_error::ConnectionError,
+    detailed::Queued,
     nodes::Node,
     origin::Origin,
-    reasons::Reasons,
+    reasons::{Reason, Reasons},
     refusal::{explained, is_from_old_node},
-    wire::Wire,
+    wire::{Intake, Wire},
 };
-
-/// A silent node is asked whether it has the newest records after the time [`crate::ClientOptions::keepalive`]. The
-/// pause between two questions doubles up to this many times `keepalive`.
-const MAX_CHECK_KEEPALIVES: u32 = 4;
 
 /// Why a connection ended.
 pub(super) enum Disconnect {
     /// The connection failed, so the task connects to the next node.
     Lost(ConnectionError),
-    /// The node does not receive the newest records, so the task connects to the node `better`, which does.
-    Behind { reason: String, better: usize },
+    /// The node does not receive the newest records, so the task connects to this other node, which does.
+    Behind(Reason, usize),
     /// The position has changed after a restart, so the task connects to the same node again.
     Moved,
     /// The subscription was dropped, so the task ends.
@@ -42,35 +39,6 @@ pub(super) enum Disconnect {
 impl From<ConnectionError> for Disconnect {
     fn from(reason: ConnectionError) -> Self {
         Self::Lost(reason)
-    }
-}
-
-/// Waits until `node` does not have the newest records while another node does. Call this whenever a node is silent: its
-/// silence may mean that there are no new records, or that it does not receive them, for example because its disk is
-/// full or it is cut off from the others.
-///
-/// Without a majority, no node is better, so the subscription stays where it is.
-async fn await_newer_node(client: &Inner, node: usize, pattern: &str) -> Disconnect {
-    let mut pause = client.options.keepalive;
-    loop {
-        sleep(pause).await;
-        pause = (pause * 2).min(client.options.keepalive * MAX_CHECK_KEEPALIVES);
-        // A client with a single node has no choice.
-        if client.nodes.count() < 2 {
-            continue;
-        }
-        let Err(reason) = client.has_newest(node, pattern).await else {
-            continue;
-        };
-        let mut better = node;
-        for _ in 1..client.nodes.count() {
-            better = client.after(better);
-            if client.has_newest(better, pattern).await.is_ok() {
-                client.prefer(better);
-                let reason = reason.to_string();
-                return Disconnect::Behind { reason, better };
-            }
-        }
     }
 }
 
@@ -96,7 +64,8 @@ pub(super) struct SubscriptionTask {
     pub(super) is_table: bool,
     /// Set until the table is complete: the highest offset that a node has named as the table's end, or 0.
     pub(super) table_end: Option<u64>,
-    pub(super) events: mpsc::Sender<(Detailed<SubscriptionEvent>, Option<Restart>)>,
+    pub(super) events: mpsc::Sender<Queued<SubscriptionEvent>>,
+    pub(super) meter: Option<Arc<dyn Meter>>,
     pub(super) denial: watch::Sender<Option<String>>,
 }
 
@@ -109,7 +78,9 @@ impl SubscriptionTask {
             let before = self.position;
             let (reason, next) = match self.follow(node).await {
                 Err(Disconnect::Lost(reason)) => (reason, self.client.after(node)),
-                Err(Disconnect::Behind { reason, better }) => (ConnectionError::Refused(reason), better),
+                Err(Disconnect::Behind(reason, better)) => {
+                    (ConnectionError::Refused(reason.to_string()), better)
+                }
                 Err(Disconnect::Moved) => continue,
                 Ok(()) | Err(Disconnect::Dropped) => return,
             };
@@ -126,7 +97,8 @@ impl SubscriptionTask {
                 backoff.reset();
             }
             node = next;
-            if emitted.is_err() || self.release_until(sleep(backoff.next())).await.is_err() {
+            let pause = backoff.next() * self.meter.as_ref().map_or(1, |meter| meter.backoff_factor());
+            if emitted.is_err() || self.release_until(sleep(pause)).await.is_err() {
                 return;
             }
         }
@@ -134,7 +106,7 @@ impl SubscriptionTask {
 
     pub(super) async fn emit(&self, event: Detailed<SubscriptionEvent>) -> Result<(), Disconnect> {
         self.events
-            .send((event, None))
+            .send(event.queued(self.meter.as_ref()))
             .await
             .map_err(|_| Disconnect::Dropped)
     }
@@ -189,6 +161,7 @@ impl SubscriptionTask {
     async fn connect(&mut self, client: &Inner, node: &Node) -> Result<Wire, Disconnect> {
         let pattern = self.pattern.as_str().to_owned();
         let mut wire = self.release_until(Wire::connect(client, node)).await??;
+        wire.intake = self.meter.as_ref().map(Intake::for_records);
         let line = self.release_until(wire.origin(&pattern)).await??;
         self.check_origin(&wire, line)?;
         self.unconfirmed = (line.is_some() && self.pattern.is_literal()).then(Origin::default);
@@ -230,8 +203,8 @@ impl SubscriptionTask {
         let pattern = self.pattern.as_str().to_owned();
         let node = client.nodes.get(at);
         let spec = &node.spec;
-        let mut wire = self.connect(&client, &node).await?;
-        let mut connected = false;
+        let mut wire = Box::pin(self.connect(&client, &node)).await?;
+        let (mut connected, is_shared) = (false, wire.is_shared);
         // The Lamport times between which retention deleted records of a pattern, until the node has answered `--kept`.
         let mut deleted: Option<(u64, u64)> = None;
         loop {
@@ -239,7 +212,7 @@ impl SubscriptionTask {
                 tokio::select! {
                     biased;
                     line = wire.next() => Ok(line?),
-                    behind = await_newer_node(&client, at, &pattern) => Err(behind),
+                    (reason, better) = client.await_newer_node(at, &pattern, is_shared) => Err(Disconnect::Behind(reason, better)),
                 }
             };
             let line = self.release_until(next).await??;

@@ -11,10 +11,9 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 use wiber_names::keepalive;
 
-pub use crate::refusal::{AtLimit, MAX_REFUSALS};
+pub use crate::refusal::{AtLimit, MAX_REFUSALS, Refuser};
 use crate::{
     listening::Listener,
-    refusal::Refuser,
     vanished::{self, Watch},
 };
 

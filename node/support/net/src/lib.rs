@@ -3,6 +3,7 @@
 
 pub mod accept;
 pub mod admin;
+pub mod channels;
 pub mod expiry;
 pub mod files;
 pub mod hangup;

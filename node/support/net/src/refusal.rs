@@ -32,13 +32,13 @@ pub enum AtLimit {
 }
 
 /// Refuses the connections of one port.
-pub(crate) struct Refuser {
+pub struct Refuser {
     at_limit: AtLimit,
     slots: Arc<Semaphore>,
 }
 
 impl Refuser {
-    pub(crate) fn new(at_limit: AtLimit) -> Self {
+    pub fn new(at_limit: AtLimit) -> Self {
         Self {
             at_limit,
             slots: Arc::new(Semaphore::new(MAX_REFUSALS)),
@@ -46,7 +46,7 @@ impl Refuser {
     }
 
     /// Refuses a connection because `limit` others are open. Does not wait for the client.
-    pub(crate) fn refuse(&self, stream: TcpStream, limit: usize) {
+    pub fn refuse(&self, stream: TcpStream, limit: usize) {
         let Some(answer) = self.at_limit.answer(limit) else {
             return;
         };

@@ -1,8 +1,8 @@
 //! The route `/api/topics/{topic}/export`: the whole records that a search finds, as JSON lines.
 
-use std::ops::Range;
+use std::{ops::Range, sync::Arc};
 
-use axum::extract::State;
+use axum::{Extension, extract::State};
 use schemars::JsonSchema;
 use wiber_api::preview::Needle;
 use wiber_client::{Consistency, Read, ReadFrom};
@@ -14,6 +14,7 @@ use super::{
     scan::{READ_BYTES, Source as _},
 };
 use crate::{
+    connections::Connection,
     http::download::Download,
     request::{ApiError, GatewayState, PathOf, QueryOf, from_params},
 };
@@ -52,6 +53,7 @@ fn ranges(text: &str) -> Option<Vec<Range<u64>>> {
 
 pub(super) async fn export(
     State(gateway): State<GatewayState>,
+    Extension(connection): Extension<Arc<Connection>>,
     PathOf(topic): PathOf<String>,
     QueryOf(query): QueryOf<ExportQuery>,
 ) -> Result<Download, ApiError> {
@@ -72,7 +74,8 @@ pub(super) async fn export(
         .key
         .into_iter()
         .fold(Read::new(&topic, ReadFrom::Last).max_bytes(READ_BYTES), Read::key);
-    Ok(Download::new(
+    Download::new(
+        &connection,
         topic + ".jsonl",
         async_stream::try_stream! {
             let (nodes, mut from) = (Nodes { client: &client, read, end }, 1);
@@ -82,8 +85,8 @@ pub(super) async fn export(
                 while from < before {
                     let (records, next) = nodes.read(from, before - from).await?;
                     let mut lines = Vec::new();
-                    for record in records.iter().filter(|record| record.offset < before && fields.preview(record, &needle).is_some()) {
-                        serde_json::to_writer(&mut lines, record)?;
+                    for record in records.into_iter().filter(|record| record.offset < before && fields.preview(record, &needle).is_some()) {
+                        serde_json::to_writer(&mut lines, &record)?;
                         lines.push(b'\n');
                     }
                     from = next.min(before);
@@ -91,5 +94,5 @@ pub(super) async fn export(
                 }
             }
         },
-    ))
+    )
 }

@@ -13,6 +13,10 @@ impl Node {
     pub(super) async fn line(self, stream: TcpStream) -> std::io::Result<()> {
         let (mut stream, mut line) = (BufReader::new(stream), String::new());
         while stream.read_line(&mut line).await? > 0 {
+            // Like a node of an earlier release.
+            if line == "CHANNELS\n" {
+                return stream.write_all(b"ERR unknown\n").await;
+            }
             let command = Command::parse(line.trim_end().as_bytes()).unwrap();
             if let Command::Publish(publish) = &command {
                 // The body ends with a line end.

@@ -1,9 +1,10 @@
 //! The requests that may take long: pulls, redrives and drops. Each has a connection of its own, and is cut into requests
-//! of about a second, so that a silent node is noticed.
+//! of about a second, so that a silent node is noticed. A shared connection notices that by itself, so its pulls wait longer.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
-use tokio::time::{Instant, timeout_at};
+use futures_util::FutureExt as _;
+use tokio::time::{Instant, sleep_until, timeout};
 use wiber_protocol::{
     group_op::nats_consumer,
     line::{Command, RecordDetails, WorkCommand, WorkReply, WorkRequest},
@@ -15,8 +16,16 @@ use crate::{
     attempts::{Outcome, Repeat},
     connection_error::ConnectionError,
     reasons::Reason,
-    wire::Wire,
+    wire::{Intake, SHARED_KEEPALIVES, Wire},
 };
+
+/// The connection that has answered a request, and its node.
+struct Used {
+    node: usize,
+    wire: Box<Wire>,
+    /// Whether an earlier attempt may have taken effect.
+    was_repeated: bool,
+}
 
 impl Group {
     /// Takes 1 to `max` records, each with its receipt. If there are none, waits for up to `wait`, and then returns none.
@@ -25,22 +34,67 @@ impl Group {
     /// Records that nobody answers are delivered again after the group's acknowledgement timeout.
     pub async fn pull(&self, max: u64, wait: Duration) -> Result<Vec<RecordDetails>, WorkError> {
         let began = Instant::now();
+        let (left, slice) = (
+            || wait.saturating_sub(began.elapsed()),
+            self.client.inner.options.keepalive / 2,
+        );
+        let request = |wait| WorkRequest::Pull {
+            max,
+            wait_ms: millis(wait),
+        };
+        let mut takes_turn = self.client.meter.is_some();
         loop {
-            let left = wait.saturating_sub(began.elapsed());
-            let slice = left.min(self.client.inner.options.keepalive / 2);
-            let (records, ..) = self
-                .ask_alone(
-                    &self.name,
-                    WorkRequest::Pull {
-                        max,
-                        wait_ms: millis(slice),
-                    },
-                )
-                .await?;
-            if !records.is_empty() || slice == left {
+            let turn = if takes_turn {
+                timeout(left(), self.client.inner.pull_turns.acquire()).await.ok()
+            } else {
+                None
+            };
+            let wait = left();
+            let asked = if takes_turn {
+                Duration::ZERO
+            } else {
+                wait.min(slice)
+            };
+            // The box keeps the retries out of the memory of a pull that waits on a shared connection.
+            let (mut records, _, mut used) = Box::pin(self.ask_alone(&self.name, request(asked))).await?;
+            drop(turn);
+            takes_turn = used.wire.is_shared;
+            let is_done = !records.is_empty() || asked == wait;
+            if !is_done && used.wire.is_shared {
+                // The answer comes before the connection's own `PING` is due.
+                let request = request(left().min(slice * (2 * SHARED_KEEPALIVES - 5)));
+                // The next round deals with a failure.
+                let Some(waited) = self.wait_long(&mut used, request).await else {
+                    continue;
+                };
+                records = waited;
+            }
+            self.keep(used);
+            if is_done || !records.is_empty() {
                 return Ok(records);
             }
         }
+    }
+
+    /// Waits for the answer to a pull. Returns `None` if the node refuses, fails or falls behind.
+    async fn wait_long(&self, used: &mut Used, request: WorkRequest) -> Option<Vec<RecordDetails>> {
+        let command = self.command(&self.name, request);
+        let behind = self.client.inner.await_newer_node(used.node, &self.topic, true);
+        let (records, line) = self.exchange(&mut used.wire, &command, behind).await.ok()?;
+        WorkReply::parse(&line).map(|_| records)
+    }
+
+    fn keep(&self, used: Used) {
+        self.client.inner.nodes.get(used.node).spare.keep(used.wire);
+    }
+
+    fn command<'a>(&'a self, group: &'a str, request: WorkRequest) -> Command<'a> {
+        let topic = &self.topic;
+        Command::Work(WorkCommand {
+            topic,
+            group,
+            request,
+        })
     }
 
     /// Delivers dead letters to this group again, from attempt 1. They stay in their topic, and are marked so that a repeat
@@ -68,8 +122,7 @@ impl Group {
                 within,
                 is_nats: consumer.is_some(),
             };
-            let (_, reply, was_repeated) = match self.ask_alone(consumer.unwrap_or(&self.name), request).await
-            {
+            let (_, reply, used) = match self.ask_alone(consumer.unwrap_or(&self.name), request).await {
                 Err(error) if total.count > 0 || is_count_lost => {
                     let text = format!(
                         "the request has failed after at least {} dead letters: {error}",
@@ -79,7 +132,8 @@ impl Group {
                 }
                 answered => answered?,
             };
-            is_count_lost |= was_repeated;
+            is_count_lost |= used.was_repeated;
+            self.keep(used);
             let (WorkReply::Redriven(step) | WorkReply::Dropped(step)) = reply else {
                 return Err(WorkError::Unknown(
                     "the node has answered another request".to_owned(),
@@ -104,27 +158,20 @@ impl Group {
         Ok(total)
     }
 
-    /// Also returns whether an earlier attempt may have changed dead letters.
+    /// Also returns the connection, which the caller may keep.
     async fn ask_alone(
         &self,
         group: &str,
         request: WorkRequest,
-    ) -> Result<(Vec<RecordDetails>, WorkReply, bool), WorkError> {
+    ) -> Result<(Vec<RecordDetails>, WorkReply, Used), WorkError> {
         // The records of a lost pull come again, so that attempt does not matter.
         let is_pull = matches!(request, WorkRequest::Pull { .. });
-        let (inner, command) = (
-            &self.client.inner,
-            &Command::Work(WorkCommand {
-                topic: &self.topic,
-                group,
-                request,
-            }),
-        );
+        let (inner, command) = (&self.client.inner, &self.command(group, request));
         command.write(&mut Vec::new())?;
         let until = Instant::now() + self.deadline + inner.options.keepalive / 2;
-        let attempt = move |node, may_be_done: bool| async move {
+        let attempt = move |at, may_be_done: bool| async move {
             let may_be_done = may_be_done && !is_pull;
-            let node = inner.nodes.get(node);
+            let node = inner.nodes.get(at);
             // A connection that has ended while it was idle looks like a lost attempt.
             let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take()).flatten() {
                 Some(wire) => wire,
@@ -138,8 +185,7 @@ impl Group {
                     }
                 },
             };
-            let answer = timeout_at(until, exchange(&mut wire, command)).await;
-            let (records, line) = match answer.unwrap_or(Err(ConnectionError::Timeout)) {
+            let (records, line) = match self.exchange(&mut wire, command, sleep_until(until)).await {
                 Ok(answer) => answer,
                 Err(reason) => {
                     // The node's other connections have probably failed, too.
@@ -152,26 +198,42 @@ impl Group {
             let Some(reply) = WorkReply::parse(&line) else {
                 return self.judge_refusal(&line, may_be_done);
             };
-            node.spare.keep(wire);
-            Outcome::Done(Ok((records, reply, may_be_done)))
+            Outcome::Done(Ok((
+                records,
+                reply,
+                Used {
+                    node: at,
+                    wire,
+                    was_repeated: may_be_done,
+                },
+            )))
         };
         inner.retry_with(Repeat::Idempotent, until, attempt).await?
     }
-}
 
-/// Sends a command. Returns the records of the answer, and its last line.
-async fn exchange(
-    wire: &mut Wire,
-    command: &Command<'_>,
-) -> Result<(Vec<RecordDetails>, String), ConnectionError> {
-    wire.queue(command)?;
-    let mut records = Vec::new();
-    loop {
-        let line = wire.next().await?;
-        let line = String::from_utf8_lossy(&line);
-        if !line.starts_with("RECORD ") {
-            return Ok((records, line.into_owned()));
+    /// Sends a command. Returns the records of the answer, and its last line. Fails when `give_up` completes, unless the
+    /// answer has begun and may be waiting for the meter: its records would lose an attempt.
+    async fn exchange(
+        &self,
+        wire: &mut Wire,
+        command: &Command<'_>,
+        give_up: impl Future,
+    ) -> Result<(Vec<RecordDetails>, String), ConnectionError> {
+        wire.intake = self.client.meter.as_ref().map(Intake::for_answer);
+        wire.queue(command)?;
+        let (mut records, mut give_up) = (Vec::new(), pin!(give_up.map(drop).fuse()));
+        loop {
+            let line = tokio::select! {
+                biased;
+                line = wire.next() => line?,
+                () = &mut give_up => if wire.is_receiving() { continue } else { return Err(ConnectionError::Timeout) },
+            };
+            let line = String::from_utf8_lossy(&line);
+            if !line.starts_with("RECORD ") {
+                wire.intake = None;
+                return Ok((records, line.into_owned()));
+            }
+            records.push(RecordDetails::parse(&line)?);
         }
-        records.push(RecordDetails::parse(&line)?);
     }
 }

@@ -1,0 +1,119 @@
+//! Lets a program that reads for many others, such as the gateway, keep their records within one budget.
+//!
+//! The library reports what it holds, and asks before it receives more than a few KiB. The program decides.
+
+use std::{fmt, sync::Arc};
+
+use futures_util::future::BoxFuture;
+use wiber_protocol::line::RecordDetails;
+
+use crate::Client;
+
+/// The approximate size in bytes of a parsed record without its content.
+const RECORD_BYTES: usize = 512;
+
+/// What the library holds memory for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Holding {
+    /// Records that wait for the program.
+    Queued,
+    /// Bytes from a node that are no whole record or answer yet.
+    Receiving,
+    /// Records that wait for their place in [`crate::Subscribe::order`].
+    HeldBack,
+}
+
+/// What the library is about to receive.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Need {
+    /// The rest of one record.
+    Record,
+    /// The rest of the answer to a pull.
+    Jobs,
+    /// A page of up to 1 MiB, or one record.
+    Page,
+    /// A larger page, of up to this many bytes.
+    LargePage(usize),
+}
+
+/// A reservation of memory. The library drops it when it has received what it needed.
+pub type Room = Box<dyn Send + Sync>;
+
+/// The budget of a client; see [`Client::metered`].
+pub trait Meter: fmt::Debug + Send + Sync + 'static {
+    /// Counts memory that the library holds.
+    fn add(&self, holding: Holding, bytes: usize);
+
+    /// Ends what [`Self::add`] began.
+    fn release(&self, holding: Holding, bytes: usize);
+
+    /// Returns whether the library should hold as little as it can. It then receives in small steps, or delivers
+    /// held-back records early.
+    fn is_scarce(&self, holding: Holding) -> bool;
+
+    /// Returns what a subscription or member must wait for before it queues another record, if anything.
+    fn pause(&self) -> Option<BoxFuture<'_, ()>>;
+
+    /// Waits until there is room, and reserves it.
+    fn room(&self, need: Need) -> BoxFuture<'_, Room>;
+
+    /// Returns the factor for the wait before a subscription or member reconnects, at least 1. Thousands of them would
+    /// otherwise keep the program busy while the cluster is down.
+    fn backoff_factor(&self) -> u32;
+}
+
+impl Client {
+    /// Returns a clone whose subscriptions, members, pulls and [pages](Self::read_page) count towards `meter`.
+    #[must_use]
+    pub fn metered(&self, meter: Arc<dyn Meter>) -> Self {
+        Self {
+            meter: Some(meter),
+            ..self.clone()
+        }
+    }
+}
+
+/// Memory that counts until this value is dropped.
+#[derive(Debug)]
+pub(crate) struct Held {
+    meter: Arc<dyn Meter>,
+    holding: Holding,
+    bytes: usize,
+}
+
+impl Held {
+    pub(crate) fn new(meter: &Arc<dyn Meter>, holding: Holding) -> Self {
+        Self {
+            meter: meter.clone(),
+            holding,
+            bytes: 0,
+        }
+    }
+
+    pub(crate) fn record(meter: &Arc<dyn Meter>, holding: Holding, record: &RecordDetails) -> Self {
+        let optional = record.data.iter().chain(&record.header_block);
+        let texts = optional.chain(record.headers.values()).chain([&record.text]);
+        let mut held = Self::new(meter, holding);
+        held.set(RECORD_BYTES + texts.map(String::len).sum::<usize>());
+        held
+    }
+
+    pub(crate) fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    pub(crate) fn set(&mut self, bytes: usize) {
+        if bytes > self.bytes {
+            self.meter.add(self.holding, bytes - self.bytes);
+        } else if bytes < self.bytes {
+            self.meter.release(self.holding, self.bytes - bytes);
+        }
+        self.bytes = bytes;
+    }
+}
+
+impl Drop for Held {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}

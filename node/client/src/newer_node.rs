@@ -1,0 +1,60 @@
+//! Finds out why a node is silent: there may be no new records, or the node does not receive them, for example because its
+//! disk is full or it is cut off from the others.
+
+use tokio::time::{Instant, sleep};
+
+use crate::{Inner, reasons::Reason};
+
+/// A silent node is asked whether it has the newest records after the time [`crate::ClientOptions::keepalive`]. The
+/// pause between two questions doubles up to this many times `keepalive`.
+const MAX_CHECK_KEEPALIVES: u32 = 4;
+
+impl Inner {
+    /// Waits until `node` does not have the newest records while another node does. Returns the reason and that node.
+    /// Without a majority, no node is better. Readers on shared connections also share the answers.
+    pub(crate) async fn await_newer_node(
+        &self,
+        node: usize,
+        pattern: &str,
+        is_shared: bool,
+    ) -> (Reason, usize) {
+        let mut pause = self.options.keepalive;
+        loop {
+            sleep(pause).await;
+            pause = (pause * 2).min(self.options.keepalive * MAX_CHECK_KEEPALIVES);
+            // A client with a single node has no choice.
+            if self.nodes.count() < 2 {
+                continue;
+            }
+            // The box keeps the question out of the memory of every waiting reader.
+            let check = |node| Box::pin(self.check_newest(node, pattern, is_shared));
+            let Err(reason) = check(node).await else {
+                continue;
+            };
+            let mut better = node;
+            for _ in 1..self.nodes.count() {
+                better = self.after(better);
+                if check(better).await.is_ok() {
+                    self.prefer(better);
+                    return (reason, better);
+                }
+            }
+        }
+    }
+
+    async fn check_newest(&self, at: usize, pattern: &str, is_shared: bool) -> Result<(), Reason> {
+        if !is_shared {
+            return self.has_newest(at, pattern).await;
+        }
+        let node = self.nodes.get(at);
+        let mut last = node.has_newest.lock().await;
+        match &*last {
+            Some((answer, at)) if at.elapsed() < self.options.keepalive / 2 => answer.clone(),
+            _ => {
+                let answer = self.has_newest(at, pattern).await;
+                *last = Some((answer.clone(), Instant::now()));
+                answer
+            }
+        }
+    }
+}

@@ -1,0 +1,92 @@
+//! Sizes the reads of a connection by a [`Meter`]. An idle connection has a small buffer, and a long line or answer is
+//! received only after the meter has room for all of it. So half-received lines cannot use up the memory.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+
+use super::READ_CHUNK_BYTES;
+use crate::meter::{Held, Holding, Meter, Need, Room};
+
+/// The size of a read between two lines. The buffer for it is not counted.
+const IDLE_READ_BYTES: usize = 1 << 10;
+/// While memory is scarce, a line needs room from this size on.
+const SMALL_BYTES: usize = 4 << 10;
+/// The size of a read with room while memory is scarce. The part behind the line's end stays without room.
+const SCARCE_READ_BYTES: usize = 16 << 10;
+
+pub(crate) struct Intake {
+    meter: Arc<dyn Meter>,
+    buffer: Held,
+    /// The earlier lines of an answer. `None` if each line stands alone.
+    answer: Option<Held>,
+    room: Option<Room>,
+}
+
+impl Intake {
+    /// For a subscription or a member.
+    pub(crate) fn for_records(meter: &Arc<dyn Meter>) -> Self {
+        Self {
+            meter: meter.clone(),
+            buffer: Held::new(meter, Holding::Receiving),
+            answer: None,
+            room: None,
+        }
+    }
+
+    /// For the lines of one answer.
+    pub(crate) fn for_answer(meter: &Arc<dyn Meter>) -> Self {
+        Self {
+            answer: Some(Held::new(meter, Holding::Receiving)),
+            ..Self::for_records(meter)
+        }
+    }
+
+    /// Returns the meter if it may make the next line wait.
+    pub(super) fn pacing(&self, buffer: &BytesMut) -> Option<Arc<dyn Meter>> {
+        (!buffer.is_empty() && self.room.is_none() && self.answer.is_none()).then(|| self.meter.clone())
+    }
+
+    /// Returns how much of an unfinished line or answer has arrived.
+    pub(super) fn unfinished_bytes(&self, buffer: &BytesMut) -> usize {
+        buffer.len() + self.answer.as_ref().map_or(0, Held::bytes)
+    }
+
+    /// Notes that a line was taken from `buffer`.
+    pub(super) fn took(&mut self, line_bytes: usize, buffer: &mut BytesMut) {
+        match &mut self.answer {
+            Some(answer) => answer.set(answer.bytes() + line_bytes),
+            None => self.room = None,
+        }
+        if self.buffer.bytes() > 0 && (line_bytes > READ_CHUNK_BYTES || buffer.len() <= IDLE_READ_BYTES) {
+            self.compact(buffer);
+        }
+    }
+
+    /// Waits until the connection may read, and returns how many bytes. `buffer` has no whole line. Cancel safe.
+    pub(super) async fn next_read_bytes(&mut self, buffer: &mut BytesMut) -> usize {
+        let unfinished = self.unfinished_bytes(buffer);
+        if unfinished == 0 {
+            return IDLE_READ_BYTES;
+        }
+        let is_scarce = self.meter.is_scarce(Holding::Receiving);
+        if self.room.is_none() && unfinished >= if is_scarce { SMALL_BYTES } else { READ_CHUNK_BYTES } {
+            self.compact(buffer);
+            let need = self.answer.as_ref().map_or(Need::Record, |_| Need::Jobs);
+            self.room = Some(self.meter.room(need).await);
+        }
+        let bytes = match (is_scarce, &self.room) {
+            (false, _) => READ_CHUNK_BYTES,
+            (true, Some(_)) => SCARCE_READ_BYTES,
+            (true, None) => return IDLE_READ_BYTES,
+        };
+        self.buffer.set(self.buffer.bytes().max(buffer.len() + bytes));
+        bytes
+    }
+
+    /// Frees the memory that `buffer` shares with earlier lines.
+    fn compact(&mut self, buffer: &mut BytesMut) {
+        *buffer = BytesMut::from(&buffer[..]);
+        self.buffer.set(buffer.len().saturating_sub(SMALL_BYTES));
+    }
+}

@@ -1,0 +1,133 @@
+//! Many connections of the line protocol, the *channels*, on one TCP connection. A gateway needs a connection for each
+//! waiting client, and would run out of file descriptors.
+//!
+//! The client sends [`REQUEST`] as its first line and waits for [`ACCEPTED`]. From then on both sides send frames: a kind
+//! (1 byte), a channel (8) and a number (4), in network byte order. Only the client opens channels.
+//!
+//! A side sends one data frame for each grant, and a reader grants only what it has a buffer for. So a channel that
+//! nobody reads delays no other channel, and holds no more memory than its reader has offered.
+
+mod channel;
+#[cfg(test)]
+mod tests;
+
+use std::{io, sync::Arc, time::Duration};
+
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncRead, AsyncReadExt as _, AsyncWrite, AsyncWriteExt as _, BufReader},
+    time::timeout,
+};
+
+pub use self::channel::Channel;
+use self::channel::{Kind, MAX_DATA_BYTES, Shared};
+
+/// The first line of a connection that carries channels.
+pub const REQUEST: &[u8] = b"CHANNELS\n";
+/// The answer of a node that serves channels. An older node answers `ERR unknown`.
+pub const ACCEPTED: &[u8] = b"OK channels\n";
+
+/// The client sends a ping when the node has been silent for this long.
+const PING_AFTER: Duration = Duration::from_secs(1);
+/// The client ends all channels if the node stays silent for this long after a ping, or within a frame.
+const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+
+/// The client's side of a connection. The connection ends when it fails, or has been silent without channels.
+#[derive(Clone)]
+pub struct Opener(Arc<Shared>);
+
+impl Opener {
+    /// Starts the task of a connection on which the node has answered [`ACCEPTED`].
+    pub fn start(
+        input: impl AsyncRead + Send + Unpin + 'static,
+        output: impl AsyncWrite + Send + Unpin + 'static,
+    ) -> Self {
+        let shared = Arc::<Shared>::default();
+        tokio::spawn(run(shared.clone(), input, output, None));
+        Self(shared)
+    }
+
+    /// Returns `None` if the connection has ended.
+    pub fn open(&self) -> Option<Channel> {
+        self.0.open()
+    }
+}
+
+/// Serves the node's side of a connection after [`ACCEPTED`]. All channels close when this future ends or is dropped.
+pub async fn serve(
+    input: impl AsyncRead + Unpin,
+    output: impl AsyncWrite + Unpin,
+    mut accept: impl FnMut(Channel) + Send,
+) {
+    run(Arc::default(), input, output, Some(&mut accept)).await;
+}
+
+/// Takes the channels that a client opens. `None` on the client's side.
+type Accept<'a> = Option<&'a mut (dyn FnMut(Channel) + Send)>;
+
+/// Ends all channels when it is dropped.
+struct Ending(Arc<Shared>, io::ErrorKind);
+
+impl Drop for Ending {
+    fn drop(&mut self) {
+        self.0.end(self.1);
+    }
+}
+
+async fn run(
+    shared: Arc<Shared>,
+    input: impl AsyncRead + Unpin,
+    output: impl AsyncWrite + Unpin,
+    accept: Accept<'_>,
+) {
+    let mut ending = Ending(shared.clone(), io::ErrorKind::UnexpectedEof);
+    let ended = tokio::select! {
+        biased;
+        ended = send(&shared, output) => ended,
+        ended = receive(&shared, input, accept) => ended,
+    };
+    if let Err(error) = ended {
+        ending.1 = error.kind();
+    }
+    drop(ending);
+}
+
+async fn send(shared: &Shared, mut output: impl AsyncWrite + Unpin) -> io::Result<()> {
+    let mut frames = Vec::new();
+    loop {
+        shared.take_frames(&mut frames).await;
+        output.write_all(&frames).await?;
+        output.flush().await?;
+    }
+}
+
+async fn receive(
+    shared: &Arc<Shared>,
+    input: impl AsyncRead + Unpin,
+    mut accept: Accept<'_>,
+) -> io::Result<()> {
+    let mut input = BufReader::with_capacity(MAX_DATA_BYTES, input);
+    loop {
+        let (kind, id, number, data) = if accept.is_some() {
+            read_frame(&mut input).await?
+        } else {
+            if timeout(PING_AFTER, input.fill_buf()).await.is_err() && !shared.ping_if_used() {
+                return Ok(());
+            }
+            timeout(SILENCE_TIMEOUT, read_frame(&mut input)).await??
+        };
+        if let Some(opened) = shared.receive(kind, id, number, data)? {
+            accept.as_mut().ok_or(io::ErrorKind::InvalidData)?(opened);
+        }
+    }
+}
+
+async fn read_frame(input: &mut (impl AsyncRead + Unpin)) -> io::Result<(Kind, u64, usize, Vec<u8>)> {
+    let kind = Kind::of(input.read_u8().await?).ok_or(io::ErrorKind::InvalidData)?;
+    let (id, number) = (input.read_u64().await?, input.read_u32().await? as usize);
+    if number > MAX_DATA_BYTES {
+        return Err(io::ErrorKind::InvalidData.into());
+    }
+    let mut data = vec![0; if kind == Kind::Data { number } else { 0 }];
+    input.read_exact(&mut data).await?;
+    Ok((kind, id, number, data))
+}

@@ -1,0 +1,309 @@
+//! The state of all channels of one connection, and reading and writing one of them.
+
+use std::{
+    collections::BTreeMap,
+    future::poll_fn,
+    io,
+    pin::Pin,
+    sync::Arc,
+    task::{Context, Poll, Waker},
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    sync::Notify,
+};
+
+/// The largest grant.
+pub(super) const MAX_DATA_BYTES: usize = 64 << 10;
+/// Each side of a new channel has this grant, so the first line needs no round trip.
+const FIRST_GRANT_BYTES: usize = 512;
+/// Writers wait while this many bytes of frames are unsent.
+const PAUSE_BYTES: usize = 256 << 10;
+/// Frames without data never wait. The connection ends beyond this size, because the other side sends without reading.
+const MAX_UNSENT_BYTES: usize = 4 << 20;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Kind {
+    Open = 1,
+    /// Allows one data frame of up to the number of bytes.
+    Grant = 2,
+    /// The number of bytes follows.
+    Data = 3,
+    /// Closes both directions.
+    Close = 4,
+    Ping = 5,
+    Pong = 6,
+}
+
+impl Kind {
+    pub(super) fn of(byte: u8) -> Option<Self> {
+        let all = [
+            Self::Open,
+            Self::Grant,
+            Self::Data,
+            Self::Close,
+            Self::Ping,
+            Self::Pong,
+        ];
+        all.into_iter().find(|kind| *kind as u8 == byte)
+    }
+}
+
+/// What the channels share with the task of their connection.
+#[derive(Default)]
+pub(super) struct Shared {
+    state: Mutex<State>,
+    has_frames: Notify,
+}
+
+#[derive(Default)]
+struct State {
+    channels: BTreeMap<u64, Side>,
+    last_id: u64,
+    unsent: Vec<u8>,
+    /// The channels whose writers wait for room in `unsent`.
+    paused: Vec<u64>,
+    /// Why the connection has ended.
+    ended: Option<io::ErrorKind>,
+}
+
+/// This side of a channel.
+#[derive(Default)]
+struct Side {
+    /// The last data frame, and how much of it was read.
+    received: (Vec<u8>, usize),
+    /// The unused grants for receiving and for sending, or 0.
+    may_receive: usize,
+    may_send: usize,
+    is_paused: bool,
+    is_closed: bool,
+    reader: Option<Waker>,
+    writer: Option<Waker>,
+    watcher: Option<Waker>,
+}
+
+fn wake(waker: &mut Option<Waker>) {
+    if let Some(waker) = waker.take() {
+        waker.wake();
+    }
+}
+
+impl Side {
+    fn close(&mut self) {
+        self.is_closed = true;
+        for waker in [&mut self.reader, &mut self.writer, &mut self.watcher] {
+            wake(waker);
+        }
+    }
+}
+
+impl State {
+    fn side(&mut self, id: u64) -> &mut Side {
+        let side = self.channels.get_mut(&id);
+        side.expect("a channel stays until its handle is dropped")
+    }
+}
+
+impl Shared {
+    fn queue(&self, state: &mut State, kind: Kind, id: u64, number: usize) {
+        if state.unsent.is_empty() {
+            self.has_frames.notify_one();
+        }
+        let number = u32::try_from(number).expect("no number exceeds the largest grant");
+        state.unsent.push(kind as u8);
+        state.unsent.extend_from_slice(&id.to_be_bytes());
+        state.unsent.extend_from_slice(&number.to_be_bytes());
+    }
+
+    fn add(self: &Arc<Self>, state: &mut State, id: u64) -> Channel {
+        let side = Side {
+            may_receive: FIRST_GRANT_BYTES,
+            may_send: FIRST_GRANT_BYTES,
+            ..Side::default()
+        };
+        state.last_id = id;
+        state.channels.insert(id, side);
+        let shared = self.clone();
+        Channel(Arc::new(Handle { shared, id }))
+    }
+
+    pub(super) fn open(self: &Arc<Self>) -> Option<Channel> {
+        let state = &mut *self.state.lock();
+        let id = state.last_id + 1;
+        state.ended.is_none().then(|| {
+            self.queue(state, Kind::Open, id, 0);
+            self.add(state, id)
+        })
+    }
+
+    /// Queues a ping. Without channels, ends the connection instead and returns `false`.
+    pub(super) fn ping_if_used(&self) -> bool {
+        let state = &mut *self.state.lock();
+        if state.channels.is_empty() {
+            state.ended = Some(io::ErrorKind::UnexpectedEof);
+            return false;
+        }
+        self.queue(state, Kind::Ping, 0, 0);
+        true
+    }
+
+    /// Handles a frame. Returns the channel that it opens. Frames of a channel that this side has closed are dropped.
+    pub(super) fn receive(
+        self: &Arc<Self>,
+        kind: Kind,
+        id: u64,
+        number: usize,
+        data: Vec<u8>,
+    ) -> io::Result<Option<Channel>> {
+        let state = &mut *self.state.lock();
+        if state.unsent.len() > MAX_UNSENT_BYTES {
+            return Err(io::ErrorKind::OutOfMemory.into());
+        }
+        let is_new = id > state.last_id;
+        match (kind, state.channels.get_mut(&id)) {
+            (Kind::Open, _) if is_new => return Ok(Some(self.add(state, id))),
+            (Kind::Data, Some(side)) if (1..=side.may_receive).contains(&number) => {
+                (side.received, side.may_receive) = ((data, 0), 0);
+                wake(&mut side.reader);
+            }
+            (Kind::Open, _) | (Kind::Data, Some(_)) => return Err(io::ErrorKind::InvalidData.into()),
+            (Kind::Grant, Some(side)) => {
+                side.may_send = number;
+                wake(&mut side.writer);
+            }
+            (Kind::Close, Some(side)) => side.close(),
+            (Kind::Ping, _) => self.queue(state, Kind::Pong, 0, 0),
+            (Kind::Pong, _) | (Kind::Data | Kind::Grant | Kind::Close, None) => {}
+        }
+        Ok(None)
+    }
+
+    /// Waits for unsent frames, and replaces the content of `frames` with them.
+    pub(super) async fn take_frames(&self, frames: &mut Vec<u8>) {
+        self.has_frames.notified().await;
+        frames.clear();
+        let state = &mut *self.state.lock();
+        std::mem::swap(frames, &mut state.unsent);
+        for id in state.paused.drain(..) {
+            if let Some(side) = state.channels.get_mut(&id) {
+                side.is_paused = false;
+                wake(&mut side.writer);
+            }
+        }
+    }
+
+    pub(super) fn end(&self, cause: io::ErrorKind) {
+        let mut state = self.state.lock();
+        (state.ended, state.unsent) = (Some(cause), Vec::new());
+        state.channels.values_mut().for_each(Side::close);
+    }
+}
+
+/// A connection within another one. One clone may read while another writes. Dropping the last clone closes it.
+#[derive(Clone)]
+pub struct Channel(Arc<Handle>);
+
+struct Handle {
+    shared: Arc<Shared>,
+    id: u64,
+}
+
+impl Drop for Handle {
+    fn drop(&mut self) {
+        let state = &mut *self.shared.state.lock();
+        if state
+            .channels
+            .remove(&self.id)
+            .is_some_and(|side| !side.is_closed)
+        {
+            self.shared.queue(state, Kind::Close, self.id, 0);
+        }
+    }
+}
+
+impl Channel {
+    /// Waits until the other side has closed the channel, or the connection has ended.
+    pub async fn closed(&self) {
+        poll_fn(|context| {
+            let mut state = self.0.shared.state.lock();
+            let side = state.side(self.0.id);
+            if side.is_closed {
+                return Poll::Ready(());
+            }
+            side.watcher = Some(context.waker().clone());
+            Poll::Pending
+        })
+        .await;
+    }
+}
+
+impl AsyncRead for Channel {
+    fn poll_read(
+        self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        let Handle { shared, id } = &*self.0;
+        let state = &mut *shared.state.lock();
+        let side = state.side(*id);
+        let (data, read) = &mut side.received;
+        if !data.is_empty() || into.remaining() == 0 {
+            let end = data.len().min(*read + into.remaining());
+            into.put_slice(&data[*read..end]);
+            *read = end;
+            if end == data.len() {
+                side.received = (Vec::new(), 0);
+            }
+            return Poll::Ready(Ok(()));
+        }
+        if side.is_closed {
+            return Poll::Ready(match state.ended {
+                None | Some(io::ErrorKind::UnexpectedEof) => Ok(()),
+                Some(cause) => Err(cause.into()),
+            });
+        }
+        side.reader = Some(context.waker().clone());
+        if side.may_receive == 0 {
+            let bytes = into.remaining().min(MAX_DATA_BYTES);
+            side.may_receive = bytes;
+            shared.queue(state, Kind::Grant, *id, bytes);
+        }
+        Poll::Pending
+    }
+}
+
+impl AsyncWrite for Channel {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        let Handle { shared, id } = &*self.0;
+        let state = &mut *shared.state.lock();
+        let is_full = state.unsent.len() >= PAUSE_BYTES;
+        let side = state.side(*id);
+        if side.is_closed {
+            return Poll::Ready(Err(io::ErrorKind::BrokenPipe.into()));
+        }
+        if bytes.is_empty() {
+            return Poll::Ready(Ok(0));
+        }
+        if side.may_send == 0 || is_full {
+            side.writer = Some(context.waker().clone());
+            if side.may_send > 0 && !std::mem::replace(&mut side.is_paused, true) {
+                state.paused.push(*id);
+            }
+            return Poll::Pending;
+        }
+        let count = bytes.len().min(std::mem::take(&mut side.may_send));
+        shared.queue(state, Kind::Data, *id, count);
+        state.unsent.extend_from_slice(&bytes[..count]);
+        Poll::Ready(Ok(count))
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}

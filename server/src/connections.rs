@@ -1,0 +1,183 @@
+//! The connections of the gateway's clients: how many may stay, how much memory their answers may take, and when a client
+//! that does not read loses its connection.
+//!
+//! These rules hold for every route. They look at the TCP socket ([`socket`]), below TLS, HTTP and WebSockets.
+
+mod budget;
+mod connection;
+mod places;
+mod socket;
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use parking_lot::Mutex;
+use tokio::{
+    sync::{OwnedSemaphorePermit, Semaphore},
+    time::{Instant, sleep, timeout},
+};
+use wiber_net::accept::LogInterval;
+use wiber_telemetry::metrics::{Kind, Page};
+
+use self::{budget::Budget, places::Places};
+pub(crate) use self::{
+    connection::{Connection, Serving},
+    places::Waiting,
+    socket::Watched,
+};
+use crate::connection_limits::ConnectionLimits;
+
+/// The pause between two searches for clients that do not read.
+const SWEEP_INTERVAL: Duration = Duration::from_millis(250);
+/// An idle connection gives way to a new one only after this time, so that its client can send a request.
+const IDLE_GRACE: Duration = Duration::from_millis(100);
+/// How long a new connection waits for the place of an idle one.
+const ADMIT_TIMEOUT: Duration = Duration::from_secs(1);
+
+/// All connections of the gateway's port.
+pub(crate) struct Connections {
+    pub(crate) limits: ConnectionLimits,
+    /// A client that takes nothing of its output for this long loses its connection.
+    pub(crate) send_timeout: Duration,
+    slots: Arc<Semaphore>,
+    places: Places,
+    budget: Arc<Budget>,
+    open: Mutex<BTreeMap<u64, Arc<Connection>>>,
+    last_id: AtomicU64,
+    /// The number of sockets that take no output at the moment.
+    blocked: AtomicUsize,
+    timed_out: AtomicU64,
+    evicted: AtomicU64,
+}
+
+/// A file descriptor beside those of the clients. It takes the place of a waiting client until it is dropped.
+pub(crate) type Descriptor = [OwnedSemaphorePermit; 2];
+
+impl Connections {
+    pub(crate) fn new(limits: ConnectionLimits, send_timeout: Duration) -> Arc<Self> {
+        Arc::new(Self {
+            limits,
+            send_timeout,
+            slots: Arc::new(Semaphore::new(limits.connections())),
+            places: Places::new(limits.waiting),
+            budget: Arc::default(),
+            open: Mutex::default(),
+            last_id: AtomicU64::new(0),
+            blocked: AtomicUsize::new(0),
+            timed_out: AtomicU64::new(0),
+            evicted: AtomicU64::new(0),
+        })
+    }
+
+    /// Returns the permission for one more connection. At the limit, closes the connection that has been idle longest.
+    /// Returns `None` if none is idle.
+    pub(crate) async fn admit(&self) -> Option<OwnedSemaphorePermit> {
+        let admitting = async {
+            loop {
+                if let Ok(slot) = self.slots.clone().try_acquire_owned() {
+                    return Some(slot);
+                }
+                let now = Instant::now();
+                let (since, idle) = {
+                    let open = self.open.lock();
+                    let idle = open
+                        .values()
+                        .filter_map(|open| Some((open.idle_since(now)?, open)));
+                    let (since, idle) = idle.min_by_key(|(since, _)| *since)?;
+                    (since, idle.clone())
+                };
+                let mut wait = (since + IDLE_GRACE).saturating_duration_since(now);
+                if wait.is_zero() {
+                    idle.close();
+                    wait = ADMIT_TIMEOUT;
+                }
+                if let Ok(slot) = timeout(wait, self.slots.clone().acquire_owned()).await {
+                    return slot.ok();
+                }
+            }
+        };
+        timeout(ADMIT_TIMEOUT, admitting).await.ok()?
+    }
+
+    /// Returns the permission for a log file or a connection to a node, or `None` at the limit of waiting clients.
+    pub(crate) async fn descriptor(&self) -> Option<Descriptor> {
+        Some([self.places.take_any()?, self.admit().await?])
+    }
+
+    /// Closes the connections of clients that do not read. Never returns.
+    pub(crate) async fn sweep(self: Arc<Self>) {
+        let mut logged = LogInterval::default();
+        loop {
+            sleep(SWEEP_INTERVAL).await;
+            let now = Instant::now();
+            if self.blocked.load(Relaxed) > 0 && self.close_stalled(now) && logged.has_passed(now) {
+                tracing::warn!("memory for answers is short: disconnecting clients that do not read");
+            }
+        }
+    }
+
+    /// Returns whether a client has lost its connection because others need its memory.
+    fn close_stalled(&self, now: Instant) -> bool {
+        let mut blocked: Vec<_> = (self.open.lock().values())
+            .filter_map(|open| Some((open.stall(now)?, open.clone())))
+            .collect();
+        blocked.sort_by_key(|(stall, _)| Reverse(stall.bytes));
+        // Closing a connection that holds much less than the others would not help.
+        let worthwhile =
+            blocked.iter().map(|(stall, _)| stall.bytes).sum::<usize>() / blocked.len().max(1) / 2;
+        let (mut excess, mut has_evicted) = (self.budget.excess(), false);
+        let is_overdrawn = self.budget.bytes() > budget::MAX_BYTES;
+        for (stall, connection) in blocked {
+            if stall.time >= self.send_timeout && !stall.is_excused {
+                self.timed_out.fetch_add(1, Relaxed);
+            } else if excess > 0
+                && stall.bytes > worthwhile
+                && (stall.is_long || is_overdrawn && stall.time > SWEEP_INTERVAL)
+            {
+                self.evicted.fetch_add(1, Relaxed);
+                has_evicted = true;
+            } else {
+                continue;
+            }
+            excess = excess.saturating_sub(stall.bytes);
+            connection.close();
+        }
+        has_evicted
+    }
+
+    pub(crate) fn render(&self, page: &mut Page) {
+        let limit = self.limits.connections();
+        for (name, help, value) in [
+            (
+                "connections_open",
+                "Open connections of clients.",
+                self.open.lock().len(),
+            ),
+            ("connections_max", "Limit of open connections.", limit),
+            (
+                "output_bytes",
+                "Memory of the answers and records that wait for clients.",
+                self.budget.bytes(),
+            ),
+            ("output_max_bytes", "Budget for that memory.", budget::MAX_BYTES),
+        ] {
+            page.single(Kind::Gauge, &format!("wiber_gateway_{name}"), help, value);
+        }
+        let name = "wiber_gateway_slow_clients_total";
+        page.counter(
+            name,
+            "Clients that lost their connection because they did not read.",
+        );
+        for (cause, count) in [("timeout", &self.timed_out), ("memory", &self.evicted)] {
+            page.sample(name, &[("cause", cause)], count.load(Relaxed));
+        }
+        self.places.render(page);
+    }
+}

@@ -1,0 +1,177 @@
+//! Limits the memory of everything that waits for the gateway's clients: records in the client library, and output.
+//!
+//! Small records always flow, a few for each client. Large records and pages are received only when there is room, and
+//! while anything waits for room, clients that do not read lose their connection.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicUsize, Ordering::SeqCst},
+};
+
+use tokio::sync::{Mutex, Notify};
+use wiber_client::{Holding, Need};
+
+/// The limit for what is held and reserved together.
+pub(super) const MAX_BYTES: usize = 128 << 20;
+/// Above this total, nothing reads far ahead of its client. Records that wait for their order take as much at most.
+const SCARCE_BYTES: usize = 24 << 20;
+/// While room is awaited, clients are disconnected down to this total. The largest page fits then.
+const RELIEVED_BYTES: usize = 2 * SCARCE_BYTES;
+/// Large pages leave this much for everything else.
+const SPARED_BYTES: usize = 8 << 20;
+
+#[derive(Default)]
+pub(super) struct Budget {
+    total: AtomicUsize,
+    /// The parts of the total that are freed without any client reading.
+    receiving: AtomicUsize,
+    held_back: AtomicUsize,
+    reserved: AtomicUsize,
+    /// Each kind of need has a queue, and the first ones of these queues take turns. So a crowd of new streams does not
+    /// hold up a request, or a stream whose client has read its earlier records.
+    queues: [Mutex<()>; 5],
+    turn: Mutex<()>,
+    awaited: AtomicUsize,
+    released: Notify,
+}
+
+/// Memory that is reserved until this value is dropped.
+pub(super) struct Reservation(Arc<Budget>, usize);
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.0.reserved.fetch_sub(self.1, SeqCst);
+        self.0.wake();
+    }
+}
+
+/// Counts a wait for room until it is dropped.
+struct Awaiting<'a>(&'a AtomicUsize);
+
+impl Drop for Awaiting<'_> {
+    fn drop(&mut self) {
+        self.0.fetch_sub(1, SeqCst);
+    }
+}
+
+impl Budget {
+    pub(super) fn bytes(&self) -> usize {
+        self.total.load(SeqCst)
+    }
+
+    fn counters(&self, holding: Holding) -> impl Iterator<Item = &AtomicUsize> {
+        let part = match holding {
+            Holding::Queued => None,
+            Holding::Receiving => Some(&self.receiving),
+            Holding::HeldBack => Some(&self.held_back),
+        };
+        part.into_iter().chain([&self.total])
+    }
+
+    /// Counts memory that is in use already, even beyond the limit.
+    pub(super) fn add(&self, holding: Holding, bytes: usize) {
+        for counter in self.counters(holding) {
+            counter.fetch_add(bytes, SeqCst);
+        }
+    }
+
+    pub(super) fn release(&self, holding: Holding, bytes: usize) {
+        for counter in self.counters(holding) {
+            counter.fetch_sub(bytes, SeqCst);
+        }
+        self.wake();
+    }
+
+    fn wake(&self) {
+        if self.awaited.load(SeqCst) > 0 {
+            self.released.notify_waiters();
+        }
+    }
+
+    pub(super) fn is_scarce(&self, holding: Holding) -> bool {
+        match holding {
+            Holding::Queued | Holding::Receiving => self.bytes() > SCARCE_BYTES,
+            Holding::HeldBack => self.held_back.load(SeqCst) > SCARCE_BYTES,
+        }
+    }
+
+    /// Returns how much memory the clients that do not read must give up.
+    pub(super) fn excess(&self) -> usize {
+        let total = self.bytes();
+        if self.awaited.load(SeqCst) > 0 || total > MAX_BYTES {
+            total.saturating_sub(RELIEVED_BYTES)
+        } else {
+            0
+        }
+    }
+
+    /// Waits for room and reserves it. `is_first` says that the client has not had any room before.
+    pub(super) async fn reserve(self: &Arc<Self>, need: Need, is_first: bool) -> Reservation {
+        // A record exists twice for a moment: as received, and parsed or as output.
+        let (queue, bytes, limit) = match need {
+            Need::Record => (usize::from(is_first), 4 << 20, MAX_BYTES),
+            Need::Jobs => (2, 8 << 20, MAX_BYTES),
+            Need::Page => (3, 2 << 20, MAX_BYTES),
+            Need::LargePage(bytes) => (4, 2 * bytes, MAX_BYTES - SPARED_BYTES),
+        };
+        let _first = self.queues[queue].lock().await;
+        // A large page may wait long for slow readers, and must not stop the other queues meanwhile.
+        let _turn = match need {
+            Need::LargePage(_) => None,
+            _ => Some(self.turn.lock().await),
+        };
+        self.awaited.fetch_add(1, SeqCst);
+        let _awaiting = Awaiting(&self.awaited);
+        loop {
+            let released = self.released.notified();
+            let within = |reserved: usize| {
+                // Half-received lines are freed only with room, so they must not keep out the only reservation.
+                let ignored = if reserved == 0 {
+                    self.receiving.load(SeqCst)
+                } else {
+                    0
+                };
+                Some(reserved + bytes).filter(|all| self.bytes().saturating_sub(ignored) + all <= limit)
+            };
+            if self.reserved.fetch_update(SeqCst, SeqCst, within).is_ok() {
+                return Reservation(self.clone(), bytes);
+            }
+            released.await;
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[test]
+    fn a_page_overtakes_a_crowd_of_streams_and_stalled_clients_give_way_only_while_room_is_awaited() {
+        let budget = Arc::<Budget>::default();
+        budget.add(Holding::Queued, MAX_BYTES);
+        assert_eq!(budget.excess(), 0);
+        let mut crowd: Vec<_> = (0..9)
+            .map(|_| budget.reserve(Need::Record, true).boxed())
+            .collect();
+        let mut page = pin!(budget.reserve(Need::Page, true));
+        assert!(crowd.iter_mut().all(|room| room.now_or_never().is_none()));
+        assert!(page.as_mut().now_or_never().is_none());
+        assert_eq!(budget.excess(), MAX_BYTES - RELIEVED_BYTES);
+        budget.release(Holding::Queued, 8 << 20);
+        let granted: Vec<_> = crowd.iter_mut().filter_map(|room| room.now_or_never()).collect();
+        assert_eq!(granted.len(), 1);
+        assert!(page.now_or_never().is_some());
+    }
+
+    #[test]
+    fn half_received_lines_cannot_block_each_other_for_ever() {
+        let budget = Arc::<Budget>::default();
+        budget.add(Holding::Receiving, MAX_BYTES);
+        let rooms = [(); 2].map(|()| budget.reserve(Need::Record, true).now_or_never());
+        assert_eq!(rooms.each_ref().map(Option::is_some), [true, false]);
+    }
+}

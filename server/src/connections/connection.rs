@@ -1,0 +1,284 @@
+//! One client's connection: what it is doing, what it holds of the budget, and whether its client reads.
+
+use std::{
+    fmt,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use bytes::Bytes;
+use futures_util::{FutureExt as _, future::BoxFuture};
+use parking_lot::Mutex;
+use tokio::{
+    sync::{Notify, OwnedSemaphorePermit},
+    time::Instant,
+};
+use tokio_util::sync::CancellationToken;
+use wiber_client::{Holding, Meter, Need, Room};
+
+use super::{Connections, Waiting};
+use crate::request::ApiError;
+
+/// A connection receives no further record while this much waits for its client.
+const AHEAD_BYTES: usize = 2 << 20;
+/// The same while memory is scarce.
+const SCARCE_AHEAD_BYTES: usize = 8 << 10;
+/// While others need its memory or its connection, a client that has taken nothing for this long is disconnected.
+const PATIENCE: Duration = Duration::from_secs(2);
+/// The same for a client that has read on after a pause. TCP shows the progress of a slow reader only in large steps.
+const SLOW_PATIENCE: Duration = Duration::from_secs(8);
+/// Readers wait longer before they reconnect to a node for each so many connections.
+const CROWD: usize = 1_000;
+
+/// An extension of each request.
+pub(crate) struct Connection {
+    pub(crate) all: Arc<Connections>,
+    /// Everything that counts towards the budget, and the part of it that only waits for the client.
+    held_bytes: AtomicUsize,
+    queued_bytes: AtomicUsize,
+    has_had_room: AtomicBool,
+    released: Notify,
+    closed: CancellationToken,
+    state: Mutex<State>,
+}
+
+struct State {
+    /// The number of requests in progress, and of places among the waiting clients.
+    requests: usize,
+    places: usize,
+    /// When the connection was accepted, or its last request ended.
+    idle_since: Instant,
+    /// Since when the socket has taken no output.
+    blocked_since: Option<Instant>,
+    /// When the socket last took output after it had been full.
+    resumed_at: Option<Instant>,
+    is_excused: bool,
+    is_slow_reader: bool,
+}
+
+/// A client that takes no output.
+pub(super) struct Stall {
+    pub bytes: usize,
+    pub time: Duration,
+    pub is_excused: bool,
+    /// Whether the client must give way to others.
+    pub is_long: bool,
+}
+
+impl Connection {
+    /// Creates a connection that no limit counts. It also stands for the reads that belong to no single client.
+    pub(crate) fn new(all: &Arc<Connections>) -> Arc<Self> {
+        Arc::new(Self {
+            all: all.clone(),
+            held_bytes: AtomicUsize::new(0),
+            queued_bytes: AtomicUsize::new(0),
+            has_had_room: AtomicBool::new(false),
+            released: Notify::new(),
+            closed: CancellationToken::new(),
+            state: Mutex::new(State {
+                requests: 0,
+                places: 0,
+                idle_since: Instant::now(),
+                blocked_since: None,
+                resumed_at: None,
+                is_excused: false,
+                is_slow_reader: false,
+            }),
+        })
+    }
+
+    pub(crate) fn close(&self) {
+        self.closed.cancel();
+    }
+
+    /// Waits until the connection must be dropped, or has been.
+    pub(crate) async fn closed(&self) {
+        self.closed.cancelled().await;
+    }
+
+    /// Notes the start of a request.
+    pub(crate) fn serve(self: &Arc<Self>) -> Serving {
+        self.state.lock().requests += 1;
+        Serving(self.clone())
+    }
+
+    /// Takes a place among the waiting clients, or returns the refusal.
+    pub(crate) fn wait_for(self: &Arc<Self>, kind: Waiting) -> Result<Place, ApiError> {
+        let permits = self.all.places.take(kind)?;
+        self.state.lock().places += 1;
+        Ok(Place {
+            connection: self.clone(),
+            _permits: permits,
+        })
+    }
+
+    /// Counts `bytes` of output that exists already, even beyond the limit.
+    pub(crate) fn charge(self: &Arc<Self>, bytes: usize) -> Charge {
+        self.add(Holding::Queued, bytes);
+        Charge(self.clone(), bytes)
+    }
+
+    /// Returns when the client last read after it had fallen behind.
+    pub(crate) fn resumed_at(&self) -> Option<Instant> {
+        self.state.lock().resumed_at
+    }
+
+    /// Notes whether the client may have a reason not to read. Then the timeout for sending does not apply.
+    pub(crate) fn set_excused(&self, is_excused: bool) {
+        self.state.lock().is_excused = is_excused;
+    }
+
+    pub(super) fn set_blocked(&self, is_blocked: bool) {
+        let (mut state, now) = (self.state.lock(), Instant::now());
+        if let Some(since) = state.blocked_since {
+            state.is_slow_reader |= now - since >= PATIENCE / 2;
+            state.resumed_at = Some(now);
+        }
+        state.blocked_since = is_blocked.then_some(now);
+    }
+
+    pub(super) fn stall(&self, now: Instant) -> Option<Stall> {
+        let state = self.state.lock();
+        let since = state.blocked_since.filter(|_| !self.closed.is_cancelled())?;
+        Some(Stall {
+            bytes: self.held_bytes.load(Relaxed),
+            time: now - since,
+            is_excused: state.is_excused,
+            is_long: now - since
+                >= if state.is_slow_reader {
+                    SLOW_PATIENCE
+                } else {
+                    PATIENCE
+                },
+        })
+    }
+
+    /// Returns since when the connection could give way to a new one: it has no request, or nobody reads the answer.
+    pub(super) fn idle_since(&self, now: Instant) -> Option<Instant> {
+        let (requests, since) = {
+            let state = self.state.lock();
+            (state.places == 0).then_some((state.requests, state.idle_since))?
+        };
+        match self.stall(now) {
+            Some(stall) => stall.is_long.then_some(since),
+            None => (requests == 0 && self.held_bytes.load(Relaxed) == 0).then_some(since),
+        }
+    }
+
+    fn may_read_ahead(&self) -> bool {
+        let queued = self.queued_bytes.load(Relaxed);
+        queued < SCARCE_AHEAD_BYTES || queued < AHEAD_BYTES && !self.is_scarce(Holding::Queued)
+    }
+}
+
+impl fmt::Debug for Connection {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(
+            f,
+            "a connection that holds {} bytes",
+            self.held_bytes.load(Relaxed)
+        )
+    }
+}
+
+impl Meter for Connection {
+    fn add(&self, holding: Holding, bytes: usize) {
+        self.held_bytes.fetch_add(bytes, Relaxed);
+        if holding == Holding::Queued {
+            self.queued_bytes.fetch_add(bytes, Relaxed);
+        }
+        self.all.budget.add(holding, bytes);
+    }
+
+    fn release(&self, holding: Holding, bytes: usize) {
+        self.held_bytes.fetch_sub(bytes, Relaxed);
+        self.all.budget.release(holding, bytes);
+        if holding == Holding::Queued && self.queued_bytes.fetch_sub(bytes, Relaxed) >= SCARCE_AHEAD_BYTES {
+            self.released.notify_waiters();
+        }
+    }
+
+    fn is_scarce(&self, holding: Holding) -> bool {
+        self.all.budget.is_scarce(holding)
+    }
+
+    fn pause(&self) -> Option<BoxFuture<'_, ()>> {
+        let pause = async {
+            loop {
+                let released = self.released.notified();
+                if self.may_read_ahead() {
+                    return;
+                }
+                released.await;
+            }
+        };
+        (!self.may_read_ahead()).then(|| pause.boxed())
+    }
+
+    fn room(&self, need: Need) -> BoxFuture<'_, Room> {
+        let is_first = !self.has_had_room.swap(true, Relaxed);
+        let reserving = self.all.budget.reserve(need, is_first);
+        reserving.map(|room| Box::new(room) as Room).boxed()
+    }
+
+    fn backoff_factor(&self) -> u32 {
+        let open = self.all.limits.connections() - self.all.slots.available_permits();
+        u32::try_from(1 + open / CROWD).unwrap_or(1)
+    }
+}
+
+/// A request is in progress until this value is dropped.
+pub(crate) struct Serving(Arc<Connection>);
+
+impl Serving {
+    /// Returns a part of the answer that counts towards the budget until it is sent.
+    pub(crate) fn counted(&self, part: Bytes) -> Bytes {
+        Bytes::from_owner(Counted {
+            _charge: self.0.charge(part.len()),
+            part,
+        })
+    }
+}
+
+impl Drop for Serving {
+    fn drop(&mut self) {
+        let mut state = self.0.state.lock();
+        state.requests -= 1;
+        state.idle_since = Instant::now();
+    }
+}
+
+/// A place among the waiting clients. Dropping it frees the place.
+pub(crate) struct Place {
+    connection: Arc<Connection>,
+    _permits: [OwnedSemaphorePermit; 2],
+}
+
+impl Drop for Place {
+    fn drop(&mut self) {
+        self.connection.state.lock().places -= 1;
+    }
+}
+
+/// Output that counts towards the budget until this value is dropped.
+pub(crate) struct Charge(Arc<Connection>, usize);
+
+impl Drop for Charge {
+    fn drop(&mut self) {
+        self.0.release(Holding::Queued, self.1);
+    }
+}
+
+struct Counted {
+    part: Bytes,
+    _charge: Charge,
+}
+
+impl AsRef<[u8]> for Counted {
+    fn as_ref(&self) -> &[u8] {
+        &self.part
+    }
+}

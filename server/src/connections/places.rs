@@ -1,0 +1,143 @@
+//! Limits the clients that keep their connection for long. They never get all connections, so requests always find one.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicU64, Ordering::Relaxed},
+};
+
+use axum::http::StatusCode;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use wiber_telemetry::metrics::{Kind, Page};
+
+use crate::request::ApiError;
+
+/// The limit for each kind whose clients take memory or processor time outside the budget.
+const MAX_COSTLY: usize = 512;
+
+/// What a client waits for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Waiting {
+    Stream,
+    /// A WebSocket for records.
+    Socket,
+    Pull,
+    /// A WebSocket for the cluster's view or for a log.
+    Dashboard,
+    Download,
+    /// The reply to a request.
+    Reply,
+}
+
+impl Waiting {
+    const ALL: [Self; 6] = [
+        Self::Stream,
+        Self::Socket,
+        Self::Pull,
+        Self::Dashboard,
+        Self::Download,
+        Self::Reply,
+    ];
+
+    /// Returns the label in metrics, and the name in errors.
+    fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Stream => ("stream", "event streams"),
+            Self::Socket => ("socket", "WebSockets"),
+            Self::Pull => ("pull", "waiting pulls"),
+            Self::Dashboard => ("dashboard", "WebSockets of dashboards and logs"),
+            Self::Download => ("download", "downloads"),
+            Self::Reply => ("reply", "requests that wait for a reply"),
+        }
+    }
+}
+
+/// A limit, and the places that are left of it.
+struct Pool(usize, Arc<Semaphore>);
+
+impl Pool {
+    fn new(limit: usize) -> Self {
+        Self(limit, Arc::new(Semaphore::new(limit)))
+    }
+
+    fn take(&self) -> Option<OwnedSemaphorePermit> {
+        self.1.clone().try_acquire_owned().ok()
+    }
+
+    fn used(&self) -> usize {
+        self.0 - self.1.available_permits()
+    }
+}
+
+pub(super) struct Places {
+    all: Pool,
+    by_kind: [Pool; Waiting::ALL.len()],
+    refused: AtomicU64,
+}
+
+impl Places {
+    pub(super) fn new(limit: usize) -> Self {
+        Self {
+            all: Pool::new(limit),
+            by_kind: Waiting::ALL.map(|kind| match kind {
+                Waiting::Stream | Waiting::Socket | Waiting::Pull => Pool::new(limit),
+                Waiting::Dashboard | Waiting::Download | Waiting::Reply => Pool::new(limit.min(MAX_COSTLY)),
+            }),
+            refused: AtomicU64::new(0),
+        }
+    }
+
+    pub(super) fn take_any(&self) -> Option<OwnedSemaphorePermit> {
+        self.all.take()
+    }
+
+    pub(super) fn take(&self, kind: Waiting) -> Result<[OwnedSemaphorePermit; 2], ApiError> {
+        let of_kind = &self.by_kind[kind as usize];
+        let refusal = |what: &str, Pool(limit, _): &Pool| {
+            self.refused.fetch_add(1, Relaxed);
+            let detail =
+                format!("Too many {what}: {limit} are open. Try again later, or use another gateway.");
+            ApiError::new(StatusCode::SERVICE_UNAVAILABLE, detail)
+        };
+        let all = "event streams, WebSockets, waiting pulls and downloads";
+        Ok([
+            self.all.take().ok_or_else(|| refusal(all, &self.all))?,
+            of_kind.take().ok_or_else(|| refusal(kind.names().1, of_kind))?,
+        ])
+    }
+
+    pub(super) fn render(&self, page: &mut Page) {
+        let used = |kind: Waiting| self.by_kind[kind as usize].used();
+        let name = "wiber_gateway_waiting_clients";
+        page.gauge(name, "Clients that keep their connection, by what they wait for.");
+        for kind in Waiting::ALL {
+            page.sample(name, &[("kind", kind.names().0)], used(kind));
+        }
+        for (name, help, value) in [
+            (
+                "waiting_used",
+                "Places that waiting clients take, with their log files and connections to older nodes.",
+                self.all.used(),
+            ),
+            (
+                "waiting_max",
+                "Limit of the places for waiting clients.",
+                self.all.0,
+            ),
+            (
+                "websockets_open",
+                "Open WebSockets.",
+                used(Waiting::Socket) + used(Waiting::Dashboard),
+            ),
+            ("websockets_max", "Limit of open WebSockets.", self.all.0),
+        ] {
+            page.single(Kind::Gauge, &format!("wiber_gateway_{name}"), help, value);
+        }
+        let help = "Clients that were refused a place to wait.";
+        page.single(
+            Kind::Counter,
+            "wiber_gateway_waiting_refused_total",
+            help,
+            self.refused.load(Relaxed),
+        );
+    }
+}

@@ -1,0 +1,111 @@
+//! A client's TCP socket, which tells its [`Connection`] whether the client reads.
+
+use std::{
+    io::{self, IoSlice},
+    pin::Pin,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    task::{Context, Poll},
+    time::Duration,
+};
+
+use socket2::SockRef;
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+    sync::OwnedSemaphorePermit,
+};
+
+use super::{Connection, Connections};
+
+/// The kernel takes no further output while this much of it is unsent. Otherwise it takes megabytes for each client that
+/// does not read, and reports progress only after a third of them has gone (`tcp_notsent_lowat` in its `ip-sysctl.rst`).
+#[cfg(target_os = "linux")]
+const UNSENT_BYTES: u32 = 32 << 10;
+
+/// The connection counts as open until its socket is dropped.
+pub(crate) struct Watched {
+    pub(crate) stream: TcpStream,
+    pub(crate) connection: Arc<Connection>,
+    id: u64,
+    is_blocked: bool,
+    _slot: OwnedSemaphorePermit,
+}
+
+impl Watched {
+    pub(crate) fn new(stream: TcpStream, all: &Arc<Connections>, slot: OwnedSemaphorePermit) -> Self {
+        // An error is ignored: without the option, a slow reader only has to be faster.
+        #[cfg(target_os = "linux")]
+        let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES);
+        let (connection, id) = (Connection::new(all), all.last_id.fetch_add(1, Relaxed));
+        all.open.lock().insert(id, connection.clone());
+        Self {
+            stream,
+            connection,
+            id,
+            is_blocked: false,
+            _slot: slot,
+        }
+    }
+
+    fn set_blocked(&mut self, is_blocked: bool) {
+        if std::mem::replace(&mut self.is_blocked, is_blocked) == is_blocked {
+            return;
+        }
+        self.connection.set_blocked(is_blocked);
+        if is_blocked {
+            self.connection.all.blocked.fetch_add(1, Relaxed);
+        } else {
+            self.connection.all.blocked.fetch_sub(1, Relaxed);
+        }
+    }
+}
+
+impl Drop for Watched {
+    fn drop(&mut self) {
+        if self.is_blocked {
+            // The reset frees the kernel's buffer at once. An error is ignored, because the socket is closed anyway.
+            let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
+        }
+        self.set_blocked(false);
+        self.connection.all.open.lock().remove(&self.id);
+        self.connection.close();
+    }
+}
+
+impl AsyncRead for Watched {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_read(context, into)
+    }
+}
+
+impl AsyncWrite for Watched {
+    fn poll_write(self: Pin<&mut Self>, context: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.poll_write_vectored(context, &[IoSlice::new(bytes)])
+    }
+
+    fn poll_write_vectored(
+        mut self: Pin<&mut Self>,
+        context: &mut Context<'_>,
+        parts: &[IoSlice<'_>],
+    ) -> Poll<io::Result<usize>> {
+        let written = Pin::new(&mut self.stream).poll_write_vectored(context, parts);
+        self.set_blocked(written.is_pending());
+        written
+    }
+
+    fn is_write_vectored(&self) -> bool {
+        true
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_flush(context)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.stream).poll_shutdown(context)
+    }
+}

@@ -1,0 +1,197 @@
+//! The frames of a WebSocket (RFC 6455, section 5), without I/O.
+//!
+//! tungstenite's own socket keeps buffers as large as the largest message that it has sent or received. With thousands
+//! of sockets that would be gigabytes, so only its frame headers are used.
+
+use std::io::Cursor;
+
+use tungstenite::protocol::frame::{
+    FrameHeader,
+    coding::{CloseCode, Control, Data, OpCode},
+};
+
+/// The size of a read, and of the buffer of an idle socket.
+const READ_BYTES: usize = 1 << 10;
+const MAX_CONTROL_BYTES: u64 = 125;
+
+/// Appends a whole message of the server to `out`.
+pub(super) fn write(opcode: OpCode, payload: &[u8], out: &mut Vec<u8>) {
+    let header = FrameHeader {
+        opcode,
+        ..FrameHeader::default()
+    };
+    let length = payload.len() as u64;
+    out.reserve(header.len(length) + payload.len());
+    header.format(length, out).expect("writing to memory cannot fail");
+    out.extend_from_slice(payload);
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Received {
+    Text(String),
+    Ping(Vec<u8>),
+    /// Has the code for the answer.
+    Close(CloseCode),
+    /// A pong, a binary message, or a part of a message.
+    Other,
+}
+
+#[derive(Debug, PartialEq, Eq)]
+pub(super) enum Violation {
+    TooLarge,
+    Malformed,
+}
+
+/// Turns a client's bytes into messages.
+pub(super) struct Decoder {
+    pub max_bytes: usize,
+    buffer: Vec<u8>,
+    /// The kind and the earlier parts of an unfinished message.
+    message: Option<(Data, Vec<u8>)>,
+}
+
+impl Decoder {
+    pub(super) fn new(max_bytes: usize) -> Self {
+        Self {
+            max_bytes,
+            buffer: Vec::new(),
+            message: None,
+        }
+    }
+
+    /// Returns the buffer to append received bytes to.
+    pub(super) fn buffer(&mut self) -> &mut Vec<u8> {
+        if self.buffer.is_empty() {
+            self.buffer.shrink_to(READ_BYTES);
+        }
+        self.buffer.reserve(READ_BYTES);
+        &mut self.buffer
+    }
+
+    /// Takes the next frame. Returns `None` if more bytes are needed.
+    pub(super) fn take(&mut self) -> Result<Option<Received>, Violation> {
+        let mut cursor = Cursor::new(&self.buffer);
+        let Some((header, length)) = FrameHeader::parse(&mut cursor).map_err(|_| Violation::Malformed)?
+        else {
+            return Ok(None);
+        };
+        let mask = header
+            .mask
+            .filter(|_| !(header.rsv1 || header.rsv2 || header.rsv3));
+        let mask = mask.ok_or(Violation::Malformed)?;
+        let earlier = self.message.as_ref().map_or(0, |(_, parts)| parts.len());
+        match header.opcode {
+            OpCode::Control(_) if !header.is_final || length > MAX_CONTROL_BYTES => {
+                return Err(Violation::Malformed);
+            }
+            OpCode::Data(_) if length > (self.max_bytes - earlier) as u64 => return Err(Violation::TooLarge),
+            _ => {}
+        }
+        let as_index = |position| usize::try_from(position).map_err(|_| Violation::TooLarge);
+        let (start, end) = (
+            as_index(cursor.position())?,
+            as_index(cursor.position() + length)?,
+        );
+        let Some(masked) = self.buffer.get(start..end) else {
+            return Ok(None);
+        };
+        let payload = (masked.iter().zip(mask.iter().cycle()))
+            .map(|(byte, mask)| byte ^ mask)
+            .collect();
+        self.buffer.drain(..end);
+        self.interpret(&header, payload).map(Some)
+    }
+
+    fn interpret(&mut self, header: &FrameHeader, mut payload: Vec<u8>) -> Result<Received, Violation> {
+        let kind = match header.opcode {
+            OpCode::Control(Control::Ping) => return Ok(Received::Ping(payload)),
+            OpCode::Control(Control::Close) => {
+                let code = payload
+                    .first_chunk()
+                    .map_or(CloseCode::Normal, |code| u16::from_be_bytes(*code).into());
+                return Ok(Received::Close(if code.is_allowed() {
+                    code
+                } else {
+                    CloseCode::Protocol
+                }));
+            }
+            OpCode::Control(_) => return Ok(Received::Other),
+            OpCode::Data(kind) => kind,
+        };
+        let message = match (kind, self.message.take()) {
+            (Data::Text | Data::Binary, None) => (kind, payload),
+            (Data::Continue, Some((kind, mut parts))) => {
+                parts.append(&mut payload);
+                (kind, parts)
+            }
+            _ => return Err(Violation::Malformed),
+        };
+        match message {
+            message if !header.is_final => self.message = Some(message),
+            (Data::Text, text) => {
+                return String::from_utf8(text)
+                    .map(Received::Text)
+                    .map_err(|_| Violation::Malformed);
+            }
+            _ => {}
+        }
+        Ok(Received::Other)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Decodes `bytes`, which arrive one by one.
+    fn decoded(bytes: &[u8]) -> Result<Vec<Received>, Violation> {
+        let (mut decoder, mut all) = (Decoder::new(5), Vec::new());
+        for byte in bytes {
+            decoder.buffer().push(*byte);
+            all.extend(decoder.take()?.filter(|received| *received != Received::Other));
+        }
+        Ok(all)
+    }
+
+    #[test]
+    fn a_message_may_come_in_parts_with_control_frames_between() {
+        // The example of RFC 6455, section 5.7.
+        let hello = b"\x81\x85\x37\xfa\x21\x3d\x7f\x9f\x4d\x51\x58";
+        assert_eq!(decoded(hello), Ok(vec![Received::Text("Hello".into())]));
+        let parts = b"\x01\x82\0\0\0\0a\xc3\x89\x81\0\0\0\0!\x80\x81\0\0\0\0\xa9\x88\x82\0\0\0\0\x03\xe9";
+        let expected = vec![
+            Received::Ping(b"!".into()),
+            Received::Text("aé".into()),
+            Received::Close(CloseCode::Away),
+        ];
+        assert_eq!(decoded(parts), Ok(expected));
+    }
+
+    #[test]
+    fn wrong_frames_and_large_messages_are_refused() {
+        for malformed in [
+            &b"\x81\x01a"[..],
+            b"\xc1\x80\0\0\0\0",
+            b"\x80\x80\0\0\0\0",
+            b"\x09\x80\0\0\0\0",
+            b"\x81\x81\0\0\0\0\xff",
+            b"\x01\x80\0\0\0\0\x81\x80\0\0\0\0",
+        ] {
+            assert_eq!(decoded(malformed), Err(Violation::Malformed), "{malformed:?}");
+        }
+        assert_eq!(
+            decoded(b"\x01\x83\0\0\0\0abc\x80\x83\0\0\0\0"),
+            Err(Violation::TooLarge)
+        );
+    }
+
+    #[test]
+    fn the_buffer_of_a_large_message_is_freed() {
+        let mut decoder = Decoder::new(60_000);
+        decoder
+            .buffer()
+            .extend([&b"\x82\xfe\xea\x60\0\0\0\0"[..], &vec![0; 60_000]].concat());
+        assert_eq!(decoder.take(), Ok(Some(Received::Other)));
+        assert_eq!(decoder.buffer().capacity(), READ_BYTES);
+    }
+}

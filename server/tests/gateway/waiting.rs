@@ -1,0 +1,176 @@
+//! Tests a gateway that has as many waiting clients as it allows, under a low limit of open files.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
+};
+
+use serde_json::json;
+use wiber_testkit::{TIMEOUT, wait_for};
+
+use crate::{
+    home::Home,
+    http::{ask, connect, read_answer, read_until, send},
+    monitoring::gateway_metric,
+    socket::{Socket, upgrade},
+    topics::{batch, call},
+};
+
+/// With this limit, 104 clients can wait, and 8 of them get their own connection to a node.
+const OPEN_FILES: usize = 256;
+const EACH: usize = 26;
+
+fn started(nodes: usize) -> Home {
+    let mut home = Home::without_gateway(nodes);
+    home.use_real_nodes();
+    home.start_gateway_with_open_files(OPEN_FILES);
+    home.start_cluster();
+    wait_for("the group", TIMEOUT, || {
+        let answer = ask(home.port, "PUT", "/api/groups/jobs/g", &[], "{}");
+        (answer.status == 200).then_some(())
+    });
+    home
+}
+
+fn stream(home: &Home, topic: &str) -> TcpStream {
+    let mut stream = send(home.port, &format!("GET /api/events/{topic}"), "");
+    read_until(&mut stream, "event: connected");
+    stream
+}
+
+fn socket(home: &Home, path: &str) -> Socket {
+    let mut socket = Socket::open(home.port, &format!("/live/records/{path}"));
+    socket.json_where(|frame| frame["event"] == "connected");
+    socket
+}
+
+fn pulls(home: &Home, count: usize) -> Vec<TcpStream> {
+    let pull = |_| send(home.port, "POST /api/groups/jobs/g/pull", r#"{"wait_ms":120000}"#);
+    let pulls = (0..count).map(pull).collect();
+    await_pulls(home, count);
+    pulls
+}
+
+fn await_pulls(home: &Home, count: usize) {
+    wait_for("the number of waiting pulls", TIMEOUT, || {
+        (gateway_metric(home, r#"waiting_clients{kind="pull"}"#) == count).then_some(())
+    });
+}
+
+#[test]
+fn waiting_and_idle_clients_keep_out_no_request_and_are_all_served() {
+    let home = started(1);
+    let mut streams: Vec<_> = (0..EACH).map(|at| stream(&home, &format!("own.{at}"))).collect();
+    let mut sockets: Vec<_> = (0..EACH).map(|_| socket(&home, "all")).collect();
+    let mut members: Vec<_> = (0..EACH)
+        .map(|at| socket(&home, &format!("all?group=g{at}")))
+        .collect();
+    let mut pulls = pulls(&home, EACH);
+
+    assert_eq!(upgrade(home.port, "/live/records/all", &[]).0, 503);
+    assert!(home.get("/api/events/all").refusal(503).contains("104 are open"));
+    call(&home, "POST /api/groups/jobs/g/pull", r#"{"wait_ms":1000}"#, 503);
+    assert_eq!(gateway_metric(&home, "waiting_refused_total"), 3);
+
+    let _silent: Vec<_> = (0..60).map(|_| connect(home.port)).collect();
+    assert_eq!(home.get("/api/healthz").status, 200);
+    let large = "x".repeat(100_000);
+    call(&home, "POST all/records", &large, 200);
+    let topics = (0..EACH).flat_map(|at| [format!("own.{at}"), "jobs".to_owned()]);
+    batch(
+        &home,
+        topics.map(|topic| json!({"topic": topic, "text": format!("for {topic}.")})),
+        200,
+    );
+    for (at, stream) in streams.iter_mut().enumerate() {
+        read_until(stream, &format!("for own.{at}."));
+    }
+    for socket in sockets.iter_mut().chain(&mut members) {
+        assert!(socket.json()["payload"]["text"] == large);
+    }
+    for member in &mut members {
+        member.send(r#"{"ack":1}"#);
+        assert_eq!(member.json()["event"], "acked");
+    }
+    for pull in &mut pulls {
+        let job = read_answer(pull, "a pull").json()["records"][0].take();
+        assert_eq!(job["delivery"], 1);
+        let receipt = json!({"receipt": job["receipt"]});
+        call(&home, "POST /api/groups/jobs/g/ack", &receipt.to_string(), 200);
+    }
+    wait_for("the budget is free again", TIMEOUT, || {
+        (gateway_metric(&home, "output_bytes") == 0).then_some(())
+    });
+}
+
+#[test]
+fn clients_on_a_shared_connection_outlive_their_node_and_a_gone_pull_costs_no_attempt() {
+    let home = started(3);
+    let mut sockets: Vec<_> = (0..EACH).map(|_| socket(&home, "all")).collect();
+    drop(pulls(&home, EACH));
+    await_pulls(&home, 0);
+    let mut pull = pulls(&home, 1).remove(0);
+    for node in ["n1", "n2", "n3"] {
+        assert_eq!(
+            home.post(&format!("/api/nodes/{node}/restart"), "").json()["status"],
+            "ok"
+        );
+    }
+    for topic in ["all", "jobs"] {
+        wait_for("a publish", TIMEOUT, || {
+            (home
+                .post(&format!("/api/topics/{topic}/records?id=m"), "hi")
+                .status
+                == 200)
+                .then_some(())
+        });
+    }
+    for socket in &mut sockets {
+        assert_eq!(
+            socket.json_where(|frame| frame["event"] == "record")["payload"]["offset"],
+            1
+        );
+    }
+    // A pull ends with 503 if no majority runs for five seconds.
+    let mut answer = read_answer(&mut pull, "a pull");
+    if answer.status == 503 {
+        answer = home.post("/api/groups/jobs/g/pull", r#"{"wait_ms":20000}"#);
+    }
+    assert_eq!(answer.json()["records"][0]["delivery"], 1);
+}
+
+#[test]
+fn a_node_without_channels_gets_a_connection_for_each_client() {
+    let mut home = Home::without_gateway(1);
+    home.start_gateway_with_open_files(OPEN_FILES);
+    home.tell("n1", "subscribed");
+    std::fs::write(home.node_folder("n1").join("subscribed"), "OK subscribed all 1\n").unwrap();
+    home.post("/cluster/start", "");
+    let _sockets: Vec<_> = (0..20).map(|_| socket(&home, "all")).collect();
+    assert_eq!(gateway_metric(&home, "waiting_used"), 20 + 12);
+}
+
+#[test]
+fn a_connection_is_refused_only_if_all_others_are_in_a_request() {
+    let mut home = Home::without_gateway(1);
+    home.start_gateway_with_open_files(OPEN_FILES);
+    let mut uploads = Vec::new();
+    let mut refused = wait_for("a refusal", TIMEOUT, || {
+        uploads.extend((0..20).map(|_| {
+            let mut upload = connect(home.port);
+            // An error means that this connection was refused.
+            let _ =
+                upload.write_all(b"POST /api/batch HTTP/1.1\r\nhost: localhost\r\ncontent-length: 9\r\n\r\n");
+            upload
+        }));
+        let mut probe = send(home.port, "GET /api/healthz", "");
+        let mut status = [0; 12];
+        let is_refused = probe.read_exact(&mut status).is_ok() && status.ends_with(b"503");
+        is_refused.then_some(probe)
+    });
+    read_until(&mut refused, "Too many connections: 120 are open");
+    drop(uploads);
+    wait_for("a connection is accepted again", TIMEOUT, || {
+        (home.get("/api/healthz").status == 200).then_some(())
+    });
+}
