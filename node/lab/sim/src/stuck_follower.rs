@@ -105,11 +105,17 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, cause: Cause) {
     }
 }
 
-/// Takes away the space that cleaning frees.
+/// Takes away the space that cleaning frees, and what the log has reserved ahead, which would last for the whole run.
 async fn keep_full(host: &Host) -> ! {
     loop {
+        let log = host.replica().map(|replica| replica.log().clone());
+        let _loan = log.filter(wiber_storage::Log::has_disk_space).map(|log| {
+            let ahead_bytes = log.spare_bytes().saturating_sub(log.reserve_bytes());
+            log.lend(ahead_bytes, Box::new(drop))
+        });
         host.set_free_bytes(Some(0));
         sleep(Duration::from_millis(5)).await;
+        host.set_free_bytes(Some(0));
     }
 }
 
