@@ -59,7 +59,7 @@ fn parts() -> Parts {
         awaited: vec![member.clone()],
     };
     let hello = Hello {
-        frames: FRAMES,
+        frames: ADVANCE_FRAMES,
         run: 6,
         raft_id: RaftId(1),
         cluster: Some(ClusterId(5)),
@@ -275,8 +275,16 @@ fn outcomes() -> Vec<PublishOutcome> {
 #[test]
 fn the_bytes_of_the_frames_do_not_change() {
     let header = header();
+    let is_later = |body: &Body| {
+        matches!(
+            body,
+            Body::Request(Request::Configuration { .. } | Request::DiskReport { .. })
+                | Body::Response(Response::Configuration(_) | Response::DiskReport(_))
+        )
+    };
     let frames = samples()
         .into_iter()
+        .filter(|body| !is_later(body))
         .flat_map(|body| Frame { header, body }.encode());
     assert_eq!(crc32c::crc32c(&frames.collect::<Vec<_>>()), 3_733_559_298);
 }
