@@ -59,6 +59,8 @@ const LEADER_PAUSE: Duration = Duration::from_millis(5);
 /// What all ports of a node share. [`Broker::live`] runs it.
 pub struct Broker {
     machine: Machine,
+    /// The small files that the scrubber writes again as they were.
+    kept_files: Arc<wiber_folder::repair::KeptFiles>,
     log_dir: PathBuf,
     log_options: LogOptions,
     index_dir: PathBuf,

@@ -2,8 +2,7 @@
 //!
 //! The snapshot contains the state at the *retention cut*, which is the newest log entry that retention deleted.
 //!
-//! A damaged segment is rebuilt from the log. A damaged snapshot cannot be rebuilt, because its log entries are
-//! deleted.
+//! A damaged segment is rebuilt from the log. The snapshot's log entries are deleted, so it has a spare copy (`cut_file.rs`).
 //!
 //! A segment is written only after its log entries are flushed. So the index never reaches beyond the end of the log.
 
@@ -12,6 +11,7 @@ mod file;
 mod open;
 mod rebuild;
 mod room;
+mod scrub;
 #[cfg(test)]
 mod tests;
 mod writer;
@@ -25,11 +25,13 @@ use std::{
     },
 };
 
+use bytes::Bytes;
 use parking_lot::Mutex;
-use tokio::sync::watch;
+use tokio::sync::{Notify, watch};
 use wiber_protocol::{codec::DecodeError, ids::LogId};
 use wiber_storage::{Disk, DiskFile, Log, Stamp};
 
+pub(crate) use cut_file::{is_lost_cut, lost_cut, read_cut_part, replace_closed_cut};
 pub(crate) use open::{Opened, open, saved_end};
 pub(crate) use writer::IndexWriter;
 
@@ -38,7 +40,8 @@ use wiber_folder::{
     data_dir::CUT,
 };
 use wiber_state::{
-    Checkpoint, Remembered, SealedSegment, SegmentTables, Snapshot, StateLimits, Tables, WindowLimits,
+    Packer, Purpose, Remembered, SavedState, SealedSegment, SegmentChanges, SegmentTables, Snapshot,
+    StateLimits, Tables, WindowLimits,
 };
 
 /// Maximum number of saved segments whose tables are cached in memory, for readers of old records.
@@ -71,8 +74,16 @@ pub(crate) struct Index {
     expected_bytes: watch::Sender<u64>,
     /// The size of the newest checkpoint that was encoded.
     checkpoint_bytes: AtomicU64,
-    /// The checkpoint of the snapshot on disk, if it is known.
-    cut_checkpoint: Mutex<Option<Checkpoint>>,
+    /// What is known of the snapshot on disk. `None` if there is none.
+    known_cut: Mutex<Option<cut_file::KnownCut>>,
+    /// The spare copy of a larger snapshot is a file.
+    max_spare_bytes: usize,
+    /// Whether a reader has found both copies of the snapshot damaged.
+    is_cut_lost: AtomicBool,
+    /// What was repaired and is not reported yet, each with its source.
+    repaired: Mutex<Vec<(PathBuf, &'static str)>>,
+    /// Notified after a repair, and when the snapshot is lost.
+    damage_found: Notify,
     /// Whether the [`IndexWriter`] is paused because the disk is full.
     is_disk_full: AtomicBool,
     /// Whether the disk had no space for the last snapshot that the leader sent.
@@ -88,6 +99,7 @@ struct Written {
     cut: Option<u64>,
     /// The disk space reserved for the next snapshot, in bytes. This value never falls.
     reserved_bytes: u64,
+    packer: Packer,
 }
 
 impl Index {
@@ -102,15 +114,15 @@ impl Index {
         self.checkpoint_bytes
             .store(snapshot_bytes - segment.bytes_after_checkpoint, Relaxed);
         self.reserve_if_possible(&mut written, snapshot_bytes)?;
-        self.write(segment)
+        self.write(segment, &mut written.packer)
     }
 
-    fn write(&self, segment: &SealedSegment) -> io::Result<()> {
+    fn write(&self, segment: &SealedSegment, packer: &mut Packer) -> io::Result<()> {
         let path = self.dir.join(segment_file_name(segment.meta.first_index));
         replace(
             &*self.disk,
             &path,
-            &file::encode(segment, self.stamp),
+            &file::encode(segment, self.stamp, packer),
             Temporary::Anew,
         )
     }
@@ -125,19 +137,20 @@ impl Index {
     ) -> io::Result<()> {
         let mut written = self.writing.lock();
         if written.cut.is_none_or(|cut| cut < at.index) {
-            let snapshot = self.state_before(at.index + 1, unsaved)?.at_cut(cut_entry);
-            self.write_cut(&mut written, &snapshot)?;
+            let (saved, ids) = self.state_before(at.index + 1, unsaved, Purpose::Snapshot)?;
+            let snapshot = saved.into_cut(ids, cut_entry).map_err(invalid)?;
+            self.write_cut(&mut written, snapshot.encode().map_err(invalid)?)?;
         }
         self.delete_segments(at.index)?;
-        self.renew_reservation(&mut written)
+        self.finish_cut(&mut written)
     }
 
-    /// Replaces all index files with a snapshot from another node.
-    pub(crate) fn install(&self, snapshot: &Snapshot) -> io::Result<()> {
+    /// Replaces all index files with an encoded snapshot from another node.
+    pub(crate) fn install(&self, snapshot: Bytes) -> io::Result<()> {
         let mut written = self.writing.lock();
         self.write_cut(&mut written, snapshot)?;
         self.delete_segments(u64::MAX)?;
-        self.renew_reservation(&mut written)
+        self.finish_cut(&mut written)
     }
 
     pub(crate) fn log(&self) -> &Log {
@@ -180,66 +193,51 @@ impl Index {
         Ok(tables)
     }
 
-    /// Returns the state before the log entry `first`, which must be the first entry of a segment.
-    fn state_before(&self, first: u64, unsaved: &[Arc<SealedSegment>]) -> io::Result<Snapshot> {
-        let mut before = self.snapshot()?;
-        let segments = self.segments_up_to(before.as_ref(), first, unsaved)?;
+    /// Returns the state before the log entry `end`, which must be the first entry of a segment, and the ids in its dedup
+    /// window. Rebuilds missing and damaged segment files. The caller must hold the lock `writing`.
+    fn state_before(
+        &self,
+        end: u64,
+        unsaved: &[Arc<SealedSegment>],
+        purpose: Purpose,
+    ) -> io::Result<(SavedState, Vec<Remembered>)> {
+        let Snapshot {
+            checkpoint,
+            ids,
+            deltas,
+        } = self.snapshot()?.unwrap_or_default();
+        let (mut next, mut clock_ms) = (
+            checkpoint.applied.map_or(0, |cut| cut.index + 1),
+            checkpoint.clock_ms,
+        );
+        let mut saved = SavedState::new(checkpoint, deltas, purpose).map_err(invalid)?;
         let in_memory = |first| unsaved.iter().find(|segment| segment.meta.first_index == first);
-        let Some(&newest) = segments.last() else {
-            return Ok(before.unwrap_or_default());
-        };
-        let mut deltas = before
-            .as_mut()
-            .map(|cut| std::mem::take(&mut cut.deltas))
-            .unwrap_or_default();
-        for first in &segments {
-            deltas.push(match in_memory(*first) {
-                Some(segment) => segment.delta.clone(),
-                None => self.read_or_rebuild(*first, |header, file| header.delta(file))?.1,
-            });
+        let mut firsts = Vec::new();
+        while next < end {
+            let (meta, changes) = match in_memory(next) {
+                Some(segment) => (
+                    segment.meta.clone(),
+                    SegmentChanges::new(segment.after.clone(), segment.delta.clone()),
+                ),
+                None => self.read_or_rebuild(next, |header, file| header.changes(file, &saved))?,
+            };
+            saved.add(changes).map_err(invalid)?;
+            firsts.push(next);
+            (next, clock_ms) = (meta.last.index + 1, meta.clock_ms);
         }
-        let checkpoint = match in_memory(newest) {
-            Some(segment) => segment.after.clone(),
-            None => self.read_or_rebuild(newest, |header, file| header.checkpoint(file))?,
-        };
+        if next != end {
+            return Err(not_found(format!(
+                "no index segment ends right before entry {end}"
+            )));
+        }
         let ids_of = |first| match in_memory(first) {
             Some(segment) => Ok(segment.ids.clone()),
             None => self.ids_of(first),
         };
-        let ids = remembered_ids(self.limits.window, checkpoint.clock_ms, &segments, ids_of, before)?;
-        Ok(Snapshot {
-            checkpoint,
-            ids,
-            deltas,
-        })
-    }
-
-    /// Returns the first log index of each segment between the retention cut and the log index `end`. Rebuilds missing
-    /// and damaged segment files. Fails if `end` is inside a segment. The caller must hold the lock `writing`.
-    fn segments_up_to(
-        &self,
-        cut: Option<&Snapshot>,
-        end: u64,
-        unsaved: &[Arc<SealedSegment>],
-    ) -> io::Result<Vec<u64>> {
-        let mut firsts = Vec::new();
-        let mut next = cut
-            .and_then(|cut| cut.checkpoint.applied)
-            .map_or(0, |cut| cut.index + 1);
-        while next < end {
-            firsts.push(next);
-            let in_memory = unsaved.iter().find(|segment| segment.meta.first_index == next);
-            let last = match in_memory {
-                Some(segment) => segment.meta.last,
-                None => self.read_or_rebuild(next, |header, _| Ok(header.meta.last))?,
-            };
-            next = last.index + 1;
-        }
-        if next == end {
-            Ok(firsts)
-        } else {
-            Err(no_segment_ends_before(end))
-        }
+        Ok((
+            saved,
+            remembered_ids(self.limits.window, clock_ms, &firsts, ids_of, ids)?,
+        ))
     }
 
     fn ids_of(&self, segment: u64) -> io::Result<Vec<Remembered>> {
@@ -270,8 +268,7 @@ impl Index {
     ) -> io::Result<T> {
         match self.read_segment(first, &read) {
             Err(error) if needs_rebuild(&error) => {
-                tracing::warn!(target: "storage", "rebuilding an index segment: {error}");
-                self.rebuild(first)?;
+                self.rebuild(first, &error)?;
                 self.read_segment(first, read)
             }
             other => other,
@@ -313,41 +310,25 @@ impl Index {
         }
     }
 
-    /// Writes the snapshot into the disk space that is reserved for it.
-    fn write_cut(&self, written: &mut Written, snapshot: &Snapshot) -> io::Result<()> {
-        let bytes = snapshot.encode().map_err(invalid)?;
-        self.reserve_for_snapshot(written, bytes.len() as u64)?;
-        let replaced = replace(&*self.disk, &self.cut_path(), &bytes, Temporary::Kept);
-        if let Err(error) = replaced {
-            // The failed write may have left a partial file in the reserved disk space.
-            self.reset_reservation(written)?;
-            return Err(error);
-        }
-        *self.cut_checkpoint.lock() = Some(snapshot.checkpoint.clone());
-        written.cut = snapshot.checkpoint.applied.map(|at| at.index);
-        Ok(())
-    }
-
-    fn cut_path(&self) -> PathBuf {
+    pub(crate) fn cut_path(&self) -> PathBuf {
         self.dir.join(CUT)
     }
 }
 
 /// Collects the message ids that a node must remember to recognize duplicates, oldest first.
 ///
-/// `before` is the snapshot before the first segment. `clock_ms` is the replicated clock at the end of the last
+/// `before` are the ids of the snapshot before the first segment. `clock_ms` is the replicated clock at the end of the last
 /// segment.
 fn remembered_ids(
     window: WindowLimits,
     clock_ms: u64,
     segments: &[u64],
     ids_of: impl Fn(u64) -> io::Result<Vec<Remembered>>,
-    before: Option<Snapshot>,
+    before: Vec<Remembered>,
 ) -> io::Result<Vec<Remembered>> {
     let mut newest_first: Vec<Remembered> = Vec::new();
     let of_segments = segments.iter().rev().map(|first| ids_of(*first));
-    let of_snapshot = before.map(|cut| Ok(cut.ids));
-    for ids in of_segments.chain(of_snapshot) {
+    for ids in of_segments.chain([Ok(before)]) {
         for id in ids?.into_iter().rev() {
             if id.is_expired(window.age_ms, clock_ms) || newest_first.len() == window.ids {
                 newest_first.reverse();
@@ -363,10 +344,6 @@ fn remembered_ids(
 /// Returns whether the error means that a segment's file is missing or damaged, so that the segment must be rebuilt.
 fn needs_rebuild(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::InvalidData | io::ErrorKind::NotFound)
-}
-
-fn no_segment_ends_before(end: u64) -> io::Error {
-    not_found(format!("no index segment ends right before entry {end}"))
 }
 
 fn invalid(error: DecodeError) -> io::Error {

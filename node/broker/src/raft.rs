@@ -1,6 +1,7 @@
 //! The Raft engine (`openraft`) and its connection to the log, the state and the network. No other module uses the
 //! engine's types.
 
+mod adopting;
 mod append_stream;
 mod candidacy;
 mod commit_notices;
@@ -27,6 +28,7 @@ use openraft::{Config, ConfigError, SnapshotPolicy};
 
 use crate::timings::Timings;
 
+pub(crate) use adopting::adopt_snapshot;
 pub(crate) use candidacy::{Candidacy, ElectionCause};
 pub(crate) use founding::found_on;
 pub(crate) use handle::{EngineError, Raft};

@@ -80,16 +80,12 @@ impl AtomicFiles for OsFiles {
     }
 }
 
-/// Returns the whole file, or `None` if it does not exist.
+/// Returns the whole file as the disk has it, without the page cache, or `None` if it does not exist.
 pub fn read(disk: &dyn Disk, path: &Path) -> io::Result<Option<Vec<u8>>> {
-    let whole = || -> io::Result<Vec<u8>> {
-        let file = disk.open(path)?;
-        let size_bytes = usize::try_from(file.size_bytes()?).map_err(|_| io::ErrorKind::FileTooLarge)?;
-        let mut bytes = vec![0; size_bytes];
-        file.read_at(&mut bytes, 0)?;
-        Ok(bytes)
-    };
-    match whole() {
+    match disk
+        .open(path)
+        .and_then(|file| file.forget_all_cached().and_then(|()| file.read_all()))
+    {
         Ok(bytes) => Ok(Some(bytes)),
         Err(e) if e.kind() == io::ErrorKind::NotFound => Ok(None),
         Err(e) => Err(at(path, "cannot read", &e)),
@@ -117,7 +113,10 @@ pub fn replace(disk: &dyn Disk, path: &Path, bytes: &[u8], temporary_file: Tempo
                 unlink(disk, &temporary)?;
                 disk.create(&temporary)?
             }
-            Temporary::Kept => disk.open(&temporary)?,
+            Temporary::Kept => match disk.open(&temporary) {
+                Err(e) if e.kind() == io::ErrorKind::NotFound => disk.create(&temporary)?,
+                opened => opened?,
+            },
         };
         file.write_at(bytes, 0)?;
         file.set_len(bytes.len() as u64)?;

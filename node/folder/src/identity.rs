@@ -23,7 +23,11 @@ use wiber_protocol::{
     membership::{Member, Membership},
 };
 
-use crate::{atomic_file::AtomicFiles, data_dir::REBUILD};
+use crate::{
+    atomic_file::AtomicFiles,
+    data_dir::REBUILD,
+    repair::{parse_correcting, rewrite_if_damaged},
+};
 
 const VERSION: u32 = 1;
 
@@ -140,7 +144,7 @@ impl Identity {
         let Some(bytes) = files.read(path)? else {
             return Ok(None);
         };
-        let identity = Self::parse(&bytes).map_err(|reason| IdentityError::Damaged {
+        let identity = parse_correcting(&bytes, Self::parse).map_err(|reason| IdentityError::Damaged {
             path: path.to_owned(),
             reason,
         })?;
@@ -192,6 +196,11 @@ impl Identity {
     /// Writes the identity to `path`. It is durable when this function returns.
     pub fn store(&self, path: &Path, files: &dyn AtomicFiles) -> Result<(), IdentityError> {
         Ok(files.replace(path, &self.to_json().map_err(io::Error::from)?)?)
+    }
+
+    /// Writes the identity to `path` if the file has anything else. Returns whether it had.
+    pub fn scrub(&self, path: &Path, files: &dyn AtomicFiles) -> io::Result<bool> {
+        rewrite_if_damaged(files, path, &self.to_json()?)
     }
 
     fn checksum(&self) -> Result<String, serde_json::Error> {
@@ -334,7 +343,7 @@ mod tests {
     }
 
     #[test]
-    fn a_changed_byte_is_detected_unless_it_is_white_space() {
+    fn a_flipped_bit_is_corrected() {
         let (_folder, path) = folder();
         let made = load(&path, "n1", 1).unwrap();
         let whole = std::fs::read(&path).unwrap();
@@ -342,12 +351,19 @@ mod tests {
             let mut garbled = whole.clone();
             garbled[at] ^= 0x01;
             std::fs::write(&path, &garbled).unwrap();
-            match load(&path, "n1", 2) {
-                // The changed byte is white space, so the identity is still valid.
-                Ok(same) => assert_eq!(same, made, "byte {at}"),
-                Err(IdentityError::Damaged { .. }) => {}
-                Err(other) => panic!("byte {at}: {other}"),
-            }
+            assert_eq!(load(&path, "n1", 2).unwrap(), made, "byte {at}");
         }
+        assert!(made.scrub(&path, &OsFiles).unwrap());
+        assert_eq!(std::fs::read(&path).unwrap(), whole);
+        assert!(!made.scrub(&path, &OsFiles).unwrap());
+    }
+
+    #[test]
+    fn two_flipped_bits_are_detected() {
+        let (_folder, path) = folder();
+        load(&path, "n1", 1).unwrap();
+        let text = std::fs::read_to_string(&path).unwrap();
+        std::fs::write(&path, text.replace("n1", "n2")).unwrap();
+        assert!(matches!(load(&path, "n1", 2), Err(IdentityError::Damaged { .. })));
     }
 }

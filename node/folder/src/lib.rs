@@ -7,4 +7,5 @@ pub mod identity;
 mod in_place;
 pub mod log_version;
 pub mod origin;
+pub mod repair;
 pub mod restore;

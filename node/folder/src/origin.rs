@@ -21,7 +21,7 @@ use crate::{
     identity::Identity,
 };
 
-const ORIGIN_FILE: &str = "origin.json";
+pub const ORIGIN_FILE: &str = "origin.json";
 
 /// Where a data folder was used last. A copy that runs beside its original keeps the record of the original.
 #[derive(PartialEq, Serialize, Deserialize)]

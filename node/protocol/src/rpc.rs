@@ -45,12 +45,14 @@ const VERSION: u8 = 1;
 /// | 5 | and entries and snapshots in log format 3, [`Request::Entries`], [`Request::Grants`] |
 /// | 6 | and [`Request::FollowersRead`] |
 /// | 7 | and [`Request::Advance`], [`Request::Withdraw`] |
-/// | 8 | and [`Request::Configuration`], [`Request::DiskReport`] |
+/// | 8 | and [`Request::Configuration`], [`Request::DiskReport`], [`Request::Cut`] |
 pub const FRAMES: u32 = 8;
 /// The first value of [`FRAMES`] that includes [`Request::Configuration`].
 pub const CONFIGURATION_FRAMES: u32 = 8;
 /// The first value of [`FRAMES`] that includes [`Request::DiskReport`].
 pub const DISK_REPORT_FRAMES: u32 = 8;
+/// The first value of [`FRAMES`] that includes [`Request::Cut`].
+pub const CUT_FRAMES: u32 = 8;
 /// The first value of [`FRAMES`] that includes [`Request::Advance`].
 pub const ADVANCE_FRAMES: u32 = 7;
 /// The first value of [`FRAMES`] that includes [`Request::FollowersRead`].

@@ -74,14 +74,19 @@ impl State {
 impl Snapshot {
     /// Returns whether the first release cannot read this snapshot.
     pub fn is_format_2(&self) -> bool {
-        self.checkpoint.cut_entry.is_some() || self.checkpoint.format.is_some()
+        self.log_format() >= 2
     }
 
-    /// Returns the oldest log format that has this snapshot.
     pub fn log_format(&self) -> u32 {
-        self.checkpoint
-            .log_format()
-            .max(if self.is_format_2() { 2 } else { 1 })
+        self.checkpoint.snapshot_format()
+    }
+}
+
+impl Checkpoint {
+    /// Returns the oldest log format that has a snapshot with this checkpoint.
+    pub fn snapshot_format(&self) -> u32 {
+        self.log_format()
+            .max(if self.cut_entry.is_some() { 2 } else { 1 })
     }
 }
 

@@ -13,6 +13,7 @@ mod changes;
 mod check;
 mod consumer;
 mod dispatch;
+mod erasing;
 mod filters;
 
 mod form;
@@ -171,6 +172,8 @@ pub struct Consumers {
 
     filters: filters::Filters,
     idle: idle::IdleGroups,
+    /// The rest of the current entry, see [`crate::State::begin`].
+    erasing: Option<erasing::Erasing>,
     /// The tokens of the members for which the current entry has news.
     woken: Vec<u64>,
     /// The topics whose consumers the current entry has changed.

@@ -8,7 +8,11 @@
 //!
 //! The part in brackets needs log format 3. The byte 2 announces it, where the flag of `expired` would be.
 
-use std::{cmp::Reverse, collections::BinaryHeap, sync::Arc};
+use std::{
+    cmp::Reverse,
+    collections::{BTreeMap, BinaryHeap},
+    sync::Arc,
+};
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
@@ -22,6 +26,7 @@ use super::{
     delayed::Name,
     ids::{LongId, LongIds},
     journal::{Changes, Journaled},
+    mutant,
     topic::Since,
     topics::put_topic,
 };
@@ -56,9 +61,14 @@ impl Delta {
 
     /// Writes the delta for a checkpoint in this log format.
     pub fn put(&self, out: &mut BytesMut, format: u32) {
-        if !(self.consumers.is_empty() && self.leader_tasks.is_empty() && self.long_ids.is_empty()) {
+        self.put_with(out, format, &self.consumers);
+    }
+
+    /// Like [`Self::put`], with `consumers` in place of its own.
+    pub(super) fn put_with(&self, out: &mut BytesMut, format: u32, consumers: &Changes<Key, Arc<Consumer>>) {
+        if !(consumers.is_empty() && self.leader_tasks.is_empty() && self.long_ids.is_empty()) {
             out.put_u8(WITH_CONSUMERS);
-            consumers::put_changes(out, &self.consumers, format);
+            consumers::put_changes(out, consumers, format);
             LeaderTasks::put_changes(out, &self.leader_tasks);
             LongIds::put_changes(out, &self.long_ids);
         }
@@ -148,7 +158,18 @@ fn read_waiting(reader: &mut Reader) -> Result<Option<Waiting>, DecodeError> {
     }))
 }
 
-/// The sum of several deltas. The topics are decoded one at a time, so that a snapshot never needs all in memory.
+/// What deltas are added up for.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum Purpose {
+    /// A state, which needs every topic decoded.
+    State,
+    /// A snapshot. The topics stay encoded, and are decoded one at a time.
+    #[default]
+    Snapshot,
+}
+
+/// The sum of several deltas.
+#[derive(Default)]
 pub(super) struct Sum {
     pub ages: Ages,
     pub chunks: Journaled<u64, ChunkPlace>,
@@ -156,38 +177,66 @@ pub(super) struct Sum {
     pub leader_tasks: Journaled<LeaderTaskName, LeaderTask>,
     pub long_ids: Journaled<LongId, u64>,
     pub consumers: Journaled<Key, Arc<Consumer>>,
-    cut: Option<u64>,
+    /// The log is deleted up to this entry.
+    pub cut: Option<u64>,
+    purpose: Purpose,
+    /// The topics for [`Purpose::State`].
+    decoded: BTreeMap<Arc<str>, Box<Topic>>,
+    /// The topics of each delta that are not read yet.
     readers: Vec<Reader>,
-    /// The name of the next topic of each delta, and the delta's position.
+    /// The name of the next topic of each reader, and the reader's position.
     next: BinaryHeap<Reverse<(String, usize)>>,
+    /// The size of the topics in the first reader, and in all readers.
+    merged_bytes: usize,
+    unread_bytes: usize,
 }
 
 impl Sum {
-    /// Adds up `deltas`, oldest first. The log is deleted up to the entry `cut`.
-    pub(super) fn of(deltas: &[Delta], cut: Option<u64>) -> Result<Self, DecodeError> {
-        let mut ages = Ages::default();
-        for delta in deltas {
-            ages.kept.extend(&delta.ages);
-            if let Some(last_index) = delta.expired {
-                ages.expire(last_index);
-            }
+    pub(super) fn new(purpose: Purpose) -> Self {
+        Self {
+            purpose,
+            ..Self::default()
         }
-        let mut sum = Self {
-            ages,
-            chunks: Journaled::replay(deltas.iter().flat_map(|delta| &delta.chunks)),
-            delayed: Journaled::replay(deltas.iter().flat_map(|delta| &delta.delayed)),
-            consumers: Journaled::replay(deltas.iter().flat_map(|delta| &delta.consumers)),
-            leader_tasks: Journaled::replay(deltas.iter().flat_map(|delta| &delta.leader_tasks)),
-            long_ids: Journaled::replay(deltas.iter().flat_map(|delta| &delta.long_ids)),
-            cut,
-            readers: deltas
-                .iter()
-                .map(|delta| Reader::new(delta.topics.clone()))
-                .collect(),
-            next: BinaryHeap::new(),
-        };
-        (0..deltas.len()).try_for_each(|at| sum.read_name(at))?;
-        Ok(sum)
+    }
+
+    /// Adds the next delta.
+    pub(super) fn add(&mut self, delta: Delta) -> Result<(), DecodeError> {
+        self.ages.kept.extend(&delta.ages);
+        if let Some(last_index) = delta.expired {
+            self.ages.expire(last_index);
+        }
+        self.chunks.replay(delta.chunks);
+        self.delayed.replay(delta.delayed);
+        self.consumers.replay(delta.consumers);
+        self.leader_tasks.replay(delta.leader_tasks);
+        self.long_ids.replay(delta.long_ids);
+        if self.purpose == Purpose::State {
+            let mut reader = Reader::new(delta.topics);
+            while reader.remaining() > 0 {
+                let name: Arc<str> = reader.string("topic name")?.into();
+                if let Some(topic) = read_topic(&mut reader, self.decoded.remove(&name))? {
+                    self.decoded.insert(name, topic);
+                }
+            }
+            return Ok(());
+        }
+        // Later deltas replace the rows of earlier ones, so merging them now and then frees memory.
+        let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
+        if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
+            let merged = self.take_topics()?;
+            self.push_reader(&merged)?;
+        }
+        self.push_reader(&delta.topics)
+    }
+
+    fn push_reader(&mut self, topics: &[u8]) -> Result<(), DecodeError> {
+        if self.readers.is_empty() {
+            (self.merged_bytes, self.unread_bytes) = (topics.len(), 0);
+        }
+        self.unread_bytes += topics.len();
+        // A slice would keep the whole file in memory.
+        self.readers.push(Reader::new(Bytes::copy_from_slice(topics)));
+        self.read_name(self.readers.len() - 1)
     }
 
     fn read_name(&mut self, at: usize) -> Result<(), DecodeError> {
@@ -200,40 +249,41 @@ impl Sum {
 
     /// Returns the next topic by name.
     pub(super) fn next_topic(&mut self) -> Result<Option<(Arc<str>, Topic)>, DecodeError> {
+        let mut found = self.decoded.pop_first();
         let mut known = None;
-        while let Some(Reverse((name, at))) = self.next.pop() {
-            let reader = &mut self.readers[at];
-            let before = reader.remaining();
-            if reader.flag("topic is known")? {
-                known.get_or_insert_with(|| Topic::new(0)).read_changes(reader)?;
-            } else {
-                known = None;
-            }
-            if reader.remaining() < before / 2 {
-                // A copy of the rest frees the delta, so that a large topic is not in memory twice.
-                *reader = Reader::new(Bytes::copy_from_slice(&reader.clone().rest()));
-            }
+        while found.is_none()
+            && let Some(Reverse((name, at))) = self.next.pop()
+        {
+            known = read_topic(&mut self.readers[at], known.take())?;
             self.read_name(at)?;
-            let is_last = self.next.peek().is_none_or(|Reverse((next, _))| *next != name);
-            if is_last && let Some(mut topic) = known.take() {
-                if let Some(last_index) = self.ages.expired_index() {
-                    topic.expire_up_to(last_index);
-                }
-                if let Some(cut) = self.cut {
-                    topic.forget_places(cut);
-                }
-                return Ok(Some((name.into(), topic)));
+            if self.next.peek().is_none_or(|Reverse((next, _))| *next != name) {
+                found = known.take().map(|topic| (name.into(), topic));
             }
         }
-        Ok(None)
+        Ok(found.map(|(name, mut topic)| {
+            if let Some(last_index) = self.ages.expired_index() {
+                topic.expire_up_to(last_index);
+            }
+            if let Some(cut) = self.cut {
+                topic.forget_places(cut);
+            }
+            (name, *topic)
+        }))
     }
 
-    pub(super) fn into_delta(mut self) -> Result<Delta, DecodeError> {
+    /// Returns all topics in the form of one delta.
+    fn take_topics(&mut self) -> Result<Bytes, DecodeError> {
         let mut topics = BytesMut::new();
         while let Some((name, topic)) = self.next_topic()? {
             put_topic(&mut topics, &name, Some(&topic), Since::START);
         }
+        self.readers.clear();
+        Ok(topics.freeze())
+    }
+
+    pub(super) fn into_delta(mut self) -> Result<Delta, DecodeError> {
         Ok(Delta {
+            topics: self.take_topics()?,
             expired: self.ages.expired_index(),
             ages: self.ages.all(),
             chunks: self.chunks.whole(),
@@ -241,7 +291,20 @@ impl Sum {
             leader_tasks: self.leader_tasks.whole(),
             long_ids: self.long_ids.whole(),
             consumers: self.consumers.whole(),
-            topics: topics.freeze(),
         })
     }
+}
+
+/// Applies the changes that follow a topic's name to what is `known` of it. Returns `None` if the topic is forgotten.
+fn read_topic(reader: &mut Reader, known: Option<Box<Topic>>) -> Result<Option<Box<Topic>>, DecodeError> {
+    if !reader.flag("topic is known")? {
+        return Ok(None);
+    }
+    let (before, mut topic) = (reader.remaining(), known.unwrap_or_else(|| Topic::new(0).into()));
+    topic.read_changes(reader)?;
+    if reader.remaining() < before / 2 {
+        // A copy of the rest frees the delta, so that a large topic is not in memory twice.
+        *reader = Reader::new(Bytes::copy_from_slice(&reader.clone().rest()));
+    }
+    Ok(Some(topic))
 }

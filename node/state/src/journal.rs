@@ -30,22 +30,13 @@ impl<K, V> Deref for Journaled<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
-    /// Creates the map that results from these changes, oldest first.
-    pub(super) fn replay<'a>(changes: impl Iterator<Item = &'a (K, Option<V>)>) -> Self
-    where
-        K: 'a,
-        V: 'a,
-    {
-        let mut map = BTreeMap::new();
+    /// Makes changes that are saved already, oldest first.
+    pub(super) fn replay(&mut self, changes: impl IntoIterator<Item = (K, Option<V>)>) {
         for (key, value) in changes {
             match value {
-                Some(value) => map.insert(key.clone(), value.clone()),
-                None => map.remove(key),
+                Some(value) => self.map.insert(key, value),
+                None => self.map.remove(&key),
             };
-        }
-        Self {
-            map,
-            changed: BTreeMap::new(),
         }
     }
 

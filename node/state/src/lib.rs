@@ -28,6 +28,7 @@ pub mod mutant;
 mod now;
 mod old_groups;
 mod read;
+mod saved;
 mod saving;
 mod snapshot;
 mod sorted;
@@ -65,7 +66,7 @@ pub use consumers::{
     MAX_MEMBERS, Plan, Selector, Wanted, dead_letter_topic,
 };
 pub use delayed::{Delayed, Due, Waiting};
-pub use delta::Delta;
+pub use delta::{Delta, Purpose};
 pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
 pub use ids::{DedupWindow, Forgotten, Ids, Remembered, WindowLimits};
@@ -81,6 +82,7 @@ pub use read::{
     selection::{Query, Selection, Start, selection_steps},
     survey::{Survey, Usage},
 };
+pub use saved::{Packer, SavedState, SegmentChanges};
 pub use snapshot::Snapshot;
 pub use streams::{
     Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, News, Stream,
@@ -207,6 +209,13 @@ impl State {
             Change::Upkeep(step) => {
                 self.upkeep
                     .apply(step, log_id.index, entry_bytes, &mut self.topics, &mut self.index);
+                if self.format.at_least(4) && matches!(step, Upkeep::Erase | Upkeep::Cut { .. }) {
+                    let is_erasure = matches!(step, Upkeep::Erase);
+                    self.consumers.begin_erasing(is_erasure);
+                    if is_erasure {
+                        self.streams.erase_last_ids(&self.topics);
+                    }
+                }
             }
         }
         self.walk_on();
@@ -216,6 +225,11 @@ impl State {
     /// Does the next part of the current entry.
     pub fn walk_on(&mut self) {
         self.upkeep.walk_on(&mut self.topics);
+        if self.consumers.is_erasing() {
+            self.consumers.erase_on(self.now().with(&self.topics));
+            self.consumers
+                .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
+        }
         if !self.is_walking() {
             self.debug_check(self.next_index());
         }
@@ -229,7 +243,7 @@ impl State {
     }
 
     pub fn is_walking(&self) -> bool {
-        self.upkeep.walk.is_some()
+        self.upkeep.walk.is_some() || self.consumers.is_erasing()
     }
 
     /// Fails with the first [`Invariant`] that does not hold. It visits the whole state, so a release build does not call it.

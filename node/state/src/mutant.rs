@@ -45,6 +45,8 @@ pub enum Mutant {
     LostTailForgotten,
     /// A running node does not repair damaged log entries.
     DamageNotRepaired,
+    /// The scrubber checks only the log's segments.
+    FilesNotScrubbed,
     /// Nodes work together without comparing their committed logs.
     HistoriesNotCompared,
     /// A checkpoint omits the records that were deleted from the middle of a topic, so they return after a restart.

@@ -8,9 +8,8 @@ use wiber_protocol::{codec::DecodeError, ids::LogId};
 use crate::{
     Age, Checkpoint, Chunks, Consumers, DedupWindow, Delayed, Delta, Forgotten, Ids, Index, LeaderTasks,
     Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps, UpkeepState,
-    delta::Sum,
+    delta::{Purpose, Sum},
     index::GrowingSegment,
-    journal::Journaled,
     mutant::{self, Mutant},
     now::Format,
     topic::Since,
@@ -37,16 +36,24 @@ impl State {
             ids,
             deltas,
         } = snapshot;
-        let mut sum = Sum::of(&deltas, checkpoint.cut.map(|cut| cut.index))?;
-        drop(deltas);
+        let mut sum = Sum::new(Purpose::State);
+        deltas.into_iter().try_for_each(|delta| sum.add(delta))?;
+        Self::of_sum(limits, checkpoint, ids, sum, segments)
+    }
+
+    pub(crate) fn of_sum(
+        limits: StateLimits,
+        checkpoint: Checkpoint,
+        ids: Vec<Remembered>,
+        mut sum: Sum,
+        segments: impl IntoIterator<Item = SegmentMeta>,
+    ) -> Result<Self, DecodeError> {
+        sum.cut = checkpoint.cut.map(|cut| cut.index);
         let format = checkpoint
             .format
             .map_or_else(Format::default, |(number, limits)| Format { number, limits });
-        let consumers = if format.at_least(3) {
-            std::mem::take(&mut sum.consumers)
-        } else {
-            Journaled::replay(checkpoint.consumers.iter())
-        };
+        // Only a checkpoint in format 2 has consumers.
+        sum.consumers.replay(checkpoint.consumers);
         let topics = std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
         // The files of the first release lack this. In format 1, the log is cleaned exactly as far as it is expired.
         let uncleaned = if format.at_least(2) {
@@ -73,7 +80,7 @@ impl State {
             topics,
             delayed: Delayed::new(sum.delayed),
             ids: Ids::new(window, sum.long_ids),
-            consumers: Consumers::new(consumers),
+            consumers: Consumers::new(sum.consumers),
             groups: checkpoint.groups,
             streams,
             sweeps: checkpoint.sweeps.unwrap_or_default(),

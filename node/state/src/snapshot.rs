@@ -31,12 +31,16 @@ impl Snapshot {
     /// Encodes the snapshot. Fails if one of its deltas cannot be decoded.
     pub fn encode(&self) -> Result<Bytes, DecodeError> {
         let mut out = BytesMut::with_capacity(1024 + self.ids.len() * Remembered::BYTES);
-        let sum = || Sum::of(&self.deltas, self.checkpoint.cut.map(|cut| cut.index));
+        let sum = || {
+            let mut sum = Sum::default();
+            self.deltas.iter().try_for_each(|delta| sum.add(delta.clone()))?;
+            sum.cut = self.checkpoint.cut.map(|cut| cut.index);
+            Ok::<_, DecodeError>(sum)
+        };
         if self.is_format_2() {
             self.checkpoint.put(&mut out, None);
             match &*self.deltas {
-                // A single delta still has the names of deleted things, which an erasure must drop.
-                [only] if self.checkpoint.erase_index.is_none() => only.put(&mut out, self.log_format()),
+                [only] => only.put(&mut out, self.log_format()),
                 _ => sum()?.into_delta()?.put(&mut out, self.log_format()),
             }
         } else {
@@ -51,7 +55,12 @@ impl Snapshot {
         Ok(out.freeze())
     }
 
-    pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
+    /// Verifies the checksum of an encoded snapshot, and decodes only its checkpoint.
+    pub fn checkpoint_of(bytes: &Bytes) -> Result<Checkpoint, DecodeError> {
+        Ok(Checkpoint::read(&mut Self::verified(bytes)?)?.0)
+    }
+
+    fn verified(bytes: &Bytes) -> Result<Reader, DecodeError> {
         let Some(body_len) = bytes.len().checked_sub(4) else {
             return Err(DecodeError::Short {
                 what: "snapshot",
@@ -68,7 +77,11 @@ impl Snapshot {
                 found,
             });
         }
-        let mut reader = Reader::new(bytes.slice(..body_len));
+        Ok(Reader::new(bytes.slice(..body_len)))
+    }
+
+    pub fn decode(bytes: &Bytes) -> Result<Self, DecodeError> {
+        let mut reader = Self::verified(bytes)?;
         let (checkpoint, ends) = Checkpoint::read(&mut reader)?;
         let delta = match ends {
             Some(ends) => Delta::of_old_snapshot(&checkpoint, &ends),

@@ -37,10 +37,29 @@ pub struct Stream {
     /// The cluster time of the creation, in microseconds since the Unix epoch.
     pub created_us: i64,
     pub definition: Arc<StreamDefinition>,
-    /// The id of the newest message. Empty if its publisher chose none.
-    pub last_id: String,
+    /// The id of the newest message. Empty if its publisher chose none. After an erasure of the message, see [`hashed`].
+    pub(crate) last_id: String,
     /// The cluster time of the newest message, even if that is deleted.
     pub last_us: Option<i64>,
+}
+
+/// Begins a hashed id. No header of a NATS message can contain it.
+const HASHED: char = '\n';
+
+/// Returns what a stream keeps of an erased id. That is enough to tell whether a publisher expects it.
+fn hashed(id: &str) -> String {
+    format!("{HASHED}{}", &blake3::hash(id.as_bytes()).to_hex()[..32])
+}
+
+impl Stream {
+    /// Returns the id of the newest message, unless it was erased.
+    pub fn last_id(&self) -> Option<&str> {
+        Some(&*self.last_id).filter(|id| !id.starts_with(HASHED))
+    }
+
+    pub(crate) fn has_last_id(&self, id: &str) -> bool {
+        self.last_id == id || (self.last_id().is_none() && self.last_id == hashed(id))
+    }
 }
 
 /// All streams, by the name of their topic.
@@ -90,6 +109,18 @@ impl Streams {
             tasks: LeaderTasks::default(),
             news: Vec::new(),
             ..*self
+        }
+    }
+
+    /// Replaces the id of each stream's newest message with its hash, if that message is deleted.
+    pub(crate) fn erase_last_ids(&mut self, topics: &Topics) {
+        for (name, stream) in &mut self.by_name {
+            let is_stored = topics
+                .get(name)
+                .is_some_and(|topic| topic.size_of(topic.high_watermark).is_some());
+            if let Some(id) = stream.last_id().filter(|id| !id.is_empty() && !is_stored) {
+                stream.last_id = hashed(id);
+            }
         }
     }
 

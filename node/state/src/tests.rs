@@ -2,6 +2,7 @@
 
 mod check;
 mod random_log;
+mod saved;
 mod settings;
 mod sweeps;
 

@@ -1,6 +1,6 @@
 //! The public types of this crate: entries, options, recovery results, callbacks and statistics.
 
-use std::{io, time::Duration};
+use std::{io, path::PathBuf, time::Duration};
 
 use bytes::Bytes;
 
@@ -77,6 +77,15 @@ pub struct Recovered {
 /// The callback must be short and must not call the log: it usually runs on the log's writer thread, which would then
 /// wait for itself.
 pub type Done = Box<dyn FnOnce(io::Result<()>) + Send>;
+
+/// A damaged or missing file that is not a segment.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum FileDamage {
+    /// The file was written again.
+    Repaired(PathBuf),
+    /// The disk is too full to write the file again.
+    NoSpace(PathBuf),
+}
 
 /// The interface through which a log reports flushes, disk space changes and its failure. The methods are called on the
 /// writer's thread.

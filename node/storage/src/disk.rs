@@ -61,4 +61,18 @@ pub trait DiskFile: Send + Sync {
     fn sync_all(&self) -> io::Result<()>;
     /// Advises the system to drop the bytes `from..to` from its cache, so that the next read gets them from the disk.
     fn forget_cached(&self, _from: u64, _to: u64) {}
+
+    /// Returns the whole file.
+    fn read_all(&self) -> io::Result<Vec<u8>> {
+        let size_bytes = usize::try_from(self.size_bytes()?).map_err(|_| io::ErrorKind::FileTooLarge)?;
+        let mut bytes = vec![0; size_bytes];
+        self.read_at(&mut bytes, 0)?;
+        Ok(bytes)
+    }
+
+    /// Makes the next read of any part of the file come from the disk.
+    fn forget_all_cached(&self) -> io::Result<()> {
+        self.forget_cached(0, self.size_bytes()?.next_multiple_of(BLOCK_BYTES as u64));
+        Ok(())
+    }
 }

@@ -113,7 +113,7 @@ mod memory_disk;
 
 pub use crate::real_disk::RealDisk;
 pub use crate::{
-    api::{Done, LogOptions, LogStats, MAX_VOTE_BYTES, NoObserver, Observer, Recovered},
+    api::{Done, FileDamage, LogOptions, LogStats, MAX_VOTE_BYTES, NoObserver, Observer, Recovered},
     damage::read_closed,
     disk::{BLOCK_BYTES, Disk, DiskFile, DiskSize},
     entry::{MAX_ENTRY_BYTES, Mark, Stamp, StoredEntry},

@@ -5,6 +5,7 @@
 mod check;
 mod mark;
 mod read;
+mod small_files;
 mod space;
 mod version;
 

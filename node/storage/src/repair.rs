@@ -121,7 +121,8 @@ impl Resuming<'_> {
             found.terms.clear();
         } else if self.options.unchecked_below.is_some() {
             for at in found.unsummarised {
-                crate::summary::write(self.disk, self.dir, &found.segments[at], &found.terms);
+                found.segments[at].lacks_summary =
+                    !crate::summary::write(self.disk, self.dir, &found.segments[at], &found.terms);
             }
         }
         found.terms.purge(found.start.first_index);

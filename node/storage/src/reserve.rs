@@ -4,9 +4,7 @@
 //! than it wants. A part of the space is for copies of the oldest entries, after which their files can be deleted. That part
 //! may be used up without making the disk full, because deleting the files returns it.
 
-use crate::{
-    disk::BLOCK_BYTES, failure::Failure, shared::DISK_SPACE_CHECK_INTERVAL, summary, writer::Writer,
-};
+use crate::{disk::BLOCK_BYTES, failure::Failure, shared::DISK_SPACE_CHECK_INTERVAL, writer::Writer};
 
 /// What the log reserves in addition to [`crate::LogOptions::reserve_bytes`].
 #[derive(Clone, Copy, Debug, Default)]
@@ -48,7 +46,7 @@ impl Writer {
                 if let Some(sealed) = sealed
                     .filter(|sealed| sealed.suspicion.is_none() && self.options.unchecked_below.is_some())
                 {
-                    summary::write(&*self.disk, &self.dir, &sealed, &self.terms);
+                    self.summarise(&sealed);
                 }
                 Ok(true)
             }

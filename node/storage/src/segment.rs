@@ -25,6 +25,8 @@ pub(crate) struct Segment {
     pub(crate) end_hash: u64,
     /// The error of a failed read, until a scan finds the segment intact.
     pub(crate) suspicion: Option<String>,
+    /// Whether the summary was deleted on purpose or could not be written, so that its lack is no damage.
+    pub(crate) lacks_summary: bool,
     sparse_index: Vec<IndexPoint>,
 }
 
@@ -44,6 +46,7 @@ impl Segment {
             end_index: header.base_index,
             end_hash: header.prefix_hash,
             suspicion: None,
+            lacks_summary: false,
             len_bytes: SEGMENT_HEADER_BYTES as u64,
             sparse_index: Vec::new(),
         }

@@ -14,12 +14,13 @@ use bytes::Bytes;
 use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
-    api::Done,
+    api::{Done, FileDamage},
     entry::{Mark, StoredEntry},
     format::frame_bytes,
     gap::Patch,
     open_files::OpenFiles,
     reserve::Demand,
+    segment::SegmentId,
     state::State,
 };
 
@@ -67,6 +68,12 @@ pub(crate) enum Task {
         is_written: Arc<AtomicBool>,
         done: Done,
     },
+    /// See [`crate::Log::scrub_small_files`].
+    Scrub {
+        summary: Option<SegmentId>,
+        found: Arc<Mutex<Vec<FileDamage>>>,
+        done: Done,
+    },
     SettleLostTail {
         done: Done,
     },
@@ -100,6 +107,7 @@ impl Task {
             | Self::Purge { done, .. }
             | Self::RaiseVersion { done, .. }
             | Self::Patch { done, .. }
+            | Self::Scrub { done, .. }
             | Self::SettleLostTail { done }
             | Self::Lend { done, .. }
             | Self::Probe { done }

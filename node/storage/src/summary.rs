@@ -22,7 +22,7 @@ use crate::{
 };
 
 /// A larger file is ignored.
-const MAX_BYTES: usize = 16 << 20;
+const MAX_BYTES: u64 = 16 << 20;
 
 pub(crate) fn path(dir: &Path, base_index: u64) -> PathBuf {
     segment_path(dir, base_index).with_extension("sum")
@@ -41,7 +41,8 @@ pub(crate) fn remove(disk: &dyn Disk, segment: &Path) -> io::Result<()> {
     }
 }
 
-pub(crate) fn write(disk: &dyn Disk, dir: &Path, segment: &Segment, terms: &TermRuns) {
+/// Returns whether the summary was written.
+pub(crate) fn write(disk: &dyn Disk, dir: &Path, segment: &Segment, terms: &TermRuns) -> bool {
     let terms = terms.within(segment.base_index, segment.end_index);
     let ends = [
         (segment.end_index, segment.end_hash),
@@ -54,7 +55,19 @@ pub(crate) fn write(disk: &dyn Disk, dir: &Path, segment: &Segment, terms: &Term
     let path = path(dir, segment.base_index);
     if let Err(error) = remove(disk, &path).and_then(|()| disk.create(&path)?.write_at(&bytes, 0)) {
         tracing::warn!(target: "storage", "cannot write {}, so the next start reads its segment: {error}", path.display());
+        return false;
     }
+    true
+}
+
+/// Returns what follows the header in the summary of `segment`, or `None` if the summary is missing or damaged.
+pub(crate) fn pairs(disk: &dyn Disk, dir: &Path, segment: &Segment) -> Option<Vec<u8>> {
+    let file = disk.open(&path(dir, segment.base_index)).ok()?;
+    let bytes = (file.size_bytes().ok()? <= MAX_BYTES).then(|| file.read_all().ok())??;
+    let (bytes, _) = bytes
+        .split_last_chunk()
+        .filter(|(bytes, crc)| crc32c::crc32c(bytes).to_le_bytes() == **crc)?;
+    Some(bytes.strip_prefix(&segment.header.encode())?.to_vec())
 }
 
 /// Does what [`crate::scan::scan_frames`] does, for a segment in a file of `file_bytes`. Returns `None`, and changes nothing, if
@@ -67,19 +80,8 @@ pub(crate) fn read(
     next: &SegmentHeader,
     terms: &mut TermRuns,
 ) -> Option<Scanned> {
-    let file = disk.open(&path(dir, segment.base_index)).ok()?;
-    let mut bytes = vec![
-        0;
-        usize::try_from(file.size_bytes().ok()?)
-            .ok()
-            .filter(|len| *len <= MAX_BYTES)?
-    ];
-    file.read_at(&mut bytes, 0).ok()?;
-    let (bytes, _) = bytes
-        .split_last_chunk()
-        .filter(|(bytes, crc)| crc32c::crc32c(bytes).to_le_bytes() == **crc)?;
+    let bytes = pairs(disk, dir, segment)?;
     let mut pairs = bytes
-        .strip_prefix(&segment.header.encode())?
         .chunks_exact(16)
         .map(|pair| (u64_at(pair, 0), u64_at(pair, 8)));
     let (end, (len_bytes, count)) = (pairs.next()?, pairs.next()?);

@@ -5,6 +5,7 @@
 //! bring the previous record back. A new file gets its final name only when it is complete.
 
 use std::{
+    io,
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -58,6 +59,10 @@ pub(crate) struct Slots {
     sequence: u64,
     /// The version of the next write.
     pub(crate) version: u32,
+    /// What the two slots must contain.
+    written: [[u8; SLOT_BYTES]; 2],
+    /// Whether opening has found a damaged slot, which [`Slots::scrub`] has not reported yet.
+    was_damaged: bool,
 }
 
 impl Slots {
@@ -71,23 +76,32 @@ impl Slots {
         payload: &[u8],
     ) -> Result<Self, Failure> {
         let path = dir.join(kind.file_name());
-        let temp = dir.join(format!("{}.tmp", kind.file_name()));
-        let file = with_context("create", &temp, disk.create(&temp))?;
-        with_context("grow", &temp, file.set_len(FILE_BYTES))?;
-        for sequence in [1, 2] {
-            let slot = encode(FIRST_VERSION, kind, stamp, sequence, payload);
-            with_context("write", &temp, file.write_at(&slot, position(sequence)))?;
-        }
-        with_context("sync", &temp, file.sync_all())?;
-        with_context("rename", &temp, disk.rename(&temp, &path))?;
+        let written = [2, 1].map(|sequence| encode(FIRST_VERSION, kind, stamp, sequence, payload));
         Ok(Self {
-            file,
+            file: replace(disk, &path, &written)?,
             path,
             kind,
             stamp,
             sequence: 2,
             version: FIRST_VERSION,
+            written,
+            was_damaged: false,
         })
+    }
+
+    /// Writes the file again if it is missing or differs from what was written. Returns its path if it was damaged.
+    pub(crate) fn scrub(&mut self, disk: &dyn Disk) -> Result<Option<PathBuf>, Failure> {
+        // The open handle would not notice a deleted file.
+        let found = disk.open(&self.path).and_then(|file| file.read_all());
+        if found.is_ok_and(|found| found == contents(&self.written)) && !self.was_damaged {
+            return Ok(None);
+        }
+        self.file = replace(disk, &self.path, &self.written)?;
+        let dir = self.path.parent().unwrap_or(&self.path);
+        // The writer must not go on with a file whose name may be lost, so a full disk is no excuse here.
+        with_context("fsync", dir, disk.sync_dir(dir).map_err(io::Error::other))?;
+        self.was_damaged = false;
+        Ok(Some(self.path.clone()))
     }
 
     /// Opens the file and returns its newest valid record.
@@ -103,8 +117,8 @@ impl Slots {
         let mut version = FIRST_VERSION;
         let mut newest: Option<((u64, bool), Bytes)> = None;
         let mut mismatch = Mismatch::new(format!("{FILE_BYTES} bytes"), format!("{size} bytes"));
-        for slot in [0, 1] {
-            let at = slot * SLOT_SPACING_BYTES;
+        let mut valid = [None; 2];
+        for (at, valid) in [0, SLOT_SPACING_BYTES].into_iter().zip(&mut valid) {
             let mut bytes = [0; SLOT_BYTES];
             if size < at + SLOT_BYTES as u64 {
                 continue;
@@ -112,6 +126,7 @@ impl Slots {
             with_context("read", &path, file.read_at(&mut bytes, at))?;
             // A copy counts as the next write, unless the original is valid, too.
             let decoded = decode(&bytes, kind, stamp);
+            *valid = decoded.is_ok().then_some(bytes);
             match decoded.map(|(sequence, payload)| ((sequence, position(sequence) == at), payload)) {
                 Ok((sequence, payload)) if newest.as_ref().is_none_or(|(best, _)| *best < sequence) => {
                     newest = Some((sequence, payload));
@@ -133,6 +148,8 @@ impl Slots {
                 stamp,
                 sequence: sequence + u64::from(!is_original),
                 version,
+                written: valid.map(|slot| slot.or(valid[0]).or(valid[1]).unwrap_or([0; SLOT_BYTES])),
+                was_damaged: valid.contains(&None),
             },
             payload,
         ))
@@ -142,11 +159,17 @@ impl Slots {
     pub(crate) fn write(&mut self, payload: &[u8]) -> Result<(), Failure> {
         let sequence = self.sequence + 1;
         let slot = encode(self.version, self.kind, self.stamp, sequence, payload);
-        let written = self.file.write_at(&slot, position(sequence));
+        let written = self.write_slot(slot, sequence);
         with_context("write", &self.path, written).map_err(Failure::of_repeatable_write)?;
         // After a failed write, the next write must use the same slot again, because the other one has the newest
         // record.
         self.sequence = sequence;
+        Ok(())
+    }
+
+    fn write_slot(&mut self, slot: [u8; SLOT_BYTES], sequence: u64) -> io::Result<()> {
+        self.file.write_at(&slot, position(sequence))?;
+        self.written[usize::from(position(sequence) > 0)] = slot;
         Ok(())
     }
 
@@ -155,7 +178,7 @@ impl Slots {
         self.write(payload)?;
         self.sync()?;
         let slot = encode(self.version, self.kind, self.stamp, self.sequence, payload);
-        let written = self.file.write_at(&slot, position(self.sequence + 1));
+        let written = self.write_slot(slot, self.sequence + 1);
         match with_context("write", &self.path, written) {
             // The record is durable without its copy.
             Err(failure) if failure.is_full() => Ok(()),
@@ -172,6 +195,34 @@ impl Slots {
     pub(crate) fn sync(&self) -> Result<(), Failure> {
         with_context("fdatasync", &self.path, self.file.sync_data())
     }
+}
+
+/// Returns the whole file with these slots.
+fn contents(slots: &[[u8; SLOT_BYTES]; 2]) -> Vec<u8> {
+    let padding = (SLOT_BYTES as u64..SLOT_SPACING_BYTES).map(|_| 0);
+    slots
+        .iter()
+        .flat_map(|slot| slot.iter().copied().chain(padding.clone()))
+        .collect()
+}
+
+/// Puts a synced file with these slots at `path`.
+fn replace(
+    disk: &dyn Disk,
+    path: &Path,
+    slots: &[[u8; SLOT_BYTES]; 2],
+) -> Result<Arc<dyn DiskFile>, Failure> {
+    let temp = path.with_extension("tmp");
+    let file = match disk.create(&temp) {
+        // An earlier attempt has met a full disk.
+        Err(error) if error.kind() == io::ErrorKind::AlreadyExists => disk.open(&temp),
+        created => created,
+    };
+    let file = with_context("create", &temp, file)?;
+    with_context("write", &temp, file.write_at(&contents(slots), 0))?;
+    with_context("sync", &temp, file.sync_all())?;
+    with_context("rename", &temp, disk.rename(&temp, path))?;
+    Ok(file)
 }
 
 fn position(sequence: u64) -> u64 {

@@ -153,6 +153,7 @@ impl Writer {
             Task::Patch {
                 patch, is_written, ..
             } => self.patch(patch, is_written),
+            Task::Scrub { summary, found, .. } => self.scrub(*summary, found),
             Task::SettleLostTail { .. } => {
                 self.lost = None;
                 self.save_start(self.start)

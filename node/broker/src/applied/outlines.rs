@@ -24,6 +24,12 @@ pub(crate) struct Outlines {
 }
 
 impl Outlines {
+    /// Forgets all entries, because they may contain erased records.
+    pub(crate) fn clear(&self) {
+        self.records.clear();
+        self.places.clear();
+    }
+
     pub(crate) fn put(&self, key: Key, mut outline: Outline) {
         if key.2.is_none()
             && let Some(pieces) = outline.pieces()
@@ -55,6 +61,10 @@ impl<V> Default for Cache<V> {
 impl<V> Cache<V> {
     pub(crate) fn get(&self, key: &Key) -> Option<Arc<V>> {
         self.0.lock().values.get(key).cloned()
+    }
+
+    fn clear(&self) {
+        *self.0.lock() = Self::default().0.into_inner();
     }
 
     fn put(&self, key: Key, bytes: usize, value: V) {

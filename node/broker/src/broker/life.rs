@@ -15,7 +15,7 @@ use crate::{
             awaited, bootstrap::bootstrap, changes, discovery::Discovery, moves,
             other_clusters::OtherClusters, rejoin,
         },
-        repair::{self, scrubber},
+        repair::{self, files::Files, scrubber},
         time,
         time::Clocks,
     },
@@ -157,12 +157,17 @@ impl Broker {
         spawn_until(ended, monitor::run(replica()));
         spawn_until(
             ended,
-            repair::run(replica(), self.board.repairs.clone(), names(), fatal),
+            repair::run(replica(), self.board.repairs.clone(), names(), fatal.clone()),
         );
-        spawn_until(
-            ended,
-            scrubber::run(replica().log.log().clone(), self.board.repairs.clone()),
-        );
+        let files = Arc::new(Files {
+            replica: replica(),
+            local: self.local.clone(),
+            kept: self.kept_files.clone(),
+            repairs: self.board.repairs.clone(),
+            fatal,
+        });
+        spawn_until(ended, scrubber::run(files.clone()));
+        spawn_until(ended, files.run());
         spawn_until(ended, catch_up::run(replica()));
         spawn_until(ended, slowness::run(replica()));
         spawn_until(ended, full_disk::run(replica(), names(), disk_space));

@@ -1,4 +1,4 @@
-//! Opens the log of a member, and has it repaired if it is damaged.
+//! Opens the log of a member, and has it and the snapshot before it repaired if they are damaged.
 
 use std::sync::Arc;
 
@@ -8,7 +8,7 @@ use wiber_protocol::ids::ClusterId;
 use wiber_storage::{Log, LogOptions, Observer, OpenError, Recovered};
 
 use super::Broker;
-use crate::{cluster::repair::at_start::AtStart, platform::runtime, raft::term_of_vote};
+use crate::{cluster::repair::at_start::AtStart, index, platform::runtime, raft::term_of_vote};
 
 impl Broker {
     pub(super) async fn open_log(
@@ -37,10 +37,28 @@ impl Broker {
             timings: self.local.timings,
             repairs: &self.board.repairs,
         };
+        let (log, recovered) = self.open_repaired(&at_start, &observer, cluster_id).await?;
+        let (dir, disk, checked) = (self.index_dir.clone(), self.machine.disk.clone(), log.clone());
+        let Some(text) = runtime::blocking(move || index::lost_cut(&dir, &*disk, &checked)).await? else {
+            return Ok((log, recovered));
+        };
+        at_start
+            .repair_cut((&log, &recovered), identity.raft_id(), &text)
+            .await?;
+        runtime::blocking(move || log.close()).await?;
+        self.open_repaired(&at_start, &observer, cluster_id).await
+    }
+
+    async fn open_repaired(
+        &self,
+        at_start: &AtStart<'_>,
+        observer: &Arc<dyn Observer>,
+        cluster_id: ClusterId,
+    ) -> anyhow::Result<(Log, Recovered)> {
         let mut repaired = None;
         loop {
             let (machine, dir) = (self.machine.clone(), self.log_dir.clone());
-            let (options, observer) = (options.clone(), observer.clone());
+            let (options, observer) = (at_start.options.clone(), observer.clone());
             let error = match runtime::blocking(move || machine.open_log(&dir, options, observer)).await? {
                 Ok(opened) => return Ok(opened),
                 Err(error) => error,

@@ -8,7 +8,10 @@ use std::{
 use parking_lot::Mutex;
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
-use wiber_folder::identity::{Identity, member};
+use wiber_folder::{
+    identity::{Identity, member},
+    repair::KeptFiles,
+};
 use wiber_protocol::{
     config::{ClusterConfig, FileSummary},
     ids::ClusterId,
@@ -125,10 +128,12 @@ impl Broker {
         });
         let closed_log = ClosedLog {
             dir: start.log_dir.clone(),
+            index_dir: start.index_dir.clone(),
             disk: start.machine.disk.clone(),
         };
         Self {
             server: server(&configured, &local, &links, &operator, closed_log),
+            kept_files: Arc::new(KeptFiles::new(start.machine.atomic_files())),
             machine: start.machine,
             log_dir: start.log_dir,
             log_options: start.log_options,

@@ -5,7 +5,7 @@ use std::sync::{Arc, atomic::AtomicBool};
 use parking_lot::{Mutex, RwLock};
 use tokio::sync::{mpsc, watch};
 use tokio_util::sync::CancellationToken;
-use wiber_folder::atomic_file::DiskFiles;
+use wiber_folder::{atomic_file::AtomicFiles as _, origin::ORIGIN_FILE};
 use wiber_protocol::{
     status::{Formation, TAIL_ENTRIES},
     upkeep::PIN_VARIABLE,
@@ -88,7 +88,7 @@ impl Broker {
             format <= pin,
             "the data folder has log format {format}, but {PIN_VARIABLE} is {pin}: a log cannot go back, so raise or remove the variable"
         );
-        let (index_dir, limits) = (self.index_dir.clone(), self.state_limits);
+        let (index_dir, limits, files) = (self.index_dir.clone(), self.state_limits, self.kept_files.clone());
         let (recovered, store, deleted, opened) = runtime::blocking(move || -> anyhow::Result<_> {
             // The engine also reads the first entry when it starts.
             log.read(0, from, 1)?;
@@ -96,7 +96,8 @@ impl Broker {
                 raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
             }
             let store = LogStore::new(log.clone(), &recovered, names, trace)?;
-            let files = Arc::new(DiskFiles(machine.disk.clone()));
+            // The scrubber restores what was read.
+            files.read(&log_dir.with_file_name(ORIGIN_FILE))?;
             let deleted = DeletedEntries::open(files, log_dir.join("deleted"), &log)?;
             let opened = index::open(index_dir, machine.disk.clone(), stamp, limits, &log)?;
             shared.note_log_started()?;
@@ -131,7 +132,7 @@ impl Broker {
         state: &Arc<RwLock<State>>,
         ended: &CancellationToken,
     ) -> Arc<LogFormat> {
-        let (local, files) = (self.local.clone(), self.machine.atomic_files());
+        let (local, files) = (self.local.clone(), self.kept_files.clone());
         let path = self.log_dir.with_file_name("peers.json");
         spawn_until(ended, async move { local.peer_formats.keep(files, path).await });
         Arc::new(LogFormat {
@@ -171,6 +172,7 @@ impl Broker {
             watermarks: watermarks.clone(),
             deliveries: deliveries.clone(),
             local_members: local_members.clone(),
+            outlines: Arc::default(),
             rates: rates.clone(),
             lamport: self.local.lamport.clone(),
             trace: self.local.trace.clone(),
@@ -186,7 +188,7 @@ impl Broker {
             flushed: flushed.clone(),
             cut: watch::Sender::new(unpurged(&state.read(), &store)),
         };
-        let cuts = writer.cut.subscribe();
+        let (cuts, outlines) = (writer.cut.subscribe(), machine.outlines.clone());
         // Start the index writer before the engine, because the engine may wait for the index writer.
         runtime::spawn(write_index(writer, fatal.clone(), ended.clone()));
         store.note_applied(state.read().applied);
@@ -234,7 +236,7 @@ impl Broker {
             deliveries,
             local_members,
             summary: Mutex::default(),
-            outlines: Arc::default(),
+            outlines,
             cleaner: crate::upkeep::cleaning::Cleaner::default(),
             rates,
             publisher,

@@ -26,7 +26,7 @@ use std::{
 };
 
 use parking_lot::{Condvar, Mutex};
-use wiber_folder::{atomic_file::AtomicFiles, data_dir::REBUILD};
+use wiber_folder::{atomic_file::AtomicFiles, data_dir::REBUILD, repair::parse_correcting};
 
 /// The number of values that the clock reserves with one write to disk.
 pub(super) const BLOCK: u64 = 1 << 24;
@@ -63,8 +63,10 @@ struct Shared {
     behind: AtomicU64,
     /// Whether the clock has no values left because the next ceiling could not be written.
     stalled: AtomicBool,
-    /// Whether disk space is reserved for the next ceiling.
-    has_reserved_space: AtomicBool,
+    /// Whether disk space is reserved for the next ceiling. Locked while the file is written.
+    has_reserved_space: Mutex<bool>,
+    /// Whether the start has corrected a flipped bit, which [`Lamport::scrub`] has not reported yet.
+    was_damaged: AtomicBool,
     reserver: Mutex<Reserver>,
     /// `work` wakes the background thread. `done` wakes the callers that wait for a ceiling.
     work: Condvar,
@@ -84,7 +86,7 @@ impl Lamport {
     /// Opens the clock. It continues above the ceiling in the file `path`, or starts at 0 if there is no file. The next
     /// ceiling is on disk when this function returns.
     ///
-    /// A damaged file is an error, because without the stored ceiling the clock could repeat values.
+    /// Damage beyond one flipped bit is an error, because without the stored ceiling the clock could repeat values.
     pub fn open(path: &Path, files: impl AtomicFiles + 'static) -> io::Result<Self> {
         let shared = Shared::open(path, Box::new(files), true)?;
         let thread = std::thread::Builder::new().name("lamport".to_owned());
@@ -163,6 +165,20 @@ impl Lamport {
         self.shared.behind.load(Relaxed)
     }
 
+    /// Writes the ceiling again if its file is damaged, and then returns the file's path. Blocks.
+    pub(crate) fn scrub(&self) -> io::Result<Option<PathBuf>> {
+        let shared = &self.shared;
+        let mut has_reserved_space = shared.has_reserved_space.lock();
+        let ceiling = shared.ceiling.load(Acquire);
+        let stored = shared.files.read(&shared.path).ok().flatten();
+        // A write that has failed may have left a higher ceiling.
+        let is_damaged = stored.and_then(|bytes| parse(&bytes).ok()) < Some(ceiling);
+        if is_damaged {
+            shared.write(ceiling, &mut has_reserved_space)?;
+        }
+        Ok((shared.was_damaged.swap(false, Relaxed) || is_damaged).then(|| shared.path.clone()))
+    }
+
     /// Waits until the clock fails, and returns the reason. The clock fails when it has no values left and cannot write
     /// the next ceiling. Then the node must stop.
     pub async fn failed(&self) -> String {
@@ -194,8 +210,9 @@ impl Drop for Lamport {
 
 impl Shared {
     fn open(path: &Path, files: Box<dyn AtomicFiles>, has_thread: bool) -> io::Result<Arc<Self>> {
-        let start = match files.read(path)? {
-            Some(bytes) => parse(&bytes).map_err(|e| {
+        let found = files.read(path)?;
+        let start = match &found {
+            Some(bytes) => parse_correcting(bytes, parse).map_err(|e| {
                 let text = format!("{} is damaged: {e}; {REBUILD}", path.display());
                 io::Error::new(io::ErrorKind::InvalidData, text)
             })?,
@@ -210,7 +227,8 @@ impl Shared {
             refused: AtomicU64::new(0),
             behind: AtomicU64::new(0),
             stalled: AtomicBool::new(false),
-            has_reserved_space: AtomicBool::new(false),
+            has_reserved_space: Mutex::new(false),
+            was_damaged: found.is_some_and(|bytes| bytes != line(start).as_bytes()).into(),
             reserver: Mutex::default(),
             work: Condvar::new(),
             done: Condvar::new(),
@@ -288,9 +306,17 @@ impl Shared {
 
     /// Reserves another [`BLOCK`] of values by writing a new ceiling to disk.
     fn reserve(&self) -> io::Result<()> {
+        let mut has_reserved_space = self.has_reserved_space.lock();
         let base = self.value.load(Relaxed).max(self.ceiling.load(Relaxed));
         let ceiling = base.saturating_add(BLOCK);
-        if self.has_reserved_space.swap(false, Relaxed) {
+        self.write(ceiling, &mut has_reserved_space)?;
+        self.ceiling.store(ceiling, Release);
+        self.refill_at.store(ceiling - BLOCK / 2, Release);
+        Ok(())
+    }
+
+    fn write(&self, ceiling: u64, has_reserved_space: &mut bool) -> io::Result<()> {
+        if std::mem::take(has_reserved_space) {
             self.files
                 .replace_reserved(&self.path, line(ceiling).as_bytes())?;
         } else {
@@ -298,13 +324,11 @@ impl Shared {
         }
         // Reserve disk space for the next ceiling now, because a node that cannot write a ceiling must stop.
         match self.files.reserve_space(&self.path) {
-            Ok(()) => self.has_reserved_space.store(true, Relaxed),
+            Ok(()) => *has_reserved_space = true,
             Err(e) => {
                 tracing::debug!(target: "storage", "no disk space reserved for the Lamport clock's next ceiling: {e}");
             }
         }
-        self.ceiling.store(ceiling, Release);
-        self.refill_at.store(ceiling - BLOCK / 2, Release);
         Ok(())
     }
 

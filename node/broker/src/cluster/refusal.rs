@@ -31,6 +31,8 @@ pub(crate) enum Refusal {
     MissingChunk,
     #[error("the snapshot is too large")]
     LargeSnapshot,
+    #[error("the snapshot was damaged on its way: {0}")]
+    DamagedSnapshot(wiber_protocol::codec::DecodeError),
     #[error(transparent)]
     Engine(#[from] EngineError),
     #[error(transparent)]

@@ -2,14 +2,17 @@
 //! for Consensus-Based Storage" (FAST 2018).
 //!
 //! This file repairs an open log, and [`at_start`] one that does not open. [`scrubber`] finds damage before a reader
-//! does. [`lost_tail`] handles damage that cannot be told from an interrupted write.
+//! does. [`lost_tail`] handles damage that cannot be told from an interrupted write. [`files`] repairs all other files of a
+//! node, and [`cut`] copies the snapshot of another one.
 
 pub(crate) mod at_start;
 pub(crate) mod copies;
+pub(crate) mod cut;
+pub(crate) mod files;
 pub(crate) mod lost_tail;
 pub(crate) mod scrubber;
 
-use std::{ops::Range, sync::Arc, time::Duration};
+use std::{collections::BTreeMap, ops::Range, path::Path, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -35,31 +38,49 @@ const HANDOVER_AFTER: Duration = Duration::from_secs(5);
 
 /// What `/status` shows about damage, repairs and scrubbing.
 #[derive(Default)]
-pub(crate) struct Repairs(Mutex<StorageStatus>);
+pub(crate) struct Repairs {
+    status: Mutex<StorageStatus>,
+    /// Why each of the damaged files beside the log's segments is not repaired yet.
+    files: Mutex<BTreeMap<files::Part, String>>,
+}
 
 impl Repairs {
     /// Returns a status in which only the fields about damage are set.
     pub(crate) fn status(&self) -> StorageStatus {
-        self.0.lock().clone()
+        let mut status = self.status.lock().clone();
+        status.damage = status
+            .damage
+            .or_else(|| self.files.lock().values().next().cloned());
+        status
     }
 
     /// Reports damage that cannot be repaired now. Logs each text once.
     fn wait(&self, text: &str) {
-        let before = self.0.lock().damage.replace(text.to_owned());
+        let before = self.status.lock().damage.replace(text.to_owned());
         if before.as_deref() != Some(text) {
             tracing::error!(target: "storage", "{text}");
         }
     }
 
     fn end_wait(&self) {
-        self.0.lock().damage = None;
+        self.status.lock().damage = None;
     }
 
     /// Reports that `gap` was filled with the entries of `source`.
     fn repaired(&self, gap: &Gap, source: &str) {
-        self.0.lock().repairs += 1;
-        let (what, file) = (describe(&gap.entries()), gap.file().display());
-        tracing::warn!(target: "storage", "repaired {what} in {file} from {source}; check this machine's disk");
+        self.count(
+            &format!("{} in {}", describe(&gap.entries()), gap.file().display()),
+            source,
+        );
+    }
+
+    fn repaired_file(&self, path: &Path, source: &str) {
+        self.count(&path.display().to_string(), source);
+    }
+
+    fn count(&self, what: &str, source: &str) {
+        self.status.lock().repairs += 1;
+        tracing::warn!(target: "storage", "repaired {what} from {source}; check this machine's disk");
     }
 }
 

@@ -39,10 +39,15 @@ impl DeletedEntries {
     /// if the file is damaged. The node then begins anew.
     pub(crate) fn open(files: Arc<dyn AtomicFiles>, path: PathBuf, log: &Log) -> io::Result<Self> {
         let saved = files.read(&path)?.map(|bytes| Marks::decode(bytes.into()));
-        let saved = saved.and_then(|marks| {
-            let damaged = |error| tracing::warn!(target: "storage", "ignoring {}: {error}", path.display());
-            marks.map_err(damaged).ok()
-        });
+        let saved = match saved.transpose() {
+            Ok(saved) => saved,
+            Err(error) => {
+                tracing::warn!(target: "storage", "replacing the damaged {}: {error}", path.display());
+                let replaced = files.replace(&path, &Marks::default().encode());
+                replaced.or_else(|error| if is_full(&error) { Ok(()) } else { Err(error) })?;
+                None
+            }
+        };
         let marks = saved.filter(|marks| marks.end_index >= first_index(log));
         Ok(Self {
             files,

@@ -1,44 +1,228 @@
-//! Reads the file with the snapshot at the cut.
+//! The file with the snapshot at the cut, and its spare copy.
+//!
+//! The state has moved on since the cut, and the log before the cut is deleted, so neither can rebuild the file. A node
+//! therefore keeps the file's bytes: in memory, or in a second file if they are many. Whoever needs the snapshot gets
+//! an intact copy, and the scrubber repairs the other one.
 
-use std::io;
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::atomic::Ordering::Relaxed,
+};
 
 use bytes::Bytes;
-use wiber_folder::{atomic_file::read, data_dir::REBUILD};
+use wiber_folder::{
+    atomic_file::{Temporary, at, is_full, replace, sync_dir},
+    data_dir::CUT,
+};
 use wiber_state::{Checkpoint, Snapshot};
+use wiber_storage::{Disk, Log};
 
-use super::Index;
+use super::{Index, Written, invalid};
+
+/// The file of the spare copy.
+pub(super) const SPARE: &str = "cut.spare";
+/// A spare copy of up to this size stays in memory. So does a larger one while the disk has no space for it.
+pub(super) const MAX_SPARE_BYTES: usize = 32 << 20;
+/// The size of one read for the scrubber, and of one answer to another node.
+pub(super) const PART_BYTES: usize = 1 << 20;
+
+/// What a node knows of its snapshot without reading it.
+pub(super) struct KnownCut {
+    checkpoint: Checkpoint,
+    /// The checksum at the end of the file.
+    pub checksum: u32,
+    /// `None` if the spare copy is a file.
+    pub spare: Option<Bytes>,
+}
+
+impl KnownCut {
+    fn new(checkpoint: Checkpoint, bytes: Bytes) -> Self {
+        Self {
+            checkpoint,
+            checksum: bytes.last_chunk().map_or(0, |last| u32::from_le_bytes(*last)),
+            spare: Some(bytes),
+        }
+    }
+}
+
+/// The error of a node that has no intact copy of its snapshot.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct LostCut(String);
+
+/// Returns whether an operation has failed only because the snapshot must be copied from another node.
+pub(crate) fn is_lost_cut(error: &io::Error) -> bool {
+    error
+        .get_ref()
+        .is_some_and(<dyn std::error::Error + Send + Sync>::is::<LostCut>)
+}
+
+/// Returns the first intact copy in `dir` that covers the log entry `needed`, and its path.
+fn read_intact(dir: &Path, disk: &dyn Disk, needed: Option<u64>) -> io::Result<(Checkpoint, Bytes, PathBuf)> {
+    let read = |name| {
+        let path = dir.join(name);
+        let bytes = Bytes::from(disk.open(&path)?.read_all()?);
+        let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid)?;
+        if checkpoint.applied.map(|at| at.index) < needed {
+            return Err(io::Error::other("it is older than the start of the log"));
+        }
+        Ok((checkpoint, bytes, path))
+    };
+    read(CUT).or_else(|error| {
+        let lost = LostCut(format!("{} is damaged: {error}", dir.join(CUT).display()));
+        read(SPARE).map_err(|_| io::Error::other(lost))
+    })
+}
+
+/// Says what is wrong if the index in `dir` cannot be opened without the snapshot of another node. Blocks.
+pub(crate) fn lost_cut(dir: &Path, disk: &dyn Disk, log: &Log) -> Option<String> {
+    let (_, purged) = log.purged()?;
+    Some(read_intact(dir, disk, Some(purged)).err()?.to_string())
+}
+
+/// Writes the snapshot of an index that is not open. Blocks.
+pub(crate) fn replace_closed_cut(dir: &Path, disk: &dyn Disk, bytes: &[u8]) -> io::Result<()> {
+    disk.create_dir_all(dir)
+        .map_err(|e| at(dir, "cannot create", &e))?;
+    // A full disk may have no other space than that of the damaged file.
+    remove(disk, &dir.join(CUT))?;
+    replace(disk, &dir.join(CUT), bytes, Temporary::Anew)
+}
+
+/// Returns the next bytes of the snapshot in `dir`. The receiver must verify the whole. Blocks.
+pub(crate) fn read_cut_part(
+    dir: &Path,
+    disk: &dyn Disk,
+    index: Option<&Index>,
+    offset: u64,
+) -> io::Result<Bytes> {
+    let part = |size: u64| {
+        usize::try_from(size.saturating_sub(offset)).map_or(PART_BYTES, |rest| rest.min(PART_BYTES))
+    };
+    if let Some(bytes) = index.and_then(Index::spare_in_memory) {
+        let start = usize::try_from(offset).unwrap_or(usize::MAX).min(bytes.len());
+        return Ok(bytes.slice(start..start + part(bytes.len() as u64)));
+    }
+    let file = disk.open(&dir.join(CUT))?;
+    let mut bytes = vec![0; part(file.size_bytes()?)];
+    file.read_at(&mut bytes, offset)?;
+    Ok(bytes.into())
+}
+
+/// Deletes a file durably, if it exists. Returns whether it did.
+fn remove(disk: &dyn Disk, path: &Path) -> io::Result<bool> {
+    match disk.unlink(path) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
+        Err(error) => Err(at(path, "cannot delete", &error)),
+        Ok(()) => sync_dir(disk, path.parent().unwrap_or(path)).map(|()| true),
+    }
+}
 
 impl Index {
-    /// Reads the snapshot at the cut. Returns `None` if the log was never cut.
-    pub(crate) fn snapshot(&self) -> io::Result<Option<Snapshot>> {
-        Ok(self.snapshot_file()?.map(|(snapshot, _)| snapshot))
-    }
-
-    /// Like [`Self::snapshot`], but also returns the encoded snapshot.
-    pub(crate) fn snapshot_file(&self) -> io::Result<Option<(Snapshot, Bytes)>> {
-        let path = self.cut_path();
-        let decode = |bytes: Vec<u8>| {
-            let bytes = Bytes::from(bytes);
-            let snapshot = Snapshot::decode(&bytes).map_err(|error| {
-                let text = format!("{}: {error}; {REBUILD}", path.display());
-                io::Error::new(io::ErrorKind::InvalidData, text)
-            })?;
-            Ok((snapshot, bytes))
+    /// Reads the snapshot at the start. A damaged one is deleted if the log still has all entries. Fails if it does not.
+    pub(super) fn open_cut(&self) -> io::Result<Option<Snapshot>> {
+        let (purged, spare) = (self.log.purged().map(|(_, index)| index), self.dir.join(SPARE));
+        let (checkpoint, bytes, path) = match read_intact(&self.dir, &*self.disk, purged) {
+            Err(_) if purged.is_none() => {
+                if remove(&*self.disk, &self.cut_path())? {
+                    self.note_repair(self.cut_path(), "the log");
+                }
+                return remove(&*self.disk, &spare).map(|_| None);
+            }
+            found => found?,
         };
-        let found = read(&*self.disk, &path).and_then(|bytes| bytes.map(decode).transpose());
-        if !matches!(found, Ok(Some(_))) {
-            // The Raft engine must get the error, too, so that a node with an intact snapshot takes over.
-            self.cut_checkpoint.lock().take();
+        let (snapshot, size) = (Snapshot::decode(&bytes).map_err(invalid)?, bytes.len());
+        let mut known = KnownCut::new(checkpoint, bytes);
+        // If the spare copy was read, the scrubber repairs the other one.
+        if path != spare {
+            if size > self.max_spare_bytes && self.stored_checksum(&spare).ok() == Some(known.checksum) {
+                known.spare = None;
+            } else {
+                remove(&*self.disk, &spare)?;
+            }
         }
-        found
+        *self.known_cut.lock() = Some(known);
+        Ok(Some(snapshot))
     }
 
-    /// Returns the checkpoint of the snapshot. Reads the file only if the last read failed or found no file.
-    pub(crate) fn cut_checkpoint(&self) -> io::Result<Option<Checkpoint>> {
-        let known = self.cut_checkpoint.lock().clone();
-        match known {
-            None => Ok(self.snapshot()?.map(|snapshot| snapshot.checkpoint)),
-            known => Ok(known),
+    pub(super) fn stored_checksum(&self, path: &Path) -> io::Result<u32> {
+        let (file, mut bytes) = (self.disk.open(path)?, [0; 4]);
+        file.read_at(&mut bytes, file.size_bytes()?.saturating_sub(4))?;
+        Ok(u32::from_le_bytes(bytes))
+    }
+
+    /// Returns the snapshot at the cut, or `None` if the log was never cut.
+    pub(crate) fn snapshot(&self) -> io::Result<Option<Snapshot>> {
+        let decode = |(_, bytes)| Snapshot::decode(&bytes).map_err(invalid);
+        self.snapshot_file()?.map(decode).transpose()
+    }
+
+    /// Returns the checkpoint and the verified bytes of the snapshot.
+    pub(crate) fn snapshot_file(&self) -> io::Result<Option<(Checkpoint, Bytes)>> {
+        let Some(needed) = self
+            .known_cut
+            .lock()
+            .as_ref()
+            .map(|known| known.checkpoint.applied)
+        else {
+            return Ok(None);
+        };
+        let verified = |bytes: Bytes| Some((Snapshot::checkpoint_of(&bytes).ok()?, bytes));
+        if let Some(found) = self.spare_in_memory().and_then(verified) {
+            return Ok(Some(found));
         }
+        let found = read_intact(&self.dir, &*self.disk, needed.map(|at| at.index));
+        if !self.is_cut_lost.swap(found.is_err(), Relaxed) && found.is_err() {
+            self.damage_found.notify_one();
+        }
+        found.map(|(checkpoint, bytes, _)| Some((checkpoint, bytes)))
+    }
+
+    fn spare_in_memory(&self) -> Option<Bytes> {
+        self.known_cut.lock().as_ref()?.spare.clone()
+    }
+
+    pub(crate) fn cut_checkpoint(&self) -> Option<Checkpoint> {
+        Some(self.known_cut.lock().as_ref()?.checkpoint.clone())
+    }
+
+    /// Writes an encoded snapshot into the disk space that is reserved for it. [`Self::finish_cut`] must follow.
+    pub(super) fn write_cut(&self, written: &mut Written, bytes: Bytes) -> io::Result<()> {
+        let checkpoint = Snapshot::checkpoint_of(&bytes).map_err(invalid)?;
+        self.reserve_for_snapshot(written, bytes.len() as u64)?;
+        if let Err(error) = replace(&*self.disk, &self.cut_path(), &bytes, Temporary::Kept) {
+            // The failed write may have left a partial file in the reserved disk space.
+            self.reset_reservation(written)?;
+            return Err(error);
+        }
+        written.cut = checkpoint.applied.map(|at| at.index);
+        *self.known_cut.lock() = Some(KnownCut::new(checkpoint, bytes));
+        self.is_cut_lost.store(false, Relaxed);
+        remove(&*self.disk, &self.dir.join(SPARE)).map(drop)
+    }
+
+    /// Reserves disk space for the next snapshot. Only then may a large spare copy take some.
+    pub(super) fn finish_cut(&self, written: &mut Written) -> io::Result<()> {
+        self.renew_reservation(written)?;
+        self.store_spare(written)
+    }
+
+    /// Moves a large spare copy from memory into its file, if the disk has space.
+    pub(super) fn store_spare(&self, _locked: &Written) -> io::Result<()> {
+        let large = self
+            .spare_in_memory()
+            .filter(|bytes| bytes.len() > self.max_spare_bytes);
+        let Some(bytes) = large.filter(|_| self.log.has_disk_space()) else {
+            return Ok(());
+        };
+        match replace(&*self.disk, &self.dir.join(SPARE), &bytes, Temporary::Anew) {
+            Err(error) if is_full(&error) => return Ok(()),
+            stored => stored?,
+        }
+        if let Some(known) = &mut *self.known_cut.lock() {
+            known.spare = None;
+        }
+        Ok(())
     }
 }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   0  magic            8 bytes "WIBERPRT"
-//!   8  version u32      3
+//!   8  version u32      4 if checkpoint and delta are packed (`wiber_state::Packer`), otherwise 3
 //!  12  group u32        Raft group; group and cluster are the log's stamp
 //!  16  cluster u128
 //!  32  first_index u64
@@ -27,7 +27,9 @@ use wiber_protocol::{
     codec::{DecodeError, Reader},
     ids::LogId,
 };
-use wiber_state::{Checkpoint, Delta, Remembered, SealedSegment, SegmentMeta, Tables};
+use wiber_state::{
+    Checkpoint, Delta, Packer, Remembered, SavedState, SealedSegment, SegmentChanges, SegmentMeta, Tables,
+};
 use wiber_storage::{DiskFile, Stamp};
 
 use super::Damage;
@@ -35,6 +37,7 @@ use super::Damage;
 const MAGIC: &[u8; 8] = b"WIBERPRT";
 /// The version of the format. Segments of another version are rebuilt from the log.
 const VERSION: u32 = 3;
+const VERSION_PACKED: u32 = 4;
 /// The version of the first release, which is still read. It has a list of topics in place of the delta.
 const VERSION_WITH_TOPICS: u32 = 2;
 const HEADER_BYTES: usize = 128;
@@ -62,10 +65,14 @@ impl Section {
 }
 
 /// Encodes the whole file of a segment.
-pub(super) fn encode(segment: &SealedSegment, stamp: Stamp) -> Bytes {
-    let checkpoint = segment.after.encode();
-    let mut delta = BytesMut::new();
-    segment.delta.put(&mut delta, segment.after.log_format());
+pub(super) fn encode(segment: &SealedSegment, stamp: Stamp, packer: &mut Packer) -> Bytes {
+    let (version, [checkpoint, delta]) = if let Some(sections) = packer.pack(segment) {
+        (VERSION_PACKED, sections)
+    } else {
+        let mut delta = BytesMut::new();
+        segment.delta.put(&mut delta, segment.after.log_format());
+        (VERSION, [segment.after.encode(), delta.freeze()])
+    };
     let mut ids = BytesMut::with_capacity(segment.ids.len() * Remembered::BYTES);
     for id in &segment.ids {
         id.put(&mut ids);
@@ -76,7 +83,7 @@ pub(super) fn encode(segment: &SealedSegment, stamp: Stamp) -> Bytes {
     let size: usize = sections.iter().map(|section| section.len()).sum();
     let mut out = BytesMut::with_capacity(HEADER_BYTES + size);
     out.put_slice(MAGIC);
-    out.put_u32_le(VERSION);
+    out.put_u32_le(version);
     out.put_u32_le(stamp.group);
     out.put_u128_le(stamp.cluster);
     let meta = &segment.meta;
@@ -122,7 +129,7 @@ pub(super) fn read_header(file: &dyn DiskFile, stamp: Stamp) -> Result<Header, D
         return Err(checksum("header", expected, found));
     }
     let version = header.get_u32_le();
-    if version != VERSION && version != VERSION_WITH_TOPICS {
+    if !(VERSION_WITH_TOPICS..=VERSION_PACKED).contains(&version) {
         return Err(Damage::Bad(DecodeError::Unknown {
             what: "index segment version",
             found: u64::from(version),
@@ -156,19 +163,32 @@ pub(super) fn read_header(file: &dyn DiskFile, stamp: Stamp) -> Result<Header, D
 }
 
 impl Header {
-    pub(super) fn checkpoint(&self, file: &dyn DiskFile) -> Result<Checkpoint, Damage> {
-        Ok(Checkpoint::decode(self.section(file, Section::Checkpoint)?)?)
+    /// Returns what the segment adds to `saved`, and its metadata, which an old file has only with its topics.
+    pub(super) fn changes(
+        &self,
+        file: &dyn DiskFile,
+        saved: &SavedState,
+    ) -> Result<(SegmentMeta, SegmentChanges), Damage> {
+        let (checkpoint, delta) = (
+            self.section(file, Section::Checkpoint)?,
+            self.section(file, Section::Delta)?,
+        );
+        let mut meta = self.meta.clone();
+        let delta = match self.version {
+            VERSION_PACKED => return Ok((meta, saved.unpack(checkpoint, delta)?)),
+            VERSION_WITH_TOPICS => Delta::of_old_segment(&mut meta, checkpoint.clone(), delta)?,
+            _ => Delta::read(&mut Reader::new(delta))?,
+        };
+        Ok((meta, SegmentChanges::new(Checkpoint::decode(checkpoint)?, delta)))
     }
 
-    /// Returns the delta, and the metadata, which an old file has only with its topics.
-    pub(super) fn delta(&self, file: &dyn DiskFile) -> Result<(SegmentMeta, Delta), Damage> {
-        let (mut meta, bytes) = (self.meta.clone(), self.section(file, Section::Delta)?);
-        let delta = if self.version == VERSION_WITH_TOPICS {
-            Delta::of_old_segment(&mut meta, self.section(file, Section::Checkpoint)?, bytes)?
-        } else {
-            Delta::read(&mut Reader::new(bytes))?
-        };
-        Ok((meta, delta))
+    /// Checks every section, and returns their size.
+    pub(super) fn verify(&self, file: &dyn DiskFile) -> Result<u64, Damage> {
+        let sections = [Section::Checkpoint, Section::Delta, Section::Ids, Section::Tables];
+        sections
+            .into_iter()
+            .map(|section| Ok(self.section(file, section)?.len() as u64))
+            .sum()
     }
 
     pub(super) fn ids(&self, file: &dyn DiskFile) -> Result<Vec<Remembered>, Damage> {

@@ -11,10 +11,13 @@ use wiber_folder::{
     atomic_file::{TEMPORARY_EXTENSION, at, sync_dir},
     data_dir::REBUILD,
 };
-use wiber_state::{Checkpoint, Delta, Job, SegmentMeta, Snapshot, State, StateLimits};
+use wiber_state::{Job, Purpose, SavedState, SegmentChanges, SegmentMeta, Snapshot, State, StateLimits};
 use wiber_storage::{Disk, Log, Stamp};
 
-use super::{Damage, Index, Written, file, invalid, remembered_ids, segment_file_name};
+use super::{
+    Damage, Index, Written, cut_file::MAX_SPARE_BYTES, file, invalid, is_lost_cut, remembered_ids,
+    segment_file_name,
+};
 
 /// The opened index and the restored state.
 pub(crate) struct Opened {
@@ -24,12 +27,6 @@ pub(crate) struct Opened {
     /// One message for each segment file that was deleted because it is damaged or ends after the log, with its path
     /// and the reason, oldest segment first. Applying the log entries again rebuilds the segments.
     pub dropped: Vec<String>,
-}
-
-/// The parts of a segment's file that are read at every start.
-struct IndexSegment {
-    meta: SegmentMeta,
-    delta: Delta,
 }
 
 /// Returns the log index behind the newest segment's file, or `None` if that cannot be read. [`open`] reports why.
@@ -72,41 +69,26 @@ pub(crate) fn open(
         limits,
         log: log.clone(),
         writing: Mutex::default(),
-        cut_checkpoint: Mutex::default(),
+        known_cut: Mutex::default(),
+        max_spare_bytes: MAX_SPARE_BYTES,
+        is_cut_lost: AtomicBool::new(false),
+        repaired: Mutex::default(),
+        damage_found: tokio::sync::Notify::new(),
         expected_bytes: tokio::sync::watch::Sender::new(0),
         checkpoint_bytes: 0.into(),
         is_disk_full: AtomicBool::new(false),
         is_snapshot_refused: AtomicBool::new(false),
         cached: Mutex::new(Vec::new()),
     };
-    let purged = log.purged().map(|(_, purged)| purged);
-    let snapshot = match index.snapshot() {
-        Err(error) if error.kind() == io::ErrorKind::InvalidData && purged.is_none() => {
-            // The snapshot is damaged, but not needed, because the log still has all entries.
-            let path = index.cut_path();
-            index
-                .disk
-                .unlink(&path)
-                .map_err(|e| at(&path, "cannot delete", &e))?;
-            None
-        }
-        other => other?,
+    let snapshot = match index.open_cut() {
+        Err(error) if is_lost_cut(&error) => return Err(io::Error::other(format!("{error}; {REBUILD}"))),
+        opened => opened?.unwrap_or_default(),
     };
-    *index.cut_checkpoint.get_mut() = snapshot.as_ref().map(|cut| cut.checkpoint.clone());
-    let cut = snapshot.as_ref().and_then(|cut| cut.checkpoint.applied);
-    if let Some(purged) = purged.filter(|purged| cut.is_none_or(|cut| cut.index < *purged)) {
-        let text = format!(
-            "{}: the log up to entry {purged} is deleted, and the snapshot that replaces it is missing; {REBUILD}",
-            index.cut_path().display(),
-        );
-        return Err(io::Error::new(io::ErrorKind::InvalidData, text));
-    }
-    let mut dropped = Vec::new();
-    let (segments, newest) = index.usable_segments(cut.map(|cut| cut.index), log, &mut dropped)?;
-    let mut state = index.restore(snapshot.unwrap_or_default(), segments, newest)?;
+    let (cut, mut dropped) = (snapshot.checkpoint.applied, Vec::new());
+    let mut state = index.restore(snapshot, &mut dropped)?;
     let mut written = Written {
         cut: cut.map(|cut| cut.index),
-        reserved_bytes: 0,
+        ..Written::default()
     };
     let snapshot_bytes = state.snapshot_bytes();
     index.checkpoint_bytes.store(
@@ -133,103 +115,71 @@ pub(crate) fn open(
 }
 
 impl Index {
-    /// Adds up the snapshot at the cut and the later segments. `newest` is the checkpoint of the last segment.
-    fn restore(
-        &self,
-        mut cut: Snapshot,
-        segments: Vec<IndexSegment>,
-        newest: Option<Checkpoint>,
-    ) -> io::Result<State> {
-        let Some(mut checkpoint) = newest else {
-            return State::restore(self.limits, cut, []).map_err(invalid);
-        };
-        // The log may have been cut again after the last segment was saved. The snapshot then has the newer cut.
-        if cut.checkpoint.cut > checkpoint.cut {
-            (checkpoint.cut, checkpoint.cut_entry) = (cut.checkpoint.cut, cut.checkpoint.cut_entry);
-        }
-        let (mut metas, mut deltas) = (Vec::new(), std::mem::take(&mut cut.deltas));
-        for segment in segments {
-            metas.push(segment.meta);
-            deltas.push(segment.delta);
-        }
-        let firsts: Vec<u64> = metas.iter().map(|meta| meta.first_index).collect();
-        let ids_of = |segment| self.ids_of(segment);
-        let ids = remembered_ids(
-            self.limits.window,
+    /// Adds up the snapshot at the cut and the later segments, up to the first gap. Deletes all other segment files, and adds
+    /// a message to `dropped` for each one that is damaged or ends after the log.
+    fn restore(&self, cut: Snapshot, dropped: &mut Vec<String>) -> io::Result<State> {
+        let Snapshot {
+            checkpoint,
+            ids,
+            deltas,
+        } = cut;
+        let (mut next, mut clock_ms) = (
+            checkpoint.applied.map_or(0, |cut| cut.index + 1),
             checkpoint.clock_ms,
-            &firsts,
-            ids_of,
-            Some(cut),
-        )?;
-        metas.retain(|meta| checkpoint.cut.is_none_or(|cut| meta.first_index > cut.index));
-        State::restore(
-            self.limits,
-            Snapshot {
-                checkpoint,
-                ids,
-                deltas,
-            },
-            metas,
-        )
-        .map_err(invalid)
-    }
-
-    /// Returns the segments after the cut, up to the first gap, and the last one's checkpoint. Deletes all other segment
-    /// files, and adds a message to `dropped` for each one that is damaged or ends after the log.
-    fn usable_segments(
-        &self,
-        cut: Option<u64>,
-        log: &Log,
-        dropped: &mut Vec<String>,
-    ) -> io::Result<(Vec<IndexSegment>, Option<Checkpoint>)> {
-        let mut newest = None;
-        let mut usable: Vec<IndexSegment> = Vec::new();
-        let mut useless = Vec::new();
-        let first_entry = cut.map_or(0, |cut| cut + 1);
-        let last_entry = log.last().map(|(_, index)| index);
+        );
+        let mut saved = SavedState::new(checkpoint, deltas, Purpose::State).map_err(invalid)?;
+        let (mut metas, mut useless) = (Vec::new(), Vec::new());
+        let last_entry = self.log.last().map(|(_, index)| index);
         for first in self.saved_segments()? {
-            let next = usable
-                .last()
-                .map_or(first_entry, |segment| segment.meta.last.index + 1);
-            if first != next {
-                // The segment lies before the retention cut or after a gap.
-                useless.push(first);
-                continue;
-            }
             let path = self.dir.join(segment_file_name(first));
-            let (segment, checkpoint) = match self.examine(&path, first) {
-                Ok(segment) => segment,
-                Err(Damage::Io(error)) if error.kind() != io::ErrorKind::UnexpectedEof => {
-                    return Err(at(&path, "cannot read", &error));
-                }
-                Err(damage) => {
-                    dropped.push(format!("{}: {damage}", path.display()));
-                    useless.push(first);
+            // Any other segment lies before the retention cut or after a gap.
+            match (first == next).then(|| self.examine(&path, first, &saved)) {
+                Some(Ok((meta, changes))) if Some(meta.last.index) <= last_entry => {
+                    saved.add(changes).map_err(invalid)?;
+                    (next, clock_ms) = (meta.last.index + 1, meta.clock_ms);
+                    metas.push(meta);
                     continue;
                 }
-            };
-            if last_entry.is_some_and(|last| segment.meta.last.index <= last) {
-                usable.push(segment);
-                newest = Some(checkpoint);
-            } else {
-                dropped.push(format!(
+                Some(Ok(_)) => dropped.push(format!(
                     "{}: the log ends before the end of the segment",
                     path.display()
-                ));
-                useless.push(first);
+                )),
+                Some(Err(damage)) => {
+                    dropped.push(format!("{}: {damage}", path.display()));
+                    self.note_repair(path, "the log");
+                }
+                None if first > next && dropped.is_empty() => {
+                    let missing = self.dir.join(segment_file_name(next));
+                    dropped.push(format!("{} is missing", missing.display()));
+                    self.note_repair(missing, "the log");
+                }
+                None => {}
             }
+            useless.push(first);
         }
         self.remove(useless.into_iter())?;
-        Ok((usable, newest))
+        let firsts: Vec<u64> = metas.iter().map(|meta| meta.first_index).collect();
+        let ids = remembered_ids(
+            self.limits.window,
+            clock_ms,
+            &firsts,
+            |segment| self.ids_of(segment),
+            ids,
+        )?;
+        saved.into_state(self.limits, ids, metas).map_err(invalid)
     }
 
-    fn examine(&self, path: &Path, first: u64) -> Result<(IndexSegment, Checkpoint), Damage> {
+    fn examine(
+        &self,
+        path: &Path,
+        first: u64,
+        saved: &SavedState,
+    ) -> Result<(SegmentMeta, SegmentChanges), Damage> {
         let file = self.disk.open(path)?;
         let header = file::read_header(&*file, self.stamp)?;
         if header.meta.first_index != first {
             return Err(Damage::Misnamed(header.meta.first_index));
         }
-        let (meta, delta) = header.delta(&*file)?;
-        Ok((IndexSegment { meta, delta }, header.checkpoint(&*file)?))
+        header.changes(&*file, saved)
     }
 }

@@ -3,10 +3,10 @@
 use std::io;
 
 use wiber_protocol::entry::Entry;
-use wiber_state::{Change, Job, SealedSegment, State};
+use wiber_state::{Change, Job, Packer, Purpose, SealedSegment, State};
 use wiber_storage::Log;
 
-use super::{Index, invalid, not_found};
+use super::{Index, invalid, not_found, segment_file_name};
 
 /// Maximum size of one read from the log, in bytes.
 const READ_BYTES: usize = 4 << 20;
@@ -14,14 +14,13 @@ const READ_BYTES: usize = 4 << 20;
 impl Index {
     /// Rebuilds the index segment that starts at the log entry `first`. If earlier segments are missing or damaged,
     /// rebuilds them first. Blocks the thread. The caller must hold the lock `writing`.
-    pub(super) fn rebuild(&self, first: u64) -> io::Result<()> {
-        let before = self.state_before(first, &[])?;
-        let segment = replay(
-            State::restore(self.limits, before, []).map_err(invalid)?,
-            first,
-            &self.log,
-        )?;
-        self.write(&segment)
+    pub(super) fn rebuild(&self, first: u64, damage: &io::Error) -> io::Result<()> {
+        tracing::warn!(target: "storage", "rebuilding an index segment: {damage}");
+        let (saved, ids) = self.state_before(first, &[], Purpose::State)?;
+        let before = saved.into_state(self.limits, ids, Vec::new()).map_err(invalid)?;
+        self.write(&replay(before, first, &self.log)?, &mut Packer::default())?;
+        self.note_repair(self.dir.join(segment_file_name(first)), "the log");
+        Ok(())
     }
 }
 

@@ -6,6 +6,7 @@ mod errors;
 mod full_disk;
 mod lost;
 mod overtaken;
+mod scrubbing;
 mod streams;
 mod unsynced;
 
@@ -158,7 +159,9 @@ impl Node {
 
     /// Installs a snapshot from another node. Like the engine, saves the snapshot first, and then deletes the old log.
     fn install(&mut self, snapshot: Snapshot) {
-        self.index.install(&snapshot).expect("the write succeeds");
+        self.index
+            .install(snapshot.encode().unwrap())
+            .expect("the write succeeds");
         let at = snapshot.checkpoint.applied.expect("a snapshot has a position");
         self.log.purge(
             at.term,

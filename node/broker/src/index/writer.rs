@@ -13,7 +13,7 @@ use wiber_folder::atomic_file::is_full;
 use wiber_protocol::ids::LogId;
 use wiber_state::{Job, State};
 
-use super::Index;
+use super::{Index, is_lost_cut};
 use crate::platform::runtime;
 
 /// The pause between two attempts to write an index file while the disk is full.
@@ -88,6 +88,10 @@ impl IndexWriter {
                     }
                 };
                 drop(tokio::time::timeout(DISK_FULL_RETRY_INTERVAL, has_new_cut).await);
+            }
+            // The snapshot or a log entry comes from another node, and the repair reports the wait.
+            Err(error) if is_lost_cut(&error) || wiber_storage::is_damage(&error) => {
+                tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
             }
             Err(error) => return Err(error),
         }

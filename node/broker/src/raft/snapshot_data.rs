@@ -23,7 +23,7 @@ impl SnapshotData {
             Self::InMemory(bytes) => Ok(bytes),
             Self::OnDisk(index) => {
                 runtime::blocking(move || match index.snapshot_file()? {
-                    Some((snapshot, bytes)) if snapshot.checkpoint.applied == last => Ok(bytes),
+                    Some((checkpoint, bytes)) if checkpoint.applied == last => Ok(bytes),
                     _ => Err(io::Error::other("a newer snapshot has replaced this one")),
                 })
                 .await?

@@ -13,6 +13,7 @@ use tokio::sync::Notify;
 use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
     entry::Entry, event::EventKind, ids, membership::Membership, record::Batch, rpc::PublishOutcome,
+    upkeep::Upkeep,
 };
 use wiber_state::{
     Applied, Change, State,
@@ -27,7 +28,9 @@ use super::{
     types::{LogId, Snapshot, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use crate::{
-    applied::{deliveries::Deliveries, local_members::LocalMembers, watermark::Watermarks},
+    applied::{
+        deliveries::Deliveries, local_members::LocalMembers, outlines::Outlines, watermark::Watermarks,
+    },
     clock::Lamport,
     index::Index,
     observe::{
@@ -47,6 +50,7 @@ pub(crate) struct StateMachine {
     pub watermarks: Arc<Watermarks>,
     pub deliveries: Arc<Deliveries>,
     pub local_members: Arc<LocalMembers>,
+    pub outlines: Arc<Outlines>,
     pub rates: Arc<Rates>,
     pub lamport: Arc<Lamport>,
     pub trace: Trace,
@@ -145,6 +149,9 @@ impl StateMachine {
             self.watermarks
                 .touch_patterns(at.index, &batch.records, touched.into_keys());
         }
+        if matches!(change, Change::Upkeep(Upkeep::Erase)) {
+            self.outlines.clear();
+        }
         self.local_members.applied(&applied.woken);
         self.watermarks.note_background_work(&self.state.read());
         self.watermarks.advance(at.index);
@@ -169,12 +176,11 @@ impl StateMachine {
         }
     }
 
-    async fn cut_snapshot(&self) -> io::Result<Option<Snapshot>> {
+    fn cut_snapshot(&self) -> io::Result<Option<Snapshot>> {
         if mutant::is_broken(Mutant::SnapshotAtLastApplied) {
             return self.snapshot_at_last_applied();
         }
-        let index = self.index.clone();
-        let checkpoint = runtime::blocking(move || index.cut_checkpoint()).await??;
+        let checkpoint = self.index.cut_checkpoint();
         let data = SnapshotData::OnDisk(self.index.clone());
         checkpoint
             .map(|checkpoint| with_meta(&checkpoint, data))
@@ -271,8 +277,9 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     async fn install_snapshot(&mut self, meta: &SnapshotMeta, data: SnapshotData) -> Result<(), io::Error> {
         let last = convert::from_log_ids(meta.last_log_id.as_ref());
         let data = data.load(last).await?;
+        let bytes = data.clone();
         let snapshot =
-            runtime::blocking(move || wiber_state::Snapshot::decode(&data).map_err(invalid)).await??;
+            runtime::blocking(move || wiber_state::Snapshot::decode(&bytes).map_err(invalid)).await??;
         let applied = snapshot.checkpoint.applied;
         if applied != last {
             let text = format!(
@@ -289,7 +296,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
         let index = self.index.clone();
         let limits = self.state.read().limits;
         let state = runtime::blocking(move || {
-            index.install(&snapshot)?;
+            index.install(data)?;
             State::restore(limits, snapshot, []).map_err(invalid)
         });
         let state = state.await??;
@@ -302,7 +309,7 @@ impl RaftStateMachine<TypeConfig> for StateMachine {
     }
 
     async fn get_current_snapshot(&mut self) -> Result<Option<Snapshot>, io::Error> {
-        self.cut_snapshot().await
+        self.cut_snapshot()
     }
 }
 
@@ -313,6 +320,6 @@ impl RaftSnapshotBuilder<TypeConfig> for StateMachine {
     /// never gets the records before it, so a newer snapshot would lose records.
     async fn build_snapshot(&mut self) -> Result<Snapshot, io::Error> {
         let no_cut = || io::Error::other("there is no snapshot before retention has deleted records");
-        self.cut_snapshot().await?.ok_or_else(no_cut)
+        self.cut_snapshot()?.ok_or_else(no_cut)
     }
 }

@@ -60,7 +60,9 @@ impl RaftSnapshotBuilder<TypeConfig> for SnapshotsLatest {
             }
             state.snapshot().at_cut(None)
         };
-        self.0.index.install(&snapshot)?;
+        self.0
+            .index
+            .install(snapshot.encode().map_err(io::Error::other)?)?;
         self.0.clone().build_snapshot().await
     }
 }
@@ -139,6 +141,7 @@ impl StoreBuilder<TypeConfig, LogStore, SnapshotsLatest, TempDir> for Builder {
             watermarks: Arc::default(),
             deliveries: Arc::default(),
             local_members: Arc::default(),
+            outlines: Arc::default(),
             rates: Arc::new(Rates::new(Arc::new(SystemClock::new()))),
             lamport,
             trace,

@@ -98,11 +98,11 @@ fn begin(
     cluster_id: ClusterId,
     made_at_us: i64,
 ) -> io::Result<((u64, u64), Encoder, Bytes)> {
-    let (snapshot, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
-    let first = snapshot.checkpoint.applied.map_or(0, |cut| cut.index + 1);
+    let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
+    let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
     // The end is chosen after the snapshot, so that the backup contains the copies of the records before the cut.
     let last = replica.applied_index();
-    if snapshot.checkpoint.cut_entry > Some(last) {
+    if checkpoint.cut_entry > Some(last) {
         return Err(io::Error::other(
             "this node is still copying records from the leader; try again later",
         ));

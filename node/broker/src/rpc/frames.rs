@@ -76,6 +76,7 @@ pub(crate) fn term_of(request: &Request) -> u64 {
         | Request::DiskReport { .. }
         | Request::Entries { .. }
         | Request::Configuration { .. }
+        | Request::Cut { .. }
         | Request::Hello(_)
         | Request::History(_) => 0,
     }

@@ -99,6 +99,12 @@ impl SharedIdentity {
         Ok(())
     }
 
+    /// Writes the file again if it is damaged, and then returns its path. Blocks.
+    pub(crate) fn scrub(&self) -> std::io::Result<Option<PathBuf>> {
+        let was_damaged = self.0.stored.lock().scrub(&self.0.path, &*self.0.files)?;
+        Ok(was_damaged.then(|| self.0.path.clone()))
+    }
+
     /// Returns whether the data folder has ever contained a log of its cluster.
     pub(crate) fn log_started(&self) -> bool {
         self.0.stored.lock().log_started

@@ -6,6 +6,7 @@ mod clean;
 mod clock;
 mod cluster;
 mod clusters;
+mod damage;
 mod export;
 mod follow;
 mod library;

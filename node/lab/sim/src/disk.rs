@@ -106,12 +106,13 @@ impl Disk for SimDisk {
     }
 }
 
-/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for the small files
-/// beside the log and their folder, because the node replaces them as a whole, and can do so again later.
+/// Returns whether a node may continue after a disk operation on `path` has failed. This is true only for summaries, the
+/// small files beside the log and their folder, because the node replaces them as a whole, and can do so again later.
 fn may_be_tried_again(path: &Path) -> bool {
     let is_folder = path.parent() == Some(Path::new("/"));
     let name = path.file_name().and_then(|name| name.to_str()?.split('.').next());
-    is_folder || matches!(name, Some("lamport" | "peers" | "identity"))
+    let is_summary = path.extension().is_some_and(|extension| extension == "sum");
+    is_folder || is_summary || matches!(name, Some("lamport" | "peers" | "identity"))
 }
 
 struct SimFile {

@@ -95,7 +95,10 @@ impl Faults {
                 }
             }
             Fault::Rebuild if self.cluster.may_lose_a_node() => host.order(End::Rebuild),
-            Fault::Rebuild => {}
+            Fault::FileDamage | Fault::FileRot if self.cluster.may_lose_a_node() => {
+                host.damage_file(fault == Fault::FileDamage);
+            }
+            Fault::Rebuild | Fault::FileDamage | Fault::FileRot => {}
             Fault::Damage | Fault::Rot => self.damage(host, fault),
             Fault::DamagedLastEntry => directed::damage_last_entry(&self.cluster, &self.dice).await,
             Fault::HeldAnswers => directed::hold_answers(&self.clients, &self.dice).await,

@@ -1,6 +1,7 @@
 //! A simulated machine with its disk and its node. Whenever the node's process ends, the machine starts a new one.
 
 mod damage;
+mod files;
 mod life;
 
 pub use self::{damage::Place, life::LAG_RECORDS};
@@ -26,7 +27,7 @@ use wiber_protocol::config::ClusterConfig;
 use wiber_state::WindowLimits;
 use wiber_time::clock_sync::Own;
 
-use self::damage::Damage;
+use self::{damage::Damage, files::DamagedFile};
 use crate::{
     clock::SimClock,
     count::Count,
@@ -84,6 +85,8 @@ pub struct Host {
     is_full: AtomicBool,
     /// The damage that the simulation did to the node's log. `None` once it no longer matters.
     damaged: Mutex<Option<Damage>>,
+    /// The same for any other file.
+    damaged_file: Mutex<Option<DamagedFile>>,
     /// Whether the next start of the node uses `--rebuild`.
     join_only: AtomicBool,
     /// The value of `--give-up-entry` at the next start of the node.
@@ -160,6 +163,7 @@ impl Host {
             has_large_files: AtomicBool::new(false),
             is_full: AtomicBool::new(false),
             damaged: Mutex::default(),
+            damaged_file: Mutex::default(),
             join_only: AtomicBool::new(false),
             given_up_entry: Mutex::default(),
             form_without: Mutex::default(),
@@ -431,6 +435,10 @@ impl Host {
                 self.is_full.store(false, Relaxed);
             }
         }
+        if matches!(end, End::Wipe | End::Rebuild) {
+            self.damaged_file.lock().take();
+        }
+        self.rebuild_if_needed();
     }
 }
 

@@ -53,6 +53,8 @@ pub enum Broken {
     LostTailForgotten,
     /// A running node does not repair damaged log entries.
     DamageNotRepaired,
+    /// The scrubber checks only the log's segments.
+    FilesNotScrubbed,
     /// Nodes work together without comparing their committed logs. Only the scenario with restored folders
     /// (`--restored`) detects this.
     HistoriesNotCompared,
@@ -114,6 +116,7 @@ impl Broken {
             Self::ReadWithoutMajority | Self::ReadConfirmedEarly => (&[Fault::HeldAnswers], 3_000),
             Self::LostTailForgotten => (&[Fault::DamagedLastEntry], 3_000),
             Self::DamageNotRepaired => (&[Fault::Rot], 1_500),
+            Self::FilesNotScrubbed => (&[Fault::FileRot], 1_500),
             Self::AgeByWallClock => (&[Fault::ClockJump], 200),
             Self::ExpiryTakenForAnswer => (&[Fault::Pause, Fault::Split], 1_500),
             Self::HandOutUnchecked => (&[Fault::SlowDisk], 600),
@@ -213,6 +216,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::ReadConfirmedEarly) => Some(Mutant::ReadConfirmedEarly),
         Some(Broken::LostTailForgotten) => Some(Mutant::LostTailForgotten),
         Some(Broken::DamageNotRepaired) => Some(Mutant::DamageNotRepaired),
+        Some(Broken::FilesNotScrubbed) => Some(Mutant::FilesNotScrubbed),
         Some(Broken::DedupOff) => Some(Mutant::DedupOff),
         Some(Broken::TruncateOffByOne) => Some(Mutant::TruncateOffByOne),
         Some(Broken::SnapshotAtLastApplied) => Some(Mutant::SnapshotAtLastApplied),

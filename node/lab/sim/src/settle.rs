@@ -75,6 +75,17 @@ async fn settle(cluster: &Cluster) -> Result<(), String> {
             CONVERGENCE.as_secs()
         ));
     }
+    let unrepaired = || cluster.hosts.iter().find_map(|host| host.unrepaired_file());
+    if timeout(CONVERGENCE, until(|| unrepaired().is_none()))
+        .await
+        .is_err()
+    {
+        let (path, seconds) = (unrepaired().unwrap_or_default(), CONVERGENCE.as_secs());
+        return Err(format!(
+            "the file {} is not repaired {seconds} s after the faults ended",
+            path.display()
+        ));
+    }
     let groups_are_done = || {
         cluster.look();
         world.oracle().groups_are_done()

@@ -392,6 +392,10 @@ pub enum Request {
         from: u64,
         to: u64,
     },
+    /// A node asks for the snapshot at the receiver's cut, from the byte `offset` on, because its own is damaged.
+    Cut {
+        offset: u64,
+    },
 }
 
 /// The body of a response.
@@ -424,6 +428,8 @@ pub enum Response {
     Entries(EntriesReply),
     /// `None` if the summary still has the known checksum.
     Configuration(Option<Arc<FileSummary>>),
+    /// The next bytes of the snapshot. Empty at its end.
+    Cut(Bytes),
     /// The node did not complete the request, for example because the frame is for another cluster or another node,
     /// because the node is still starting, or because its disk is full.
     Refused(String),
@@ -473,7 +479,8 @@ impl Request {
             | Self::DiskSpace { .. }
             | Self::DiskReport { .. }
             | Self::Entries { .. }
-            | Self::Configuration { .. } => RpcKind::History,
+            | Self::Configuration { .. }
+            | Self::Cut { .. } => RpcKind::History,
         }
     }
 }
@@ -496,7 +503,8 @@ impl Response {
             | Self::DiskSpace { .. }
             | Self::DiskReport(_)
             | Self::Entries(_)
-            | Self::Configuration(_) => RpcKind::History,
+            | Self::Configuration(_)
+            | Self::Cut(_) => RpcKind::History,
             Self::Refused(_) => return None,
         })
     }

@@ -53,6 +53,7 @@ wire! { Fixed:
         16 => FollowersRead { term },
         17 => Advance(forward),
         18 => Withdraw { receiver },
+        19 => Cut { offset },
         24 => Configuration { known },
         31 => DiskReport { spends_reserve },
     }
@@ -72,6 +73,7 @@ wire! { Fixed:
         14 => Entries(reply),
         15 => Grants(grants as Compact),
         17 => Advance(is_done),
+        19 => Cut(bytes),
         24 => Configuration(summary as Compact),
         31 => DiskReport(report),
         255 => Refused(reason),

@@ -8,13 +8,13 @@ pub(super) fn render(page: &mut Page, storage: &StorageStatus) {
         (
             Kind::Gauge,
             "wiber_log_damaged",
-            "1 while the log has damage that is not repaired yet.",
+            "1 while the log or another file has damage that is not repaired yet.",
             u64::from(storage.damage.is_some()),
         ),
         (
             Kind::Counter,
             "wiber_log_repairs_total",
-            "Damaged places in the log that were repaired.",
+            "Damaged places in the log and other files that were repaired.",
             storage.repairs,
         ),
         (

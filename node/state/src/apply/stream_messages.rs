@@ -49,8 +49,12 @@ impl State {
         let mismatch = if record.expect.is_some_and(|expected| expected != end) {
             Some(PublishOutcome::OffsetMismatch { end })
         } else {
-            refused(StreamRefusal::WrongLastId)
-                .filter(|_| message.expect_id.as_ref().is_some_and(|id| *id != stream.last_id))
+            refused(StreamRefusal::WrongLastId).filter(|_| {
+                message
+                    .expect_id
+                    .as_ref()
+                    .is_some_and(|id| !stream.has_last_id(id))
+            })
         };
         if mismatch.is_some() && !self.format.at_least(3) {
             return mismatch;

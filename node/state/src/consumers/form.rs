@@ -15,7 +15,7 @@
 
 use std::sync::Arc;
 
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use wiber_protocol::{
     codec::{Compact, DecodeError, Reader},
     put,
@@ -81,21 +81,33 @@ pub(crate) fn read_changes(reader: &mut Reader) -> Result<Changes<Key, Arc<Consu
         if !reader.flag("consumer exists")? {
             return Ok((key, None));
         }
-        let mut consumer = Consumer {
-            kind: key.kind,
-            ..Consumer::read_base(reader)?
+        let consumer = Consumer::read(key.kind, reader)?;
+        Ok((key, Some(consumer)))
+    })
+}
+
+impl Consumer {
+    pub(crate) fn encode(&self, format: u32) -> Bytes {
+        let mut out = BytesMut::new();
+        self.put_base(&mut out, format);
+        self.put_rest(&mut out);
+        out.freeze()
+    }
+
+    pub(crate) fn read(kind: Kind, reader: &mut Reader) -> Result<Arc<Self>, DecodeError> {
+        let mut consumer = Self {
+            kind,
+            ..Self::read_base(reader)?
         };
-        if let (Kind::Group, [keys]) = (key.kind, &*consumer.definition.filters) {
+        if let (Kind::Group, [keys]) = (kind, &*consumer.definition.filters) {
             // Log format 3 stores the keys of a group only as its filter.
             let keys = keys.to_string();
             Arc::make_mut(&mut consumer.definition).settings.keys = Some(keys);
         }
         consumer.read_rest(reader)?;
-        Ok((key, Some(consumer.into())))
-    })
-}
+        Ok(consumer.into())
+    }
 
-impl Consumer {
     /// Returns about the size of the encoding. Errors and long keys make it larger.
     pub(crate) fn encoded_bytes(&self) -> u64 {
         let items =

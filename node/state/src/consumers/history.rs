@@ -2,7 +2,10 @@
 //!
 //! The steps of messages that have failed are kept apart, so that healthy traffic does not push them out.
 
-use std::{collections::VecDeque, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
 
 use wiber_protocol::{
     codec::Compact,
@@ -42,6 +45,16 @@ wiber_protocol::wire! { Compact:
     struct Step { log_index, at_ms, offset, attempt, number, kind, text }
 }
 
+impl Step {
+    fn has_error(&self) -> bool {
+        self.text.is_some() && matches!(self.kind, Kind::Nacked | Kind::Rejected)
+    }
+
+    fn is_among(&self, errors: &BTreeSet<(u64, u64)>) -> bool {
+        self.has_error() && errors.contains(&(self.log_index, self.offset))
+    }
+}
+
 impl History {
     pub(super) fn len(&self) -> usize {
         self.plain.len() + self.failed.len()
@@ -56,6 +69,13 @@ impl History {
                 self.forgotten_until_ms = self.forgotten_until_ms.max(newest_ms);
                 steps.shrink_to(2 * most);
             }
+        }
+    }
+
+    /// Removes the errors of the steps that [`Consumer::outdated_errors`] has returned.
+    pub(super) fn forget_errors(&mut self, steps: &BTreeSet<(u64, u64)>) {
+        for step in self.failed.iter_mut().filter(|step| step.is_among(steps)) {
+            step.text = None;
         }
     }
 
@@ -128,6 +148,29 @@ impl Consumer {
         }
     }
 
+    /// Returns the log entry and the offset of each step with an error of a record that is deleted, and has no stored
+    /// dead letter.
+    pub(super) fn outdated_errors(&self, key: &Key, topics: &Topics) -> BTreeSet<(u64, u64)> {
+        let holds = |name: &str, offset, step: &Step| {
+            topics
+                .get(name)
+                .is_some_and(|topic| topic.holds(offset, step.log_index))
+        };
+        let steps = self.history.failed.iter();
+        let deleted = steps
+            .clone()
+            .filter(|step| step.has_error() && !holds(&key.topic, step.offset, step));
+        let mut deleted: BTreeSet<_> = deleted.map(|step| (step.log_index, step.offset)).collect();
+        if !deleted.is_empty() {
+            let dead = key.dead_topic();
+            let letters =
+                steps.filter(|step| step.kind == Kind::DeadLettered && holds(&dead, step.number, step));
+            let copied: BTreeSet<_> = letters.map(|step| step.offset).collect();
+            deleted.retain(|(_, offset)| !copied.contains(offset));
+        }
+        deleted
+    }
+
     /// Returns the offset of the job whose finish has published a record. Its topic exists since the entry `created_index`.
     pub fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
         let mut results = self
@@ -150,6 +193,7 @@ impl Consumer {
             .filter(|step| step.offset == offset)
             .collect();
         steps.sort_by_key(|step| step.log_index);
+        let outdated = self.outdated_errors(key, topics);
 
         let own_key = self
             .pending
@@ -167,7 +211,11 @@ impl Consumer {
                     kind: step.kind,
                     attempt: step.attempt,
                     number: step.number,
-                    text: step.text.as_deref().map(str::to_owned),
+                    text: step
+                        .text
+                        .as_deref()
+                        .filter(|_| !step.is_among(&outdated))
+                        .map(str::to_owned),
                 })
                 .collect(),
             forgotten_until_ms: self.history.forgotten_until_ms.map(u64::cast_signed),

@@ -1,6 +1,7 @@
 //! Tests the decisions of the delivery engine. After each entry, the state is also encoded and restored.
 
 mod deadlines;
+mod erasing;
 mod history;
 mod letters;
 mod order;

@@ -178,6 +178,26 @@ impl Case {
 }
 
 #[test]
+fn an_erased_last_id_still_meets_its_expectation() {
+    let mut case = Case::new();
+    let upkeep = |case: &mut Case, step| {
+        let index = case.state.next_index();
+        case.state
+            .apply(LogId { term: 1, index }, 1, &Change::Upkeep(step));
+        case.state.streams.get("S").unwrap().clone()
+    };
+    upkeep(&mut case, Upkeep::Format(4, ClusterLimits::default()));
+    case.publish("s.a", "secret");
+    assert_eq!(upkeep(&mut case, Upkeep::Erase).last_id(), Some("secret"));
+    case.change("S", StreamOp::DeleteMessage { offset: 1 });
+    for _ in 0..2 {
+        let stream = upkeep(&mut case, Upkeep::Erase);
+        assert!(stream.last_id().is_none() && !stream.last_id.contains("secret"));
+        assert!(stream.has_last_id("secret") && !stream.has_last_id("other") && !stream.has_last_id(""));
+    }
+}
+
+#[test]
 fn an_id_is_a_duplicate_of_its_newest_use_within_the_window_of_the_stream() {
     let mut case = Case::new();
     for (clock_ms, offset) in [(0, 1), (1_001, 2)] {

@@ -73,6 +73,7 @@ impl Log {
             let segment = &mut state.segments[at];
             segment.suspicion.is_none().then(|| {
                 segment.suspicion = Some(error.to_string());
+                segment.lacks_summary = true;
                 segment_path(&self.inner.dir, segment.base_index)
             })
         };

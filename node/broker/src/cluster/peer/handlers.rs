@@ -76,6 +76,13 @@ impl Handlers {
                 }
             }
             .unwrap_or_else(Response::from),
+            Request::Cut { offset } => {
+                let replica = self.replica.get();
+                self.closed_log
+                    .answer_cut(replica.as_deref(), offset)
+                    .await
+                    .unwrap_or_else(Response::from)
+            }
             request => match self.replica.get() {
                 Some(replica) => self
                     .member_request(&replica, request, from)
@@ -190,6 +197,7 @@ impl Handlers {
             | Request::Hello(_)
             | Request::Entries { .. }
             | Request::Configuration { .. }
+            | Request::Cut { .. }
             | Request::Append(_)
             | Request::Forward(_) => Err(Refusal::Misdirected),
         }
@@ -213,10 +221,18 @@ impl Handlers {
             }
             return Ok(Response::Snapshot(chunk.vote));
         };
+        // Frames have no checksum, and a damaged snapshot would stop the engine.
+        let verify = move || {
+            let whole = whole.freeze();
+            wiber_state::Snapshot::checkpoint_of(&whole).map(|_| whole)
+        };
+        let whole = runtime::blocking(verify)
+            .await?
+            .map_err(Refusal::DamagedSnapshot)?;
         conflict::check_snapshot(replica, &chunk, from).await?;
         make_room(replica, chunk.total_bytes, gives_up_log).await?;
         Ok(Response::Snapshot(
-            replica.raft.install_snapshot(&chunk, whole.freeze()).await?,
+            replica.raft.install_snapshot(&chunk, whole).await?,
         ))
     }
 }

@@ -179,7 +179,7 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
         return Some(format!("the frame is for {target}, this node is {own}"));
     }
     // Nodes whose logs are damaged in different places repair each other before they start.
-    if server.replica.get().is_none() && !matches!(request, Request::Entries { .. }) {
+    if server.replica.get().is_none() && !matches!(request, Request::Cut { .. } | Request::Entries { .. }) {
         return Some("this node is still starting".to_owned());
     }
     None

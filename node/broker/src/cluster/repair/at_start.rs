@@ -80,9 +80,9 @@ impl AtStart<'_> {
                 }
                 _ => {
                     tracing::warn!(target: "storage", "{text}: deleting the log from entry {from} on");
-                    let (ClosedLog { dir, disk }, options) = (self.log.clone(), self.options.clone());
+                    let (ClosedLog { dir, disk, .. }, options) = (self.log.clone(), self.options.clone());
                     runtime::blocking(move || damage.cut(&dir, &options, &*disk)).await??;
-                    self.repairs.0.lock().repairs += 1;
+                    self.repairs.status.lock().repairs += 1;
                     break;
                 }
             }

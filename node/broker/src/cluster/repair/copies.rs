@@ -161,13 +161,14 @@ pub(crate) async fn answer(replica: &Replica, wanted: Range<u64>) -> Result<Resp
 #[derive(Clone)]
 pub(crate) struct ClosedLog {
     pub dir: PathBuf,
+    pub index_dir: PathBuf,
     pub disk: Arc<dyn Disk>,
 }
 
 impl ClosedLog {
     /// Answers [`Request::Entries`]. Fails without entries, because it is unknown yet whether the log lacks them.
     pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, Refusal> {
-        let Self { dir, disk } = self.clone();
+        let Self { dir, disk, .. } = self.clone();
         let read =
             runtime::blocking(move || wiber_storage::read_closed(&dir, stamp, &*disk, wanted, APPEND_BYTES));
         let entries = read.await.flatten()?;

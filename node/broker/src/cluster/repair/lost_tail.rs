@@ -42,13 +42,13 @@ pub(crate) async fn run(replica: Arc<Replica>, repairs: Arc<Repairs>, lost: Lost
         if round == QUIET_ROUNDS {
             tracing::warn!(target: "storage", "{text}");
         }
-        repairs.0.lock().lost_tail = Some(text);
+        repairs.status.lock().lost_tail = Some(text);
         tokio::time::sleep(PAUSE).await;
     }
     bound.lower_to(None);
     // After an error the log has failed, which stops the node.
     if replica.log.settle_lost_tail().await.is_ok() {
-        repairs.0.lock().lost_tail = None;
+        repairs.status.lock().lost_tail = None;
         tracing::info!(target: "storage", "the removed end of the log is settled: this node again has every entry of it that another member had");
     }
 }

@@ -1,12 +1,11 @@
-//! Reads the whole log again and again, slowly, to find damage while other nodes still have intact copies.
+//! Reads the whole log and all other files of a node again and again, slowly, to find damage while other nodes still have intact copies.
 
 use std::{sync::Arc, time::Duration};
 
 use rand::seq::IndexedRandom as _;
 use tokio::time::{Instant, sleep};
-use wiber_storage::Log;
 
-use super::Repairs;
+use super::files::Files;
 use crate::platform::runtime;
 
 /// The size of one read, and the pause after a read of this size. A pass reads 8 MiB a second.
@@ -17,11 +16,17 @@ const REST_PER_PASS: u32 = 3;
 const SHORTEST_REST: Duration = Duration::from_secs(10);
 
 /// Runs forever.
-pub(crate) async fn run(log: Log, repairs: Arc<Repairs>) {
+pub(crate) async fn run(files: Arc<Files>) {
+    let (log, repairs) = (files.replica.log.log(), &files.repairs);
     let mut rest = SHORTEST_REST;
     loop {
         sleep(rest).await;
         let began = Instant::now();
+        for part in files.parts() {
+            let bytes = files.scrub(part).await;
+            repairs.status.lock().scrubbed_bytes += bytes;
+            sleep(pause_after(bytes)).await;
+        }
         // A pass that followed new entries might never end.
         let end = log.flushed_index().map_or(0, |last| last + 1);
         // A start does not check old segments. With a fixed beginning, a node that restarts often would never reach some of them.
@@ -36,12 +41,16 @@ pub(crate) async fn run(log: Log, repairs: Arc<Repairs>) {
                     // The runtime is shutting down.
                     return;
                 };
-                repairs.0.lock().scrubbed_bytes += step.bytes;
+                repairs.status.lock().scrubbed_bytes += step.bytes;
                 entries.start = step.next.unwrap_or(u64::MAX);
-                sleep(STEP_PAUSE * u32::try_from(step.bytes).unwrap_or(STEP_BYTES) / STEP_BYTES).await;
+                sleep(pause_after(step.bytes)).await;
             }
         }
-        repairs.0.lock().scrubs += 1;
+        repairs.status.lock().scrubs += 1;
         rest = SHORTEST_REST.max(began.elapsed() * REST_PER_PASS);
     }
+}
+
+fn pause_after(bytes: u64) -> Duration {
+    STEP_PAUSE * u32::try_from(bytes).unwrap_or(u32::MAX) / STEP_BYTES
 }

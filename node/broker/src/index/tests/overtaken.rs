@@ -71,7 +71,9 @@ fn a_segment_from_before_the_snapshot_is_not_saved() {
 #[test]
 fn the_file_of_a_segment_from_before_the_snapshot_is_ignored() {
     let (node, model, held) = with_outdated_segment();
-    node.index.write(&held).expect("the write succeeds");
+    node.index
+        .write(&held, &mut Packer::default())
+        .expect("the write succeeds");
     check_ids_after_a_cut(node, model);
 }
 
@@ -92,7 +94,9 @@ fn rebuilding_a_segment_ignores_files_from_before_the_snapshot() {
         .first_index;
     let path = Path::new("/index").join(segment_file_name(first));
     let sound = node.disk.contents()[&path].clone();
-    node.index.write(&held).expect("the write succeeds");
+    node.index
+        .write(&held, &mut Packer::default())
+        .expect("the write succeeds");
     node.disk.flip_byte(&path, sound.len() - 1);
     node.index.tables(first).expect("the segment is rebuilt");
     assert_eq!(node.disk.contents()[&path], sound);

@@ -12,9 +12,10 @@ use std::{
 use parking_lot::Mutex;
 use wiber_protocol::ids::LogId;
 use wiber_state::mutant::{self, Mutant};
-use wiber_storage::{LostTail, Patch, StoredEntry};
+use wiber_storage::{FileDamage, LostTail, Patch, StoredEntry};
 
 use super::{LogEntry, LogStore, decode, done, flushed};
+use crate::platform::runtime;
 
 /// A read that has found damage waits this long for the repair, and looks this often.
 const REPAIR_WAIT: Duration = Duration::from_secs(1);
@@ -69,6 +70,14 @@ impl LogStore {
         let ((done, wait), is_written) = (done(), Arc::<AtomicBool>::default());
         self.log.patch(patch, Arc::clone(&is_written), done);
         flushed(wait).await.map(|()| is_written.load(Ordering::SeqCst))
+    }
+
+    /// See [`Log::scrub_small_files`].
+    pub(crate) async fn scrub_small_files(&self, summary: Option<u64>) -> io::Result<Vec<FileDamage>> {
+        let ((done, wait), found) = (done(), Arc::<Mutex<_>>::default());
+        let (log, finding) = (self.log.clone(), found.clone());
+        runtime::blocking(move || log.scrub_small_files(summary, finding, done)).await?;
+        flushed(wait).await.map(|()| std::mem::take(&mut *found.lock()))
     }
 
     /// Call this after a failed read. Returns whether the read should be repeated, because it has found damage that is

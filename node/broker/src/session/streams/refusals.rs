@@ -48,7 +48,7 @@ impl Session {
 
 fn stream_refusal(refusal: StreamRefusal, stream: &str, state: Option<&State>) -> ApiError {
     let (max_streams, last_id) = (state.map_or(0, State::max_streams), || {
-        Some(&*state?.streams.get(stream)?.last_id)
+        state?.streams.get(stream)?.last_id()
     });
     match refusal {
         StreamRefusal::Outdated => ApiError::OUTDATED,

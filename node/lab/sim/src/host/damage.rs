@@ -129,7 +129,7 @@ impl Host {
 
     /// Returns whether the node keeps its data and has no damage, so that another node may lose some.
     pub(crate) fn is_sound(&self) -> bool {
-        self.orders.lock().is_none() && !self.is_damaged()
+        self.orders.lock().is_none() && !self.is_damaged() && self.unrepaired_file().is_none()
     }
 
     /// Returns whether an error of the node is about the flipped bit. A truncation that meets it ends the node.

@@ -13,6 +13,8 @@ pub(crate) enum Fault {
     Rebuild,
     Damage,
     Rot,
+    FileDamage,
+    FileRot,
     DamagedLastEntry,
     HeldAnswers,
     Remove,
@@ -31,7 +33,7 @@ pub(crate) enum Fault {
     Bridge,
 }
 
-pub(crate) const ALL: [Fault; 27] = [
+pub(crate) const ALL: [Fault; 29] = [
     Fault::Crash,
     Fault::CrashAtAwait,
     Fault::CrashAtDiskStep,
@@ -43,6 +45,8 @@ pub(crate) const ALL: [Fault; 27] = [
     Fault::Rebuild,
     Fault::Damage,
     Fault::Rot,
+    Fault::FileDamage,
+    Fault::FileRot,
     Fault::DamagedLastEntry,
     Fault::HeldAnswers,
     Fault::Remove,

@@ -69,6 +69,11 @@ fn damage_that_stays_on_a_running_node_is_detected() {
 }
 
 #[test]
+fn a_damaged_file_that_the_scrubber_skips_is_detected() {
+    is_detected_as(Broken::FilesNotScrubbed, "is not repaired");
+}
+
+#[test]
 fn stored_duplicates_are_detected() {
     is_detected(Broken::DedupOff);
 }

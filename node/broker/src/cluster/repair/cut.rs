@@ -1,0 +1,158 @@
+//! Copies the snapshot at the cut from another node, if this node has no intact copy. The state at an entry is the same
+//! on every node, so any snapshot will do that leaves no gap before this node's log.
+
+use std::{io, path::PathBuf, time::Duration};
+
+use anyhow::bail;
+use bytes::{Bytes, BytesMut};
+use tokio::time::sleep;
+use wiber_folder::data_dir::{CUT, REBUILD};
+use wiber_protocol::{
+    ids::{LogId, RaftId},
+    membership::Member,
+    rpc::{CUT_FRAMES, Request, Response},
+};
+use wiber_state::{Checkpoint, Snapshot};
+use wiber_storage::{Log, Recovered};
+
+use super::{Repairs, at_start::AtStart, copies::ClosedLog};
+use crate::{
+    cluster::refusal::Refusal, index, platform::runtime, raft::adopt_snapshot, replica::Replica,
+    rpc::links::Links, timings::Timings,
+};
+
+/// The pause between two rounds of questions at a start. It doubles, because a round may transfer snapshots.
+const FIRST_PAUSE: Duration = Duration::from_millis(50);
+const LONGEST_PAUSE: Duration = Duration::from_secs(3);
+
+/// The verified snapshot of another node.
+struct Fetched {
+    last: LogId,
+    checkpoint: Checkpoint,
+    bytes: Bytes,
+}
+
+/// Returns `None` if the member does not answer, runs a version that cannot be asked, or has no intact snapshot.
+async fn fetch(links: &Links, member: &Member, timings: &Timings) -> Option<Fetched> {
+    let link = links.to(member);
+    let target = link
+        .connected()?
+        .hello
+        .as_ref()
+        .filter(|hello| hello.frames >= CUT_FRAMES)?
+        .raft_id;
+    let mut bytes = BytesMut::new();
+    loop {
+        let request = Request::Cut {
+            offset: bytes.len() as u64,
+        };
+        match link.call(request, Some(target), timings.append).await.ok()? {
+            Response::Cut(part) if part.is_empty() => break,
+            Response::Cut(part) => bytes.extend_from_slice(&part),
+            _ => return None,
+        }
+    }
+    let verify = move || {
+        let bytes = bytes.freeze();
+        let checkpoint = Snapshot::checkpoint_of(&bytes).ok()?;
+        Some(Fetched {
+            last: checkpoint.applied?,
+            checkpoint,
+            bytes,
+        })
+    };
+    runtime::blocking(verify).await.ok()?
+}
+
+/// Repairs the snapshot of a running node. Returns whether another node had one that fits.
+pub(super) async fn repair(replica: &Replica, repairs: &Repairs) -> io::Result<bool> {
+    for (_, member) in replica.other_members() {
+        // A later cut would delete entries that this node still reads, or the only copies of their records on this disk.
+        let fits = |copy: &Fetched| {
+            let is_own = replica.index.cut_checkpoint().and_then(|own| own.applied) == Some(copy.last);
+            let is_flushed =
+                copy.checkpoint.cut_entry.max(Some(copy.last.index)) <= replica.log.log().flushed_index();
+            is_own || (is_flushed && Some(copy.last) <= replica.state.read().upkeep.cut)
+        };
+        let Some(copy) = fetch(&replica.links, &member, replica.timings).await.filter(fits) else {
+            continue;
+        };
+        let index = replica.index.clone();
+        if runtime::blocking(move || index.replace_lost_cut(copy.bytes, copy.last.index)).await?? {
+            repairs.repaired_file(&replica.index.cut_path(), &member.name);
+            return Ok(true);
+        }
+    }
+    Ok(false)
+}
+
+impl AtStart<'_> {
+    /// Repairs the snapshot before the index is open. `text` describes the damage. Waits until another node has a copy.
+    pub(crate) async fn repair_cut(
+        &self,
+        opened: (&Log, &Recovered),
+        own: RaftId,
+        text: &str,
+    ) -> anyhow::Result<()> {
+        if self.others.is_empty() {
+            bail!("{text}; {REBUILD}");
+        }
+        self.links.addresses.try_noted();
+        let (purged, mut pause) = (opened.1.purged.map(|(_, index)| index), FIRST_PAUSE);
+        loop {
+            for member in &self.others {
+                let found = fetch(self.links, member, self.timings).await;
+                let Some(Fetched {
+                    last,
+                    checkpoint,
+                    bytes,
+                }) = found.filter(|copy| Some(copy.last.index) >= purged)
+                else {
+                    continue;
+                };
+                let ClosedLog { index_dir, disk, .. } = self.log.clone();
+                let save = async {
+                    runtime::blocking(move || index::replace_closed_cut(&index_dir, &*disk, &bytes)).await?
+                };
+                if let Err(error) =
+                    adopt_snapshot(opened, own, (last, checkpoint.snapshot_format()), save).await
+                {
+                    bail!(
+                        "{text}, and the copy from {} cannot be used: {error}; {REBUILD}",
+                        member.name
+                    );
+                }
+                self.repairs.repaired_file(&self.log.cut_path(), &member.name);
+                self.repairs.end_wait();
+                return Ok(());
+            }
+            // Connecting takes a moment.
+            if pause > 8 * FIRST_PAUSE {
+                self.repairs.wait(&format!(
+                    "{text}; waiting for a copy from another node. Start the other nodes. If they run an older version, {REBUILD}. \
+                     If all report this damage, restore a backup"
+                ));
+            }
+            sleep(pause).await;
+            pause = LONGEST_PAUSE.min(2 * pause);
+        }
+    }
+}
+
+impl ClosedLog {
+    fn cut_path(&self) -> PathBuf {
+        self.index_dir.join(CUT)
+    }
+
+    /// Answers [`Request::Cut`], also before the node has a `replica`.
+    pub(crate) async fn answer_cut(
+        &self,
+        replica: Option<&Replica>,
+        offset: u64,
+    ) -> Result<Response, Refusal> {
+        let (Self { index_dir, disk, .. }, open) =
+            (self.clone(), replica.map(|replica| replica.index.clone()));
+        let read = move || index::read_cut_part(&index_dir, &*disk, open.as_deref(), offset);
+        Ok(Response::Cut(runtime::blocking(read).await??))
+    }
+}

@@ -1,0 +1,182 @@
+//! Scrubs and repairs everything that a start reads beside the log's segments.
+//!
+//! A running node knows what each small file must contain, and writes it again. An index segment is rebuilt from the log.
+//! The snapshot has a spare copy, and if that is damaged too, comes from another node.
+
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
+
+use tokio::{sync::mpsc, time::timeout};
+use wiber_folder::{atomic_file::is_full, repair::KeptFiles};
+use wiber_state::mutant::{self, Mutant};
+use wiber_storage::FileDamage;
+
+use super::{Repairs, cut};
+use crate::{index::is_lost_cut, platform::runtime, replica::Replica, rpc::link::Local};
+
+/// The small files are checked this often even if a pass of the scrubber takes hours.
+const SMALL_FILES_PERIOD: Duration = Duration::from_mins(1);
+/// The pause before a failed repair is tried again.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+const MEMORY: &str = "this node's memory";
+
+/// The files that are checked in one step.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Part {
+    /// The vote, the log's start, the commit position, the identity, the Lamport ceiling, and [`Files::kept`].
+    Small,
+    Cut,
+    /// The index segment that begins at this entry.
+    IndexSegment(u64),
+    /// The summary of the log's segment that begins at this entry.
+    Summary(u64),
+}
+
+/// The owners of a node's files.
+pub(crate) struct Files {
+    pub replica: Arc<Replica>,
+    pub local: Arc<Local>,
+    pub kept: Arc<KeptFiles>,
+    pub repairs: Arc<Repairs>,
+    /// Gets the reason if the disk fails to write.
+    pub fatal: mpsc::Sender<String>,
+}
+
+impl Files {
+    /// Reports the repairs that readers of the index have made, and repeats failed ones. Runs forever.
+    pub(crate) async fn run(self: Arc<Self>) {
+        let index = &self.replica.index;
+        loop {
+            let pause = if self.repairs.files.lock().is_empty() {
+                SMALL_FILES_PERIOD
+            } else {
+                RETRY_PAUSE
+            };
+            let is_due = timeout(pause, index.await_damage()).await.is_err();
+            self.report_index();
+            let mut parts = std::collections::BTreeSet::from_iter(index.is_cut_lost().then_some(Part::Cut));
+            if is_due {
+                parts.extend(self.repairs.files.lock().keys().chain([&Part::Small]));
+            }
+            for part in parts {
+                self.scrub(part).await;
+            }
+        }
+    }
+
+    /// Returns everything that there is to check now.
+    pub(super) fn parts(&self) -> Vec<Part> {
+        let summaries = self
+            .replica
+            .log
+            .log()
+            .segments()
+            .into_iter()
+            .map(|(base, _)| Part::Summary(base));
+        let state = self.replica.state.read();
+        let unsaved: Vec<u64> = state
+            .index
+            .unsaved()
+            .map(|segment| segment.meta.first_index)
+            .collect();
+        let saved = state
+            .index
+            .segments()
+            .map(|meta| meta.first_index)
+            .filter(|first| !unsaved.contains(first));
+        [Part::Small, Part::Cut]
+            .into_iter()
+            .chain(saved.map(Part::IndexSegment))
+            .chain(summaries)
+            .collect()
+    }
+
+    /// Checks and repairs a part. Returns how many bytes of the index that has read.
+    pub(super) async fn scrub(&self, part: Part) -> u64 {
+        if mutant::is_broken(Mutant::FilesNotScrubbed) {
+            return 0;
+        }
+        let index = self.replica.index.clone();
+        let scrubbed = match part {
+            Part::Small => self.scrub_small().await.map(|()| 0),
+            Part::Summary(base_index) => self.scrub_beside_segments(Some(base_index)).await.map(|()| 0),
+            Part::IndexSegment(first) => runtime::blocking(move || index.scrub_segment(first))
+                .await
+                .flatten(),
+            Part::Cut => match runtime::blocking(move || index.scrub_cut()).await.flatten() {
+                Err(error) if is_lost_cut(&error) => {
+                    let repaired = cut::repair(&self.replica, &self.repairs).await;
+                    repaired.and_then(|is_repaired| if is_repaired { Ok(0) } else { Err(error) })
+                }
+                scrubbed => scrubbed,
+            },
+        };
+        self.report_index();
+        match scrubbed {
+            Ok(bytes) => {
+                self.repairs.files.lock().remove(&part);
+                return bytes;
+            }
+            Err(error) if is_lost_cut(&error) => self.wait(
+                part,
+                format!("{error}; waiting for a copy from another node. Without one, this node cannot start again: export the topics"),
+            ),
+            Err(error) if is_full(&error) || wiber_storage::is_damage(&error) || error.kind() == io::ErrorKind::NotFound => {
+                self.wait(part, format!("a damaged file is not repaired yet: {error}"));
+            }
+            // The log reports its own failure.
+            Err(_) if self.replica.log.log().failed().is_some() => {}
+            Err(error) => drop(self.fatal.send(format!("cannot repair a damaged file: {error}")).await),
+        }
+        0
+    }
+
+    fn wait(&self, part: Part, text: String) {
+        let mut waiting = self.repairs.files.lock();
+        if waiting.get(&part) != Some(&text) {
+            tracing::error!(target: "storage", "{text}");
+            waiting.insert(part, text);
+        }
+    }
+
+    fn report_index(&self) {
+        for (path, source) in self.replica.index.take_repairs() {
+            self.repairs.repaired_file(&path, source);
+        }
+    }
+
+    async fn scrub_small(&self) -> io::Result<()> {
+        let (local, kept) = (self.local.clone(), self.kept.clone());
+        let scrub = move || {
+            let own = [local.identity.scrub(), local.lamport.scrub()];
+            own.into_iter()
+                .filter_map(Result::transpose)
+                .chain(kept.scrub())
+                .collect::<Vec<_>>()
+        };
+        let beside_log = self.report(runtime::blocking(scrub).await?);
+        self.scrub_beside_segments(None).await.and(beside_log)
+    }
+
+    async fn scrub_beside_segments(&self, summary: Option<u64>) -> io::Result<()> {
+        let found = self.replica.log.scrub_small_files(summary).await?;
+        self.report(found.into_iter().map(|damage| match damage {
+            FileDamage::Repaired(path) => Ok(path),
+            FileDamage::NoSpace(path) => Err(io::Error::new(
+                io::ErrorKind::StorageFull,
+                format!("the disk has no space to write {} again", path.display()),
+            )),
+        }))
+    }
+
+    /// Reports the files that were written again, and fails if one was not.
+    fn report(&self, damaged: impl IntoIterator<Item = io::Result<PathBuf>>) -> io::Result<()> {
+        let mut outcome = Ok(());
+        for rewritten in damaged {
+            match rewritten {
+                Ok(path) => self.repairs.repaired_file(&path, MEMORY),
+                Err(error) => outcome = Err(error),
+            }
+        }
+        outcome
+    }
+}

@@ -1,0 +1,128 @@
+//! Checks the index files against their checksums, and repairs them. Every function here may block.
+
+use std::{
+    io,
+    path::{Path, PathBuf},
+    sync::atomic::Ordering::Relaxed,
+};
+
+use bytes::Bytes;
+use wiber_folder::atomic_file::at;
+
+use super::{
+    Index,
+    cut_file::{PART_BYTES, SPARE},
+    file::Header,
+    segment_file_name,
+};
+
+impl Index {
+    /// Checks the file of the saved segment that begins at the entry `first`. Returns the number of checked bytes.
+    pub(crate) fn scrub_segment(&self, first: u64) -> io::Result<u64> {
+        let check = || {
+            let path = self.dir.join(segment_file_name(first));
+            let fresh = self.disk.open(&path).and_then(|file| file.forget_all_cached());
+            fresh.map_err(|e| at(&path, "cannot open", &e))?;
+            self.read_segment(first, Header::verify)
+        };
+        check().or_else(|_| {
+            let written = self.writing.lock();
+            match check() {
+                Err(_) if written.cut.is_some_and(|cut| first <= cut) => Ok(0),
+                Err(error) => self
+                    .create_dir()
+                    .and_then(|()| self.rebuild(first, &error))
+                    .map(|()| 0),
+                checked => checked,
+            }
+        })
+    }
+
+    /// Checks the snapshot and its spare copy. Returns the number of checked bytes.
+    pub(crate) fn scrub_cut(&self) -> io::Result<u64> {
+        let checked = self.check_cut();
+        let mut written = self.writing.lock();
+        // A new snapshot may have replaced the files during the check.
+        let damaged = match checked.or_else(|_| self.check_cut()) {
+            Ok(bytes) => return self.store_spare(&written).map(|()| bytes),
+            Err(damaged) => damaged,
+        };
+        if let Some((_, bytes)) = self.snapshot_file()? {
+            self.create_dir()?;
+            self.write_cut(&mut written, bytes)?;
+            self.note_repair(damaged, "this node's other copy");
+        }
+        self.finish_cut(&mut written).map(|()| 0)
+    }
+
+    /// Fails with the path of a damaged copy.
+    fn check_cut(&self) -> Result<u64, PathBuf> {
+        let known = self
+            .known_cut
+            .lock()
+            .as_ref()
+            .map(|known| (known.checksum, known.spare.is_none()));
+        let Some((checksum, has_spare_file)) = known else {
+            return Ok(0);
+        };
+        let paths = [self.cut_path()]
+            .into_iter()
+            .chain(has_spare_file.then(|| self.dir.join(SPARE)));
+        let check = |path: PathBuf| match (self.checksum_of(&path), self.stored_checksum(&path)) {
+            (Ok((found, bytes)), Ok(stored)) if found == checksum && stored == checksum => Ok(bytes),
+            _ => Err(path),
+        };
+        paths.map(check).sum()
+    }
+
+    /// Returns the checksum and the size of a file without its last four bytes, as the disk has it.
+    fn checksum_of(&self, path: &Path) -> io::Result<(u32, u64)> {
+        let file = self.disk.open(path)?;
+        file.forget_all_cached()?;
+        let (size, mut checksum) = (file.size_bytes()?.saturating_sub(4), 0);
+        for position in (0..size).step_by(PART_BYTES) {
+            let mut part =
+                vec![0; usize::try_from(size - position).map_or(PART_BYTES, |rest| rest.min(PART_BYTES))];
+            file.read_at(&mut part, position)?;
+            checksum = crc32c::crc32c_append(checksum, &part);
+        }
+        Ok((checksum, size))
+    }
+
+    /// Replaces a lost snapshot with the `bytes` of another node, which are the state after the entry `last`. Returns false
+    /// if that is older than the lost one.
+    pub(crate) fn replace_lost_cut(&self, bytes: Bytes, last: u64) -> io::Result<bool> {
+        let mut written = self.writing.lock();
+        if written.cut > Some(last) {
+            return Ok(false);
+        }
+        self.create_dir()?;
+        self.write_cut(&mut written, bytes)?;
+        self.finish_cut(&mut written).map(|()| true)
+    }
+
+    pub(super) fn create_dir(&self) -> io::Result<()> {
+        self.disk
+            .create_dir_all(&self.dir)
+            .map_err(|e| at(&self.dir, "cannot create", &e))
+    }
+
+    pub(super) fn note_repair(&self, path: PathBuf, source: &'static str) {
+        self.repaired.lock().push((path, source));
+        self.damage_found.notify_one();
+    }
+
+    /// Returns the files that were repaired since the last call, each with its source.
+    pub(crate) fn take_repairs(&self) -> Vec<(PathBuf, &'static str)> {
+        std::mem::take(&mut self.repaired.lock())
+    }
+
+    pub(crate) fn is_cut_lost(&self) -> bool {
+        self.is_cut_lost.load(Relaxed)
+    }
+
+    /// Waits until [`Self::take_repairs`] or [`Self::is_cut_lost`] has news. Only one task may wait.
+    pub(crate) async fn await_damage(&self) {
+        self.damage_found.notified().await;
+    }
+}

@@ -1,0 +1,94 @@
+//! The files of the index are damaged while the node runs.
+
+use super::*;
+
+/// Returns a node with a snapshot and two saved segments. `max_spare_bytes` decides where its spare copy is.
+fn with_cut(max_spare_bytes: usize) -> (Node, Model) {
+    let (mut node, mut model) = with_saved_segments(4);
+    Arc::get_mut(&mut node.index)
+        .expect("the only handle")
+        .max_spare_bytes = max_spare_bytes;
+    node.commit(&model.cut(1).expect("two segments to delete"));
+    node.do_jobs(usize::MAX);
+    (node, model)
+}
+
+fn index_files(node: &Node) -> BTreeMap<PathBuf, Vec<u8>> {
+    let mut files = node.disk.contents();
+    files.retain(|path, bytes| path.starts_with("/index") && !bytes.is_empty());
+    files
+}
+
+fn scrub(node: &Node) -> Vec<PathBuf> {
+    node.index.scrub_cut().expect("an intact copy");
+    for segment in node.state.index.segments() {
+        node.index
+            .scrub_segment(segment.first_index)
+            .expect("an intact log");
+    }
+    node.index
+        .take_repairs()
+        .into_iter()
+        .map(|(path, _)| path)
+        .collect()
+}
+
+#[test]
+fn every_damage_of_every_file_is_repaired_and_reported() {
+    for (max_spare_bytes, count) in [(usize::MAX, 3), (0, 4)] {
+        let (node, model) = with_cut(max_spare_bytes);
+        assert_eq!((index_files(&node).len(), scrub(&node)), (count, Vec::new()));
+        for path in index_files(&node).into_keys() {
+            for way in 0..5 {
+                let bytes = index_files(&node).remove(&path).expect("the file is back");
+                match way {
+                    0 => node.disk.remove(&path),
+                    1 => node.disk.put(&path, bytes[..bytes.len() - 1].to_vec()),
+                    _ => node.disk.flip_byte(&path, (bytes.len() - 1) * (way - 2) / 2),
+                }
+                assert_eq!((scrub(&node), scrub(&node)), (vec![path.clone()], Vec::new()));
+            }
+        }
+        check(&node.restart(), &model);
+    }
+}
+
+#[test]
+fn a_cut_that_meets_damage_first_succeeds() {
+    for max_spare_bytes in [usize::MAX, 0] {
+        let (mut node, mut model) = with_cut(max_spare_bytes);
+        for path in index_files(&node)
+            .into_keys()
+            .filter(|path| !path.ends_with(cut_file::SPARE))
+        {
+            node.disk.flip_byte(&path, 20);
+        }
+        node.commit(&model.cut(1).expect("two segments to delete"));
+        node.do_jobs(usize::MAX);
+        check(&node.restart(), &model);
+    }
+}
+
+#[test]
+fn a_start_uses_the_spare_file() {
+    let (node, model) = with_cut(0);
+    node.disk.remove(&node.index.cut_path());
+    let node = node.restart();
+    check(&node, &model);
+    assert_eq!(scrub(&node), [node.index.cut_path()]);
+}
+
+#[test]
+fn without_an_intact_copy_nothing_is_sent_until_another_node_helps() {
+    let (node, model) = with_cut(0);
+    let (checkpoint, intact) = node.index.snapshot_file().unwrap().expect("a snapshot");
+    for name in [CUT, cut_file::SPARE] {
+        node.disk.flip_byte(&Path::new("/index").join(name), 20);
+    }
+    assert!(is_lost_cut(&node.index.snapshot_file().unwrap_err()) && node.index.is_cut_lost());
+    assert!(is_lost_cut(&node.index.scrub_cut().unwrap_err()));
+    let last = checkpoint.applied.expect("a position").index;
+    assert!(!node.index.replace_lost_cut(intact.clone(), last - 1).unwrap());
+    assert!(node.index.replace_lost_cut(intact, last).unwrap() && !node.index.is_cut_lost());
+    check(&node.restart(), &model);
+}

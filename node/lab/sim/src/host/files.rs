@@ -1,0 +1,145 @@
+//! Damages the files of a node beside the log's segments. The node must repair them without an operator, and must not end.
+
+use std::{
+    path::{Path, PathBuf},
+    sync::atomic::Ordering::Relaxed,
+};
+
+use wiber_storage::Disk as _;
+
+use super::{End, Host};
+use crate::{count::Count, say};
+
+/// The bytes from a flipped bit on, by which a repair is recognised.
+const CONTEXT_BYTES: usize = 8;
+/// A node needs `--rebuild` if it stops between the loss of one of these files and the next pass of its scrubber.
+const VITAL: [&str; 4] = ["vote", "start", "identity.json", "lamport"];
+/// A start takes these files as they are, or goes on without them.
+const HINTS: [&str; 2] = ["peers.json", "deleted"];
+
+enum Harm {
+    /// The position of the bit, and the bytes from there on.
+    Flipped(usize, Vec<u8>),
+    /// What is left of the file.
+    Truncated(Vec<u8>),
+    Deleted,
+}
+
+/// A damaged file.
+pub(super) struct DamagedFile {
+    path: PathBuf,
+    harm: Harm,
+    /// The run of the node in which the damage was done.
+    run: u64,
+}
+
+fn is_among(path: &Path, names: &[&str]) -> bool {
+    names.iter().any(|name| path.ends_with(name))
+}
+
+/// Returns the extension of a file with a number as its name, and otherwise the name.
+fn kind_of(path: &Path) -> &str {
+    let name = path
+        .file_name()
+        .and_then(|name| name.to_str())
+        .unwrap_or_default();
+    name.trim_start_matches(|letter: char| letter.is_ascii_digit())
+}
+
+impl Host {
+    /// Damages one file. If `stops`, the node meets the damage at its next start.
+    pub fn damage_file(&self, stops: bool) {
+        let mut files = self.disk().contents();
+        files.retain(|path, bytes| {
+            let is_other = kind_of(path) == ".seg" || path.extension().is_some_and(|of| of == "tmp");
+            path.starts_with(Path::new("/").join(&self.name)) && !is_other && !bytes.is_empty()
+        });
+        if files.is_empty() || self.replica().is_none() {
+            return;
+        }
+        // Every kind of file is as likely, however many it has. The snapshot has the most ways of repair.
+        let mut kinds: Vec<&str> = files.keys().map(|path| kind_of(path)).collect();
+        kinds.dedup();
+        if kinds.contains(&"cut") {
+            kinds.extend(["cut"; 4]);
+        }
+        let kind = self.dice.pick(&kinds);
+        let of_kind: Vec<_> = files.iter().filter(|(path, _)| kind_of(path) == kind).collect();
+        let (path, bytes) = self.dice.pick(&of_kind);
+        let position = self.dice.index(bytes.len());
+        let ways = if stops && is_among(path, &VITAL) { 1 } else { 4 };
+        let (harm, text) = match self.dice.index(ways) {
+            3 => {
+                self.disk().remove(path);
+                (Harm::Deleted, "is deleted")
+            }
+            2 => {
+                self.disk().put(path, bytes[..position].to_vec());
+                (Harm::Truncated(bytes[..position].to_vec()), "is truncated")
+            }
+            _ => {
+                self.disk().flip_byte(path, position);
+                let mut context = bytes[position..bytes.len().min(position + CONTEXT_BYTES)].to_vec();
+                context[0] ^= 1;
+                (Harm::Flipped(position, context), "has a flipped bit")
+            }
+        };
+        say!(self.world, "DISK", "{} {text}", path.display());
+        self.world.count(Count::FileDamaged);
+        *self.damaged_file.lock() = Some(DamagedFile {
+            path: path.clone(),
+            harm,
+            run: self.runs.load(Relaxed),
+        });
+        if stops {
+            self.order(End::Kill);
+        }
+    }
+
+    fn is_on_disk(&self, damaged: &DamagedFile) -> bool {
+        let found = self.disk().open(&damaged.path).and_then(|file| file.read_all());
+        match (&damaged.harm, found.as_ref().ok()) {
+            (Harm::Flipped(at, context), Some(bytes)) => {
+                bytes.get(*at..).is_some_and(|rest| rest.starts_with(context))
+            }
+            (Harm::Truncated(rest), Some(bytes)) => rest == bytes,
+            (Harm::Deleted, found) => found.is_none(),
+            (_, None) => false,
+        }
+    }
+
+    /// Returns the damaged file if the node still needs it and has not repaired it.
+    pub(crate) fn unrepaired_file(&self) -> Option<PathBuf> {
+        let mut damaged = self.damaged_file.lock();
+        let file = damaged.as_ref()?;
+        let Some(replica) = self.replica().filter(|_| !self.disk().is_off()) else {
+            return Some(file.path.clone());
+        };
+        let number: Option<u64> = file.path.file_stem().and_then(|stem| stem.to_str()?.parse().ok());
+        let is_needed = match kind_of(&file.path) {
+            ".part" => replica
+                .state()
+                .index
+                .segments()
+                .any(|meta| Some(meta.first_index) == number),
+            ".sum" => (replica.log().segments().iter().rev().skip(1)).any(|(base, _)| Some(*base) == number),
+            _ => !is_among(&file.path, &HINTS) || file.run == self.runs.load(Relaxed),
+        };
+        if is_needed && self.is_on_disk(file) {
+            return Some(file.path.clone());
+        }
+        self.world.count(Count::FileRepaired);
+        *damaged = None;
+        None
+    }
+
+    /// Does what an operator must do if the node has ended without a file that only its memory could have restored.
+    pub(super) fn rebuild_if_needed(&self) {
+        let is_lost = |file: &mut DamagedFile| {
+            is_among(&file.path, &VITAL) && !matches!(file.harm, Harm::Flipped(..)) && self.is_on_disk(file)
+        };
+        if self.damaged_file.lock().take_if(is_lost).is_some() {
+            self.set_aside();
+        }
+    }
+}

@@ -1,0 +1,137 @@
+//! Removes what the consumers still have of deleted records, from log format 4 on.
+//!
+//! Each cut of the log removes the errors that workers have reported. An erasure also removes keys: a job whose key has no
+//! stored record ends, unless a worker has it. So no stored record is delivered earlier than it would have been.
+
+use std::{ops::Bound, sync::Arc};
+
+use super::{
+    Consumer, Consumers, Env, Key, Source,
+    consumer::{Pending, Place},
+};
+use crate::mutant;
+
+/// How far the walk through all consumers has come.
+#[derive(Clone, Debug)]
+pub(super) struct Erasing {
+    with_keys: bool,
+    next: Bound<Key>,
+    /// The first pending record to look at in that consumer.
+    offset: u64,
+}
+
+/// What a part of a consumer has of deleted records.
+#[derive(Default)]
+struct Traces {
+    /// The offsets of the pending records with an error.
+    errors: Vec<u64>,
+    /// The offsets of the pending records that keep a key.
+    jobs: Vec<u64>,
+    /// The free keys.
+    keys: Vec<Arc<str>>,
+    /// The offset at which the next part begins.
+    rest: Option<u64>,
+}
+
+impl Consumers {
+    pub(crate) fn begin_erasing(&mut self, with_keys: bool) {
+        self.erasing = Some(Erasing {
+            with_keys,
+            next: Bound::Unbounded,
+            offset: 0,
+        });
+    }
+
+    pub(crate) fn is_erasing(&self) -> bool {
+        self.erasing.is_some()
+    }
+
+    /// Goes on for a few milliseconds.
+    pub(crate) fn erase_on(&mut self, env: Env<'_>) {
+        let most = if mutant::has_tiny_steps() { 4 } else { 4_096 };
+        let mut visited = 0;
+        while visited < most
+            && let Some(walk) = self.erasing.take()
+            && let Some((key, consumer)) = self.all.range((walk.next.as_ref(), Bound::Unbounded)).next()
+        {
+            let traces = consumer.traces(&walk, most, Source::of(env.topics, key, consumer));
+            let steps = consumer.outdated_errors(key, env.topics);
+            visited += 1 + consumer.pending.len().min(most) + consumer.history.len() / 8;
+            let key = key.clone();
+            if !(steps.is_empty() && traces.errors.is_empty()) {
+                self.update(&key, |consumer, _| {
+                    consumer.history.forget_errors(&steps);
+                    for offset in &traces.errors {
+                        consumer
+                            .pending
+                            .entry(*offset)
+                            .and_modify(|pending| pending.error = None);
+                    }
+                });
+            }
+            if !(traces.jobs.is_empty() && traces.keys.is_empty()) {
+                self.edit(&key, env, |consumer, context| {
+                    consumer.drop_keys(&traces, context.source);
+                    consumer.schedule_dispatch(context.now_ms);
+                });
+            }
+            let (next, offset) = match traces.rest {
+                Some(offset) => (Bound::Included(key), offset),
+                None => (Bound::Excluded(key), 0),
+            };
+            self.erasing = Some(Erasing { next, offset, ..walk });
+        }
+    }
+}
+
+impl Pending {
+    /// Returns whether a worker may be processing the record, also after the loss of its node.
+    fn is_at_worker(&self) -> bool {
+        self.place == Place::Held
+            || (self.place == Place::Waiting && self.attempts > 0 && self.failure.is_none())
+    }
+}
+
+impl Consumer {
+    /// Looks at `most` pending records, and after the last one at the free keys.
+    fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> Traces {
+        let is_gone = |key: &str| {
+            walk.with_keys
+                && source
+                    .topic
+                    .table()
+                    .is_none_or(|table| table.of_key(key).is_none())
+        };
+        let (mut traces, mut later) = (Traces::default(), self.pending.range(walk.offset..));
+        for (offset, pending) in later.by_ref().take(most) {
+            let is_deleted = || source.size_of(*offset, pending.copy).is_none();
+            if pending.error.is_some() && is_deleted() {
+                traces.errors.push(*offset);
+            }
+            if !pending.is_at_worker() && pending.key.as_deref().is_some_and(is_gone) && is_deleted() {
+                traces.jobs.push(*offset);
+            }
+        }
+        traces.rest = later.next().map(|(offset, _)| *offset);
+        if traces.rest.is_none() && walk.with_keys {
+            let free = self.locks.ready().map(|(_, key)| key);
+            traces.keys.extend(free.filter(|key| is_gone(key)).cloned());
+        }
+        traces
+    }
+
+    fn drop_keys(&mut self, traces: &Traces, source: Source<'_>) {
+        let lost = &traces.jobs[..traces
+            .jobs
+            .partition_point(|offset| *offset < source.topic.log_start_offset)];
+        if let Some((first, last)) = lost.first().zip(lost.last()) {
+            self.note_skip(*first, *last);
+        }
+        for offset in &traces.jobs {
+            self.finish(*offset, source);
+        }
+        for key in &traces.keys {
+            self.release_key(key, source);
+        }
+    }
+}

@@ -1,0 +1,224 @@
+//! Adds up the files of the index one at a time, so that the memory of a start or a cut follows the size of the state.
+//!
+//! A checkpoint is written whole, and so is a consumer that has changed. Both can be megabytes that differ from the
+//! previous segment in a few places. So from log format 4 on, a segment's file is *packed*: it has patches for them.
+//!
+//! ```text
+//! checkpoint = cut · cut_entry · patch      for the checkpoint without these two, which a snapshot changes
+//! delta      = count · { key · exists flag · [patch] }* · the delta without consumers
+//! ```
+
+mod patch;
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::{Bytes, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader},
+    ids::LogId,
+    put,
+};
+
+use self::patch::Signature;
+use crate::{
+    Checkpoint, Consumer, Delta, Key, Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits,
+    delta::{Purpose, Sum},
+    journal::Changes,
+};
+
+/// The first log format with packed files.
+const PACKED_FORMAT: u32 = 4;
+
+/// Packs one segment after the other. The first one, and any after a gap, needs no earlier file.
+#[derive(Default)]
+pub struct Packer {
+    next_index: u64,
+    checkpoint: Signature,
+    consumers: BTreeMap<Key, Signature>,
+}
+
+impl Packer {
+    /// Returns the packed checkpoint and delta of a segment, or `None` if its log format has no packed files.
+    pub fn pack(&mut self, segment: &SealedSegment) -> Option<[Bytes; 2]> {
+        let (after, meta) = (&segment.after, &segment.meta);
+        let format = Some(after.log_format()).filter(|format| *format >= PACKED_FORMAT)?;
+        if self.next_index != meta.first_index {
+            *self = Self::default();
+        }
+        self.next_index = meta.last.index + 1;
+        let (mut checkpoint, mut delta) = (BytesMut::new(), BytesMut::new());
+        put!(&mut checkpoint, after.cut, after.cut_entry);
+        self.checkpoint = patch::put(&mut checkpoint, &self.checkpoint, &without_cut(after));
+        put!(&mut delta, segment.delta.consumers.len() as u64);
+        for (key, consumer) in &segment.delta.consumers {
+            put!(&mut delta, *key, consumer.is_some());
+            let previous = self.consumers.remove(key).unwrap_or_default();
+            if let Some(consumer) = consumer {
+                let signature = patch::put(&mut delta, &previous, &consumer.encode(format));
+                if !signature.is_small() {
+                    self.consumers.insert(key.clone(), signature);
+                }
+            }
+        }
+        segment.delta.put_with(&mut delta, format, &Vec::new());
+        Some([checkpoint.freeze(), delta.freeze()])
+    }
+}
+
+fn without_cut(checkpoint: &Checkpoint) -> Bytes {
+    let plain = Checkpoint {
+        cut: None,
+        cut_entry: None,
+        ..checkpoint.clone()
+    };
+    plain.encode()
+}
+
+/// A value in the form in which its file had it. An encoded one is decoded only if no later file replaces it.
+enum Kept<T> {
+    Decoded(T),
+    Encoded(Bytes),
+}
+
+impl<T> Kept<T> {
+    fn bytes(&self, encode: impl FnOnce(&T) -> Bytes) -> Bytes {
+        match self {
+            Self::Decoded(value) => encode(value),
+            Self::Encoded(bytes) => bytes.clone(),
+        }
+    }
+
+    fn decode(self, decode: impl FnOnce(Bytes) -> Result<T, DecodeError>) -> Result<T, DecodeError> {
+        match self {
+            Self::Decoded(value) => Ok(value),
+            Self::Encoded(bytes) => decode(bytes),
+        }
+    }
+}
+
+/// What one index segment adds to a [`SavedState`].
+pub struct SegmentChanges {
+    checkpoint: Kept<Checkpoint>,
+    cut: (Option<LogId>, Option<u64>),
+    consumers: Changes<Key, Kept<Arc<Consumer>>>,
+    /// Without the consumers.
+    delta: Delta,
+}
+
+impl SegmentChanges {
+    pub fn new(checkpoint: Checkpoint, mut delta: Delta) -> Self {
+        let consumers = std::mem::take(&mut delta.consumers).into_iter();
+        Self {
+            cut: (checkpoint.cut, checkpoint.cut_entry),
+            checkpoint: Kept::Decoded(checkpoint),
+            consumers: consumers
+                .map(|(key, new)| (key, new.map(Kept::Decoded)))
+                .collect(),
+            delta,
+        }
+    }
+}
+
+/// The sum of a snapshot and the index segments after it.
+pub struct SavedState {
+    checkpoint: Kept<Checkpoint>,
+    /// [`Checkpoint::cut`] and [`Checkpoint::cut_entry`].
+    cut: (Option<LogId>, Option<u64>),
+    consumers: BTreeMap<Key, Kept<Arc<Consumer>>>,
+    sum: Sum,
+}
+
+impl SavedState {
+    /// Begins with the `checkpoint` and the `deltas` of a snapshot.
+    pub fn new(checkpoint: Checkpoint, deltas: Vec<Delta>, purpose: Purpose) -> Result<Self, DecodeError> {
+        let mut saved = Self {
+            cut: (checkpoint.cut, checkpoint.cut_entry),
+            checkpoint: Kept::Decoded(Checkpoint::default()),
+            consumers: BTreeMap::new(),
+            sum: Sum::new(purpose),
+        };
+        for delta in deltas {
+            saved.add(SegmentChanges::new(Checkpoint::default(), delta))?;
+        }
+        saved.checkpoint = Kept::Decoded(checkpoint);
+        Ok(saved)
+    }
+
+    /// Reads what [`Packer::pack`] has written for the next segment. Fails if it was made for another state.
+    pub fn unpack(&self, checkpoint: Bytes, delta: Bytes) -> Result<SegmentChanges, DecodeError> {
+        let mut reader = Reader::new(checkpoint);
+        let cut = reader.get("retention cut")?;
+        let checkpoint = patch::read(&mut reader, || self.checkpoint.bytes(without_cut))?;
+        reader.finish("checkpoint")?;
+        let mut reader = Reader::new(delta);
+        let consumers = reader.list("consumers", |reader| {
+            let key: Key = reader.get("consumer")?;
+            if !reader.flag("consumer exists")? {
+                return Ok((key, None));
+            }
+            let known = self.consumers.get(&key);
+            let previous = || {
+                known
+                    .map(|kept| kept.bytes(|of| of.encode(PACKED_FORMAT)))
+                    .unwrap_or_default()
+            };
+            Ok((key, Some(Kept::Encoded(patch::read(reader, previous)?))))
+        })?;
+        Ok(SegmentChanges {
+            checkpoint: Kept::Encoded(checkpoint),
+            cut,
+            consumers,
+            delta: Delta::read(&mut reader)?,
+        })
+    }
+
+    /// Adds the next segment. After an error, the sum is of no use.
+    pub fn add(&mut self, changes: SegmentChanges) -> Result<(), DecodeError> {
+        self.checkpoint = changes.checkpoint;
+        // The log may have been cut again after the segment was saved. The snapshot then has the newer cut.
+        if changes.cut.0 >= self.cut.0 {
+            self.cut = changes.cut;
+        }
+        for (key, consumer) in changes.consumers {
+            match consumer {
+                Some(consumer) => self.consumers.insert(key, consumer),
+                None => self.consumers.remove(&key),
+            };
+        }
+        self.sum.add(changes.delta)
+    }
+
+    fn finish(mut self) -> Result<(Checkpoint, Sum), DecodeError> {
+        let mut checkpoint = self.checkpoint.decode(Checkpoint::decode)?;
+        (checkpoint.cut, checkpoint.cut_entry) = self.cut;
+        for (key, kept) in self.consumers {
+            let consumer = kept.decode(|bytes| Consumer::read(key.kind, &mut Reader::new(bytes)))?;
+            self.sum.consumers.replay([(key, Some(consumer))]);
+        }
+        Ok((checkpoint, self.sum))
+    }
+
+    /// Returns the state. `ids` are those of its dedup window, and `segments` those that were added, oldest first.
+    pub fn into_state(
+        self,
+        limits: StateLimits,
+        ids: Vec<Remembered>,
+        mut segments: Vec<SegmentMeta>,
+    ) -> Result<State, DecodeError> {
+        let (checkpoint, sum) = self.finish()?;
+        segments.retain(|meta| checkpoint.cut.is_none_or(|cut| meta.first_index > cut.index));
+        State::of_sum(limits, checkpoint, ids, sum, segments)
+    }
+
+    /// Returns the snapshot for a cut at the end of the last segment, see [`Snapshot::at_cut`].
+    pub fn into_cut(self, ids: Vec<Remembered>, cut_entry: Option<u64>) -> Result<Snapshot, DecodeError> {
+        let (checkpoint, mut sum) = self.finish()?;
+        sum.cut = checkpoint.applied.map(|at| at.index);
+        let snapshot = Snapshot {
+            checkpoint,
+            ids,
+            deltas: vec![sum.into_delta()?],
+        };
+        Ok(snapshot.at_cut(cut_entry))
+    }
+}

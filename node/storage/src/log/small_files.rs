@@ -1,0 +1,99 @@
+//! Finds damage in the vote, the start, the commit position and the summaries, and writes them again from memory.
+//!
+//! The caller's thread reads the disk. The writer then decides from the page cache, because only it knows what a file
+//! must contain at that moment.
+
+use std::{path::Path, sync::Arc};
+
+use parking_lot::Mutex;
+
+use super::Log;
+use crate::{
+    api::{Done, FileDamage},
+    failure::Failure,
+    segment::{Segment, SegmentId},
+    shared::Task,
+    summary,
+    vote::SlotKind,
+    writer::Writer,
+};
+
+impl Log {
+    /// Checks the summary of the segment that begins at the index `segment`, or else the files with slots. Adds what was damaged
+    /// to `found` before it calls `done`. May block.
+    pub fn scrub_small_files(&self, segment: Option<u64>, found: Arc<Mutex<Vec<FileDamage>>>, done: Done) {
+        let (disk, dir) = (&*self.inner.disk, &self.inner.dir);
+        // The writer meets the same error, and takes it for damage.
+        let fetch = |path: &Path| {
+            drop(
+                disk.open(path)
+                    .and_then(|file| file.forget_all_cached().and_then(|()| file.read_all())),
+            );
+        };
+        let mut summary = None;
+        if let Some(base_index) = segment {
+            fetch(&summary::path(dir, base_index));
+            let segments = &self.inner.shared.lock().state.segments;
+            summary = segments
+                .iter()
+                .find(|segment| segment.base_index == base_index)
+                .map(|segment| segment.id);
+        } else {
+            for kind in [SlotKind::Vote, SlotKind::Start, SlotKind::Committed] {
+                fetch(&dir.join(kind.file_name()));
+            }
+        }
+        self.command(done, |_, done| Task::Scrub { summary, found, done });
+    }
+}
+
+impl Writer {
+    pub(crate) fn scrub(
+        &mut self,
+        summary: Option<SegmentId>,
+        found: &Mutex<Vec<FileDamage>>,
+    ) -> Result<(), Failure> {
+        if let Some(id) = summary {
+            let damage = self.scrub_summary(id);
+            found.lock().extend(damage);
+            return Ok(());
+        }
+        for slots in [&mut self.vote, &mut self.start_slots, &mut self.committed] {
+            let damage = match slots.scrub(&*self.disk) {
+                Err(failure) if failure.is_full() => {
+                    Some(FileDamage::NoSpace(failure.file.with_extension("")))
+                }
+                scrubbed => scrubbed?.map(FileDamage::Repaired),
+            };
+            found.lock().extend(damage);
+        }
+        Ok(())
+    }
+
+    fn scrub_summary(&self, id: SegmentId) -> Option<FileDamage> {
+        self.options.unchecked_below?;
+        let segment = {
+            let segments = &self.shared.lock().state.segments;
+            let mut sealed = segments.iter().rev().skip(1);
+            sealed
+                .find(|segment| segment.id == id && segment.suspicion.is_none())?
+                .clone()
+        };
+        if summary::pairs(&*self.disk, &self.dir, &segment).is_some() {
+            return None;
+        }
+        // A start can do without a summary, so a failed write is not reported as lasting damage.
+        (self.summarise(&segment) && !segment.lacks_summary)
+            .then(|| FileDamage::Repaired(summary::path(&self.dir, segment.base_index)))
+    }
+
+    /// Writes the summary of a sealed segment. Returns whether that has succeeded.
+    pub(crate) fn summarise(&self, segment: &Segment) -> bool {
+        let is_written = summary::write(&*self.disk, &self.dir, segment, &self.terms);
+        let segments = &mut self.shared.lock().state.segments;
+        if let Some(known) = segments.iter_mut().rfind(|known| known.id == segment.id) {
+            known.lacks_summary = !is_written || known.suspicion.is_some();
+        }
+        is_written
+    }
+}
