@@ -46,11 +46,13 @@ pub(super) struct Cluster {
 
 impl Cluster {
     /// Starts three nodes without waiting until they are ready. `nats_ports` has a port for each node, or is empty.
+    /// `settings` has further lines of `cluster.yaml`.
     pub(super) fn start(
         home: Arc<Home>,
         guard: Arc<Guard>,
         options: NodeOptions,
         nats_ports: &[u16],
+        settings: &str,
     ) -> anyhow::Result<Self> {
         let nodes = home::free_nodes()?;
         let folder = home.folder().join(format!("cluster-{}", nodes[0].port));
@@ -66,7 +68,10 @@ impl Cluster {
                 format!("  - {{ id: {id}, host: {host}, port: {port}{nats} }}\n")
             })
             .collect();
-        fs::write(folder.join("cluster.yaml"), format!("nodes:\n{}", lines.concat()))?;
+        fs::write(
+            folder.join("cluster.yaml"),
+            format!("nodes:\n{}{settings}", lines.concat()),
+        )?;
         let mut cluster = Self {
             home,
             guard,
@@ -91,6 +96,18 @@ impl Cluster {
         &self.nodes
     }
 
+    pub(super) fn config(&self) -> PathBuf {
+        self.folder.join("cluster.yaml")
+    }
+
+    pub(super) fn data_root(&self) -> PathBuf {
+        self.folder.join("data")
+    }
+
+    pub(super) fn pid(&self, at: usize) -> anyhow::Result<u32> {
+        Ok(self.running[at].as_ref().context("the node does not run")?.id())
+    }
+
     pub(super) fn start_node(&mut self, at: usize) -> anyhow::Result<()> {
         let stderr = File::options()
             .create(true)
@@ -100,9 +117,9 @@ impl Cluster {
         let child = Command::new(binary)
             .args(["--id", &self.nodes[at].id])
             .arg("--config")
-            .arg(self.folder.join("cluster.yaml"))
+            .arg(self.config())
             .arg("--data-root")
-            .arg(self.folder.join("data"))
+            .arg(self.data_root())
             .args(self.options[at])
             .stdin(Stdio::null())
             .stdout(Stdio::null())
@@ -201,7 +218,7 @@ impl Cluster {
 
     /// Returns the size of the files in a folder of the first node, without the space that they reserve.
     pub(super) fn disk_bytes(&self, folder: &str) -> anyhow::Result<u64> {
-        let files = fs::read_dir(self.folder.join("data").join(&self.nodes[0].id).join(folder))?;
+        let files = fs::read_dir(self.data_root().join(&self.nodes[0].id).join(folder))?;
         files.map(|file| Ok(file?.metadata()?.len())).sum()
     }
 

@@ -79,6 +79,16 @@ fn memory_only(_: &Path) -> io::Result<Option<&'static str>> {
     Ok(None)
 }
 
+/// Returns free ports that the system has chosen.
+pub(super) fn free_ports(count: u16) -> io::Result<Vec<u16>> {
+    let free = (0..count)
+        .map(|_| TcpListener::bind(("127.0.0.1", 0)))
+        .collect::<io::Result<Vec<_>>>()?;
+    free.iter()
+        .map(|listener| Ok(listener.local_addr()?.port()))
+        .collect()
+}
+
 /// Returns the nodes `n1` to `n3` with free ports.
 pub(super) fn free_nodes() -> anyhow::Result<Vec<NodeSpec>> {
     let nodes = |first: u16| -> Vec<NodeSpec> {

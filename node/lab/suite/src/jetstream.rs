@@ -4,7 +4,7 @@
 use std::{
     fs::{self, File},
     io::{BufRead as _, BufReader, Write as _},
-    net::{TcpListener, TcpStream},
+    net::TcpStream,
     os::unix::process::CommandExt as _,
     path::Path,
     process::{Child, Command, Stdio},
@@ -112,14 +112,8 @@ fn measure_nats_port(
 
 /// Starts a cluster, and returns it with its NATS ports.
 pub(super) fn start_wiber(home: &Arc<Home>, guard: &Arc<Guard>) -> anyhow::Result<(Cluster, Vec<NodeSpec>)> {
-    let free = (0..home::NODES)
-        .map(|_| TcpListener::bind(("127.0.0.1", 0)))
-        .collect::<Result<Vec<_>, _>>()?;
-    let ports = free
-        .into_iter()
-        .map(|listener| Ok(listener.local_addr()?.port()))
-        .collect::<anyhow::Result<Vec<_>>>()?;
-    let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &ports)?;
+    let ports = home::free_ports(home::NODES)?;
+    let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &ports, "")?;
     cluster.await_settled()?;
     let at_port = |(node, port): (&NodeSpec, u16)| NodeSpec { port, ..node.clone() };
     let nodes: Vec<NodeSpec> = cluster.nodes().iter().zip(ports).map(at_port).collect();

@@ -20,6 +20,7 @@ mod ledger;
 mod machine;
 mod plan;
 mod readback;
+mod soak;
 mod speed;
 mod subscribers;
 mod table;
@@ -43,7 +44,10 @@ use self::{
 
 /// Measure a private cluster and check that it lost no record
 #[derive(Clone, Debug, Parser)]
+#[command(args_conflicts_with_subcommands = true)]
 struct SuiteOptions {
+    #[command(subcommand)]
+    other: Option<Other>,
     /// The rows to measure [default: all]
     #[arg(value_name = "ROW")]
     rows: Vec<Row>,
@@ -56,6 +60,7 @@ struct SuiteOptions {
     /// The folder for the nodes' data, on a real disk
     #[arg(
         long,
+        global = true,
         env = "WIBER_BENCH_DIR",
         value_name = "FOLDER",
         default_value = "target"
@@ -65,11 +70,16 @@ struct SuiteOptions {
     #[arg(long, value_name = "FILE", default_value = "target/bench.json")]
     json: PathBuf,
     /// The wiber-node executable [default: the one beside this executable]
-    #[arg(long, env = "WIBER_NODE_BIN", value_name = "FILE")]
+    #[arg(long, global = true, env = "WIBER_NODE_BIN", value_name = "FILE")]
     node_binary: Option<PathBuf>,
     /// Another wiber-node, as a further column of the row `applications`
     #[arg(long, value_name = "FILE")]
     base: Option<PathBuf>,
+}
+
+#[derive(Clone, Debug, clap::Subcommand)]
+enum Other {
+    Soak(soak::SoakOptions),
 }
 
 fn main() -> ExitCode {
@@ -78,6 +88,13 @@ fn main() -> ExitCode {
         Ok(home) => Arc::new(home),
         Err(error) => return exit::refuse(format!("{error:#}")),
     };
+    if let Some(Other::Soak(options)) = &options.other {
+        return match soak::run(options, &home) {
+            Ok(wrong) if wrong.is_empty() => ExitCode::SUCCESS,
+            Ok(wrong) => exit::fail(wrong.join("; ")),
+            Err(error) => exit::fail(format!("{error:#}")),
+        };
+    }
     // Check now that the results file can be written. Otherwise, an error would appear only after minutes of measuring.
     if let Err(error) = std::fs::write(&options.json, "{}") {
         return exit::refuse(format!("cannot write {}: {error}", options.json.display()));
@@ -161,7 +178,7 @@ fn measure_session(
     } else {
         [&[]; 3]
     };
-    let mut cluster = Cluster::start(Arc::clone(home), Arc::clone(guard), options, &[])?;
+    let mut cluster = Cluster::start(Arc::clone(home), Arc::clone(guard), options, &[], "")?;
     // The clocks row measures how long the clocks take to agree, so it starts without waiting for the cluster.
     if !has_false_clocks {
         cluster.await_settled()?;

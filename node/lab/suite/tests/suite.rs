@@ -79,3 +79,30 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
     let left: Vec<_> = std::fs::read_dir(folder.path()).expect("the folder").collect();
     assert_eq!(left.len(), 1, "only the figures are left: {left:?}");
 }
+
+/// Every activity of the soak works, and the leak that `--leak` adds fails the run.
+#[cfg(target_os = "linux")]
+#[test]
+fn the_soak_fails_for_leaked_descriptors() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
+    let output = Command::new(SUITE)
+        .args(["soak", "--minutes", "0.25", "--leak", "--dir"])
+        .arg(folder.path())
+        .arg("--csv")
+        .arg(folder.path().join("soak.csv"))
+        .output()
+        .expect("the command runs");
+    let said = String::from_utf8_lossy(&output.stdout);
+    let complaints = String::from_utf8_lossy(&output.stderr);
+    assert_eq!(output.status.code(), Some(1), "{said}{complaints}");
+    assert!(complaints.contains("descriptors grew from"), "{said}{complaints}");
+    // A busy machine can fail single rounds, but not all of an activity.
+    let tallies: Vec<_> = said
+        .lines()
+        .filter_map(|line| line.split_once(" rounds, "))
+        .collect();
+    assert_eq!(tallies.len(), 12, "{said}");
+    for (activity, failures) in tallies {
+        assert_ne!(activity.rsplit(' ').next(), failures.split(' ').next(), "{said}");
+    }
+}

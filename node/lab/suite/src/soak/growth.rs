@@ -1,0 +1,53 @@
+//! Decides whether a series of samples keeps growing.
+//!
+//! Disk and memory move like a saw, and a cache or an allocator can step up once. So the samples are divided into three
+//! periods, and the medians must rise from each period to the next.
+
+/// The medians of three periods of equal length.
+#[derive(Clone, Copy, Debug)]
+pub(super) struct Thirds(pub(super) [u64; 3]);
+
+impl Thirds {
+    /// Returns `None` if there are fewer than three samples.
+    pub(super) fn of(samples: &[u64]) -> Option<Self> {
+        let length = samples.len() / 3;
+        let median = |third: usize| {
+            let mut period = samples[third * length..][..length].to_vec();
+            period.sort_unstable();
+            period.get(length / 2).copied()
+        };
+        Some(Self([median(0)?, median(1)?, median(2)?]))
+    }
+
+    /// Returns whether the series has risen by more than `tolerance` in all, and by a quarter of that in each step.
+    pub(super) fn keeps_growing(self, tolerance: u64) -> bool {
+        let [first, second, third] = self.0;
+        third > first + tolerance && second > first + tolerance / 4 && third > second + tolerance / 4
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn keeps_growing(sample: impl Fn(u64) -> u64) -> bool {
+        let samples: Vec<u64> = (0..600).map(sample).collect();
+        Thirds::of(&samples).unwrap().keeps_growing(20)
+    }
+
+    #[test]
+    fn a_slow_leak_is_found_below_a_saw_and_in_steps() {
+        assert!(keeps_growing(|at| 1_000 + at / 10));
+        assert!(keeps_growing(|at| 1_000 + at / 10 + at % 20 * 50));
+        assert!(keeps_growing(|at| 1_000 + at / 150 * 30));
+    }
+
+    #[test]
+    fn a_saw_a_spike_and_a_single_step_are_no_leak() {
+        assert!(!keeps_growing(|at| 1_000 + at % 20 * 50));
+        assert!(!keeps_growing(|at| if at > 590 { 9_000 } else { 1_000 }));
+        assert!(!keeps_growing(|at| if at > 250 { 1_100 } else { 1_000 }));
+        assert!(!keeps_growing(|at| 1_000 + at / 100));
+        assert!(Thirds::of(&[1, 2]).is_none());
+    }
+}

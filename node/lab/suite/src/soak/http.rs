@@ -1,0 +1,107 @@
+//! The activities on the gateway's port and the nodes' HTTP ports.
+
+use std::{
+    io::{Read as _, Write as _},
+    net::TcpStream,
+    time::Duration,
+};
+
+use anyhow::{Context as _, ensure};
+use serde_json::Value;
+
+use super::{Round, line::with_cleanup};
+
+const TIMEOUT: Duration = Duration::from_secs(30);
+const UPGRADE: &str = "connection: upgrade\r\nupgrade: websocket\r\nsec-websocket-version: 13\r\n\
+                       sec-websocket-key: AAAAAAAAAAAAAAAAAAAAAA==\r\n";
+
+/// Sends a request, such as `GET /status`, and reads the answer up to its status, which must be a success.
+fn open(port: u16, request: &str, headers: &str, body: &str) -> anyhow::Result<TcpStream> {
+    let mut stream = TcpStream::connect(("127.0.0.1", port))?;
+    stream.set_read_timeout(Some(TIMEOUT))?;
+    let length = body.len();
+    let text =
+        format!("{request} HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: {length}\r\n{headers}\r\n{body}");
+    stream.write_all(text.as_bytes())?;
+    let mut start = [0; "HTTP/1.1 200".len()];
+    stream
+        .read_exact(&mut start)
+        .with_context(|| request.to_owned())?;
+    let status = &start["HTTP/1.1 ".len()..];
+    ensure!(
+        status[0] <= b'2',
+        "status {} for {request}",
+        String::from_utf8_lossy(status)
+    );
+    Ok(stream)
+}
+
+/// Returns the body of the answer.
+fn ask(port: u16, request: &str, body: &str) -> anyhow::Result<String> {
+    let mut answer = String::new();
+    open(port, request, "connection: close\r\n", body)?.read_to_string(&mut answer)?;
+    let (_, body) = answer.split_once("\r\n\r\n").context("no body")?;
+    Ok(body.to_owned())
+}
+
+pub(super) fn is_healthy(gateway_port: u16) -> bool {
+    ask(gateway_port, "GET /api/topics", "").is_ok()
+}
+
+/// A topic and its group come and go, with a stream, sockets and a worker that never say goodbye.
+pub(super) fn clients(round: &Round<'_>) -> anyhow::Result<()> {
+    let (port, topic) = (round.gateway_port, format!("web.{}", round.number));
+    let group = format!("/api/groups/{topic}/workers");
+    with_cleanup(round.node, &[format!("TOPIC {topic} --delete")], |_| {
+        let _events = open(port, &format!("GET /api/events/{topic}"), "", "")?;
+        let _socket = open(port, "GET /live/records/web.*", UPGRADE, "")?;
+        ask(port, &format!("PUT {group}"), r#"{"start":true}"#)?;
+        for _ in 0..3 {
+            ask(port, &format!("POST /api/topics/{topic}/records"), "a job")?;
+        }
+        let pulled: Value =
+            serde_json::from_str(&ask(port, &format!("POST {group}/pull"), r#"{"wait_ms":5000}"#)?)?;
+        let receipt = &pulled["records"][0]["receipt"];
+        ask(
+            port,
+            &format!("POST {group}/ack"),
+            &format!(r#"{{"receipt":{receipt}}}"#),
+        )?;
+        let _member = open(
+            port,
+            &format!("GET /live/records/{topic}?group=workers"),
+            UPGRADE,
+            "",
+        )?;
+        ask(port, &format!("GET /api/topics/{topic}/records"), "")?;
+        ask(port, &format!("GET /api/topics/{topic}/groups"), "")?;
+        ask(port, &format!("GET /api/topics/{topic}/export"), "").map(drop)
+    })
+}
+
+/// Loads pages, which the gateway renders, and their data.
+pub(super) fn dashboards(round: &Round<'_>) -> anyhow::Result<()> {
+    const PATHS: [&str; 8] = [
+        "/",
+        "/topics",
+        "/topics/jobs",
+        "/api/attention",
+        "/api/overview",
+        "/api/overview/groups",
+        "/api/trend?topic=jobs&group=workers",
+        "/api/clients",
+    ];
+    let _feed = open(round.gateway_port, "GET /live/page", UPGRADE, "")?;
+    let _view = open(round.gateway_port, "GET /live/cluster", UPGRADE, "")?;
+    PATHS
+        .iter()
+        .try_for_each(|path| ask(round.gateway_port, &format!("GET {path}"), "").map(drop))
+}
+
+pub(super) fn monitoring(round: &Round<'_>) -> anyhow::Result<()> {
+    let port = round.node.admin_port();
+    let _events = open(port, "GET /events", "", "")?;
+    ask(port, "GET /status", "")?;
+    ask(port, "GET /metrics", "")?;
+    ask(round.gateway_port, "GET /api/metrics", "").map(drop)
+}
