@@ -47,9 +47,6 @@ pub fn main(commit: &'static str) -> ExitCode {
         Ok(args) => args,
         Err(code) => return code,
     };
-    // glibc keeps twice as much free memory as the largest block that was freed (mallopt(3)). With less, it returns the
-    // buffers of each page of jobs to the system, and the page faults cost a tenth of a group's rate.
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(4 << 20)));
     run(&args, commit).unwrap_or_else(cli::start_error)
 }
 

@@ -35,16 +35,9 @@ pub(super) fn measure<T>(origin: &'static Location<'static>, step: impl FnOnce()
     BEGAN.set(None);
     let pause = began.elapsed();
     if pause > TURN {
-        merge_freed_memory();
-        record(origin, began.elapsed());
+        record(origin, pause);
     }
     result
-}
-
-/// glibc merges the small blocks that were freed only at the next large allocation, all at once. After a million
-/// topics have lost their records in many short steps, that would stop some other task for 100 ms.
-fn merge_freed_memory() {
-    drop(std::hint::black_box(Vec::<u8>::with_capacity(4096)));
 }
 
 fn record(origin: &Location<'_>, pause: Duration) {
