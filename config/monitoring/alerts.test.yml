@@ -61,6 +61,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'wiber_disk_hung{job="wiber-bad"}', values: "1x40" }
+      - { series: 'wiber_disk_hung{job="wiber-good"}', values: "0x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberDiskHung",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
       - { series: 'wiber_disk_full{job="wiber-bad"}', values: "1x40" }
       - { series: 'wiber_disk_full{job="wiber-good"}', values: "0x40" }
     promql_expr_test:

@@ -74,6 +74,14 @@ groups:
           summary: "The leader of {{ $labels.job }} changes often."
           description: "Look for a slow disk, a busy machine or a slow network."
 
+      - alert: WiberDiskHung
+        expr: wiber_disk_hung == 1
+        labels:
+          severity: critical
+        annotations:
+          summary: "The disk of {{ $labels.instance }} hangs, so the node is out of service."
+          description: "Restart no other node. Check the disk, or replace the node. It comes back by itself with the disk."
+
       - alert: WiberDiskFull
         expr: wiber_disk_full == 1
         labels:

@@ -70,7 +70,9 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
         cli::say(format!("stopped because of {name}"));
         return Ok(ExitCode::SUCCESS);
     }
+    let preparing = runtime.spawn(signals::end_unprepared());
     let (start, serving, folder, _console) = prepare(args, commit, file, own)?;
+    preparing.abort();
     if args.prepare {
         data_dir::give_to_owner(folder.path())?;
         tracing::info!(target: "node", "{} is prepared: start it as usual", args.id);
@@ -91,7 +93,13 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     // `spawn` runs the node on a worker thread. On the main thread, the node would be slower, because every wake-up
     // would switch threads.
     let ended = runtime.block_on(runtime.spawn(node::run(start, serving, limits, stop)));
-    match ended.map_err(anyhow::Error::from).flatten() {
+    let ended = ended.map_err(anyhow::Error::from).flatten();
+    signals::exit_soon(match &ended {
+        Ok(()) => 0,
+        Err(error) if error.is::<NotOpened>() => cli::REFUSED,
+        Err(_) => 1,
+    });
+    match ended {
         Ok(()) => {
             tracing::info!(target: "node", "{name} stopped");
             Ok(ExitCode::SUCCESS)

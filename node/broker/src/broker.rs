@@ -95,6 +95,7 @@ pub struct Broker {
     server: Arc<Server>,
     operator: Arc<Operator>,
     stop_links: CancellationToken,
+    disk_calls: crate::platform::disk_calls::DiskCalls,
 }
 
 impl Broker {
@@ -111,7 +112,14 @@ impl Broker {
     /// Returns the replica, or the reason why this node does not serve clients now.
     pub(crate) fn serving(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
-        let reason = replica.out_of_service();
+        // Records must not get a Lamport time that is too low, not even until the node has gone out of service.
+        let late = || {
+            self.local
+                .lamport
+                .is_late()
+                .then(|| crate::rpc::link::DISK_HANGS.to_owned())
+        };
+        let reason = replica.out_of_service().or_else(late);
         reason.map_or(Ok(replica), |reason| Err(Unavailable::OutOfService(reason)))
     }
 

@@ -1,6 +1,7 @@
 //! A node among the others: members, leadership, answers to peers, repairs and clocks.
 
 pub(crate) mod divergence;
+pub(crate) mod hung_disk;
 pub(crate) mod leadership;
 pub(crate) mod membership;
 pub mod new_cluster;

@@ -1,5 +1,6 @@
 //! What a node needs from the machine and the operating system. A simulation provides its own implementations.
 
+pub(crate) mod disk_calls;
 pub mod faults;
 pub mod machine;
 pub mod pauses;

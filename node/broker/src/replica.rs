@@ -21,6 +21,7 @@ use crate::{
         watermark::Watermarks,
     },
     clock::{Clock, ClusterClock, Mark, RunningTime, leader_clock::LeaderClock},
+    cluster::hung_disk::DiskState,
     history::Histories,
     index::Index,
     observe::rates::Rates,
@@ -71,6 +72,7 @@ pub struct Replica {
     pub(crate) majority_lost: AtomicBool,
     /// Whether this leader sends no heartbeats, so that others can elect a leader that reaches a majority.
     pub(crate) heartbeats_paused: AtomicBool,
+    pub(crate) disk: DiskState,
     /// Whether the node is about to stop the engine. Then the node refuses the requests of peers.
     pub(crate) stopping: AtomicBool,
     /// The number of backups that are reading the log. Retention waits for them before it deletes entries.
@@ -86,12 +88,19 @@ pub(crate) struct OutOfService {
     pub two_histories: Option<String>,
     /// Other nodes in `cluster.yaml` run in another cluster.
     pub other_cluster: Option<String>,
+    /// Reads or writes of the disk do not return.
+    pub disk_hangs: Option<String>,
 }
 
 impl OutOfService {
     /// Returns the reason that the administrator should know first. `None` while the node is in service.
     pub(crate) fn reason(&self) -> Option<&String> {
-        let reasons = [&self.two_histories, &self.other_cluster, &self.not_a_member];
+        let reasons = [
+            &self.two_histories,
+            &self.other_cluster,
+            &self.not_a_member,
+            &self.disk_hangs,
+        ];
         reasons.into_iter().find_map(Option::as_ref)
     }
 }

@@ -33,6 +33,8 @@ pub struct Timings {
     pub subscription_start: Duration,
     /// If the checks of `/readyz` take longer than this, the node is reported as not ready.
     pub ready: Duration,
+    /// A disk hangs when the log has waited this long for a flush. After half the time, the node is not ready.
+    pub disk_hang: Duration,
     /// Timeout for opening a connection to another node.
     pub connect: Duration,
     /// The connection to another node counts as broken when a request is unanswered and the node has sent nothing for
@@ -76,6 +78,7 @@ static LAN: Timings = Timings {
     read_index: ms(1_000),
     subscription_start: ms(200),
     ready: ms(2_000),
+    disk_hang: ms(6_000),
     connect: ms(1_000),
     silence: ms(3_000),
     comparison: ms(500),
@@ -102,6 +105,7 @@ static WAN: Timings = Timings {
     read_index: ms(4_000),
     subscription_start: ms(1_500),
     ready: ms(5_000),
+    disk_hang: ms(12_000),
     connect: ms(3_000),
     silence: ms(10_000),
     comparison: ms(2_000),

@@ -1,6 +1,7 @@
 //! `wiber status`: the status of every node as a table with one line per node, like `etcdctl endpoint status -w table`.
 
 mod configuration;
+mod patience;
 mod ready;
 mod table;
 mod verdict;
@@ -40,9 +41,10 @@ pub(crate) struct StatusOptions {
     /// Repeat until Ctrl-C: redraw in place on a terminal, otherwise print a new table every second
     #[arg(long)]
     watch: bool,
-    /// Wait until all voters are ready, for at most TIME (default: 5m)
-    #[arg(long, value_name = "TIME", num_args = 0..=1, default_missing_value = "5m", value_parser = when::time_span, conflicts_with = "watch")]
-    wait: Option<Duration>,
+    /// Wait until all members are ready, for at most TIME (default: until no node has caught up further for 5m)
+    #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = when::time_span, conflicts_with = "watch")]
+    #[expect(clippy::option_option, reason = "the form of a flag with an optional value")]
+    wait: Option<Option<Duration>>,
     /// Print JSON, one document per line
     #[arg(long)]
     json: bool,
@@ -255,18 +257,26 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
         return Ok(Vec::new());
     }
     let since = Instant::now();
+    let mut patience = options.wait.map(patience::Patience::new);
     loop {
         board.refresh(board::ALL_NODES_TIMEOUT).await;
         let report = Report::new(board.nodes());
         let mut problems = report.problems(is_configured);
+        if problems.is_empty() && patience.is_some() {
+            problems = ready::copying(&report);
+        }
         if problems.is_empty() {
-            problems = ready::problems(&report, is_configured || options.wait.is_some()).await;
+            problems = ready::problems(&report, is_configured || patience.is_some()).await;
         }
         let is_denied = report
             .rows
             .iter()
             .all(|row| matches!(row.answer, Answer::Error(reason) if denial::is_any(reason)));
-        if problems.is_empty() || is_denied || options.wait.is_none_or(|wait| since.elapsed() >= wait) {
+        let statuses: Vec<&NodeStatus> = report.rows.iter().filter_map(NodeRow::status).collect();
+        let is_over = patience
+            .as_mut()
+            .is_none_or(|patience| patience.is_over(&statuses, since.elapsed()));
+        if problems.is_empty() || is_denied || is_over {
             print(&text(board.nodes())?)?;
             return Ok(problems);
         }
@@ -315,6 +325,23 @@ mod tests {
         let report = Report::new(answers);
         assert_eq!(report.leader(), expected_leader);
         assert_eq!(report.problems(true), expected);
+    }
+
+    /// Regression test: `--wait` ended while a new member had a small part of the log.
+    #[test]
+    fn a_learner_still_copies() {
+        let mut node = answer("n1", Role::Leader, 1, Some("n1"));
+        let member = |id: &str, number, voter| MemberStatus {
+            id: id.to_owned(),
+            raft_id: RaftId(number),
+            voter,
+            ..MemberStatus::default()
+        };
+        node.result.as_mut().unwrap().members = vec![member("n1", 0, true), member("n2", 2, false)];
+        assert_eq!(
+            ready::copying(&Report::new(&[node])),
+            ["n2 has not copied the log yet"]
+        );
     }
 
     /// Regression test: the last node of the cluster was called a stranger, with the advice to rebuild it.

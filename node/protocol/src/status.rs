@@ -266,6 +266,9 @@ pub struct PeerStatus {
     /// How strongly the peer is suspected to have failed (phi). The value rises while no clock probe arrives. A live
     /// peer reaches 3 in only 1 of 1,000 pauses between probes. `null` until there were enough clock probes.
     pub suspicion: Option<f64>,
+    /// Whether the peer refuses this node's requests because its disk hangs.
+    #[serde(default)]
+    pub disk_hangs: bool,
 }
 
 /// The status of a topic.
@@ -314,6 +317,12 @@ pub struct StorageStatus {
     /// Whether the disk is full, so that the node takes no messages. Nodes of older versions do not report it.
     #[serde(default)]
     pub is_full: bool,
+    /// Whether the disk hangs, so that the node is out of service.
+    #[serde(default)]
+    pub is_hung: bool,
+    /// For how long the log has waited for a flush, in milliseconds.
+    #[serde(default)]
+    pub stalled_ms: u64,
     /// Damage in the log that is not repaired yet: the file, and what the node waits for. `null` if none is known.
     #[serde(default)]
     pub damage: Option<String>,

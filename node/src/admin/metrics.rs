@@ -193,6 +193,12 @@ fn storage(page: &mut Page, status: &NodeStatus) {
         u8::from(storage.is_full),
     );
     page.single(
+        Kind::Gauge,
+        "wiber_disk_hung",
+        "1 if reads or writes of the disk do not return, so that this node is out of service.",
+        u8::from(storage.is_hung),
+    );
+    page.single(
         Kind::Counter,
         "wiber_fsyncs_total",
         "Flushes of the log to disk.",

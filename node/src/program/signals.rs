@@ -12,6 +12,8 @@ use crate::nats;
 const DRAIN_TIME: Duration = Duration::from_secs(10);
 /// The node waits this long before it stops, so that its NATS clients get the lame duck notice.
 const NOTICE_TIME: Duration = Duration::from_millis(50);
+/// How long a process that should end waits for threads that the disk holds.
+const EXIT_TIME: Duration = Duration::from_secs(3);
 const DRAIN: &str = "SIGUSR2";
 
 /// Once this value was made, the signals wait for [`Self::next`].
@@ -76,4 +78,29 @@ impl Signals {
             tokio::time::sleep(NOTICE_TIME).await;
         }
     }
+}
+
+/// Ends the process with `code` unless it ends by itself in time. Dropping the runtime, the log or the Lamport clock waits for
+/// their threads, which never return from a disk that hangs.
+pub(super) fn exit_soon(code: u8) {
+    let exit = move || {
+        #[allow(clippy::disallowed_methods, reason = "the runtime may be gone")]
+        std::thread::sleep(EXIT_TIME);
+        std::process::exit(code.into())
+    };
+    if let Err(error) = std::thread::Builder::new().name("exit".to_owned()).spawn(exit) {
+        tracing::warn!(target: "node", "cannot limit the wait for the disk: {error}");
+    }
+}
+
+/// Ends the process after SIGTERM or SIGINT, while the main thread opens the data folder and so takes no signals.
+pub(super) async fn end_unprepared() -> io::Result<()> {
+    let (mut terminate, mut interrupt) = (signal(SignalKind::terminate())?, signal(SignalKind::interrupt())?);
+    tokio::select! {
+        _ = terminate.recv() => {}
+        _ = interrupt.recv() => {}
+    }
+    tokio::time::sleep(EXIT_TIME * 2).await;
+    super::cli::say("stopped while it was still opening the data folder");
+    std::process::exit(1)
 }

@@ -33,6 +33,10 @@ pub enum Mutant {
     GrantToLaterPull,
     /// No disk space is reserved for consuming the messages of work queues.
     NoRoomToConsume,
+    /// A node stays in service although its disk hangs.
+    HungDiskUnnoticed,
+    /// A leader whose disk hangs goes on sending heartbeats.
+    HungLeaderStays,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
     /// A checkpoint does not say which message ids have expired, so a node may store an old message twice.

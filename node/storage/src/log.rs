@@ -233,9 +233,9 @@ impl Log {
     }
 
     /// Changes the log in memory, and queues the change of the files. If the log is closed or has failed, calls `done`
-    /// with an error instead.
+    /// with an error instead. Unlike appends, these commands are few and small, so they do not wait for a full queue.
     fn command(&self, done: Done, make: impl FnOnce(&mut State, Done) -> Task) {
-        let mut locked = self.inner.shared.lock_when_queue_has_space();
+        let mut locked = self.inner.shared.lock();
         if let Err(error) = locked.phase.check() {
             drop(locked);
             return done(Err(error));
@@ -247,6 +247,11 @@ impl Log {
     /// Returns the size of the frames that are not flushed yet. See [`crate::UNFLUSHED_BYTES`].
     pub fn unflushed_bytes(&self) -> u64 {
         self.inner.shared.lock().unflushed_bytes
+    }
+
+    /// Returns whether the queue is so long that an append may soon have to wait.
+    pub fn is_backed_up(&self) -> bool {
+        self.inner.shared.lock().is_backed_up()
     }
 
     /// Returns `(term, index)` of the last entry, whether it is flushed or not. For an empty log, returns

@@ -1,7 +1,7 @@
 //! The log's state and its command queue, which callers and the writer share. One lock protects both, so commands are
 //! queued in the order in which they changed the state.
 //!
-//! While the queue is full, callers wait. The writer empties the queue after each flush.
+//! While the queue is full, appends wait. The writer empties the queue after each flush.
 
 use std::{
     collections::VecDeque,
@@ -165,6 +165,11 @@ pub(crate) struct Locked {
 impl Locked {
     fn is_full(&self) -> bool {
         self.queue_bytes >= QUEUE_BYTES || self.queue.len() >= QUEUE_COMMANDS
+    }
+
+    pub(crate) fn is_backed_up(&self) -> bool {
+        self.phase == Phase::Open
+            && (self.queue_bytes >= QUEUE_BYTES / 2 || self.queue.len() >= QUEUE_COMMANDS / 4 * 3)
     }
 
     pub(crate) fn has_work(&self) -> bool {

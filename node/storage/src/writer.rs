@@ -165,7 +165,8 @@ impl Writer {
                 Ok(())
             }
             Task::Lend { bytes, .. } => self.lend(*bytes),
-            Task::Probe { .. } => self.save_start(self.start),
+            // The figures of flushes are about the log's own work.
+            Task::Probe { .. } => self.start_slots.save(&self.start.encode(self.lost)),
             Task::Committed { term, index } => self.save_committed(*term, *index),
             Task::Append { .. } | Task::Barrier { .. } => Ok(()),
         }

@@ -10,6 +10,8 @@ mod crashes;
 mod damage;
 #[cfg(target_os = "linux")]
 mod full_disk;
+#[cfg(all(target_os = "linux", target_env = "gnu"))]
+mod hung_disk;
 mod jetstream;
 mod log_format;
 #[cfg(target_os = "linux")]

@@ -10,6 +10,7 @@ use super::Broker;
 use crate::{
     cluster::{
         divergence::monitor,
+        hung_disk,
         leadership::{elections, failover, full_disk, hand_over, majority},
         membership::{
             awaited, bootstrap::bootstrap, changes, discovery::Discovery, moves,
@@ -63,8 +64,8 @@ impl Broker {
                 Err(error) => Err(error),
             },
         };
-        self.leave(ended).await;
-        outcome
+        let left = self.leave(ended, outcome.is_err()).await;
+        outcome.and(left)
     }
 
     /// Starts the task that exchanges time probes with the other nodes until `ended` is cancelled.
@@ -169,6 +170,11 @@ impl Broker {
         spawn_until(ended, scrubber::run(files.clone()));
         spawn_until(ended, files.run());
         spawn_until(ended, catch_up::run(replica()));
+        spawn_until(
+            ended,
+            hung_disk::watch(replica(), self.board.clone(), self.disk_calls.clone()),
+        );
+        spawn_until(ended, hung_disk::give_way(replica(), names()));
         spawn_until(ended, slowness::run(replica()));
         spawn_until(ended, full_disk::run(replica(), names(), disk_space));
         runtime::spawn(failover::run(replica(), names(), counters));
@@ -206,28 +212,43 @@ impl Broker {
     }
 
     /// Shuts the node down: transfers leadership, stops the Raft engine, flushes and closes the log, and closes the
-    /// links.
-    async fn leave(&self, ended: &CancellationToken) {
+    /// links. Fails if the disk hangs.
+    async fn leave(&self, ended: &CancellationToken, has_failed: bool) -> anyhow::Result<()> {
+        let _stops_links = self.stop_links.clone().drop_guard();
         if let Some(replica) = self.replica.get() {
             let longest = replica.timings.handover;
-            if tokio::time::timeout(longest, hand_over(&replica, &self.names))
-                .await
-                .is_err()
+            if !replica.disk.is_muted()
+                && tokio::time::timeout(longest, hand_over(&replica, &self.names))
+                    .await
+                    .is_err()
             {
                 tracing::warn!(target: "raft", "stopping without a transfer of leadership: no other node took it within {longest:?}");
             }
             replica.stopping.store(true, Ordering::Relaxed);
             // End the streams of appends from peers before the engine stops.
             ended.cancel();
-            if let Err(error) = replica.raft.stop().await {
-                tracing::warn!(target: "raft", "the Raft engine did not shut down cleanly: {error}");
-            }
-            let log = replica.log.log().clone();
-            if runtime::blocking(move || log.close()).await.is_err() {
-                tracing::warn!(target: "storage", "the log did not close cleanly");
-            }
+            let close = async {
+                if let Err(error) = replica.raft.stop().await {
+                    tracing::warn!(target: "raft", "the Raft engine did not shut down cleanly: {error}");
+                }
+                let log = replica.log.log().clone();
+                if runtime::blocking(move || log.close()).await.is_err() {
+                    tracing::warn!(target: "storage", "the log did not close cleanly");
+                }
+            };
+            // Ending without a last flush is as safe as a crash.
+            let patience = if has_failed || replica.disk_hangs() {
+                longest
+            } else {
+                replica.timings.disk_hang
+            };
+            let closed = tokio::time::timeout(patience, close).await;
+            anyhow::ensure!(
+                closed.is_ok(),
+                "the disk hangs, so the log was not closed; everything that was acknowledged is stored"
+            );
         }
-        self.stop_links.cancel();
+        Ok(())
     }
 }
 

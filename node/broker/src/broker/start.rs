@@ -36,7 +36,7 @@ use crate::{
         repair::copies::ClosedLog,
     },
     observe::trace::Trace,
-    platform::machine::Machine,
+    platform::{disk_calls::DiskCalls, machine::Machine},
     replica::ReplicaCell,
     report::status::StatusBoard,
     rpc::{
@@ -85,7 +85,9 @@ pub struct Start {
 }
 
 impl Broker {
-    pub fn new(start: Start) -> Self {
+    pub fn new(mut start: Start) -> Self {
+        let disk_calls = DiskCalls::default();
+        start.machine.disk = disk_calls.of(start.machine.disk.clone());
         let (clock, local) = (start.clock.clone(), local(&start));
         let configured: Vec<Member> = start.config.nodes.iter().map(member).collect();
         let stop_links = CancellationToken::new();
@@ -164,6 +166,7 @@ impl Broker {
             board,
             operator,
             stop_links,
+            disk_calls,
         }
     }
 }

@@ -17,7 +17,7 @@ use super::{Broker, flushes::FlushObserver, life::spawn_until};
 use crate::{
     applied::{deliveries::Deliveries, local_members::LocalMembers, watermark::Watermarks},
     clock::{RunningTime, leader_clock::LeaderClock},
-    cluster::{membership::moves, repair::lost_tail},
+    cluster::{hung_disk::DiskState, membership::moves, repair::lost_tail},
     history::{Histories, deleted::DeletedEntries},
     index::{self, IndexWriter},
     observe::rates::Rates,
@@ -197,6 +197,7 @@ impl Broker {
         let (own, timings) = (self.local.identity.raft_id(), self.local.timings);
         let network = Network::new(self.links.clone(), histories.clone(), timings.append);
         let (candidacy, backups) = (network.candidacy.clone(), watch::Sender::new(0));
+        let disk = DiskState::new(network.is_muted.clone());
         let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
 
         let purging = purge::run(raft.clone(), histories.clone(), cuts, backups.subscribe());
@@ -256,6 +257,7 @@ impl Broker {
             leader_heard: Mutex::default(),
             majority_lost: AtomicBool::new(false),
             heartbeats_paused: AtomicBool::new(false),
+            disk,
             stopping: AtomicBool::new(false),
             backups,
         });

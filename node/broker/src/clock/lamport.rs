@@ -4,7 +4,8 @@
 //! returns them, in blocks of 16 million. The file contains the highest reserved value, the *ceiling*. After a restart,
 //! the clock continues above the ceiling, which skips at most one and a half blocks.
 //!
-//! A background thread reserves the next block early, so callers rarely wait for the disk.
+//! A background thread reserves the next block early, so callers rarely wait for the disk. If the disk hangs, they stop
+//! waiting after a while and get the ceiling itself. The node is out of service meanwhile (see [`Lamport::is_late`]).
 //!
 //! The file is one line: `<ceiling> <CRC-32C of the ceiling's digits>`.
 
@@ -40,8 +41,10 @@ pub(super) const MAX_LEAP: u64 = 1 << 40;
 const MAX_FOLLOWED: u64 = 1 << 62;
 /// The pause before a failed write of the ceiling is tried again.
 const RETRY: Duration = Duration::from_secs(1);
+/// How long a caller blocks its thread for the next ceiling.
+const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
-/// The logical clock of one node. Its values rise and never repeat, until it fails (see [`Self::failed`]).
+/// The logical clock of one node. Its values rise and never repeat, unless it [fails](Self::failed) or [is late](Self::is_late).
 #[derive(Debug)]
 pub struct Lamport {
     shared: Arc<Shared>,
@@ -63,6 +66,8 @@ struct Shared {
     behind: AtomicU64,
     /// Whether the clock has no values left because the next ceiling could not be written.
     stalled: AtomicBool,
+    /// See [`Lamport::is_late`].
+    is_late: AtomicBool,
     /// Whether disk space is reserved for the next ceiling. Locked while the file is written.
     has_reserved_space: Mutex<bool>,
     /// Whether the start has corrected a flipped bit, which [`Lamport::scrub`] has not reported yet.
@@ -133,7 +138,7 @@ impl Lamport {
 
     /// Returns `received`. Counts a violation of Lamport's rule if `received` is not later than `sent`.
     fn later_than(&self, sent: u64, received: u64) -> u64 {
-        if received <= sent {
+        if received <= sent && !self.is_late() {
             self.shared.behind.fetch_add(1, Relaxed);
         }
         received
@@ -177,6 +182,12 @@ impl Lamport {
             shared.write(ceiling, &mut has_reserved_space)?;
         }
         Ok((shared.was_damaged.swap(false, Relaxed) || is_damaged).then(|| shared.path.clone()))
+    }
+
+    /// Returns whether the clock has no values left and the write of the next ceiling hangs. Until that write returns, the clock
+    /// repeats its last value, so nothing that is stored may be stamped.
+    pub fn is_late(&self) -> bool {
+        self.shared.is_late.load(Relaxed)
     }
 
     /// Waits until the clock fails, and returns the reason. The clock fails when it has no values left and cannot write
@@ -227,6 +238,7 @@ impl Shared {
             refused: AtomicU64::new(0),
             behind: AtomicU64::new(0),
             stalled: AtomicBool::new(false),
+            is_late: AtomicBool::new(false),
             has_reserved_space: Mutex::new(false),
             was_damaged: found.is_some_and(|bytes| bytes != line(start).as_bytes()).into(),
             reserver: Mutex::default(),
@@ -251,7 +263,7 @@ impl Shared {
 
     #[cold]
     fn refill(&self, value: u64) {
-        let mut reserver = self.reserver.lock();
+        let (mut reserver, mut timeouts) = (self.reserver.lock(), 0);
         loop {
             let ceiling = self.ceiling.load(Acquire);
             if value > self.refill_at.load(Relaxed) && !reserver.asked {
@@ -264,10 +276,14 @@ impl Shared {
                     continue;
                 }
             }
-            if value <= ceiling || self.stalled.load(Relaxed) {
+            if value <= ceiling || self.stalled.load(Relaxed) || self.is_late.load(Relaxed) {
                 return;
             }
-            self.done.wait(&mut reserver);
+            // The first wait may end at once, because the process was suspended.
+            if self.done.wait_for(&mut reserver, LONGEST_WAIT / 2).timed_out() && reserver.asked {
+                timeouts += 1;
+                self.is_late.fetch_or(timeouts == 2, Relaxed);
+            }
         }
     }
 
@@ -294,6 +310,7 @@ impl Shared {
             match outcome {
                 Ok(()) => {
                     reserver.asked = false;
+                    self.is_late.store(false, Relaxed);
                     self.done.notify_all();
                 }
                 Err(e) => {

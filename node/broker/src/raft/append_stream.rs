@@ -76,6 +76,10 @@ pub(super) fn answers<C: PeerCheck>(
                         open = false;
                         continue;
                     };
+                    if let Err(error) = peer.check_not_muted() {
+                        yield Err(error);
+                        return;
+                    }
                     let last = request.entries.last().map(|entry| entry.log_id);
                     let admitted = timeout(max_wait, peer.check.admit(link, peer.target));
                     if let Err(error) = admitted.await.unwrap_or_else(|_| Err(link.timed_out(max_wait))) {

@@ -11,6 +11,7 @@ use std::{
     io,
     ops::{Bound, RangeBounds},
     sync::Arc,
+    time::Duration,
 };
 
 use bytes::{BufMut, Bytes, BytesMut};
@@ -51,6 +52,8 @@ const APPLY_BYTES: usize = 4 << 20;
 /// Of a longer range that is to be applied, only this many entries at the end are named to the engine. It needs the last
 /// entry, and those whose proposers wait.
 pub(super) const NAMED_ENTRIES: u64 = 4096;
+/// How often an append checks whether the writer has emptied its queue.
+const QUEUE_PAUSE: Duration = Duration::from_millis(2);
 
 /// The replicated log as the engine's log store. Clones share the log.
 #[derive(Clone)]
@@ -179,7 +182,7 @@ impl LogStore {
         self.shared.tail.read().iter().copied().collect()
     }
 
-    /// Checks for `/readyz` whether the disk accepts writes.
+    /// Checks whether the disk accepts writes.
     pub(crate) async fn probe(&self) -> io::Result<()> {
         let (done, wait) = done();
         self.log.probe(done);
@@ -366,6 +369,10 @@ impl RaftLogStorage<TypeConfig> for LogStore {
             entry.encoded()
         });
         let entries: Vec<LogEntry> = entries.collect();
+        // A full queue would block the runtime's thread for as long as the disk hangs.
+        while self.log.is_backed_up() {
+            tokio::time::sleep(QUEUE_PAUSE).await;
+        }
         let mut waiting = Vec::with_capacity(entries.len());
         for entry in entries.iter().map(LogEntry::encode) {
             raise_version_for(&self.log, &entry);

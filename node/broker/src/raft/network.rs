@@ -5,7 +5,15 @@
 //!
 //! Without a connection to the peer, a request fails with `Unreachable`. Then the engine waits before it tries again.
 
-use std::{future::Future, pin::pin, sync::Arc, time::Duration};
+use std::{
+    future::Future,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use futures_util::{FutureExt, Stream};
@@ -76,6 +84,8 @@ pub(crate) struct Network<C> {
     pub links: Arc<Links>,
     pub check: Arc<C>,
     pub candidacy: Arc<Candidacy>,
+    /// While set, nothing but a transfer of leadership is sent, see [`crate::cluster::hung_disk`].
+    pub is_muted: Arc<AtomicBool>,
     /// See [`crate::timings::Timings::append`].
     pub append_timeout: Duration,
 }
@@ -86,6 +96,7 @@ impl<C> Network<C> {
             links,
             check,
             candidacy: Arc::default(),
+            is_muted: Arc::default(),
             append_timeout,
         }
     }
@@ -99,6 +110,7 @@ impl<C: PeerCheck> RaftNetworkFactory<TypeConfig> for Network<C> {
             link: self.links.to(node),
             check: self.check.clone(),
             candidacy: self.candidacy.clone(),
+            is_muted: self.is_muted.clone(),
             target: RaftId(target),
             append_timeout: self.append_timeout,
             is_heartbeat: false,
@@ -119,6 +131,7 @@ pub(crate) struct Peer<C> {
     pub(super) link: Link,
     pub(super) check: Arc<C>,
     candidacy: Arc<Candidacy>,
+    is_muted: Arc<AtomicBool>,
     pub(super) target: RaftId,
     append_timeout: Duration,
     /// Whether this connection sends heartbeats, which need not wait for earlier appends.
@@ -141,7 +154,15 @@ pub(super) fn failed(error: &LinkError) -> RPCError<TypeConfig> {
 }
 
 impl<C: PeerCheck> Peer<C> {
+    pub(super) fn check_not_muted(&self) -> Rpc<()> {
+        if self.is_muted.load(Relaxed) {
+            return Err(failed(&LinkError::NotConnected(self.link.address().name)));
+        }
+        Ok(())
+    }
+
     async fn call(&self, request: Request, max_wait: Duration) -> Rpc<Response> {
+        self.check_not_muted()?;
         let answer = self.check.call(&self.link, self.target, request, max_wait).await;
         answer.map_err(|error| failed(&error))
     }

@@ -42,6 +42,7 @@ impl Replica {
             Leader::Other { .. } if !self.hears_leader() => Leader::Unknown,
             // A leader that has completed its own removal hears of no successor.
             Leader::Own { .. } if self.out_of_service.borrow().not_a_member.is_some() => Leader::Unknown,
+            Leader::Own { .. } if self.disk_hangs() => Leader::Unknown,
             leader => leader,
         }
     }

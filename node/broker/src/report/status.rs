@@ -43,12 +43,13 @@ use crate::{
         backup::{self, BackupError},
         slowness,
     },
-    rpc::{link::Local, links::Links, names::Names},
+    rpc::{
+        link::{Link, Local},
+        links::Links,
+        names::Names,
+    },
     upkeep::disk_space::{self, Measured},
 };
-
-/// If the last successful flush is older than this, `/readyz` tests the disk with a new flush.
-const FLUSH_AGE: Duration = Duration::from_mins(1);
 
 /// The parts of the node from which the `/status` document is built.
 pub(crate) struct StatusBoard {
@@ -122,13 +123,16 @@ impl StatusBoard {
         let state = copy.get();
         let vote = state.vote();
         let index = |log_id: Option<u64>| log_id.unwrap_or(0);
-        status.role = state.role();
+        status.role = role(replica, state);
         status.term = state.term();
         let leader = state
             .leader()
-            .filter(|_| state.is_leader() || replica.hears_leader());
+            .filter(|_| !replica.disk.is_muted() && (state.is_leader() || replica.hears_leader()));
         status.leader = leader.map(|id| self.names.of(id));
-        status.quorum_ack_ms = state.since_quorum_ack().map(millis);
+        status.quorum_ack_ms = state
+            .since_quorum_ack()
+            .filter(|_| status.role == Role::Leader)
+            .map(millis);
         status.silence_ms = Some(millis(replica.timings.member_silence));
         status.refuses_records = state.is_leader() && replica.disk_space.is_full();
         status.voted_for = (vote.term > 0).then(|| self.names.of(vote.voted_for));
@@ -174,6 +178,8 @@ impl StatusBoard {
             fsync_max_us: measured(figures.fsync_max_us),
             fsync_count: figures.fsync_count,
             is_full: !log.has_disk_space(),
+            is_hung: replica.disk_hangs(),
+            stalled_ms: replica.disk.stalled_ms(),
             ..self.repairs.status()
         };
         if status.out_of_service.is_none() {
@@ -236,6 +242,7 @@ impl StatusBoard {
                     connected: self.links.reaches(id, member),
                     match_index: state.match_index(id),
                     last_ack_ms: state.since_ack(id).map(millis),
+                    disk_hangs: link.as_ref().is_some_and(Link::disk_hangs),
                     rtt_ms: link.and_then(|link| link.rtt_ms()),
                     suspicion: None,
                 }
@@ -328,7 +335,7 @@ impl StatusSource for StatusBoard {
 
     fn role_and_term(&self) -> (Role, u64) {
         self.replica.get().map_or((Role::default(), 0), |replica| {
-            replica.raft.state(|state| (state.role(), state.term()))
+            replica.raft.state(|state| (role(&replica, state), state.term()))
         })
     }
 
@@ -358,6 +365,13 @@ impl StatusSource for StatusBoard {
             if let Some(reason) = replica.out_of_service() {
                 return Err(reason);
             }
+            let stalled = Duration::from_millis(replica.disk.stalled_ms());
+            if stalled >= replica.timings.disk_hang / 2 {
+                return Err(format!(
+                    "the disk has finished no flush for {} s",
+                    stalled.as_secs()
+                ));
+            }
             if !replica.state.read().has_all_records() {
                 return Err("this node is still copying records from the leader".to_owned());
             }
@@ -373,13 +387,7 @@ impl StatusSource for StatusBoard {
             {
                 return Err("this node does not vote yet".to_owned());
             }
-            let flushed_us = self.flushed_us.load(Ordering::Relaxed);
-            let age_us = self.local.clock.monotonic_us().saturating_sub(flushed_us);
-            let is_recent = flushed_us > 0 && Duration::from_micros(age_us) <= FLUSH_AGE;
-            if is_recent {
-                return Ok(());
-            }
-            replica.log.probe().await.map_err(|error| error.to_string())
+            Ok(())
         })
     }
 
@@ -423,6 +431,14 @@ impl StatusSource for StatusBoard {
 
     fn counters(&self) -> &Counters {
         &self.local.counters
+    }
+}
+
+/// A leader whose disk hangs cannot tell the engine that it has given way.
+fn role(replica: &Replica, state: RaftState<'_>) -> Role {
+    match state.role() {
+        Role::Leader if replica.disk.is_muted() => Role::Follower,
+        role => role,
     }
 }
 

@@ -10,7 +10,10 @@ mod worker;
 use std::{
     collections::{BTreeMap, VecDeque},
     fmt,
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -38,6 +41,8 @@ use crate::{
     timings::Timings,
 };
 
+/// The refusal of a node whose disk hangs. Its peers compare the text, so it must not change.
+pub(crate) const DISK_HANGS: &str = "the disk hangs";
 /// Maximum number of requests that wait to be sent to one peer. When this queue is full, callers wait.
 const QUEUED_REQUESTS: usize = 256;
 /// The number of latest round trips that a link keeps.
@@ -147,9 +152,18 @@ struct Shared {
     rtts_us: Mutex<VecDeque<u64>>,
     /// When the newest round trip ended.
     measured_at: Mutex<Instant>,
+    disk_hangs: AtomicBool,
 }
 
 impl Shared {
+    fn note_disk(&self, response: &Response) {
+        match response {
+            Response::Refused(reason) => self.disk_hangs.store(reason == DISK_HANGS, Relaxed),
+            Response::Append(_) | Response::History(_) => self.disk_hangs.store(false, Relaxed),
+            _ => {}
+        }
+    }
+
     fn note_rtt(&self, rtt_us: u64) {
         let before = std::mem::replace(&mut *self.measured_at.lock(), Instant::now());
         let mut samples = self.rtts_us.lock();
@@ -192,6 +206,7 @@ impl Link {
             pending: Mutex::new(BTreeMap::new()),
             rtts_us: Mutex::new(VecDeque::new()),
             measured_at: Mutex::new(Instant::now()),
+            disk_hangs: AtomicBool::new(false),
         });
         let worker = Worker {
             shared: shared.clone(),
@@ -241,6 +256,11 @@ impl Link {
 
     pub(crate) fn is_connected(&self) -> bool {
         *self.shared.presence.borrow() == Presence::Connected
+    }
+
+    /// Returns whether the peer's latest answers say that its disk hangs.
+    pub(crate) fn disk_hangs(&self) -> bool {
+        self.is_connected() && self.shared.disk_hangs.load(Relaxed)
     }
 
     /// Returns a receiver that reports whether the peer's process runs, as far as this node knows.

@@ -3,7 +3,10 @@
 use std::time::Duration;
 
 use wiber_net::admin::{self, AdminError};
-use wiber_protocol::{config::NodeSpec, status::MemberList};
+use wiber_protocol::{
+    config::NodeSpec,
+    status::{MemberList, Trouble},
+};
 
 use crate::format::escaped;
 
@@ -39,6 +42,17 @@ pub(super) async fn problems(report: &super::Report<'_>, asks_all: bool) -> Vec<
         .await
         .into_iter()
         .flatten()
+        .collect()
+}
+
+/// Returns the members that still copy the log: learners, and voters that are far behind.
+pub(super) fn copying(report: &super::Report<'_>) -> Vec<String> {
+    let members = report.members.iter().flat_map(|members| &members.0);
+    let learners = members.filter(|member| !member.voter).map(|member| &member.id);
+    let voters = report.verdict.voters.iter();
+    let behind = voters.filter(|voter| voter.trouble == Some(Trouble::Behind));
+    let all = learners.chain(behind.map(|voter| &voter.id));
+    all.map(|id| format!("{} has not copied the log yet", escaped(id)))
         .collect()
 }
 

@@ -216,6 +216,7 @@ impl Cluster {
     /// Ends all faults of one machine, but not those of the network.
     pub fn heal_host(&self, host: &Host) {
         host.sync_ms.store(1, Relaxed);
+        host.disk_hangs.store(false, Relaxed);
         host.set_free_bytes(None);
         host.disk().fail_no_more();
         host.release();

@@ -6,7 +6,7 @@
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
 
-use tokio::time::sleep;
+use tokio::time::{sleep, timeout};
 use wiber_memory_disk::DiskOp;
 
 use crate::{
@@ -20,6 +20,7 @@ use crate::{
     network::Noise,
     say,
     settings::Fault,
+    wait::until,
 };
 
 /// The fault injector of one simulation.
@@ -110,6 +111,7 @@ impl Faults {
                 self.while_it_lasts(2_000).await;
                 host.sync_ms.store(1, Relaxed);
             }
+            Fault::HungDisk => self.hang(host).await,
             Fault::FullDisk => {
                 self.count(Count::FullDisk);
                 host.set_free_bytes(Some(self.dice.between(0, 30_000)));
@@ -186,6 +188,16 @@ impl Faults {
 
     async fn while_it_lasts(&self, longest_ms: u64) {
         sleep(self.dice.pause(10, longest_ms)).await;
+    }
+
+    /// Some of these end before the node notices them.
+    async fn hang(&self, host: &Host) {
+        self.count(Count::HungDisk);
+        host.disk_hangs.store(true, Relaxed);
+        let lasts = self.dice.pause(10, self.dice.pick(&[2_000, 15_000]));
+        // After the end of all faults, this task must not heal the disk of a later scenario.
+        drop(timeout(lasts, until(|| !host.disk_hangs.load(Relaxed))).await);
+        host.disk_hangs.store(false, Relaxed);
     }
 
     async fn pause(&self, host: &Host) {

@@ -76,6 +76,8 @@ pub struct Host {
     disk: Mutex<MemoryDisk>,
     /// Maximum duration of a disk sync, in milliseconds.
     pub sync_ms: AtomicU64,
+    /// Whether the log's writer waits for the disk.
+    pub disk_hangs: AtomicBool,
     /// Whether the crash that [`Self::die_after_disk_steps`] plans is a power failure. Otherwise, only the process
     /// ends.
     step_takes_power: AtomicBool,
@@ -157,6 +159,7 @@ impl Host {
             index,
             disk: Mutex::new(blank_disk(index)),
             sync_ms: AtomicU64::new(1),
+            disk_hangs: AtomicBool::new(false),
             step_takes_power: AtomicBool::new(false),
             excused: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
@@ -207,6 +210,17 @@ impl Host {
         let running = self.running.lock().clone()?;
         let broker = running.broker.lock().clone()?;
         broker.inspect()
+    }
+
+    /// Opens a session with all rights at the node's current process.
+    pub fn session(&self) -> Option<wiber_broker::Session> {
+        let running = self.running.lock().clone()?;
+        let broker = running.broker.lock().clone()?;
+        Some(broker.session(wiber_broker::rights::Rights::All))
+    }
+
+    pub fn status(&self) -> Option<wiber_protocol::status::NodeStatus> {
+        Some(self.session()?.report().ok()?.status())
     }
 
     /// Returns the functions of the node's current process with which an operator changes the members.

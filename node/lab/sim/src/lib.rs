@@ -21,6 +21,7 @@ mod full_disk;
 mod full_work_queue;
 mod fuzz;
 pub mod host;
+mod hung_disk;
 mod members;
 pub mod mutants;
 pub mod network;

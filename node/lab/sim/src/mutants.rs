@@ -41,6 +41,10 @@ pub enum Broken {
     GrantToLaterPull,
     /// No disk space is reserved for consuming the messages of work queues.
     NoRoomToConsume,
+    /// A node stays in service although its disk hangs.
+    HungDiskUnnoticed,
+    /// A leader whose disk hangs goes on sending heartbeats.
+    HungLeaderStays,
     /// A checkpoint omits the records that a group acknowledged out of order.
     AcksNotInCheckpoint,
     /// A checkpoint does not say which record ids have expired.
@@ -123,6 +127,8 @@ impl Broken {
             Self::BehindNodePulls
             | Self::HeartbeatsWhileBehind
             | Self::GrantToLaterPull
+            | Self::HungDiskUnnoticed
+            | Self::HungLeaderStays
             | Self::NoRoomToConsume => (&[Fault::Reset], 1_500),
             Self::AcksNotInCheckpoint
             | Self::ForgottenNotInCheckpoint
@@ -227,6 +233,8 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::BehindNodePulls) => Some(Mutant::BehindNodePulls),
         Some(Broken::HeartbeatsWhileBehind) => Some(Mutant::HeartbeatsWhileBehind),
         Some(Broken::GrantToLaterPull) => Some(Mutant::GrantToLaterPull),
+        Some(Broken::HungDiskUnnoticed) => Some(Mutant::HungDiskUnnoticed),
+        Some(Broken::HungLeaderStays) => Some(Mutant::HungLeaderStays),
         Some(Broken::NoRoomToConsume) => Some(Mutant::NoRoomToConsume),
         Some(Broken::AcksNotInCheckpoint) => Some(Mutant::AcksNotInCheckpoint),
         Some(Broken::ForgottenNotInCheckpoint) => Some(Mutant::ForgottenNotInCheckpoint),

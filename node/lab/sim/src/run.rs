@@ -21,7 +21,7 @@ use crate::{
     count::{Count, Counters},
     dice::Dice,
     faults::Faults,
-    filling, firewall, full_disk, full_work_queue, fuzz,
+    filling, firewall, full_disk, full_work_queue, fuzz, hung_disk,
     mutants::{self, Broken},
     network::Noise,
     process, restored, say,
@@ -344,6 +344,13 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     }
     if dice.permille(250) {
         full_disk::run(cluster, clients, dice).await;
+    }
+    let hanging = Dice::new(world.seed(), "hung disk", 0);
+    if hanging.permille(100)
+        || world.is_broken(Broken::HungDiskUnnoticed)
+        || world.is_broken(Broken::HungLeaderStays)
+    {
+        hung_disk::run(cluster, clients, &hanging).await;
     }
     let enough = until(|| world.counters().get(Count::Operations) >= OPERATIONS);
     if timeout(PROGRESS, enough).await.is_err() {

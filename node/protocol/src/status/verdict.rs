@@ -48,6 +48,8 @@ impl Outlook {
 pub enum Trouble {
     /// The node repairs its log at its start, and takes no part until then.
     Repairing,
+    /// The node takes no part until its disk answers again.
+    DiskHangs,
     /// The node does not run, is frozen, is starting or is out of service.
     Absent,
     /// The node votes, but stores no messages.
@@ -69,6 +71,7 @@ impl Trouble {
     pub fn words(self) -> &'static str {
         match self {
             Self::Repairing => "is repairing its log",
+            Self::DiskHangs => "has a disk that hangs",
             Self::Absent => "takes no part",
             Self::DiskFull => "has a full disk",
             Self::CutOff => "is cut off from the leader",
@@ -89,7 +92,10 @@ pub struct Voter {
 
 impl Voter {
     pub fn is_present(&self) -> bool {
-        !matches!(self.trouble, Some(Trouble::Absent | Trouble::Repairing))
+        !matches!(
+            self.trouble,
+            Some(Trouble::Absent | Trouble::Repairing | Trouble::DiskHangs)
+        )
     }
 }
 
@@ -145,10 +151,16 @@ enum Leadership {
 }
 
 /// The troubles that keep a member from answering, from storing messages, and from storing them at once.
-const NO_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::Absent];
-const NO_WRITE: &[Trouble] = &[Trouble::Repairing, Trouble::Absent, Trouble::DiskFull];
+const NO_ANSWER: &[Trouble] = &[Trouble::Repairing, Trouble::DiskHangs, Trouble::Absent];
+const NO_WRITE: &[Trouble] = &[
+    Trouble::Repairing,
+    Trouble::DiskHangs,
+    Trouble::Absent,
+    Trouble::DiskFull,
+];
 const NO_PROMPT_WRITE: &[Trouble] = &[
     Trouble::Repairing,
+    Trouble::DiskHangs,
     Trouble::Absent,
     Trouble::DiskFull,
     Trouble::Behind,
@@ -241,7 +253,7 @@ impl Quorum {
 
     fn set_present(&mut self, at: usize, is_present: bool) {
         let troubles = &mut self.members[at].troubles;
-        troubles.retain(|trouble| !NO_ANSWER.contains(trouble));
+        troubles.retain(|trouble| !matches!(trouble, Trouble::Repairing | Trouble::Absent));
         if !is_present {
             troubles.insert(0, Trouble::Absent);
             self.leader = self.leader.filter(|(leader, _)| *leader != at);
@@ -311,7 +323,12 @@ impl Quorum {
     /// Returns whether the voter `at` can win an election. Doubts about the ends of logs are settled once all voters
     /// answer.
     fn can_win(&self, at: usize, failed: &[usize]) -> bool {
-        const NO_VOTE: &[Trouble] = &[Trouble::Repairing, Trouble::Absent, Trouble::TailInDoubt];
+        const NO_VOTE: &[Trouble] = &[
+            Trouble::Repairing,
+            Trouble::DiskHangs,
+            Trouble::Absent,
+            Trouble::TailInDoubt,
+        ];
         let all_answer = || {
             self.voters()
                 .all(|voter| self.helps(voter, at, NO_ANSWER, failed))

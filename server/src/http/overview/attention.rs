@@ -28,6 +28,7 @@ fn of_node(node: &NodeView) -> Vec<String> {
         return texts;
     };
     let storage = &status.storage;
+    texts.extend(storage.is_hung.then(|| format!("{id}’s disk hangs")));
     texts.extend(storage.damage.as_ref().map(|_| format!("{id}’s log is damaged")));
     let of_files = status.warnings.iter().filter_map(|warning| {
         let fact = warning.strip_prefix("this node's ")?.split(';').next()?;
@@ -208,7 +209,7 @@ mod tests {
         let mut node = wiber_api::fixture::live("n1", wiber_protocol::status::Role::Leader, 1);
         assert_eq!(of_node(&node), [""; 0]);
         let status = node.status.as_mut().unwrap();
-        status.storage.repairs = 2;
+        (status.storage.repairs, status.storage.is_hung) = (2, true);
         status
             .warnings
             .push("this node's certificate expires within 3 days; renew it".to_owned());
@@ -217,7 +218,7 @@ mod tests {
             .push("this node's cluster.yaml differs in network; use the same file".to_owned());
         assert_eq!(
             of_node(&node).join(", ").replace('\u{a0}', " "),
-            "n1’s certificate expires within 3 days, n1’s cluster.yaml differs in network, n1 has repaired 2 damaged places: check its disk"
+            "n1’s disk hangs, n1’s certificate expires within 3 days, n1’s cluster.yaml differs in network, n1 has repaired 2 damaged places: check its disk"
         );
     }
 }

@@ -236,3 +236,18 @@ fn the_error_about_a_damaged_file_names_the_file() {
     }
     assert_eq!(parse(line(12).as_bytes()), Ok(12));
 }
+
+/// Regression test: a peer's restart made every thread of a node with a hung disk wait for the ceiling.
+#[test]
+fn a_ceiling_that_hangs_does_not_block_callers_for_ever() {
+    let disk = TestDisk::default();
+    let clock = open(&disk);
+    let held = disk.hold();
+    assert_eq!(clock.observe(BLOCK * 5), BLOCK);
+    assert!(clock.is_late() && clock.tick() == BLOCK);
+    drop(held);
+    while clock.is_late() {
+        std::thread::yield_now();
+    }
+    assert!(clock.tick() > BLOCK * 5);
+}

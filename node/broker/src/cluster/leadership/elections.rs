@@ -5,7 +5,8 @@
 //! share the machine, they would even agree. So the engine may start elections only after the leader has been silent
 //! while this node ran.
 //!
-//! A node that can win no election starts none: a removed node, and one whose committed log keeps it from leading.
+//! A node that can win no election starts none: a removed node, one whose disk hangs, and one whose committed log keeps
+//! it from leading.
 
 use std::sync::Arc;
 
@@ -26,7 +27,10 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 }
 
 fn may_elect(replica: &Replica, now_us: u64) -> bool {
-    if replica.out_of_service.borrow().not_a_member.is_some() || !replica.histories.may_lead() {
+    if replica.out_of_service.borrow().not_a_member.is_some()
+        || replica.disk_hangs()
+        || !replica.histories.may_lead()
+    {
         return false;
     }
     match replica.raft.state(|state| state.leader()) {

@@ -117,7 +117,7 @@ fn cause(replica: &Replica, leader: RaftId, loss: LeaderLoss) -> ElectionCause {
 /// If an election fails because another voter has a higher term, starts the next election in a higher term, up to
 /// [`MAX_ELECTIONS`] in total.
 async fn campaign(replica: &Replica, leader: &Followed, cause: ElectionCause) -> bool {
-    if !replica.histories.may_lead() {
+    if replica.disk_hangs() || !replica.histories.may_lead() {
         return false;
     }
     let (mut vote, membership) = replica.raft.state(|state| (state.vote(), state.membership()));

@@ -54,6 +54,10 @@ async fn lead(replica: &Replica, names: &Names) {
             return;
         }
         replica.await_period(timings.heartbeat).await;
+        if replica.disk_hangs() || !replica.raft.state(|state| state.is_leader()) {
+            confirmed = ran();
+            continue;
+        }
         let answers = answers(replica);
         if answers.is_majority {
             confirmed = ran();

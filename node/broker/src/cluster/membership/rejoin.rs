@@ -30,7 +30,7 @@ pub(crate) async fn run(replica: &Arc<Replica>, discovery: &Discovery) -> anyhow
             replica.out_of_service.send_modify(|out| out.not_a_member = None);
             refused_us = None;
         }
-        if !is_voter || !is_led {
+        if (!is_voter || !is_led) && !replica.disk_hangs() {
             let members = state.read(|state| state.members().map(|(_, member)| member.clone()).collect());
             if let JoinAnswer::Refused(reason) = discovery.ask_again(members).await {
                 refused_us = Some(leave_service(replica, reason));

@@ -23,7 +23,7 @@ use crate::{
     rpc::{
         frames,
         inbound::{Inbound, InboundConnection},
-        link::Local,
+        link::{DISK_HANGS, Local},
         names::Names,
     },
 };
@@ -126,6 +126,12 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
             server.local.peer_formats.note(header.from, max);
         }
         match request {
+            request if is_for_hung_disk(&request, &server) => {
+                let refused = Response::Refused(DISK_HANGS.to_owned());
+                if answers.send(header, kind, refused).await.is_none() {
+                    return "answers can no longer be sent".to_owned();
+                }
+            }
             Request::Append(append) => {
                 let queue = append_queue
                     .get_or_insert_with(|| appends::start(server.replica.clone(), answers.clone()));
@@ -183,6 +189,22 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
         return Some("this node is still starting".to_owned());
     }
     None
+}
+
+/// Returns whether the request must be refused because the disk hangs. It would wait for the disk, or make the sender count
+/// on this node.
+fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
+    let Some(replica) = server.replica.get().filter(|replica| replica.disk_hangs()) else {
+        return false;
+    };
+    // Otherwise this node would start an election as soon as its disk is back.
+    if matches!(request, Request::Heartbeat(append) if append.vote.term >= replica.log.voted_term()) {
+        replica.heard_from_leader();
+    }
+    !matches!(
+        request,
+        Request::Probe(_) | Request::Join(_) | Request::Hello(_) | Request::Forward(_)
+    )
 }
 
 /// Counts and traces an accepted request, and updates the Lamport clock.

@@ -32,8 +32,7 @@ pub trait StatusSource: Send + Sync + 'static {
     }
     /// Returns a receiver that counts the changes of [`Self::status`].
     fn changed(&self) -> watch::Receiver<u64>;
-    /// Returns an error if no majority answers or the disk does not take writes. The disk is tested only if no write
-    /// has succeeded recently.
+    /// Returns an error if no majority answers or the disk does not take writes.
     fn ready(&self) -> Pin<Box<dyn Future<Output = Result<(), String>> + Send + '_>>;
     /// If [`Self::ready`] takes longer than this, the node is reported as not ready.
     fn ready_timeout(&self) -> Duration;

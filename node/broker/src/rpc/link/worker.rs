@@ -282,6 +282,7 @@ async fn read_answers(mut input: FramesIn, shared: Arc<Shared>, local: Arc<Local
         ) {
             shared.note_rtt(local.clock.monotonic_us().saturating_sub(pending.sent_us));
         }
+        shared.note_disk(&response);
         drop(pending.reply.send(Ok(response)));
     }
 }

@@ -33,6 +33,7 @@ use crate::{
     disk::SimDisk,
     network::Listening,
     settings::{Nats, SMALL_RESERVE_BYTES, STATE_LIMITS},
+    wait::until,
 };
 
 /// Size of a log segment. This size and `HOT_TAIL_BYTES` are small, so that even a short simulation has many segments,
@@ -186,6 +187,7 @@ impl Host {
                     let slowest_ms = host.sync_ms.load(Relaxed);
                     let sync = Duration::from_millis(host.dice.between(0, slowest_ms + 1));
                     tokio::time::sleep(sync).await;
+                    until(|| !host.disk_hangs.load(Relaxed)).await;
                     if !writer.take_turn() {
                         let next_disk_space_check = writer.next_disk_space_check().unwrap_or(Duration::MAX);
                         drop(tokio::time::timeout(next_disk_space_check, work.notified()).await);

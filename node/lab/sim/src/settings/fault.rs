@@ -20,6 +20,7 @@ pub(crate) enum Fault {
     Remove,
     Pause,
     SlowDisk,
+    HungDisk,
     FullDisk,
     FailedSync,
     FailedDirSync,
@@ -33,7 +34,7 @@ pub(crate) enum Fault {
     Bridge,
 }
 
-pub(crate) const ALL: [Fault; 29] = [
+pub(crate) const ALL: [Fault; 30] = [
     Fault::Crash,
     Fault::CrashAtAwait,
     Fault::CrashAtDiskStep,
@@ -63,4 +64,5 @@ pub(crate) const ALL: [Fault; 29] = [
     Fault::Split,
     Fault::OneWay,
     Fault::Bridge,
+    Fault::HungDisk,
 ];

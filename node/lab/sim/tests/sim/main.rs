@@ -6,6 +6,7 @@ mod distance;
 mod filling;
 mod fuzz;
 mod healthy;
+mod hung_disks;
 mod mutants;
 mod restored;
 mod session;

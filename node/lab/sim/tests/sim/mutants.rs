@@ -124,6 +124,16 @@ fn a_delivery_after_a_confirmed_acknowledgement_is_detected() {
 }
 
 #[test]
+fn a_hung_disk_that_looks_healthy_is_detected() {
+    is_detected_as(Broken::HungDiskUnnoticed, "its status does not say so");
+}
+
+#[test]
+fn a_leader_that_stays_with_a_hung_disk_is_detected() {
+    is_detected_as(Broken::HungLeaderStays, "no other node leads");
+}
+
+#[test]
 fn a_full_work_queue_that_cannot_be_consumed_is_detected() {
     is_detected(Broken::NoRoomToConsume);
 }

@@ -10,6 +10,8 @@ use crate::status::{Formation, MemberList, MemberStatus, NodeStatus, PeerStatus,
 const DEFAULT_SILENCE_MS: u64 = 3_000;
 /// A follower that lacks this many committed entries is far behind.
 const BEHIND_ENTRIES: u64 = 1_000;
+/// A flush that has taken this long explains why a follower does not answer.
+const STALLED_MS: u64 = 500;
 /// From this [`PeerStatus::suspicion`] on, the peer counts as not reached.
 const SUSPECTED_PHI: f64 = 8.0;
 
@@ -173,8 +175,15 @@ fn troubles(
         position.is_some_and(|index| leader.is_far_ahead_of(index))
     });
     let is_opening = own.is_some_and(NodeStatus::is_opening);
+    // A follower stops answering the leader some seconds before it calls its disk hung.
+    let is_silent = |(leader, peer): (&NodeStatus, &PeerStatus)| peer.connected && !leader.reaches(peer);
+    let hangs = match storage {
+        Some(storage) => storage.is_hung || (storage.stalled_ms >= STALLED_MS && seen.is_some_and(is_silent)),
+        None => seen.is_some_and(|(_, peer)| peer.disk_hangs),
+    };
     let all = [
         (Trouble::Repairing, is_damaged && is_opening),
+        (Trouble::DiskHangs, hangs),
         (Trouble::Absent, !is_present),
         (Trouble::DiskFull, storage.is_some_and(|storage| storage.is_full)),
         (Trouble::Behind, is_behind),

@@ -266,3 +266,17 @@ fn a_forecast_starts_from_the_present_troubles() {
     check(&frozen.with("n3"), "Stores 1");
     check(&frozen.after_removal("n3"), "Stores 1");
 }
+
+#[test]
+fn a_node_whose_disk_hangs_is_named_for_that_and_not_counted() {
+    let expected = "Stores 0 needs:n0 needs:n2 n1:DiskHangs";
+    let stall = |status: &mut NodeStatus| status.storage.stalled_ms = 900;
+    Cluster::of(3).change(&[1], stall).check("Stores 1");
+    Cluster::of(3).change(&[1], stall).cut(0, 1).check(expected);
+    let hung = Cluster::of(3).change(&[1], |status| status.storage.is_hung = true);
+    hung.check(expected);
+    check(&hung.quorum().supposing(&|_| true, &|_, _| true), expected);
+    let mut unreported = Cluster::of(3).freeze(1);
+    unreported.peer(0, 1).disk_hangs = true;
+    unreported.check(expected);
+}

@@ -1,0 +1,161 @@
+//! Takes a node out of service while its disk hangs, and brings it back when the disk works again.
+//!
+//! Such a node can save no vote, so the Raft engine cannot step down. The node falls silent instead: it refuses the requests
+//! of other nodes with [`DISK_HANGS`], and the engine's messages do not leave it. To Raft, that is a cut cable.
+//!
+//! A leader first hands leadership over. But if the disks of the others hang, too, nobody could replace it. It then goes on
+//! sending heartbeats, so that a stall of shared storage costs no election.
+
+mod judge;
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+    },
+    time::Duration,
+};
+
+use futures_util::{FutureExt as _, future::Fuse};
+use tokio::time::timeout;
+use wiber_protocol::ids::RaftId;
+use wiber_state::mutant::{self, Mutant};
+
+use self::judge::{Judge, Look, PROBE_AFTER};
+use crate::{
+    cluster::leadership::hand_over,
+    platform::disk_calls::DiskCalls,
+    replica::Replica,
+    report::status::StatusBoard,
+    rpc::{link::DISK_HANGS, names::Names},
+};
+
+const PERIOD: Duration = Duration::from_millis(250);
+/// After this time, the other nodes have also noticed a stall that began at the same moment.
+const NOTICED_BY_ALL: Duration = PROBE_AFTER.saturating_add(Duration::from_secs(1));
+
+/// What the node knows about its disk, beyond [`crate::replica::OutOfService::disk_hangs`].
+pub(crate) struct DiskState {
+    /// For how long the log has waited for a flush.
+    stalled_ms: AtomicU64,
+    /// Whether the engine's messages are held back. Shared with [`crate::raft::Network`].
+    is_muted: Arc<AtomicBool>,
+}
+
+impl DiskState {
+    pub(crate) fn new(is_muted: Arc<AtomicBool>) -> Self {
+        let stalled_ms = AtomicU64::new(0);
+        Self { stalled_ms, is_muted }
+    }
+
+    pub(crate) fn stalled_ms(&self) -> u64 {
+        self.stalled_ms.load(Relaxed)
+    }
+
+    /// Returns whether this node has given up any leadership, whatever the engine believes.
+    pub(crate) fn is_muted(&self) -> bool {
+        self.is_muted.load(Relaxed)
+    }
+}
+
+impl Replica {
+    pub(crate) fn disk_hangs(&self) -> bool {
+        self.out_of_service.borrow().disk_hangs.is_some()
+    }
+
+    fn ran(&self) -> Duration {
+        Duration::from_micros(self.running.at(self.clock.monotonic_us()))
+    }
+}
+
+/// Watches the disk. Never returns.
+pub(crate) async fn watch(replica: Arc<Replica>, board: Arc<StatusBoard>, calls: DiskCalls) {
+    let (log, mut judge) = (
+        replica.log.log(),
+        Judge::new(replica.timings.disk_hang, replica.ran()),
+    );
+    let mut probe = std::pin::pin!(Fuse::terminated());
+    loop {
+        tokio::select! {
+            biased;
+            // A failed write stops the node.
+            _ = &mut probe => {
+                judge.probe_ended(replica.ran());
+                continue;
+            }
+            () = replica.await_period(PERIOD) => {}
+        }
+        let look = Look {
+            last_flush: board.flushed_us.load(Relaxed),
+            has_unflushed: log.unflushed_bytes() > 0,
+            is_full: !log.has_disk_space(),
+            is_ceiling_late: board.local.lamport.is_late(),
+            calls: calls.open(),
+        };
+        if judge.look(&look, replica.ran()) {
+            probe.set(replica.log.probe().fuse());
+        }
+        let stalled_ms = u64::try_from(judge.stalled.as_millis()).unwrap_or(u64::MAX);
+        replica.disk.stalled_ms.store(stalled_ms, Relaxed);
+        if judge.hangs != replica.disk_hangs() && !mutant::is_broken(Mutant::HungDiskUnnoticed) {
+            report(&replica, judge.hangs);
+        }
+    }
+}
+
+fn report(replica: &Replica, hangs: bool) {
+    let reason = hangs.then(|| {
+        format!("{DISK_HANGS}: this node serves nobody until reads and writes return; check the disk, or replace the node")
+    });
+    if let Some(reason) = &reason {
+        tracing::error!(target: "storage", "{reason}");
+    } else {
+        tracing::info!(target: "storage", "the disk works again: this node is back in service");
+    }
+    replica.out_of_service.send_modify(|out| out.disk_hangs = reason);
+}
+
+/// Keeps the engine silent while the disk hangs. Never returns.
+pub(crate) async fn give_way(replica: Arc<Replica>, names: Arc<Names>) {
+    let mut service = replica.out_of_service.subscribe();
+    while service.wait_for(|out| out.disk_hangs.is_some()).await.is_ok() {
+        let withdraw = async {
+            await_successors(&replica).await;
+            // If no node takes over in time, the others elect one after their election timeout.
+            drop(timeout(replica.timings.handover, hand_over(&replica, &names)).await);
+            replica.disk.is_muted.store(true, Relaxed);
+            std::future::pending::<()>().await;
+        };
+        tokio::select! {
+            biased;
+            () = service.wait_for(|out| out.disk_hangs.is_none()).map(drop) => {}
+            () = withdraw => {}
+        }
+        replica.disk.is_muted.store(false, Relaxed);
+    }
+}
+
+/// Waits while this node leads and the disks of the others may be no better.
+async fn await_successors(replica: &Replica) {
+    let mut needed_at = replica.ran();
+    while replica.raft.state(|state| state.is_leader()) {
+        let (membership, committed) = replica
+            .raft
+            .state(|state| (state.membership(), state.commit_index()));
+        let works = |id: RaftId| {
+            let link = membership
+                .members
+                .get(&id)
+                .and_then(|member| replica.links.get(member));
+            id != replica.own && !link.is_some_and(|link| link.disk_hangs())
+        };
+        if !membership.is_majority(works) || mutant::is_broken(Mutant::HungLeaderStays) {
+            needed_at = replica.ran();
+        } else if committed > replica.log.log().flushed_index() || replica.ran() >= needed_at + NOTICED_BY_ALL
+        {
+            // In the first case, a majority has flushed an entry that this node could not.
+            return;
+        }
+        replica.await_period(PERIOD).await;
+    }
+}

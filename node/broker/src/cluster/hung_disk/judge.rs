@@ -1,0 +1,153 @@
+//! Decides whether a disk hangs. Does no I/O and reads no clock: all times are those in which the process has run.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use crate::platform::disk_calls::Call;
+
+/// After this time without a flush, the disk is tested with one.
+pub(super) const PROBE_AFTER: Duration = Duration::from_secs(2);
+/// A single call may take this multiple of the limit for flushes, because reads and the index compete for a busy disk.
+const LIMITS_PER_CALL: u32 = 2;
+/// A large call gets another second for each this many bytes.
+const SLOWEST_BYTES_PER_S: u64 = 4 << 20;
+
+/// What a node sees of its disk at one moment.
+#[derive(Default)]
+pub(super) struct Look {
+    /// Changes with each flush of the log.
+    pub last_flush: u64,
+    pub has_unflushed: bool,
+    /// On a full disk, the log's writer may wait for space.
+    pub is_full: bool,
+    /// Whether the Lamport clock has given up waiting for the disk.
+    pub is_ceiling_late: bool,
+    pub calls: Vec<Call>,
+}
+
+pub(super) struct Judge {
+    /// See [`crate::timings::Timings::disk_hang`].
+    limit: Duration,
+    last_flush: u64,
+    flushed_at: Duration,
+    /// When the log last waited for no flush.
+    idle_at: Duration,
+    /// When the unanswered probe began.
+    probed_at: Option<Duration>,
+    /// When each open call was first seen.
+    calls: BTreeMap<u64, Duration>,
+    /// Whether the disk has hung, and no probe has been quick since. So a disk that is slower than the limit does not come
+    /// back after each flush.
+    lacks_proof: bool,
+    /// For how long the log has waited for a flush.
+    pub stalled: Duration,
+    pub hangs: bool,
+}
+
+impl Judge {
+    pub(super) fn new(limit: Duration, now: Duration) -> Self {
+        Self {
+            limit,
+            last_flush: 0,
+            flushed_at: now,
+            idle_at: now,
+            probed_at: None,
+            calls: BTreeMap::new(),
+            lacks_proof: false,
+            stalled: Duration::ZERO,
+            hangs: false,
+        }
+    }
+
+    /// Returns whether the caller must begin a probe, and call [`Self::probe_ended`] after it.
+    pub(super) fn look(&mut self, look: &Look, now: Duration) -> bool {
+        if std::mem::replace(&mut self.last_flush, look.last_flush) != look.last_flush {
+            self.flushed_at = now;
+        }
+        if look.is_full || !(look.has_unflushed || self.probed_at.is_some()) {
+            self.idle_at = now;
+        }
+        self.stalled = now.saturating_sub(self.flushed_at.max(self.idle_at));
+        let first_seen = |call: &Call| (call.number, *self.calls.get(&call.number).unwrap_or(&now));
+        self.calls = look.calls.iter().map(first_seen).collect();
+        let is_overdue = |call: &Call| {
+            let allowed =
+                self.limit * LIMITS_PER_CALL + Duration::from_secs(call.bytes / SLOWEST_BYTES_PER_S);
+            now >= self.calls[&call.number] + allowed
+        };
+        let is_stuck =
+            self.stalled >= self.limit || look.is_ceiling_late || look.calls.iter().any(is_overdue);
+        self.lacks_proof |= is_stuck && !self.hangs;
+        self.hangs = is_stuck || (self.lacks_proof && !look.is_full);
+        let must_probe =
+            self.probed_at.is_none() && (self.lacks_proof || now >= self.flushed_at + PROBE_AFTER);
+        if must_probe {
+            self.probed_at = Some(now);
+        }
+        must_probe
+    }
+
+    pub(super) fn probe_ended(&mut self, now: Duration) {
+        let is_quick = self
+            .probed_at
+            .take()
+            .is_some_and(|began| now < began + self.limit / 2);
+        self.lacks_proof = self.hangs && !is_quick;
+        self.flushed_at = now;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Watches an idle log for a minute. `ends` says when a probe ends that begins in a given second. Returns the seconds in
+    /// which the verdict changes.
+    fn changes(ends: impl Fn(u64) -> u64, look: impl Fn(u64) -> Look) -> Vec<u64> {
+        let mut judge = Judge::new(Duration::from_secs(6), Duration::ZERO);
+        let (mut end, mut changes) = (None, Vec::new());
+        for second in 1..60 {
+            let (now, hung) = (Duration::from_secs(second), judge.hangs);
+            if end.take_if(|end| *end <= second).is_some() {
+                judge.probe_ended(now);
+            }
+            if judge.look(&look(second), now) {
+                end = Some(ends(second));
+            }
+            changes.extend((judge.hangs != hung).then_some(second));
+        }
+        changes
+    }
+
+    #[test]
+    fn an_idle_disk_hangs_until_a_flush_is_quick_again() {
+        assert_eq!(changes(|began| began.max(20), |_| Look::default()), [8, 21]);
+    }
+
+    #[test]
+    fn a_slow_disk_does_not_come_and_go() {
+        assert_eq!(changes(|began| began + 5, |_| Look::default()), [0; 0]);
+        assert_eq!(changes(|began| began + 8, |_| Look::default()), [8]);
+    }
+
+    #[test]
+    fn a_writer_that_waits_for_space_does_not_hang() {
+        let full = |_| Look {
+            is_full: true,
+            has_unflushed: true,
+            ..Look::default()
+        };
+        assert_eq!(changes(|_| 99, full), [0; 0]);
+    }
+
+    #[test]
+    fn a_call_that_does_not_return_is_a_hang_although_flushes_work() {
+        let until_30 = |bytes| {
+            move |second| Look {
+                calls: Vec::from_iter((second < 30).then_some(Call { number: 7, bytes })),
+                ..Look::default()
+            }
+        };
+        assert_eq!(changes(|began| began, until_30(0)), [13, 30]);
+        assert_eq!(changes(|began| began, until_30(1 << 30)), [0; 0]);
+    }
+}

@@ -1,0 +1,166 @@
+//! Keeps a list of the calls to the disk that have not returned, so that a node notices a disk that hangs.
+//!
+//! A thread cannot time out a system call. It reads no clock here, either: whoever watches the list notes when it first saw a
+//! call, in the time in which the process ran.
+
+use std::{
+    io,
+    path::Path,
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+};
+
+use parking_lot::Mutex;
+use wiber_storage::{Disk, DiskFile, DiskSize};
+
+/// A call that has not returned.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Call {
+    /// Different for each call of a process.
+    pub number: u64,
+    /// How much the call has to read or write.
+    pub bytes: u64,
+}
+
+/// The calls of one disk that have not returned, at most one for each thread. Clones share the list.
+#[derive(Clone, Default)]
+pub(crate) struct DiskCalls(Arc<Mutex<Open>>);
+
+#[derive(Default)]
+struct Open {
+    begun: u64,
+    calls: Vec<Call>,
+}
+
+impl DiskCalls {
+    /// Returns a disk that lists its calls here.
+    pub(crate) fn of(&self, inner: Arc<dyn Disk>) -> Arc<dyn Disk> {
+        let calls = self.clone();
+        Arc::new(ListedDisk { inner, calls })
+    }
+
+    pub(crate) fn open(&self) -> Vec<Call> {
+        self.0.lock().calls.clone()
+    }
+
+    fn during<T>(&self, bytes: u64, call: impl FnOnce() -> T) -> T {
+        let mut open = self.0.lock();
+        let number = open.begun;
+        open.begun += 1;
+        open.calls.push(Call { number, bytes });
+        drop(open);
+        let result = call();
+        self.0.lock().calls.retain(|call| call.number != number);
+        result
+    }
+
+    fn file(&self, inner: Arc<dyn DiskFile>) -> Arc<dyn DiskFile> {
+        Arc::new(ListedFile {
+            inner,
+            calls: self.clone(),
+            unsynced_bytes: AtomicU64::new(0),
+        })
+    }
+}
+
+struct ListedDisk {
+    inner: Arc<dyn Disk>,
+    calls: DiskCalls,
+}
+
+impl Disk for ListedDisk {
+    fn create(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.calls.during(0, || self.inner.create(path))?;
+        Ok(self.calls.file(file))
+    }
+
+    fn open(&self, path: &Path) -> io::Result<Arc<dyn DiskFile>> {
+        let file = self.calls.during(0, || self.inner.open(path))?;
+        Ok(self.calls.file(file))
+    }
+
+    fn open_direct(&self, path: &Path) -> Option<Arc<dyn DiskFile>> {
+        let file = self.calls.during(0, || self.inner.open_direct(path))?;
+        Some(self.calls.file(file))
+    }
+
+    fn rename(&self, from: &Path, to: &Path) -> io::Result<()> {
+        self.calls.during(0, || self.inner.rename(from, to))
+    }
+
+    fn unlink(&self, path: &Path) -> io::Result<()> {
+        self.calls.during(0, || self.inner.unlink(path))
+    }
+
+    fn list(&self, dir: &Path) -> io::Result<Vec<String>> {
+        self.calls.during(0, || self.inner.list(dir))
+    }
+
+    fn create_dir_all(&self, dir: &Path) -> io::Result<()> {
+        self.calls.during(0, || self.inner.create_dir_all(dir))
+    }
+
+    fn is_dir(&self, path: &Path) -> io::Result<bool> {
+        self.calls.during(0, || self.inner.is_dir(path))
+    }
+
+    fn sync_dir(&self, dir: &Path) -> io::Result<()> {
+        self.calls.during(0, || self.inner.sync_dir(dir))
+    }
+
+    fn size(&self, dir: &Path) -> io::Result<DiskSize> {
+        self.calls.during(0, || self.inner.size(dir))
+    }
+
+    fn now_us(&self) -> u64 {
+        self.inner.now_us()
+    }
+}
+
+struct ListedFile {
+    inner: Arc<dyn DiskFile>,
+    calls: DiskCalls,
+    /// What the next sync may have to write.
+    unsynced_bytes: AtomicU64,
+}
+
+impl DiskFile for ListedFile {
+    fn size_bytes(&self) -> io::Result<u64> {
+        self.calls.during(0, || self.inner.size_bytes())
+    }
+
+    fn read_at(&self, buf: &mut [u8], position: u64) -> io::Result<()> {
+        self.calls
+            .during(buf.len() as u64, || self.inner.read_at(buf, position))
+    }
+
+    fn write_at(&self, buf: &[u8], position: u64) -> io::Result<()> {
+        self.unsynced_bytes.fetch_add(buf.len() as u64, Relaxed);
+        self.calls
+            .during(buf.len() as u64, || self.inner.write_at(buf, position))
+    }
+
+    fn reserve(&self, size_bytes: u64) -> io::Result<()> {
+        self.calls.during(0, || self.inner.reserve(size_bytes))
+    }
+
+    fn set_len(&self, size_bytes: u64) -> io::Result<()> {
+        self.calls.during(0, || self.inner.set_len(size_bytes))
+    }
+
+    fn sync_data(&self) -> io::Result<()> {
+        self.calls
+            .during(self.unsynced_bytes.swap(0, Relaxed), || self.inner.sync_data())
+    }
+
+    fn sync_all(&self) -> io::Result<()> {
+        self.calls
+            .during(self.unsynced_bytes.swap(0, Relaxed), || self.inner.sync_all())
+    }
+
+    fn forget_cached(&self, from: u64, to: u64) {
+        self.calls.during(0, || self.inner.forget_cached(from, to));
+    }
+}

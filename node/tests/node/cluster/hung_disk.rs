@@ -1,0 +1,79 @@
+//! Tests a real node whose reads, writes and flushes stop returning, as with a detached network volume.
+
+use std::{fs, process::Command};
+
+use rustix::process::Signal;
+
+use crate::support::{TIMEOUT, cluster::Cluster, wait_for};
+
+/// A library that holds these calls while the file `$HANG` exists.
+const HOLDING: &str = r#"
+    #define _GNU_SOURCE
+    #include <dlfcn.h>
+    #include <stdlib.h>
+    #include <unistd.h>
+    static void *held(const char *name) {
+        while (!access(getenv("HANG"), F_OK)) usleep(20000);
+        return dlsym(RTLD_NEXT, name);
+    }
+    int fsync(int file) { return ((__typeof__(&fsync))held("fsync"))(file); }
+    int fdatasync(int file) { return ((__typeof__(&fsync))held("fdatasync"))(file); }
+    ssize_t pread64(int file, void *to, size_t size, off64_t at) {
+        return ((__typeof__(&pread64))held("pread64"))(file, to, size, at);
+    }
+    ssize_t pwrite64(int file, const void *from, size_t size, off64_t at) {
+        return ((__typeof__(&pwrite64))held("pwrite64"))(file, from, size, at);
+    }
+"#;
+
+fn start() -> Cluster {
+    let mut cluster = Cluster::of(3);
+    let (source, library) = (cluster.path("hold.c"), cluster.path("hold.so"));
+    fs::write(&source, HOLDING).expect("a file");
+    let mut compiler = Command::new("cc");
+    compiler
+        .args(["-shared", "-fPIC", "-o"])
+        .args([&library, &source]);
+    assert!(compiler.status().expect("a C compiler").success());
+    for at in 0..3 {
+        let hang = cluster.path(&format!("hang-{at}"));
+        cluster.set_variable(at, "HANG", &hang.to_string_lossy());
+        cluster.set_variable(at, "LD_PRELOAD", &library.to_string_lossy());
+        cluster.start_node(at);
+    }
+    cluster
+}
+
+#[track_caller]
+fn await_page(cluster: &Cluster, at: usize, path: &'static str, text: &str) {
+    wait_for(&format!("`{text}` in {path}"), TIMEOUT, || {
+        cluster.get(at, path)?.1.contains(text).then_some(())
+    });
+}
+
+/// Regression test: the leader stayed ready and kept leading, so that stopping one follower stopped the cluster.
+#[test]
+fn a_leader_whose_disk_hangs_gives_way_tells_why_and_can_be_stopped() {
+    let mut cluster = start();
+    cluster.publish_surely("t", "1");
+    let hung = cluster.wait_for_leader();
+    let others = [(hung + 1) % 3, (hung + 2) % 3];
+    let mut subscriber = cluster.conn(hung);
+    assert!(subscriber.ask("SUBSCRIBE quiet").starts_with("OK "));
+    fs::write(cluster.path(&format!("hang-{hung}")), "").expect("a file");
+
+    await_page(&cluster, hung, "/readyz", "the disk hangs");
+    subscriber.expect_end();
+    cluster.await_answer(hung, "PUB t x", "ERR unavailable the disk hangs");
+    cluster.await_answer(others[0], "PUB t --id 2 x", "OK ");
+    let leader = wait_for("another leader", TIMEOUT, || cluster.leader_among(&others));
+    await_page(&cluster, leader, "/metrics", "\nwiber_tolerated_failures 0");
+
+    // After a restart, a node's Lamport time is beyond the ceiling that the hung node has on its disk.
+    cluster.stop(others[0]);
+    cluster.start_node(others[0]);
+    cluster.await_answer(others[0], "PUB t --id 3 x", "OK ");
+    await_page(&cluster, hung, "/metrics", "\nwiber_disk_hung 1");
+    cluster.signal(hung, Signal::TERM);
+    assert_eq!(cluster.wait_for_exit(hung).code(), Some(1));
+}
