@@ -1,6 +1,7 @@
 //! `wiber restore`: makes a new cluster of a backup.
 
 use std::{
+    fmt::Write as _,
     io::{self, IsTerminal as _},
     path::PathBuf,
     time::{SystemTime, UNIX_EPOCH},
@@ -9,7 +10,7 @@ use std::{
 use anyhow::{Context as _, bail};
 use chrono::DateTime;
 use clap::Args;
-use wiber_folder::restore;
+use wiber_folder::restore::{self, Existing};
 use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
 use crate::{exit::usage, exit_codes, nodes, output::print};
@@ -20,7 +21,7 @@ const SYSTEM_DATA_ROOT: &str = "/var/lib/wiber";
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
     "Run it on the machine of the node that gets the data. No node of the configuration may run with data.\n\n\
-     Examples:\n  wiber restore monday.wiber\n  zstd -dc monday.wiber.zst | wiber restore -\n\n",
+     Examples:\n  wiber restore monday.wiber\n  wiber restore monday.wiber --replace\n  zstd -dc monday.wiber.zst | wiber restore -\n\n",
     exit_codes!("if the node is ready to start", "if not")
 ))]
 pub(crate) struct RestoreOptions {
@@ -35,6 +36,9 @@ pub(crate) struct RestoreOptions {
     /// The node that gets the data; the others copy it [default: the first node of the configuration]
     #[arg(long)]
     id: Option<String>,
+    /// Set the nodes' data on this machine aside, once the backup has proved to be whole; nothing is deleted
+    #[arg(long)]
+    replace: bool,
 }
 
 impl RestoreOptions {
@@ -81,7 +85,12 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
 fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) -> anyhow::Result<()> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let now_us = i64::try_from(now.as_micros())?;
-    let restored = restore::restore(&options.file, own, config, &options.data_root(), now_us)?;
+    let existing = if options.replace {
+        Existing::SetAside
+    } else {
+        Existing::Refuse
+    };
+    let restored = restore::restore(&options.file, own, config, &options.data_root(), existing, now_us)?;
     let start = |node: &NodeSpec| nodes::node_command(&node.id, &options.config(), &options.data_root());
     let made_at = DateTime::from_timestamp_micros(restored.header.made_at_us).unwrap_or_default();
     let mut text = format!(
@@ -90,7 +99,21 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
         restored.folder.display(),
         restored.cluster_id,
     );
+    for (id, place) in &restored.set_aside {
+        writeln!(text, "the old data of {id} is in {}", place.display())?;
+    }
+    // A node without a folder here may have old data on another machine.
+    let is_elsewhere = |node: &NodeSpec| restored.set_aside.iter().all(|(id, _)| *id != node.id);
     if options.data_root().as_os_str() == SYSTEM_DATA_ROOT {
+        if options.replace
+            && config
+                .nodes
+                .iter()
+                .any(|node| node.id != own.id && is_elsewhere(node))
+        {
+            text += "start this machine first; on the others, run `wiber-node --rebuild --prepare` as docs/install.md says\n";
+            return print(&text).map(drop);
+        }
         return print(
             &(text + "start the services or the containers as usual; the other nodes copy the data\n"),
         )
@@ -101,7 +124,13 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
         .nodes
         .iter()
         .filter(|node| node.id != own.id)
-        .map(|node| format!("  {} --rebuild\n", start(node)))
+        .map(|node| {
+            format!(
+                "  {}{}\n",
+                start(node),
+                if is_elsewhere(node) { " --rebuild" } else { "" }
+            )
+        })
         .collect();
     if !others.is_empty() {
         text += "then the others, which copy the data:\n";

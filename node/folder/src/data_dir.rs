@@ -124,12 +124,18 @@ pub fn set_aside(data_root: &Path, id: &str, now_us: i64) -> Result<Option<PathB
         return Ok(None);
     }
     let _lock = lock_by_hand(&path, now_us)?;
+    Ok(Some(set_locked_aside(data_root, id, now_us)?))
+}
+
+/// Like [`set_aside`], for a folder that the caller has locked.
+pub(crate) fn set_locked_aside(data_root: &Path, id: &str, now_us: i64) -> io::Result<PathBuf> {
+    let path = data_root.join(id);
     let aside = in_place::aside_path(data_root, &format!("{id}."), now_us);
     if !path.is_symlink() {
         match fs::rename(&path, &aside) {
             Ok(()) => {
                 sync_folder(data_root)?;
-                return Ok(Some(aside));
+                return Ok(aside);
             }
             // The folder is a mount point, or only its contents may change.
             Err(e)
@@ -140,10 +146,10 @@ pub fn set_aside(data_root: &Path, id: &str, now_us: i64) -> Result<Option<PathB
                         | ErrorKind::PermissionDenied
                         | ErrorKind::ReadOnlyFilesystem
                 ) => {}
-            Err(e) => return Err(at(&path, "cannot set aside", &e).into()),
+            Err(e) => return Err(at(&path, "cannot set aside", &e)),
         }
     }
-    Ok(Some(in_place::set_aside(&path, now_us)?))
+    in_place::set_aside(&path, now_us)
 }
 
 /// Gives a node's folder in which root has written to the service: the owner of the folder, or else of the data root.

@@ -8,4 +8,5 @@ mod in_place;
 pub mod log_version;
 pub mod origin;
 pub mod repair;
+mod replace;
 pub mod restore;

@@ -20,10 +20,11 @@ use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 use crate::{
     atomic_file::{AtomicFiles as _, OsFiles, sync_folder},
     backup::{self, BackupError, Header},
-    data_dir::{CUT, DataDir, give_to_owner, lock_by_hand},
+    data_dir::{CUT, DataDir, give_to_owner},
     identity::{ContinuedLog, Identity, member, random_cluster_id},
     in_place,
     log_version::raise_version_for,
+    replace::Locked,
 };
 
 /// Maximum size of the log entries that are appended at once, in bytes.
@@ -40,46 +41,42 @@ pub struct Restored {
     /// The data folder of the new cluster's first node.
     pub folder: PathBuf,
     pub cluster_id: ClusterId,
+    /// The nodes whose old data was set aside, each with the new place of that data.
+    pub set_aside: Vec<(String, PathBuf)>,
+}
+
+/// What [`restore`] does if nodes already have data in the data root.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Existing {
+    Refuse,
+    /// Sets the data aside, after the whole backup is unpacked beside it.
+    SetAside,
 }
 
 /// Writes the data folder of the node `own` from the backup `file`; `-` stands for stdin. The node is then the only
 /// member of a new cluster, and the other nodes of `config` may join it. `now_us` is the current time.
 ///
-/// Fails if the backup is incomplete or damaged, if a node of `config` already has a data folder in `data_root`, or if
-/// one runs in another cluster. The backup is read only once, so it can come from a pipe. The folder gets its name when
+/// Fails if the backup is incomplete or damaged, or if a node of `config` runs in a cluster.
+/// The backup is read only once, so it can come from a pipe. The folder gets its name when
 /// it is complete, so a crash leaves nothing that a node would use. After an error, everything written is deleted.
 pub fn restore(
     file: &Path,
     own: &NodeSpec,
     config: &ClusterConfig,
     data_root: &Path,
+    existing: Existing,
     now_us: i64,
 ) -> anyhow::Result<Restored> {
     let name = if is_stdin(file) { Path::new("stdin") } else { file };
     let cannot = || format!("cannot restore {}", name.display());
     let backup = open(file).with_context(cannot)?;
     let header = backup.header.clone();
-    for node in &config.nodes {
-        refuse_existing(&data_root.join(&node.id))?;
-    }
-    for status in statuses(&config.nodes)?.into_iter().flatten() {
-        if let Some(cluster_id) = status.cluster_id {
-            bail!(
-                "{} runs and is in cluster {cluster_id}. Stop all nodes and rename their data folders first",
-                status.id
-            );
-        }
-    }
+    let mut locked = lock_folders(own, config, data_root, existing, now_us)?;
     let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
     let new_folders: Vec<&Path> = data_root.ancestors().take_while(is_missing).collect();
     let target = data_root.join(&own.id);
     // An existing folder can be a disk of its own.
-    let lock = target
-        .is_dir()
-        .then(|| lock_by_hand(&target, now_us))
-        .transpose()?;
-    let (parent, partial, complete) = if lock.is_some() {
-        refuse_existing(&target)?;
+    let (parent, partial, complete) = if locked.iter().any(|folder| folder.id == own.id) {
         (
             target.as_path(),
             in_place::RESTORING.to_owned(),
@@ -98,6 +95,13 @@ pub fn restore(
             drop(fs::remove_dir(folder));
         }
     })?;
+    let mut set_aside = Vec::new();
+    for old in &mut locked {
+        set_aside.extend(
+            old.set_aside(data_root, now_us)?
+                .map(|aside| (old.id.clone(), aside)),
+        );
+    }
     fs::rename(folder.path(), &complete).with_context(|| {
         format!(
             "cannot rename {} to {}",
@@ -112,7 +116,52 @@ pub fn restore(
         header,
         folder: target,
         cluster_id,
+        set_aside,
     })
+}
+
+/// Checks that no node runs, and locks the existing folders that the restore changes.
+fn lock_folders(
+    own: &NodeSpec,
+    config: &ClusterConfig,
+    data_root: &Path,
+    existing: Existing,
+    now_us: i64,
+) -> anyhow::Result<Vec<Locked>> {
+    let check = || {
+        config.nodes.iter().try_for_each(|node| {
+            let folder = data_root.join(&node.id);
+            if folder.is_symlink() && !folder.exists() {
+                bail!(
+                    "{} is a link to a missing folder; mount that disk first",
+                    folder.display()
+                );
+            }
+            if existing == Existing::Refuse {
+                refuse_existing(&folder)
+            } else {
+                Ok(())
+            }
+        })
+    };
+    check()?;
+    for status in statuses(&config.nodes)?.into_iter().flatten() {
+        if let Some(cluster_id) = status.cluster_id {
+            bail!(
+                "{} runs and is in cluster {cluster_id}. Stop all nodes first",
+                status.id
+            );
+        }
+    }
+    let mut locked = Vec::new();
+    for node in &config.nodes {
+        if node.id == own.id || existing == Existing::SetAside {
+            locked.extend(Locked::open(data_root, &node.id, now_us)?);
+        }
+    }
+    // A node may have run meanwhile.
+    check()?;
+    Ok(locked)
 }
 
 /// Returns whether `file` stands for stdin.
@@ -162,8 +211,8 @@ fn refuse_existing(folder: &Path) -> anyhow::Result<()> {
         .with_context(|| format!("cannot read {}", folder.display()))?;
     if exists && !in_place::data(folder)?.is_empty() {
         bail!(
-            "{} exists. A backup is restored only where no node has data: stop the nodes and rename their folders, or \
-             use another --data-root",
+            "{} exists. A backup is restored only where no node has data: stop the nodes and add --replace, which \
+             sets their data aside, or use another --data-root",
             folder.display()
         );
     }

@@ -28,7 +28,15 @@ fn restored_from_file(backup: &Path, count: usize) -> Cluster {
     cluster.open_nats_ports();
     let config = fs::read(cluster.config()).expect("a configuration");
     let config = ClusterConfig::parse_bytes(&config, "cluster.yaml").expect("a configuration");
-    restore::restore(backup, &config.nodes[0], &config, &cluster.data_root(), 0).expect("a backup");
+    restore::restore(
+        backup,
+        &config.nodes[0],
+        &config,
+        &cluster.data_root(),
+        restore::Existing::Refuse,
+        0,
+    )
+    .expect("a backup");
     cluster.start();
     cluster.settled_history("jobs");
     cluster

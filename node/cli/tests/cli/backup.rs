@@ -183,3 +183,69 @@ fn only_a_whole_backup_is_restored_and_only_where_no_data_is() {
     assert!(stderr.contains("n1 runs and is in cluster"), "{stderr}");
     assert!(!cluster.path("elsewhere").exists());
 }
+
+#[test]
+fn a_restore_replaces_stopped_nodes_only_by_a_whole_backup_and_keeps_their_data() {
+    use std::os::unix::fs::{MetadataExt as _, chown, symlink};
+
+    let mut cluster = Cluster::of(3);
+    let (disk, file) = (cluster.path("disk"), cluster.path("backup"));
+    for folder in [&disk, &cluster.node_folder(0)] {
+        fs::create_dir_all(folder).expect("a folder");
+    }
+    symlink(&disk, cluster.node_folder(1)).expect("a link");
+    (0..3).for_each(|at| cluster.start_node(at));
+    cluster.ok("status --wait 1m");
+    cluster.ok("pub t before");
+    cluster.stdout_of(&["backup", path(&file)]);
+    cluster.ok("pub t after");
+    let whole = fs::read(&file).expect("a backup");
+    let replace = |cluster: &Cluster, id: &str| {
+        let mut command = cluster.command(&["restore", path(&file), "--replace", "--id", id]);
+        code_and_output(
+            &command
+                .arg("--data-root")
+                .arg(cluster.data_root())
+                .output()
+                .expect("it runs"),
+        )
+    };
+    let identities =
+        |cluster: &Cluster| [0, 1, 2].map(|at| fs::read(cluster.node_folder(at).join("identity.json")).ok());
+    let old = identities(&cluster);
+
+    cluster.kill(0);
+    cluster.kill(1);
+    cluster.signal(2, Signal::STOP);
+    let (code, _, errors) = replace(&cluster, "n1");
+    assert!(
+        code == Some(1) && errors.contains("n3 is in use by another node"),
+        "{errors}"
+    );
+    cluster.kill(2);
+    fs::write(&file, &whole[..whole.len() - 1]).expect("a file");
+    assert!(replace(&cluster, "n1").2.contains("it is incomplete"));
+    assert_eq!(identities(&cluster), old);
+
+    fs::write(&file, &whole).expect("a file");
+    let first = cluster.node_folder(0);
+    fs::set_permissions(&first, fs::Permissions::from_mode(0o710)).expect("a folder");
+    // Only root can do this.
+    drop(chown(&first, Some(4_242), None));
+    let owner = first.metadata().expect("a folder").uid();
+    let (code, said, errors) = replace(&cluster, "n1");
+    assert_eq!(code, Some(0), "{errors}");
+    let places = said.lines().filter_map(|line| line.split_once(" is in "));
+    let kept: Vec<_> = places
+        .map(|(_, place)| fs::read(Path::new(place).join("identity.json")).ok())
+        .collect();
+    assert_eq!(kept, old, "{said}");
+    assert_eq!(first.metadata().expect("a folder").mode() & 0o777, 0o710);
+    assert_eq!(first.join("log").metadata().expect("a folder").uid(), owner);
+    // Once more, into the link.
+    assert_eq!(replace(&cluster, "n2").0, Some(0));
+    assert!(cluster.node_folder(1).is_symlink() && disk.join("identity.json").exists());
+    (0..3).for_each(|at| cluster.start_node(at));
+    cluster.ok("status --wait 1m");
+    assert_eq!(cluster.ok("history t -f %s"), "before");
+}

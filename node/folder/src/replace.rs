@@ -1,0 +1,76 @@
+//! The old data that `wiber restore --replace` sets aside, once the backup has proved to be whole.
+
+use std::{
+    fs::{self, File},
+    io,
+    os::unix::fs::{MetadataExt as _, lchown},
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+use wiber_protocol::lock::LOCK_FILE;
+
+use crate::{
+    atomic_file::{at, sync_folder},
+    data_dir::{lock_by_hand, set_locked_aside},
+    in_place,
+};
+
+/// An existing data folder. No node can use it until this value is dropped.
+pub(crate) struct Locked {
+    pub id: String,
+    path: PathBuf,
+    lock: File,
+}
+
+impl Locked {
+    /// Returns `None` if the node has no folder here.
+    pub(crate) fn open(data_root: &Path, id: &str, now_us: i64) -> anyhow::Result<Option<Self>> {
+        let path = data_root.join(id);
+        if !path.is_dir() {
+            return Ok(None);
+        }
+        let lock =
+            lock_by_hand(&path, now_us).context("a backup is restored only while the nodes are stopped")?;
+        own_like(&path.join(LOCK_FILE), &path)?;
+        let id = id.to_owned();
+        Ok(Some(Self { id, path, lock }))
+    }
+
+    /// Moves the data away as `--rebuild` does, and returns its new place. The node keeps a folder with the same owner, and
+    /// with the backup that is unpacked there.
+    pub(crate) fn set_aside(&mut self, data_root: &Path, now_us: i64) -> anyhow::Result<Option<PathBuf>> {
+        if in_place::data(&self.path)?.is_empty() {
+            return Ok(None);
+        }
+        let aside = set_locked_aside(data_root, &self.id, now_us)?;
+        if aside.starts_with(&self.path) {
+            own_like(&aside, &self.path)?;
+            return Ok(Some(aside));
+        }
+        let path = &self.path;
+        fs::create_dir(path)
+            .and_then(|()| fs::set_permissions(path, aside.metadata()?.permissions()))
+            .map_err(|e| at(path, "cannot create", &e))?;
+        self.lock = lock_by_hand(path, now_us)?;
+        own_like(path, &aside)?;
+        own_like(&path.join(LOCK_FILE), path)?;
+        let unpacked = aside.join(in_place::RESTORING);
+        if unpacked.exists() {
+            fs::rename(&unpacked, path.join(in_place::RESTORING))
+                .map_err(|e| at(&unpacked, "cannot move", &e))?;
+        }
+        sync_folder(&aside)?;
+        sync_folder(data_root)?;
+        Ok(Some(aside))
+    }
+}
+
+/// Gives what root has made the owner of `model`.
+fn own_like(path: &Path, model: &Path) -> io::Result<()> {
+    if !rustix::process::geteuid().is_root() {
+        return Ok(());
+    }
+    let owner = model.metadata().map_err(|e| at(model, "cannot read", &e))?;
+    lchown(path, Some(owner.uid()), Some(owner.gid())).map_err(|e| at(path, "cannot change the owner of", &e))
+}
