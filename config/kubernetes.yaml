@@ -50,7 +50,12 @@ spec:
     spec:
       automountServiceAccountToken: false
       enableServiceLinks: false
-      securityContext: { runAsNonRoot: true, fsGroup: 65532, fsGroupChangePolicy: OnRootMismatch }
+      # Together with that of the container, this passes the Pod Security Standard `restricted`.
+      securityContext:
+        runAsNonRoot: true
+        seccompProfile: { type: RuntimeDefault }
+        fsGroup: 65532
+        fsGroupChangePolicy: OnRootMismatch
       topologySpreadConstraints:
         - maxSkew: 1
           topologyKey: kubernetes.io/hostname
@@ -65,7 +70,8 @@ spec:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }
-          resources: { requests: { cpu: 250m, memory: 512Mi } }
+          # A node at all default limits. docs/kubernetes.md#memory has smaller sizes.
+          resources: { requests: { cpu: 250m, memory: 5Gi } }
           # A node answers this at once, also while it reads its log or has no majority.
           livenessProbe: { httpGet: { path: /healthz, port: 9201 }, timeoutSeconds: 5, failureThreshold: 6 }
           readinessProbe: { httpGet: { path: /readyz, port: 9201 }, timeoutSeconds: 6, periodSeconds: 2 }

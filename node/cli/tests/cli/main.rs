@@ -9,6 +9,7 @@ mod clusters;
 mod damage;
 mod export;
 mod follow;
+mod kubernetes;
 mod library;
 mod live;
 mod live_groups;

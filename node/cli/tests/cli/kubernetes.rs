@@ -1,0 +1,93 @@
+//! Checks `config/kubernetes.yaml` against the Pod Security Standard `restricted`, and against the default limits.
+
+use serde::Deserialize as _;
+use serde_json::{Value, json};
+use wiber_protocol::{config::ConfigFile, upkeep::ClusterLimits};
+
+const FILE: &str = include_str!("../../../../config/kubernetes.yaml");
+const MANUAL: &str = include_str!("../../../../docs/kubernetes.md");
+
+fn object(kind: &str) -> Value {
+    let mut all =
+        serde_yaml::Deserializer::from_str(FILE).map(|text| Value::deserialize(text).expect("YAML"));
+    all.find(|object| object["kind"] == kind).expect("an object")
+}
+
+/// Fails if `object` has other keys than these.
+#[track_caller]
+fn has_only(object: &Value, allowed: &str) {
+    for key in object.as_object().expect("an object").keys() {
+        assert!(
+            allowed.split(' ').any(|name| name == key),
+            "compare `{key}` with the standard"
+        );
+    }
+}
+
+/// The standard forbids single fields. This test allows only fields that it does not restrict, and checks the required ones.
+#[test]
+fn the_pod_is_restricted() {
+    let template = &object("StatefulSet")["spec"]["template"];
+    has_only(&template["metadata"], "labels");
+    let (pod, context) = (&template["spec"], &template["spec"]["securityContext"]);
+    has_only(
+        pod,
+        "automountServiceAccountToken enableServiceLinks securityContext topologySpreadConstraints containers volumes",
+    );
+    has_only(context, "runAsNonRoot seccompProfile fsGroup fsGroupChangePolicy");
+    assert_eq!(context["runAsNonRoot"], true);
+    assert_eq!(context["seccompProfile"], json!({"type": "RuntimeDefault"}));
+    for volume in pod["volumes"].as_array().unwrap() {
+        has_only(
+            volume,
+            "name configMap csi downwardAPI emptyDir ephemeral persistentVolumeClaim projected secret",
+        );
+    }
+    for container in pod["containers"].as_array().unwrap() {
+        has_only(
+            container,
+            "name image imagePullPolicy command securityContext resources livenessProbe readinessProbe volumeMounts",
+        );
+        let context = &container["securityContext"];
+        has_only(
+            context,
+            "readOnlyRootFilesystem allowPrivilegeEscalation capabilities",
+        );
+        assert_eq!(context["allowPrivilegeEscalation"], false);
+        assert_eq!(context["capabilities"], json!({"drop": ["ALL"]}));
+        for probe in ["livenessProbe", "readinessProbe"] {
+            has_only(&container[probe]["httpGet"], "path port");
+        }
+    }
+}
+
+#[test]
+fn the_memory_request_covers_the_manuals_table_for_the_pods_limits() {
+    let text = object("ConfigMap")["data"]["cluster.yaml"].clone();
+    let file = ConfigFile::parse_bytes(text.as_str().unwrap().as_bytes(), "the ConfigMap").unwrap();
+    let limits: ClusterLimits = file.limits.of_cluster();
+    let table = MANUAL
+        .lines()
+        .skip_while(|line| !line.starts_with("| what | limit |"));
+    let number = |cell: &str| cell.trim().replace(',', "").parse::<u64>().ok();
+    let rows = table.skip(2).take_while(|line| !line.is_empty());
+    let rows: Vec<Vec<_>> = rows
+        .map(|row| row.split('|').skip(2).map(number).collect())
+        .collect();
+    for (row, limit) in rows
+        .iter()
+        .zip([limits.topics, limits.tracked_records, limits.delayed_records])
+    {
+        assert_eq!(
+            (row[0], row[2]),
+            (Some(limit), Some((limit * row[1].unwrap()).div_ceil(1 << 20)))
+        );
+    }
+    let set = object("StatefulSet");
+    let request =
+        set["spec"]["template"]["spec"]["containers"][0]["resources"]["requests"]["memory"].as_str();
+    let request_mib = number(request.unwrap().trim_end_matches("Gi")).unwrap() << 10;
+    // The alert fires at 90%.
+    assert!(rows.iter().map(|row| row[2].unwrap()).sum::<u64>() < request_mib * 9 / 10);
+    assert!(MANUAL.contains(&format!("The request of {}", request.unwrap())));
+}
