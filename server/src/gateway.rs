@@ -160,6 +160,7 @@ impl Gateway {
             log_format: options.log_format,
             allow_faults: Arc::new(options.allow_faults.into()),
             restart_nodes: options.restart_nodes,
+            starts_nodes: options.lifetime.start_nodes,
         };
         let tls = reach.tls().map_err(StartError::Https)?;
         let wanted = reach.listen_address(options.port);

@@ -156,7 +156,7 @@ impl Supervisor {
     }
 
     /// Records that the process `pid` answered on the node's admin port. Returns false if the caller must ignore the
-    /// answer, because the node already has another process or is being started.
+    /// answer, because the node already has another process or is being started, or the process belongs to another gateway.
     pub(crate) fn admin_port_answered(&self, index: usize, pid: u32) -> bool {
         let slot = self.slot(index);
         let known = slot.current.lock().process.as_ref().map(|process| process.pid);
@@ -169,6 +169,13 @@ impl Supervisor {
                     return false;
                 };
                 let holder = slot.lock.holder().filter(|holder| holder.pid == pid);
+                if holder.is_none()
+                    && self.inner.launcher.starts_nodes
+                    && slot.is_local()
+                    && identify::has_other_data_root(pid, &slot.spec.id, &self.inner.launcher.data_root)
+                {
+                    return false;
+                }
                 let is_ours =
                     slot.is_local() && (holder.is_some() || identify::was_started_as(pid, &slot.spec.id));
                 let by_gateway = holder.is_some_and(|holder| holder.started_by == StartedBy::Gateway);

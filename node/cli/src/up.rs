@@ -4,6 +4,7 @@
 //! the cluster from any folder.
 
 mod browser;
+mod claims;
 mod gateway;
 mod setup;
 
@@ -17,6 +18,7 @@ use anyhow::{Context as _, bail};
 use clap::Args;
 use wiber_protocol::config::MAX_PORT;
 
+use self::claims::Claims;
 use crate::{
     exit::usage,
     exit_codes,
@@ -100,15 +102,18 @@ impl GatewayArgs {
 }
 
 pub(crate) fn run(options: &UpOptions) -> anyhow::Result<ExitCode> {
-    let (binary, cluster) = (gateway::find().map_err(usage)?, prepare(options).map_err(usage)?);
+    let (binary, mut claims) = (gateway::find().map_err(usage)?, Claims::default());
+    let (cluster, nats) = prepare(options, &mut claims).map_err(usage)?;
+    let port = options.port.unwrap_or_else(|| setup::gateway_port(&mut claims));
     let registration = cluster.register();
     if let Err(error) = &registration {
         warn(&format!("{error}; in other folders, commands need --config"));
     }
-    runtime::block_on(gateway::run(&binary, options, &cluster))
+    runtime::block_on(gateway::run(&binary, options, &cluster, port, &nats))
 }
 
-fn prepare(options: &UpOptions) -> anyhow::Result<RunningCluster> {
+/// Returns the cluster, and the lines about its NATS ports.
+fn prepare(options: &UpOptions, claims: &mut Claims) -> anyhow::Result<(RunningCluster, String)> {
     let folder = std::env::current_dir().context("cannot find the current folder")?;
     let data_root = options
         .data_root
@@ -123,10 +128,19 @@ fn prepare(options: &UpOptions) -> anyhow::Result<RunningCluster> {
             other.pid
         );
     }
-    Ok(RunningCluster {
+    if !claims.folder(&data_root) {
+        bail!(
+            "`wiber up` already runs with the data in {}; for a second cluster, use another folder",
+            data_root.display()
+        );
+    }
+    let (config, taken) = setup::config(options, claims)?;
+    let nats = setup::nats_lines(&config, &data_root, &taken)?;
+    let cluster = RunningCluster {
         pid: std::process::id(),
         folder,
-        config: absolute(setup::config(options)?)?,
+        config: absolute(config)?,
         data_root,
-    })
+    };
+    Ok((cluster, nats))
 }

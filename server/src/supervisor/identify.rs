@@ -3,6 +3,8 @@
 //! A node reports its process id on its admin port. If this port is a tunnel to another machine, the id may belong to a
 //! different process here, which the gateway must not signal.
 
+use std::path::Path;
+
 /// Returns whether the command line of the process contains `--id <id>`.
 pub(super) fn was_started_as(pid: u32, id: &str) -> bool {
     let arguments = arguments(pid);
@@ -11,6 +13,18 @@ pub(super) fn was_started_as(pid: u32, id: &str) -> bool {
         || arguments
             .windows(2)
             .any(|pair| pair[0] == "--id" && pair[1] == id)
+}
+
+/// Returns whether a gateway has started the process as the node `id`, with its data in another place than `data_root`.
+pub(super) fn has_other_data_root(pid: u32, id: &str, data_root: &Path) -> bool {
+    let line = arguments(pid).join(" ");
+    let Some((_, rest)) = line.split_once(&format!("--id {id} --config ")) else {
+        return false;
+    };
+    let root = rest
+        .split_once(" --data-root ")
+        .and_then(|(_, rest)| rest.split_once(" --started-by gateway"));
+    root.is_some_and(|(root, _)| Path::new(root).canonicalize().ok() != data_root.canonicalize().ok())
 }
 
 #[cfg(target_os = "linux")]

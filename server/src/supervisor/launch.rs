@@ -65,6 +65,8 @@ pub(crate) struct Launcher {
     /// Whether nodes are started with `--allow-faults`.
     pub(crate) allow_faults: Arc<AtomicBool>,
     pub(crate) restart_nodes: bool,
+    /// Whether the gateway starts the nodes of its data root by itself. It then ignores those of another gateway's.
+    pub(crate) starts_nodes: bool,
 }
 
 impl Launcher {

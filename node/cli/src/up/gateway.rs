@@ -18,7 +18,7 @@ use tokio::{
 };
 use wiber_net::signals;
 
-use super::{UpOptions, browser, setup};
+use super::{UpOptions, browser};
 use crate::{
     end::{End, Interrupt},
     exit,
@@ -48,12 +48,12 @@ pub(super) async fn run(
     binary: &Path,
     options: &UpOptions,
     cluster: &RunningCluster,
+    port: u16,
+    nats: &str,
 ) -> anyhow::Result<ExitCode> {
     let mut end = End::new().context("cannot wait for signals")?;
-    let port = options.port.unwrap_or_else(setup::gateway_port);
     signals::ignore(SignalKind::user_defined1(), "SIGUSR1", crate::output::warn)?;
     signals::ignore(SignalKind::user_defined2(), "SIGUSR2", crate::output::warn)?;
-    let nats = setup::nats_lines(&cluster.config, &cluster.data_root)?;
     let mut child = Command::new(binary)
         .args(["--start-nodes", "--until-stdin-closes"])
         .env("GATEWAY_PORT", port.to_string())
@@ -72,7 +72,7 @@ pub(super) async fn run(
         .spawn()
         .with_context(|| format!("cannot start {}", binary.display()))?;
     let stdout = child.stdout.take().context("the gateway has no stdout")?;
-    let relayed = end.unless(relay(stdout, options, cluster, &nats)).await;
+    let relayed = end.unless(relay(stdout, options, cluster, nats)).await;
     drop(child.stdin.take());
     let mut again = Interrupt::new().context("cannot wait for signals")?;
     let Some(status) = again.unless(child.wait()).await.transpose()? else {

@@ -3,6 +3,8 @@
 use std::{
     fmt::Write as _,
     fs::{self, File, TryLockError},
+    io::Write as _,
+    iter::once,
     net::{IpAddr, Ipv4Addr, TcpListener},
     path::{Path, PathBuf},
 };
@@ -11,26 +13,47 @@ use anyhow::{Context as _, bail};
 use wiber_net::ports::Ports;
 use wiber_protocol::{
     address::DEFAULT_PORT,
-    config::{ConfigFile, NodeEntry},
+    config::{ConfigFile, MAX_PORT, NodeEntry},
     lock::LOCK_FILE,
 };
 
-use super::UpOptions;
+use super::{UpOptions, claims::Claims};
 use crate::{
     nodes::{DEFAULT_CONFIG, config_from_environment, config_in_current_folder, read_config},
-    output::nats_line,
+    output::{nats_line, warn},
 };
 
 /// In a new configuration, a node's monitoring port is this far above its NATS port.
 const MONITOR_OFFSET: u16 = 4_000;
 
-/// Returns the path of a valid configuration whose ports are free. Creates the file if there is none.
-pub(super) fn config(options: &UpOptions) -> anyhow::Result<PathBuf> {
+/// The start of a configuration that this command has written.
+const HEAD: &str =
+    "# Clients connect to `port`. Each node also uses port + 100, port + 200 and port + 1000.\n";
+const NATS: &str =
+    "# A node starts without a NATS port that another program has.\nnats: { optional: true }\n";
+const HOST: &str = "127.0.0.1";
+
+/// Returns the path of a valid configuration whose ports are free, and its optional NATS ports that another `wiber up` has.
+/// Creates the file if there is none.
+pub(super) fn config(options: &UpOptions, claims: &mut Claims) -> anyhow::Result<(PathBuf, Vec<u16>)> {
     let named = options.config.clone().or_else(config_from_environment);
-    let Some(path) = named.or_else(config_in_current_folder) else {
-        return create(options.node_port);
-    };
-    let (file, name) = (read_config(&path)?, path.display());
+    let (is_named, default) = (named.is_some(), Path::new(DEFAULT_CONFIG));
+    let path = named
+        .or_else(config_in_current_folder)
+        .unwrap_or(default.to_owned());
+    let is_own = !is_named && path == default;
+    if is_own && !default.parent().is_none_or(|folder| claims.folder(folder)) {
+        bail!("`wiber up` already runs with {DEFAULT_CONFIG}; for a second cluster, use another folder");
+    }
+    if is_own && !path.exists() {
+        let nodes = match options.node_port {
+            Some(port) => free_nodes([port], claims)?,
+            None => free_nodes(first_ports(), claims)?,
+        };
+        write(&path, &format!("{HEAD}{NATS}nodes:\n{nodes}"))?;
+        return Ok((path, Vec::new()));
+    }
+    let (file, name) = (read_config(&path)?, path.display().to_string());
     if options
         .node_port
         .is_some_and(|port| file.nodes.iter().all(|node| node.port != port))
@@ -38,59 +61,161 @@ pub(super) fn config(options: &UpOptions) -> anyhow::Result<PathBuf> {
         bail!("--node-port is for a new configuration; change the ports in {name}");
     }
     // The gateway takes over the nodes that already run with this data.
-    let mut stopped = file
-        .nodes
-        .iter()
-        .filter(|node| !is_running(&options.data_root, node));
-    if let Some((id, port)) =
-        stopped.find_map(|node| Some((&node.id, port_in_use(node, file.nats.optional)?)))
-    {
-        bail!(
-            "port {port} of {id} is in use, perhaps by another cluster; stop that program, or change the ports in {name}"
-        );
-    }
-    Ok(path)
-}
-
-fn create(node_port: Option<u16>) -> anyhow::Result<PathBuf> {
-    let text = match node_port {
-        Some(port) => with_free_ports([port])?,
-        // Further ports would be the admin ports of the first clusters.
-        None => with_free_ports((DEFAULT_PORT..DEFAULT_PORT + 100).step_by(10))?,
+    let stopped: Vec<_> = (file.nodes.iter())
+        .filter(|node| !is_running(&options.data_root, node))
+        .collect();
+    let may_move = is_own && options.node_port.is_none() && stopped.len() == file.nodes.len();
+    let generated = may_move.then(|| Generated::read(&path, &file)).flatten();
+    let claimed = claims.attempt(|claims| match claim_all(&file, claims) {
+        taken if taken.is_empty() => Ok(taken),
+        taken => generated.map_or(Ok(taken), Err),
+    });
+    let taken = match claimed {
+        Ok(taken) => taken,
+        Err(Generated { text, nodes }) => {
+            let free = free_nodes(near(file.nodes[0].port).chain(first_ports()), claims)?;
+            write(&path, &text.replacen(&nodes, &free, 1))?;
+            warn(&format!(
+                "another `wiber up` has ports of this cluster, so {name} now has other ones"
+            ));
+            return Ok((path, Vec::new()));
+        }
     };
-    let path = PathBuf::from(DEFAULT_CONFIG);
-    let folder = path.parent().map_or(Ok(()), fs::create_dir_all);
-    folder
-        .and_then(|()| fs::write(&path, text))
-        .with_context(|| format!("`wiber up` needs a folder in which it can create {DEFAULT_CONFIG}"))?;
-    Ok(path)
+    for node in stopped {
+        let mut needed = once(node.port).chain(nats_ports(node).filter(|_| !file.nats.optional));
+        let untaken = without(node, &taken);
+        if let Some(port) =
+            (needed.find(|port| taken.contains(port))).or_else(|| port_in_use(&untaken, file.nats.optional))
+        {
+            bail!(
+                "port {port} of {} is in use, perhaps by another cluster; stop that program, or change the ports in {name}",
+                node.id
+            );
+        }
+    }
+    Ok((path, taken))
 }
 
-/// Returns a configuration of three nodes, at the first of `firsts` where all their ports are free.
-fn with_free_ports(firsts: impl IntoIterator<Item = u16>) -> anyhow::Result<String> {
+/// A configuration whose nodes are still as this command has written them.
+struct Generated {
+    text: String,
+    /// The lines of the nodes in `text`.
+    nodes: String,
+}
+
+impl Generated {
+    fn read(path: &Path, file: &ConfigFile) -> Option<Self> {
+        let [first, _, _] = &file.nodes[..] else {
+            return None;
+        };
+        let nats = first
+            .nats
+            .filter(|port| port.checked_add(MONITOR_OFFSET + 3).is_some())?;
+        let (text, nodes) = (fs::read_to_string(path).ok()?, node_lines(first.port, nats));
+        (text.starts_with(HEAD) && text.contains(&nodes)).then_some(Self { text, nodes })
+    }
+}
+
+/// Replaces the file in one step, so that no other command reads a part of it.
+fn write(path: &Path, text: &str) -> anyhow::Result<()> {
+    let write = || {
+        let path = path.canonicalize().unwrap_or(path.to_owned());
+        let partial = path.with_added_extension("partial");
+        let mut file = File::create(&partial)?;
+        if let Ok(old) = path.metadata() {
+            file.set_permissions(old.permissions())?;
+        }
+        file.write_all(text.as_bytes())?;
+        file.sync_all()?;
+        fs::rename(partial, path)
+    };
+    write().with_context(|| format!("`wiber up` needs a folder in which it can create {DEFAULT_CONFIG}"))
+}
+
+/// Returns the ports that a new cluster tries for its first node. The gaps are for the ports that follow from these.
+fn first_ports() -> impl Iterator<Item = u16> {
+    let starts = [0, 300, 600, 2_000, 2_300].map(|gap| DEFAULT_PORT + gap);
+    starts
+        .into_iter()
+        .flat_map(|start| (start..start + 100).step_by(10))
+}
+
+/// Returns a cluster's own first port, and the next ones if the user has chosen that port.
+fn near(first: u16) -> impl Iterator<Item = u16> {
+    let count = if first_ports().any(|port| port == first) {
+        1
+    } else {
+        3
+    };
+    (first..MAX_PORT - 1).step_by(3).take(count)
+}
+
+fn node_lines(first: u16, first_nats: u16) -> String {
+    let line = |at: u16| {
+        let (number, port, nats) = (at + 1, first + at, first_nats + at);
+        let monitor = nats + MONITOR_OFFSET;
+        format!(
+            "  - {{ id: n{number}, host: {HOST}, port: {port}, nats: {nats}, nats_monitor: {monitor} }}\n"
+        )
+    };
+    [0, 1, 2].map(line).concat()
+}
+
+/// Returns the lines of three nodes, at the first of `firsts` where all their ports are free.
+fn free_nodes(firsts: impl IntoIterator<Item = u16>, claims: &mut Claims) -> anyhow::Result<String> {
     let mut taken = Vec::new();
     for first in firsts {
-        let mut text =
-            "# Clients connect to `port`. Each node also uses port + 100, port + 200 and port + 1000.\n\
-            # A node starts without a NATS port that another program has.\nnats: { optional: true }\nnodes:\n"
-                .to_owned();
-        for ((number, port), nats) in (1..=3).zip(first..).zip(first_nats_port(first)..) {
-            let monitor = nats + MONITOR_OFFSET;
-            writeln!(
-                text,
-                "  - {{ id: n{number}, host: 127.0.0.1, port: {port}, nats: {nats}, nats_monitor: {monitor} }}"
-            )?;
-        }
+        let text = format!(
+            "nodes:\n{}",
+            node_lines(first, unrelated_nats_ports(first).next().unwrap_or(4222))
+        );
         let file = ConfigFile::parse_bytes(text.as_bytes(), DEFAULT_CONFIG)?;
-        match file.nodes.iter().find_map(|node| port_in_use(node, true)) {
-            Some(port) => taken.push(port.to_string()),
-            None => return Ok(text),
+        let claimed = claims.attempt(|claims| {
+            let in_use = file.nodes.iter().find_map(|node| {
+                let node = without(node, &nats_ports(node).collect::<Vec<_>>());
+                if claims.port(HOST, node.port) {
+                    port_in_use(&node, true)
+                } else {
+                    Some(node.port)
+                }
+            });
+            in_use.map_or(Ok(()), Err)
+        });
+        match claimed {
+            Ok(()) => return Ok(node_lines(first, first_nats_port(first, claims)?)),
+            Err(port) => taken.push(port.to_string()),
         }
     }
     bail!(
         "ports for the nodes are in use ({}); choose others with --node-port",
         taken.join(", ")
     )
+}
+
+fn nats_ports(node: &NodeEntry) -> impl Iterator<Item = u16> {
+    [node.nats, node.nats_monitor, node.nats_websocket]
+        .into_iter()
+        .flatten()
+}
+
+/// Returns a node without some of its NATS ports.
+fn without(node: &NodeEntry, ports: &[u16]) -> NodeEntry {
+    let mut node = node.clone();
+    for port in [&mut node.nats, &mut node.nats_monitor, &mut node.nats_websocket] {
+        port.take_if(|port| ports.contains(port));
+    }
+    node
+}
+
+/// Claims the ports of all nodes. Returns those that another `wiber up` has.
+fn claim_all(file: &ConfigFile, claims: &mut Claims) -> Vec<u16> {
+    let of_nodes = file.nodes.iter().flat_map(|node| {
+        once(node.port)
+            .chain(nats_ports(node))
+            .map(|port| (node.host.as_str(), port))
+    });
+    let taken = of_nodes.filter(|&(host, port)| !claims.port(host, port));
+    taken.map(|(_, port)| port).collect()
 }
 
 /// Returns a port of `node` that is in use.
@@ -105,29 +230,43 @@ fn port_in_use(node: &NodeEntry, is_nats_optional: bool) -> Option<u16> {
         .port_in_use()
 }
 
-/// Returns the first node's NATS port: 4222, or 4232 and so on if that is in use. The nodes' own ports begin at `first`.
-fn first_nats_port(first: u16) -> u16 {
-    let ports = |nats: u16| (nats..nats + 3).flat_map(|port| [port, port + MONITOR_OFFSET]);
-    let is_own = |port: u16| {
+/// Returns the NATS and monitoring ports of three nodes.
+fn nats_block(first_nats: u16) -> impl Iterator<Item = u16> {
+    (first_nats..first_nats + 3).flat_map(|port| [port, port + MONITOR_OFFSET])
+}
+
+/// Returns 4222, 4232 and so on, without those that meet the ports of nodes from `first` on.
+fn unrelated_nats_ports(first: u16) -> impl Iterator<Item = u16> {
+    let is_own = move |port: u16| {
         [0, 100, 200, 1_000]
             .iter()
             .any(|offset| (first + offset..=first + offset + 2).contains(&port))
     };
-    let candidates = (4222..4322).step_by(10).filter(|nats| !ports(*nats).any(is_own));
-    candidates
-        .clone()
-        .find(|nats| ports(*nats).all(is_free))
-        .or(candidates.min())
-        .unwrap_or(4222)
+    (4222..4822)
+        .step_by(10)
+        .filter(move |nats| !nats_block(*nats).any(is_own))
 }
 
-/// Returns the lines that say where the nodes will take NATS clients.
-pub(super) fn nats_lines(config: &Path, data_root: &Path) -> anyhow::Result<String> {
+/// Claims free NATS ports for the nodes from the port `first` on, and returns the first one.
+fn first_nats_port(first: u16, claims: &mut Claims) -> anyhow::Result<u16> {
+    let mut claim = |nats: &u16| {
+        let all = |claims: &mut Claims| nats_block(*nats).all(|port| claim_free(port, claims));
+        claims
+            .attempt(|claims| all(claims).then_some(()).ok_or(()))
+            .is_ok()
+    };
+    let free = unrelated_nats_ports(first).find(|nats| claim(nats));
+    free.context("the NATS ports from 4222 to 4814 are in use; write a cluster.yaml with other ones")
+}
+
+/// Returns the lines that say where the nodes will take NATS clients. Another `wiber up` has the ports `taken`.
+pub(super) fn nats_lines(config: &Path, data_root: &Path, taken: &[u16]) -> anyhow::Result<String> {
     let (mut addresses, mut warnings) = (Vec::new(), String::new());
     let file = read_config(config)?;
     for node in &file.nodes {
         let Some(port) = node.nats else { continue };
-        if !is_running(data_root, node) && port_in_use(node, false) == Some(port) {
+        let is_in_use = || taken.contains(&port) || port_in_use(&without(node, taken), false) == Some(port);
+        if !is_running(data_root, node) && is_in_use() {
             writeln!(
                 warnings,
                 "{} takes no NATS clients, because another program has port {port}.",
@@ -137,7 +276,10 @@ pub(super) fn nats_lines(config: &Path, data_root: &Path) -> anyhow::Result<Stri
             addresses.push(node.address(port));
         }
     }
-    if !addresses.is_empty() && file.nodes.iter().all(|node| node.nats != Some(4222)) && !is_free(4222) {
+    if !addresses.is_empty()
+        && file.nodes.iter().all(|node| node.nats != Some(4222))
+        && !claim_free(4222, &mut Claims::default())
+    {
         warnings += "Another program has port 4222, so NATS clients need one of these addresses.\n";
     }
     let listen = std::env::var("WIBER_NATS_LISTEN")
@@ -160,9 +302,14 @@ fn is_running(data_root: &Path, node: &NodeEntry) -> bool {
         .is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
 }
 
-/// Returns the first free port from 8080, or 0, which lets the system choose.
-pub(super) fn gateway_port() -> u16 {
-    (8080..8100).find(|port| is_free(*port)).unwrap_or(0)
+/// Claims the first free port from 8080. Returns 0 if there is none, which lets the system choose.
+pub(super) fn gateway_port(claims: &mut Claims) -> u16 {
+    (8080..8100).find(|port| claim_free(*port, claims)).unwrap_or(0)
+}
+
+fn claim_free(port: u16, claims: &mut Claims) -> bool {
+    let claim = |claims: &mut Claims| (claims.port(HOST, port) && is_free(port)).then_some(()).ok_or(());
+    claims.attempt(claim).is_ok()
 }
 
 fn is_free(port: u16) -> bool {
@@ -177,16 +324,35 @@ mod tests {
     use super::*;
 
     #[test]
+    fn two_clusters_get_different_ports_before_either_has_started() {
+        let block = wiber_testkit::PortBlock::claim();
+        let mut claims = [Claims::default(), Claims::default()];
+        let mut ports = std::collections::BTreeSet::new();
+        for claims in &mut claims {
+            let text = format!(
+                "nodes:\n{}",
+                free_nodes([block.first, block.first + 3], claims).unwrap()
+            );
+            for node in ConfigFile::parse_bytes(text.as_bytes(), "").unwrap().nodes {
+                ports.extend(nats_ports(&node).chain([node.port]));
+            }
+        }
+        assert_eq!(ports.len(), 2 * 3 * 3);
+    }
+
+    #[test]
     fn a_new_cluster_avoids_ports_in_use() {
         let block = wiber_testkit::PortBlock::claim();
         let (first, next) = (block.first, block.first + 3);
         let _admin_port = TcpListener::bind((Ipv4Addr::LOCALHOST, first + 101)).unwrap();
-        let text = with_free_ports([first, next]).unwrap();
+        let text = free_nodes([first, next], &mut Claims::default()).unwrap();
         assert!(
             text.contains(&format!("n1, host: 127.0.0.1, port: {next}, nats: 4")),
             "{text}"
         );
-        let error = with_free_ports([first]).unwrap_err().to_string();
+        let error = free_nodes([first], &mut Claims::default())
+            .unwrap_err()
+            .to_string();
         assert!(error.contains(&format!("in use ({})", first + 101)), "{error}");
     }
 }

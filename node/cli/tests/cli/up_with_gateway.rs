@@ -182,3 +182,45 @@ fn the_options_of_the_gateway_reach_it() {
         "no.pem",
     );
 }
+
+#[test]
+fn a_folder_whose_ports_another_cluster_has_taken_moves_with_its_data() {
+    let (user, ports) = (User::new(), PortBlock::claim());
+    let new = [WIBER, "up", "--node-port", &ports.first.to_string()];
+    let (mut up, _) = user.start(&mut user.command("a", &new));
+    user.check("a", &["pub", "t", "of a"], 0, "published");
+    up.signal(Signal::INT);
+    assert!(up.wait().success());
+    let (mut other, _) = user.start(&mut user.command("b", &new));
+    user.check("b", &["pub", "t", "of b"], 0, "published");
+
+    // Both are refused although they do not see this user's list of clusters.
+    for words in [&[WIBER, "up"][..], &[WIBER, "up", "--data-root", "more"]] {
+        let output = user.command("b", words).env("HOME", user.path("other")).output();
+        let (code, _, errors) = code_and_output(&output.unwrap());
+        assert!(code == Some(2) && errors.contains("already runs"), "{errors}");
+    }
+    // A gateway with the same ports and other data does not take the nodes for its own.
+    let gateway = node_binary().with_file_name("wiber-gateway");
+    let words = [
+        gateway.to_str().unwrap(),
+        "--start-nodes",
+        "--config",
+        "../b/config/cluster.yaml",
+    ];
+    let mut stranger = Process::spawn(user.command("c", &words).stdout(Stdio::null()));
+    assert_eq!(stranger.wait().code(), Some(1));
+
+    let (mut up, greeting) = user.start(&mut user.command("a", &[WIBER, "up"]));
+    assert!(
+        greeting.contains(&format!("n1 at 127.0.0.1:{}", ports.first + 3)),
+        "{greeting}"
+    );
+    user.check("a", &["status", "--wait", "1m"], 0, "");
+    user.check("a", &["history", "t"], 0, "of a");
+    user.check("b", &["history", "t"], 0, "of b");
+    for up in [&mut up, &mut other] {
+        up.signal(Signal::INT);
+        assert!(up.wait().success());
+    }
+}
