@@ -304,3 +304,44 @@ tests:
       - expr: count by (job) (ALERTS{alertname="WiberReloadFailed",alertstate="firing"})
         eval_time: 30m
         exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  # A group's series begin with its first dead letter, so no difference shows it.
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_group_dead_letters_total{job="wiber-bad",topic="t",group="g"}', values: "_x29 1x10" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-bad",topic="t",group="g",trouble="dead_letters"}', values: "_x29 0+60x9" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-good",topic="t",group="g",trouble="dead_letters"}', values: "0+60x9 stale" }
+    promql_expr_test:
+      - expr: count by (job, topic, group) (ALERTS{alertname="WiberDeadLetters",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad",topic="t",group="g"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_group_trouble_seconds{job="wiber-bad",group="a",trouble="parked_keys"}', values: "60+60x40" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-good",group="a",trouble="parked_keys"}', values: "_x27 0+60x12" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-bad",group="b",trouble="no_member"}', values: "60+60x40" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-good",group="b",trouble="no_member"}', values: "_x27 0+60x12" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-bad",group="c",trouble="stuck"}', values: "60+60x40" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-good",group="c",trouble="stuck"}', values: "_x27 0+60x12" }
+      - { series: 'wiber_groups_in_trouble{job="wiber-bad",trouble="stuck"}', values: "51x40" }
+      - { series: 'wiber_groups_in_trouble{job="wiber-good",trouble="stuck"}', values: "50x40" }
+    promql_expr_test:
+      - expr: count by (alertname, job, group) (ALERTS{alertstate="firing"})
+        eval_time: 31m
+        exp_samples:
+          - { labels: '{alertname="WiberParkedKeys",job="wiber-bad",group="a"}', value: 1 }
+          - { labels: '{alertname="WiberGroupWithoutMembers",job="wiber-bad",group="b"}', value: 1 }
+          - { labels: '{alertname="WiberGroupStuck",job="wiber-bad",group="c"}', value: 1 }
+          - { labels: '{alertname="WiberManyGroupsInTrouble",job="wiber-bad"}', value: 1 }
+
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_memory_used_bytes{job="wiber-bad"}', values: "95x40" }
+      - { series: 'wiber_memory_limit_bytes{job="wiber-bad"}', values: "100x40" }
+      - { series: 'wiber_memory_used_bytes{job="wiber-good"}', values: "80x29 95 80x9" }
+      - { series: 'wiber_memory_limit_bytes{job="wiber-good"}', values: "100x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberMemoryLow",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]

@@ -224,13 +224,58 @@ groups:
           description: "Start more consumers, or find out why they are slow."
 
       - alert: WiberDeadLetters
-        # Not `increase`: the count falls and rises again while a restarted node replays its log.
-        expr: min by (job, topic, group) (delta(wiber_group_dead_letters_total[10m])) > 0
+        # The second part is for older nodes. Not `increase`: the count falls and rises again while a restarted node replays its log.
+        expr: |
+          max by (job, topic, group) (wiber_group_trouble_seconds{trouble="dead_letters"})
+            or min by (job, topic, group) (delta(wiber_group_dead_letters_total[10m])) > 0
         labels:
           severity: warning
         annotations:
           summary: "The group {{ $labels.group }} of {{ $labels.topic }} gave up on records."
           description: "Read its dead-letter topic to see which records fail. For a NATS consumer, subscribe to its MAX_DELIVERIES advisories to see the next ones."
+
+      - alert: WiberParkedKeys
+        expr: max by (job, topic, group) (wiber_group_trouble_seconds{trouble="parked_keys"}) > 300
+        labels:
+          severity: warning
+        annotations:
+          summary: "The group {{ $labels.group }} of {{ $labels.topic }} has parked keys, whose records wait."
+          description: "Redrive or drop its dead letters."
+
+      - alert: WiberGroupWithoutMembers
+        expr: max by (job, topic, group) (wiber_group_trouble_seconds{trouble="no_member"}) > 900
+        labels:
+          severity: warning
+        annotations:
+          summary: "Records wait for the group {{ $labels.group }} of {{ $labels.topic }}, which has no member."
+          description: "Start its workers, or delete the group."
+
+      - alert: WiberGroupStuck
+        expr: max by (job, topic, group) (wiber_group_trouble_seconds{trouble="stuck"}) > 1800
+        labels:
+          severity: warning
+        annotations:
+          summary: "Records wait for the group {{ $labels.group }} of {{ $labels.topic }}, which makes no progress."
+          description: "Its page shows who holds the oldest record. A NATS consumer may be paused, or have no client."
+
+      - alert: WiberManyGroupsInTrouble
+        expr: |
+          max by (job, trouble) (wiber_groups_in_trouble) > 50
+            unless on (job, trouble) wiber_group_trouble_seconds{trouble!="dead_letters"} < 1800
+        labels:
+          severity: warning
+        annotations:
+          summary: "{{ $value }} groups of {{ $labels.job }} have the trouble {{ $labels.trouble }}, and other alerts name only 50."
+          description: "The page Groups and `wiber groups` show the others."
+
+      - alert: WiberMemoryLow
+        expr: wiber_memory_used_bytes / wiber_memory_limit_bytes > 0.9
+        for: 2m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Over 90% of the memory of the machine or the container of {{ $labels.instance }} is in use."
+          description: "Add memory before the kernel kills the process, or delete topics, keys or delayed messages."
 
       - alert: WiberClockNotSynchronised
         expr: wiber_clock_synchronised == 0

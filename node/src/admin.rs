@@ -27,6 +27,7 @@
 //! answers, because the node sends no CORS header and refuses requests for a foreign host name.
 
 mod access;
+mod audit;
 mod backup;
 pub(crate) mod clients;
 mod events;
@@ -132,6 +133,7 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
         .route("/faults/heal", post(faults::heal))
         .with_state(admin)
         .merge(upkeep)
+        .layer(axum::middleware::from_fn(audit::log))
         .layer(axum::middleware::from_fn_with_state(
             Arc::<[String]>::from(host_names),
             access::check,

@@ -15,5 +15,6 @@ mod reload;
 mod security;
 pub mod socket;
 mod time;
+mod watching;
 
 pub use program::main;

@@ -2,7 +2,8 @@
 //! line looks like this: `12:03:04.567  INFO raft leads term 7`.
 //!
 //! A slow disk or a stopped terminal must never block the node. So each output has a bounded queue and a thread that
-//! writes the queued lines. If the queue is full, new lines are dropped, and the output reports their number.
+//! writes the queued lines. If the queue is full, new lines are dropped, and the output reports their number. Audit lines
+//! have further room in the queue, and their own count.
 //!
 //! Each log statement in a library can log only one event every 5 seconds. Otherwise the Raft engine would fill the log
 //! after a peer has failed.
@@ -97,7 +98,7 @@ fn parse_filter(filter: &str) -> Result<EnvFilter, ConsoleError> {
         reason: e.to_string(),
     };
     EnvFilter::builder()
-        .parse(format!("{LIBRARIES},{filter}"))
+        .parse(format!("{LIBRARIES},{},{filter}", wiber_telemetry::audit::FILTER))
         .map_err(refused)
 }
 

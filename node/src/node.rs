@@ -60,6 +60,7 @@ pub(crate) async fn run(
     let _ends_with_this = ended.clone().drop_guard();
     let reloader = Reloader::start(settings, broker.clone())?;
     runtime::spawn(broker.clone().watch_disk());
+    crate::watching::start(&broker);
     let gate = |limit| Gate::new(access.clone(), broker.clone(), limit);
     let port = nats::Port::start(broker.nats_node(), nats, ended.clone());
     let hub = port.hub.clone();
@@ -136,7 +137,9 @@ pub(crate) async fn run(
         ended.clone(),
     ));
 
-    broker.live(&stop, &ended).await
+    let lived = broker.live(&stop, &ended).await;
+    broker.audit.end_period();
+    lived
 }
 
 /// Adds signatures and injected faults to the time probes.

@@ -255,6 +255,8 @@ impl Gateway {
         };
         let reloading = Arc::clone(&self.access.keyring).follow_files();
         tokio::spawn(closing.clone().run_until_cancelled_owned(reloading));
+        let audit = self.access.keyring.audit.clone();
+        tokio::spawn(http::audit::end_periods(audit.clone()));
         let router = http::router(state, sockets.clone(), &connections, self.access);
         let serving = tokio::spawn(http::serve(
             self.listener,
@@ -277,6 +279,7 @@ impl Gateway {
                 tracing::error!(%error, "the HTTP server task failed");
             }
         });
+        audit.end_period();
     }
 }
 

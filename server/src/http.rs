@@ -2,10 +2,11 @@
 //!
 //! Every request passes these middlewares, in this order: [`headers`] sets the security headers of the response,
 //! [`monitoring`] counts the request, [`error_codes`] adds the code of an error,
-//! [`access`] checks the origin, the token and the role, and [`body`] limits the size of the request.
+//! [`audit`] logs changes, [`access`] checks the origin, the token and the role, and [`body`] limits the size of the request.
 
 mod access;
 mod answer_body;
+pub(crate) mod audit;
 mod batch;
 mod body;
 mod clients;
@@ -95,6 +96,7 @@ pub(crate) fn router(
         .clone()
         .layer(from_fn_with_state(table.clone(), access::check_role))
         .with_state(gateway.clone());
+    let audited = audit::Audited::new(access.keyring.audit.clone(), &table);
     let routes = functions::routes(functions, &inner)
         .merge(page::routes(&gateway, inner))
         .merge(api)
@@ -104,6 +106,7 @@ pub(crate) fn router(
         .layer(DefaultBodyLimit::disable())
         .layer(from_fn_with_state(body::budget(), body::limit))
         .layer(from_fn_with_state((access.clone(), table), access::check))
+        .layer(from_fn_with_state(audited, audit::log))
         .layer(from_fn(error_codes::add))
         .layer(from_fn_with_state(access, access::origins::share))
         .layer(from_fn_with_state(metrics, monitoring::count))

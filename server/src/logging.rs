@@ -14,7 +14,10 @@ use tracing_subscriber::{
     fmt::{FmtContext, FormatEvent, FormatFields, format::Writer},
     registry::LookupSpan,
 };
-use wiber_telemetry::log::{Line, LogFormat, shows_colours};
+use wiber_telemetry::{
+    audit,
+    log::{Line, LogFormat, shows_colours},
+};
 
 use self::queue::Flush;
 pub(crate) use self::queue::print;
@@ -22,7 +25,12 @@ pub(crate) use self::queue::print;
 /// Starts the log of this process. `RUST_LOG` says what is logged.
 pub(crate) fn install(format: LogFormat) -> io::Result<Flush> {
     let (writer, flush) = queue::start()?;
-    let filter = EnvFilter::try_from_default_env().unwrap_or_else(|_| EnvFilter::new("info"));
+    let with_audit = |filter: &str| EnvFilter::try_new(format!("{},{filter}", audit::FILTER));
+    let named = std::env::var("RUST_LOG")
+        .ok()
+        .filter(|filter| !filter.trim().is_empty());
+    let filter = named.and_then(|filter| with_audit(&filter).ok());
+    let filter = filter.unwrap_or_else(|| EnvFilter::new("info"));
     let builder = tracing_subscriber::fmt()
         .with_env_filter(filter)
         .with_writer(writer);

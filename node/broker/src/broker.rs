@@ -12,6 +12,7 @@ mod peers;
 mod start;
 mod start_replica;
 mod submit;
+mod troubles;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 
@@ -29,6 +30,7 @@ use wiber_protocol::{
 };
 use wiber_state::StateLimits;
 use wiber_storage::{DiskSize, LogOptions};
+use wiber_telemetry::audit::Audit;
 
 use crate::{
     budget::{input::MemoryBudget, output::OutputBudget},
@@ -38,7 +40,7 @@ use crate::{
         batches::Batches,
         routes::{RouteCache, Routes},
     },
-    observe::{counters::Counters, trace::Trace},
+    observe::{counters::Counters, trace::Trace, troubles::Troubled},
     platform::machine::Machine,
     refusal::Unavailable,
     replica::{Replica, ReplicaCell},
@@ -89,6 +91,9 @@ pub struct Broker {
     pub(crate) consumers: consumers::Consumers,
     routes: Arc<RouteCache>,
     pub(crate) atomic_batches: Mutex<Batches>,
+    pub audit: Arc<Audit>,
+    /// The last result of [`Self::watch_groups`].
+    pub(crate) troubles: Mutex<Arc<[Troubled]>>,
     /// The budget for the input of all clients.
     pub(crate) input: MemoryBudget,
     pub(crate) output: Arc<OutputBudget>,

@@ -3,3 +3,4 @@
 pub mod counters;
 pub(crate) mod rates;
 pub mod trace;
+pub mod troubles;

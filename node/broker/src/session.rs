@@ -5,6 +5,7 @@
 //! give a port the budgets and counters that all connections share.
 
 mod access;
+mod audit;
 mod consumers;
 mod controls;
 mod following;
@@ -15,7 +16,7 @@ mod report;
 pub mod streams;
 mod writing;
 
-use std::sync::Arc;
+use std::{net::SocketAddr, sync::Arc};
 
 use parking_lot::Mutex;
 use wiber_protocol::upkeep::ClusterLimits;
@@ -49,6 +50,8 @@ use crate::{
 pub struct Session {
     broker: Arc<Broker>,
     rights: Rights,
+    /// The client's address, for audit lines.
+    from: Option<SocketAddr>,
     memory: Arc<Memory>,
 }
 
@@ -57,14 +60,25 @@ pub struct Session {
 struct Memory {
     own_writes: OwnWrites,
     confirmation: Mutex<Option<access::Confirmation>>,
+    /// Each change of a topic or group whose result is open holds a clone.
+    open_changes: Arc<()>,
 }
 
 impl Broker {
-    /// Opens a session for a user who has logged in.
+    /// Opens a session for a user who has logged in at this address.
+    pub fn session_from(self: &Arc<Self>, rights: Rights, from: SocketAddr) -> Session {
+        Session {
+            from: Some(from),
+            ..self.session(rights)
+        }
+    }
+
+    /// Opens a session that belongs to no connection.
     pub fn session(self: &Arc<Self>, rights: Rights) -> Session {
         Session {
             broker: self.clone(),
             rights,
+            from: None,
             memory: Arc::default(),
         }
     }

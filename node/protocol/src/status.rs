@@ -217,6 +217,8 @@ pub const TAIL_ENTRIES: usize = 64;
 pub const STATUS_TOPICS: usize = 64;
 /// Maximum number of groups in [`NodeStatus::groups`].
 pub const STATUS_GROUPS: usize = 64;
+/// The start of the warning of a node whose memory is nearly used up.
+pub const LOW_MEMORY: &str = "memory is low";
 
 /// An entry in the dashboard's picture of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -300,6 +302,20 @@ pub struct GroupStatus {
     pub redelivered: u64,
     /// The number of records that were moved to the dead-letter topic.
     pub dead_letters: u64,
+}
+
+impl From<crate::line::GroupLine> for GroupStatus {
+    fn from(line: crate::line::GroupLine) -> Self {
+        Self {
+            topic: line.topic,
+            group: line.group,
+            next_offset: line.next_offset,
+            lag: line.lag,
+            outstanding: line.outstanding,
+            redelivered: line.redelivered,
+            dead_letters: line.dead_letters,
+        }
+    }
 }
 
 /// The size of a node's log on disk, and the duration of its flushes.

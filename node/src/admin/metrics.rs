@@ -17,7 +17,10 @@ use wiber_broker::observe::counters::Counters;
 use wiber_protocol::status::{NodeStatus, PeerStatus, Role};
 use wiber_telemetry::metrics::{Kind, Page};
 
-pub(crate) use self::times::render_older;
+pub(crate) use self::{
+    groups::{add_troubled, render_troubles},
+    times::render_older,
+};
 
 /// Returns the node's metrics. `rpcs_left_out` is the number of RPCs that are missing in the trace because of
 /// sampling.

@@ -30,12 +30,15 @@ pub(super) async fn handle(
     }
     // Thousands of topics and the files of `/proc` would delay the publishes on this thread.
     let rendered = tokio::task::spawn_blocking(move || {
-        let status = if all_topics {
+        let mut status = if all_topics {
             report.status_with_all_topics()
         } else {
             report.status()
         };
+        let troubles = report.troubles();
+        metrics::add_troubled(&mut status, &troubles);
         let mut page = metrics::render(&status, report.counters(), report.rpcs_left_out());
+        metrics::render_troubles(&mut page, &status, &troubles);
         if older_names {
             metrics::render_older(&mut page, &status);
         }

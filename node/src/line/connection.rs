@@ -50,7 +50,7 @@ pub(super) async fn over_tcp(stream: TcpStream, gate: &Arc<Gate>, clients: Arc<C
             Box::pin(super::channels::serve(session, address, halves, clients)).await;
         }
     };
-    gate.admit_lines(stream, Duration::MAX, serve).await;
+    Box::pin(gate.admit_lines(stream, Duration::MAX, serve)).await;
 }
 
 /// Serves one client that has logged in.

@@ -13,6 +13,8 @@ use wiber_telemetry::log::{Line, date, render_date};
 
 /// Maximum number of lines that wait for one output. At this limit, new lines are dropped and counted.
 pub(super) const MAX_QUEUED_LINES: usize = 4_096;
+/// The same for an audit line, so that other lines cannot displace it.
+const MAX_QUEUED_WITH_AUDIT: usize = 4 * MAX_QUEUED_LINES;
 /// Timeout for an output to write its queued lines at the end of the process. Lines that are not written by then are
 /// lost.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
@@ -39,9 +41,22 @@ pub(super) struct Queue {
 #[derive(Debug, Default)]
 struct State {
     lines: VecDeque<Arc<Line>>,
-    /// The number of dropped lines that the output has not reported yet.
-    dropped: u64,
+    dropped: Dropped,
     phase: Phase,
+}
+
+/// The numbers of dropped lines that the output has not reported yet.
+#[derive(Clone, Copy, Debug, Default)]
+struct Dropped {
+    lines: u64,
+    audit_lines: u64,
+}
+
+impl Dropped {
+    fn count(&mut self, line: &Line) {
+        self.lines += 1;
+        self.audit_lines += u64::from(line.is_audit());
+    }
 }
 
 #[derive(Debug, Default, PartialEq)]
@@ -58,8 +73,13 @@ impl Queue {
     /// Queues a line. Never blocks: when the queue is full, the line is dropped and counted.
     pub(super) fn push(&self, line: Arc<Line>) {
         let mut state = self.state.lock();
-        if state.lines.len() == MAX_QUEUED_LINES {
-            state.dropped += 1;
+        let room = if line.is_audit() {
+            MAX_QUEUED_WITH_AUDIT
+        } else {
+            MAX_QUEUED_LINES
+        };
+        if state.lines.len() >= room {
+            state.dropped.count(&line);
         } else {
             state.lines.push_back(line);
             self.filled.notify_one();
@@ -73,14 +93,14 @@ impl Queue {
 
     #[cfg(test)]
     pub(super) fn wait_for_dropped(&self) {
-        while self.state.lock().dropped == 0 {
+        while self.state.lock().dropped.lines == 0 {
             std::thread::yield_now();
         }
     }
 
     /// Waits for lines and takes all of them from the queue. Also returns the number of lines that were dropped.
     /// Returns `None` when the queue is empty and the output is stopping.
-    fn take(&self) -> Option<(VecDeque<Arc<Line>>, u64)> {
+    fn take(&self) -> Option<(VecDeque<Arc<Line>>, Dropped)> {
         let mut state = self.state.lock();
         while state.lines.is_empty() && state.phase == Phase::Running {
             self.filled.wait(&mut state);
@@ -143,7 +163,7 @@ fn write_all(queue: &Queue, mut writer: impl Write, style: &Style) {
         text.clear();
         let report = lines
             .back()
-            .filter(|_| dropped > 0)
+            .filter(|_| dropped.lines > 0)
             .map(|last| dropped_line(last.at_us, dropped));
         for line in lines.iter().map(Arc::as_ref).chain(&report) {
             match style {
@@ -163,18 +183,29 @@ fn write_all(queue: &Queue, mut writer: impl Write, style: &Style) {
             .and_then(|()| writer.flush())
             .is_err()
         {
-            queue.state.lock().dropped += dropped + lines.len() as u64;
+            let unreported = &mut queue.state.lock().dropped;
+            unreported.lines += dropped.lines;
+            unreported.audit_lines += dropped.audit_lines;
+            for line in &lines {
+                unreported.count(line);
+            }
         }
     }
 }
 
-fn dropped_line(at_us: i64, dropped: u64) -> Line {
+fn dropped_line(at_us: i64, dropped: Dropped) -> Line {
+    let mut fields = vec![("lines".into(), dropped.lines.into())];
+    let mut target = "logging";
+    if dropped.audit_lines > 0 {
+        fields.push(("audit_lines".into(), dropped.audit_lines.into()));
+        target = wiber_telemetry::audit::TARGET;
+    }
     Line {
         at_us,
         level: Level::WARN,
-        target: "logging".to_owned(),
+        target: target.to_owned(),
         message: "log lines were dropped because this output was too slow or failed".to_owned(),
-        fields: vec![("lines".into(), dropped.into())],
+        fields,
         emphasis: false,
         omitted: 0,
     }

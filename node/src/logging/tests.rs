@@ -156,12 +156,20 @@ fn a_blocked_output_delays_nothing_and_reports_the_number_of_dropped_lines() {
         for n in 0..total {
             tracing::info!(target: "node", n, "next");
         }
+        // Audit lines have room of their own, and their own count.
+        for n in 0..3 * MAX_QUEUED_LINES + 7 {
+            tracing::info!(target: "audit", n, "next");
+        }
     });
     drop(open);
     drop(output);
     let lines = written.lines();
-    assert_eq!(lines.len(), 1 + MAX_QUEUED_LINES + 1);
-    assert!(lines.last().unwrap().ends_with("lines=100"), "{:?}", lines.last());
+    assert_eq!(lines.len(), 1 + 4 * MAX_QUEUED_LINES + 1);
+    assert!(
+        lines.last().unwrap().ends_with("lines=107 audit_lines=7"),
+        "{:?}",
+        lines.last()
+    );
 }
 
 #[test]

@@ -5,7 +5,7 @@
 
 use std::{
     io::{self, Cursor},
-    net::IpAddr,
+    net::{IpAddr, SocketAddr},
     sync::Arc,
     time::Duration,
 };
@@ -67,6 +67,7 @@ pub struct Gate {
 pub(crate) struct Caller {
     gate: Arc<Gate>,
     address: IpAddr,
+    port: u16,
     is_tls: bool,
     /// The certificates of a node.
     chain: Option<Arc<Chain>>,
@@ -94,7 +95,7 @@ pub(crate) struct Demands {
 impl Caller {
     /// Returns a caller that needs no login, for whoever owns the broker.
     pub(crate) fn trusted(broker: Arc<Broker>, address: IpAddr) -> Self {
-        Gate::new(Access::default(), broker, usize::MAX).caller(address)
+        Gate::new(Access::default(), broker, usize::MAX).caller((address, 0).into())
     }
 
     /// Opens the caller's session.
@@ -126,7 +127,10 @@ impl Caller {
             return Err(Unauthorized::WrongLogin);
         }
         self.authenticated.cancel();
-        Ok(self.gate.broker.session(rights))
+        Ok(self
+            .gate
+            .broker
+            .session_from(rights, (self.address, self.port).into()))
     }
 
     /// Returns why the caller is refused without a password. `None` if it needs none.
@@ -215,10 +219,11 @@ impl Gate {
     }
 
     /// Returns a caller without TLS.
-    fn caller(self: &Arc<Self>, address: IpAddr) -> Caller {
+    fn caller(self: &Arc<Self>, peer: SocketAddr) -> Caller {
         Caller {
             gate: self.clone(),
-            address,
+            address: peer.ip(),
+            port: peer.port(),
             is_tls: false,
             chain: None,
             ground: Arc::default(),
@@ -233,7 +238,8 @@ impl Gate {
         socket: TcpStream,
         serve: impl FnOnce(Stream, Caller) -> F,
     ) -> Option<F::Output> {
-        let address = socket.peer_addr().ok()?.ip();
+        let peer = socket.peer_addr().ok()?;
+        let address = peer.ip();
         let slot = (!self.trusts(address)).then(|| self.pending.add(address));
         let stream = match &slot {
             Some(slot) => slot.run(self.handshake(socket, address)).await??,
@@ -244,7 +250,7 @@ impl Gate {
         let caller = Caller {
             is_tls: stream.is_tls(),
             chain: stream.certificates().map(Arc::new),
-            ..self.caller(address)
+            ..self.caller(peer)
         };
         if caller.refusal(&self.access.rules()).is_none() {
             caller.authenticated.cancel();
@@ -278,7 +284,7 @@ impl Gate {
 
     async fn log_in_lines(self: &Arc<Self>, socket: TcpStream) -> Option<(Input, Output, Session, Caller)> {
         if self.is_open() {
-            let caller = self.caller(socket.peer_addr().ok()?.ip());
+            let caller = self.caller(socket.peer_addr().ok()?);
             let (input, output) = Stream::Plain(socket).into_split();
             return Some((input, output, caller.session(Login::None).await.ok()?, caller));
         }

@@ -136,6 +136,7 @@ pub(super) async fn check(
         _ => {}
     }
     let role = role_of(&place, grant.as_ref(), has_token);
+    super::audit::note_role(&request, role.as_ref().ok().copied());
     match role.and_then(|role| require(role, needed_role(&routes, &request)).map(|()| role)) {
         Ok(role) => {
             request.extensions_mut().insert(role);

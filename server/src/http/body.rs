@@ -65,7 +65,7 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
             error
         }))
     });
-    let response = next.run(request).await;
+    let response = next.run(super::audit::note_arguments(request)).await;
     // Handlers report a failed read in their own ways, server functions as invalid arguments.
     if was_too_large.load(Ordering::Relaxed) {
         too_large().into_response()

@@ -7,6 +7,7 @@ use constant_time_eq::constant_time_eq;
 use parking_lot::RwLock;
 use tokio_util::sync::CancellationToken;
 use wiber_api::role::UserRole;
+use wiber_telemetry::audit::{Actor, Audit, Outcome};
 
 use super::{
     sessions::{Sessions, name_of},
@@ -34,6 +35,8 @@ pub(crate) struct Keyring {
     data_root: PathBuf,
     keys: RwLock<BTreeMap<UserRole, Key>>,
     sessions: Sessions,
+    /// The gateway's audit log.
+    pub(crate) audit: Arc<Audit>,
 }
 
 impl Keyring {
@@ -43,6 +46,7 @@ impl Keyring {
             sessions: Sessions::new(&data_root),
             data_root,
             keys: RwLock::default(),
+            audit: Arc::default(),
         }
     }
 
@@ -131,9 +135,16 @@ impl Keyring {
                     role.name()
                 );
             } else if self.set(role, read.as_ref().ok().cloned()) {
-                match read {
-                    Ok(_) => tracing::info!("the role {} has a new token", role.name()),
-                    Err(error) => tracing::warn!("nobody can log in with the role {}: {error}", role.name()),
+                let action = if read.is_ok() {
+                    "replace token"
+                } else {
+                    "remove token"
+                };
+                let mut entry = self.audit.begin(Actor::default(), action, role.name());
+                entry.describe("its file has changed");
+                entry.end(Outcome::Done(None));
+                if let Err(error) = read {
+                    tracing::warn!("nobody can log in with the role {}: {error}", role.name());
                 }
             }
         }

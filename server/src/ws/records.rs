@@ -21,9 +21,13 @@ use super::{LiveState, Upgrade, json, member};
 use crate::{
     batch_message::StoredResult,
     connections::Waiting,
+    http::audit::IsRoutine,
     messages::{CLUSTER_REPLACED, Messages},
     request::{ApiError, PathOf, QueryOf, from_params},
 };
+
+/// A socket must open also while the nodes do not answer.
+const LISTING_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[derive(JsonSchema)]
 pub(super) struct RecordsQuery {
@@ -111,6 +115,26 @@ impl RecordsQuery {
             }
         }
         Ok(())
+    }
+
+    /// Returns whether joining is known to change no setting of an existing group.
+    async fn keeps_group(&self, messages: &Messages, topic: &str) -> bool {
+        if self.ack_timeout.is_none() && self.max_deliveries.is_none() {
+            return true;
+        }
+        let listed = async { messages.running_client().ok()?.groups(Some(topic)).await.ok() };
+        let Ok(Some(groups)) = tokio::time::timeout(LISTING_TIMEOUT, listed).await else {
+            return false;
+        };
+        let mut own = groups
+            .iter()
+            .filter(|line| line.topic == topic && self.group.as_ref() == Some(&line.group));
+        own.all(|line| {
+            self.ack_timeout.is_none_or(|ms| ms == line.ack_timeout_ms)
+                && self
+                    .max_deliveries
+                    .is_none_or(|count| count == line.max_deliveries)
+        })
     }
 
     /// Returns the group to join and the options for it. Returns `None` if the request names no group.
@@ -238,8 +262,11 @@ pub(super) async fn open(
         } else {
             options
         };
+        let is_routine = role < UserRole::Operate || query.keeps_group(&gateway.messages, &pattern).await;
         let (input, frames) = member::frames(&messages, &pattern, group, options)?;
-        return sockets.open(upgrade, Waiting::Socket, frames.map(Message::Text), Some(input));
+        let mut response = sockets.open(upgrade, Waiting::Socket, frames.map(Message::Text), Some(input))?;
+        response.extensions_mut().insert(IsRoutine(is_routine));
+        return Ok(response);
     }
     let mut subscribe = Subscribe::new(pattern).start(start);
     if let Some(hold_ms) = query.order {

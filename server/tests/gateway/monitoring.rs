@@ -120,6 +120,50 @@ fn a_node_measures_its_publishes_and_lists_every_topic_on_request() {
 }
 
 #[test]
+fn a_dead_letter_is_named_among_many_groups_with_more_lag() {
+    let home = used_cluster(1);
+    let call = |function: &str, arguments: Value| {
+        let answer = home.post(&format!("/api/fn/{function}"), &arguments.to_string());
+        assert_eq!(answer.status, 200, "{}", answer.text());
+        answer.json()
+    };
+    for number in 0..120 {
+        call(
+            "put_group",
+            json!({"topic": "lobby", "group": format!("g{number}"), "start": true}),
+        );
+    }
+    let await_metric = |series: &str, least: f64| {
+        wait_for(series, TIMEOUT, || {
+            Some(scrape(&home, "/metrics")).filter(|metrics| value(metrics, series) >= Some(least))
+        })
+    };
+    await_metric(r#"wiber_groups_in_trouble{trouble="no_member"}"#, 120.0);
+    publish(&home, "pay");
+    let mut member = Socket::open(home.port, "/live/records/pay?group=g&start=true");
+    member.json_where(|frame| frame["event"] == "record");
+    member.send(r#"{"reject":1}"#);
+    let metrics = await_metric(
+        r#"wiber_group_trouble_seconds{topic="pay",group="g",trouble="dead_letters"}"#,
+        0.0,
+    );
+    assert_eq!(
+        value(
+            &metrics,
+            r#"wiber_group_dead_letters_total{topic="pay",group="g"}"#
+        ),
+        Some(1.0)
+    );
+    assert_eq!(metrics.matches(r#",trouble="no_member"}"#).count(), 50);
+    wait_for("the groups that the page's list leaves out", TIMEOUT, || {
+        home.get("/api/attention")
+            .text()
+            .contains("more groups are")
+            .then_some(())
+    });
+}
+
+#[test]
 fn promtool_accepts_the_metrics_and_all_queries_name_existing_ones() {
     let home = used_cluster(3);
     let node = wait_for("the group on the first node, which may lag", TIMEOUT, || {

@@ -1,5 +1,6 @@
 //! Tests how the gateway is reached from elsewhere: tokens, roles, a path prefix, HTTPS and another machine.
 
+mod audit;
 mod clients;
 mod contents;
 mod listening;

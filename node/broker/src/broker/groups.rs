@@ -13,10 +13,12 @@ use wiber_protocol::{
     pattern::Pattern,
     record::Record,
     rpc::PublishOutcome,
+    settings::GroupPolicy,
     work::{GroupChanges, GroupConfig},
     work_op::{WorkAction, WorkOutcome},
 };
 use wiber_state::{Key, Kind, State};
+use wiber_telemetry::audit::Entry;
 
 pub(crate) use self::joining::Joined;
 pub use self::joining::Joining;
@@ -35,6 +37,22 @@ const POST_PAUSE: Duration = Duration::from_millis(50);
 fn exists(state: &State, key: &Key) -> bool {
     state.consumers.get(key).is_some()
         || (key.kind == Kind::Group && state.groups.get(&key.topic, &key.name).is_some())
+}
+
+/// Returns whether a group already has the settings that `changes` names. `None` if there is no such group.
+fn has_settings(replica: &Replica, key: &Key, changes: &GroupChanges) -> Option<bool> {
+    let state = replica.state.read();
+    let settings = if let Some(group) = state.consumers.get(key) {
+        group.definition.settings.clone()
+    } else {
+        let (old, mut settings) = (
+            state.groups.get(&key.topic, &key.name)?.settings,
+            GroupPolicy::DEFAULT,
+        );
+        (settings.ack_timeout_ms, settings.max_deliveries) = (old.ack_timeout_ms, old.max_deliveries.into());
+        settings
+    };
+    Some(settings.clone().with(&changes.values()) == settings)
 }
 
 impl Broker {
@@ -90,12 +108,16 @@ impl Broker {
         start: SubscribeStart,
         changes: GroupChanges,
         own: &OwnWrites,
+        entry: &mut Entry,
     ) -> Result<GroupConfig, GroupRefusal> {
         let config = || {
             let state = replica.state.read();
             Some(state.consumers.get(key)?.config(key, &state.topics))
         };
         replica.await_read_index().await?;
+        if has_settings(replica, key, &changes) == Some(true) {
+            entry.mark_routine();
+        }
         if let Some(config) = config().filter(|_| changes == GroupChanges::default()) {
             return Ok(config);
         }

@@ -149,6 +149,8 @@ impl Broker {
             coordinators: Arc::default(),
             consumers: super::consumers::Consumers::default(),
             atomic_batches: parking_lot::Mutex::default(),
+            audit: Arc::default(),
+            troubles: parking_lot::Mutex::default(),
             routes: Arc::default(),
             pull_turns: crate::delivery::pulls::Turns::default(),
             configured,

@@ -11,9 +11,10 @@ use wiber_protocol::{
     work::{GroupChanges, GroupConfig, LastAnswer, Letters, Settled},
 };
 use wiber_state::Key;
+use wiber_telemetry::audit::Outcome;
 
 pub use self::feed::{FeedError, MemberFeed, MemberNews};
-use super::{AccessError, Session};
+use super::{AccessError, Session, audit};
 pub use crate::delivery::OnSend;
 use crate::{
     broker::{Joined, Joining},
@@ -60,16 +61,34 @@ impl Session {
         start: SubscribeStart,
         changes: GroupChanges,
     ) -> Result<GroupConfig, GroupRefusal> {
-        let replica = self.replica_for(key, changes.needs_manage()).await?;
-        let own = &self.memory.own_writes;
-        self.broker.set_group(&replica, key, start, changes, own).await
+        let (mut entry, own) = (self.audit_group("set group", key), &self.memory.own_writes);
+        entry.describe(&audit::listed(&changes.values()));
+        let set = async {
+            let replica = self.replica_for(key, changes.needs_manage()).await?;
+            self.broker
+                .set_group(&replica, key, start, changes, own, &mut entry)
+                .await
+        };
+        let result = set.await;
+        entry.end(audit::of_group(&result, |_| None));
+        result
     }
 
     /// Moves a group to the first record at or after a cluster time, and returns its offset.
     pub async fn seek_group(&self, key: &Key, corrected_us: i64) -> Result<u64, GroupRefusal> {
-        let replica = self.replica_for(key, true).await?;
-        self.memory.own_writes.expect_change(&replica);
-        self.broker.seek_group(&replica, key, corrected_us).await
+        let mut entry = self.audit_group("move group", key);
+        let seek = async {
+            let replica = self.replica_for(key, true).await?;
+            self.memory.own_writes.expect_change(&replica);
+            self.broker.seek_group(&replica, key, corrected_us).await
+        };
+        let result = seek.await;
+        entry.describe(&match &result {
+            Ok(offset) => format!("offset={offset}"),
+            Err(_) => format!("since={}", corrected_us / 1_000_000),
+        });
+        entry.end(audit::of_group(&result, |_| None));
+        result
     }
 
     /// Redrives or drops those of `letters` whose offsets are `within` a range.
@@ -80,9 +99,24 @@ impl Session {
         letters: Letters,
         within: Range<u64>,
     ) -> Result<Settled, GroupRefusal> {
-        let (replica, key) = (self.replica_for(key, true).await?, key.clone());
-        self.memory.own_writes.expect_change(&replica);
-        self.broker.settle(&replica, key, redrives, letters, within).await
+        let action = if redrives {
+            "redrive dead letters"
+        } else {
+            "drop dead letters"
+        };
+        let mut entry = self.audit_group(action, key);
+        entry.describe(&match &letters {
+            Letters::Offsets(offsets) => format!("offsets={offsets:?}"),
+            _ => "all".to_owned(),
+        });
+        let settle = async {
+            let (replica, key) = (self.replica_for(key, true).await?, key.clone());
+            self.memory.own_writes.expect_change(&replica);
+            self.broker.settle(&replica, key, redrives, letters, within).await
+        };
+        let result = settle.await;
+        entry.end(audit::of_group(&result, |settled| Some(settled.count)));
+        result
     }
 
     /// Tells which answer has taken effect with a receipt, with a strong read.
@@ -125,7 +159,21 @@ impl Session {
     pub async fn join(&self, joining: Joining) -> Result<(Membership, MemberFeed), GroupRefusal> {
         let (key, own) = (joining.key.clone(), &self.memory.own_writes);
         let replica = self.replica_for(&key, false).await?;
-        let (side, source) = match self.broker.join(&replica, joining, own).await? {
+        let mut entry = None;
+        let begin = |changes: &GroupChanges| {
+            let entry = entry.insert(self.audit_group("set group", &key));
+            entry.describe(&audit::listed(&changes.values()));
+        };
+        let joined = self.broker.join(&replica, joining, own, begin).await;
+        // A join that fails may have changed the settings before.
+        if let Some(entry) = entry {
+            entry.end(if joined.is_ok() {
+                Outcome::Done(None)
+            } else {
+                Outcome::Unknown
+            });
+        }
+        let (side, source) = match joined? {
             Joined::Member(membership, feed) => (Side::Member(membership), feed::Source::Member(feed)),
             Joined::Coordinated(membership, handle) => (
                 Side::Coordinated(membership),

@@ -1,6 +1,6 @@
 //! What a user with the right `monitor` sees of a node: names, ids, counts and addresses, but nothing of a message.
 
-use std::io;
+use std::{io, sync::Arc};
 
 use tokio::sync::watch;
 use wiber_protocol::{
@@ -16,7 +16,7 @@ use wiber_protocol::{
 
 use super::{AccessError, Session};
 use crate::{
-    observe::{counters::Counters, trace::TraceSubscription},
+    observe::{counters::Counters, trace::TraceSubscription, troubles::Troubled},
     refusal::Unavailable,
     rights::{ClusterRight, Forbidden},
 };
@@ -58,6 +58,11 @@ impl Report {
     /// Returns the status with up to 10,000 topics and every consumer group.
     pub fn status_with_all_topics(&self) -> NodeStatus {
         self.0.broker.source.status_with_all_topics()
+    }
+
+    /// Returns the groups in trouble, as of some seconds ago.
+    pub fn troubles(&self) -> Arc<[Troubled]> {
+        self.0.broker.troubles.lock().clone()
     }
 
     /// Returns the role and the term, faster than [`Self::status`].

@@ -1,8 +1,10 @@
 //! What a user does with NATS subjects, streams and consumers. `docs/nats.md` has the table of rights.
 //!
 //! [`Session::streams`] confirms that this node is current. [`Streams`] then opens a stream for the right that the user
-//! has, and each method of the stream checks what more it needs. A [`Publisher`] collects messages and acknowledgements.
+//! has, and each method of the stream checks what more it needs. Changes go through `audited.rs`.
+//! A [`Publisher`] collects messages and acknowledgements.
 
+mod audited;
 mod changes;
 mod consumers;
 mod gets;
@@ -18,9 +20,10 @@ use std::sync::Arc;
 use tokio::time::Instant;
 use wiber_protocol::{pattern::Pattern, rpc::PublishOutcome, stream_op::StreamOp};
 
+use self::changes::ManagedStream;
 pub use self::{
-    changes::{ManagedStream, PurgeRequest},
-    consumers::{Action, ManagedConsumer},
+    changes::PurgeRequest,
+    consumers::Action,
     gets::{GetRequest, Progress},
     info::{ConsumerInfo, StreamInfo, Totals},
     messages::{Allowed, AllowedPattern, Denied, Inbox, Message},
@@ -104,7 +107,7 @@ impl Streams {
     }
 
     /// Opens a stream for which the user has the right `manage`.
-    pub fn managed<'a>(&'a self, name: &'a str) -> Result<ManagedStream<'a>, Forbidden> {
+    fn managed<'a>(&'a self, name: &'a str) -> Result<ManagedStream<'a>, Forbidden> {
         let stream = self.unchecked(name);
         stream.require(TopicRight::Manage).map(|()| ManagedStream(stream))
     }

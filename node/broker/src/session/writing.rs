@@ -15,16 +15,17 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkAction},
 };
 use wiber_state::Key;
+use wiber_telemetry::audit::{Entry, Outcome};
 
 pub use self::{
     named::{Named, Request},
     submitted::Submitted,
 };
-use super::{AccessError, Session};
+use super::{AccessError, Session, audit::Audited};
 use crate::{
     broker::{Route, Write},
     clock::Moment,
-    rights::{SubjectUse, TopicRight},
+    rights::{Forbidden, SubjectUse, TopicRight},
     write::Stamper,
 };
 
@@ -72,6 +73,7 @@ pub struct Writer {
     /// The topic of the last record. The next record reuses this string if it has the same topic.
     topic: Arc<str>,
     records: Vec<Record>,
+    audited: Vec<Audited>,
     bytes: usize,
     /// The publish time of all records: the time of the first one.
     moment: Option<Moment>,
@@ -117,6 +119,7 @@ impl Session {
             session: self.clone(),
             topic: Arc::from(""),
             records: Vec::new(),
+            audited: Vec::new(),
             bytes: 0,
             moment: None,
         }
@@ -197,7 +200,15 @@ impl Writer {
             TopicAction::Purge { key, .. } => SubjectUse::manage(change.topic, key.as_deref()),
             _ => SubjectUse::manage(change.topic, None),
         };
-        self.session.authorize(used).await?;
+        let allowed = self.session.authorize(used).await;
+        let is_limited = matches!(allowed, Err(AccessError::Forbidden(Forbidden::Subjects { .. })));
+        // A cancellation that `cancel_own` tries again gets its line there.
+        if is_limited && matches!(change.op, TopicAction::Cancel { .. }) {
+            return Ok(allowed?);
+        }
+        let is_routine = allowed.is_ok() && self.session.is_declared(change.topic, &change.op).await;
+        let entry = self.session.audit_topic_change(change.topic, &change.op);
+        self.audit_next(entry, allowed.map_err(Into::into), is_routine)?;
         self.add_change(change.topic, change.id, change.op.clone());
         Ok(())
     }
@@ -205,17 +216,26 @@ impl Writer {
     /// Cancels the delayed message `id` if the user may publish its subject. The message must be committed by now. An
     /// unknown id is refused, because another user's message may get it before the cancellation is applied.
     pub async fn cancel_own(&mut self, change: &TopicCommand<'_>, id: &str) -> Result<(), WriteError> {
-        let (session, topic, id) = (&self.session, change.topic, id.to_owned());
+        let allowed = Self::check_own(&self.session, change.topic, id).await;
+        self.audit_next(
+            self.session.audit_topic_change(change.topic, &change.op),
+            allowed,
+            false,
+        )?;
+        self.add_change(change.topic, change.id, TopicAction::Cancel { id: id.to_owned() });
+        Ok(())
+    }
+
+    async fn check_own(session: &Session, topic: &str, id: &str) -> Result<(), WriteError> {
         let allowed = session.rights.check_name(TopicRight::Publish, topic);
         allowed.map_err(AccessError::from)?;
         (session.memory.confirmation.lock()).take_if(|(confirmed, _)| confirmed.is_ok());
         let replica = session.confirmed_replica().await?;
-        let Some(record) = replica.delayed_record(topic, &id).await? else {
-            return Err(WriteError::NotDelayed(id));
+        let Some(record) = replica.delayed_record(topic, id).await? else {
+            return Err(WriteError::NotDelayed(id.to_owned()));
         };
         let key = record.extras().key.as_deref();
         session.authorize(SubjectUse::publish(topic, key)).await?;
-        self.add_change(topic, change.id, TopicAction::Cancel { id });
         Ok(())
     }
 
@@ -225,7 +245,11 @@ impl Writer {
             GroupAction::Ack { .. } => SubjectUse::read(topic, None),
             _ => SubjectUse::manage(topic, None),
         };
-        self.session.authorize(used).await?;
+        let allowed = self.session.authorize(used).await.map_err(Into::into);
+        match self.session.audit_group_change(topic, &op) {
+            Some(entry) => self.audit_next(entry, allowed, false)?,
+            None => allowed?,
+        }
         self.add(topic, |stamper, moment, topic| {
             stamper.group_op(moment, topic, op)
         });
@@ -256,7 +280,10 @@ impl Writer {
         let bytes = std::mem::take(&mut self.bytes);
         let memory = Some(broker.input.for_publishes(bytes).await?);
         self.moment = None;
-        let records = std::mem::take(&mut self.records);
+        let (records, audited) = (
+            std::mem::take(&mut self.records),
+            std::mem::take(&mut self.audited),
+        );
         let (named, is_followed) = (Named::of(&records), broker.trace().follow_submission());
         let write = Write {
             records,
@@ -268,8 +295,34 @@ impl Writer {
         Some(Submitted {
             named,
             pending,
+            audited,
             is_followed,
         })
+    }
+
+    /// Ends the line of a refused change. Otherwise keeps it for the result of the next record.
+    fn audit_next(
+        &mut self,
+        mut entry: Entry,
+        allowed: Result<(), WriteError>,
+        is_routine: bool,
+    ) -> Result<(), WriteError> {
+        if let Err(error) = allowed {
+            entry.end(match &error {
+                WriteError::NotDelayed(_) => Outcome::refused("not delayed"),
+                error => Outcome::refused(error),
+            });
+            return Err(error);
+        }
+        if is_routine {
+            entry.mark_routine();
+        }
+        self.audited.push(Audited {
+            at: self.records.len(),
+            entry,
+            _open: (!is_routine).then(|| self.session.memory.open_changes.clone()),
+        });
+        Ok(())
     }
 
     fn check_size(&self, bytes: usize) -> Result<usize, WriteError> {

@@ -1,5 +1,6 @@
 //! Tests `tls:` and `users:` on real processes, with the example configuration of `docs/security.md`.
 
+mod audit;
 mod certificates;
 mod clients;
 mod nats;

@@ -1,6 +1,9 @@
 //! The consumer-group metrics of `/metrics`.
 
-use wiber_protocol::status::{GroupStatus, NodeStatus};
+use std::collections::BTreeSet;
+
+use wiber_broker::observe::troubles::Troubled;
+use wiber_protocol::status::{GroupStatus, NodeStatus, Role};
 use wiber_telemetry::metrics::{Kind, Page};
 
 /// A function that returns the value of one metric for a consumer group.
@@ -10,7 +13,7 @@ const FIGURES: [(Kind, &str, &str, Figure); 4] = [
     (
         Kind::Gauge,
         "wiber_group_lag",
-        "Records that the consumer group has not acknowledged. Only for the greatest lags, unless ?topics=all.",
+        "Records that the consumer group has not acknowledged. Only for the greatest lags and groups in trouble, unless ?topics=all.",
         |group| group.lag,
     ),
     (
@@ -46,6 +49,53 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
         for group in &status.groups {
             let labels = [("topic", group.topic.as_str()), ("group", &group.group)];
             page.sample(name, &labels, figure(group));
+        }
+    }
+}
+
+/// Adds the named groups in trouble to those that the status lists.
+pub(crate) fn add_troubled(status: &mut NodeStatus, troubles: &[Troubled]) {
+    let mut listed: BTreeSet<_> = status
+        .groups
+        .iter()
+        .map(|group| (&group.topic, &group.group))
+        .collect();
+    let lines = troubles
+        .iter()
+        .flat_map(|troubled| &troubled.named)
+        .map(|(_, line)| line);
+    let added: Vec<_> = lines
+        .filter(|line| listed.insert((&line.topic, &line.group)))
+        .map(|line| GroupStatus::from(line.clone()))
+        .collect();
+    status.groups.extend(added);
+}
+
+/// Only a leader reports troubles: it alone knows the members, and a node that is cut off sees every group stand still.
+pub(crate) fn render_troubles(page: &mut Page, status: &NodeStatus, troubles: &[Troubled]) {
+    let leads = status.role == Role::Leader && status.majority_lost_ms().is_none();
+    let troubles = if leads { troubles } else { &[] };
+    let name = "wiber_groups_in_trouble";
+    page.gauge(
+        name,
+        "Number of consumer groups and NATS consumers with this trouble (leader only).",
+    );
+    for troubled in troubles {
+        page.sample(name, &[("trouble", troubled.trouble.name())], troubled.count);
+    }
+    let name = "wiber_group_trouble_seconds";
+    page.gauge(
+        name,
+        "How long a group has had a trouble, or the time since its last dead letter. For 50 groups each (leader only).",
+    );
+    for Troubled { trouble, named, .. } in troubles {
+        for (since, line) in named {
+            let labels = [
+                ("topic", line.topic.as_str()),
+                ("group", &line.group),
+                ("trouble", trouble.name()),
+            ];
+            page.sample(name, &labels, since.elapsed().as_secs());
         }
     }
 }

@@ -37,6 +37,20 @@ pub struct Line {
     pub omitted: u64,
 }
 
+impl Line {
+    pub fn is_audit(&self) -> bool {
+        self.target == crate::audit::TARGET
+    }
+}
+
+/// Cuts a text at [`MAX_TEXT_CHARS`].
+pub(crate) fn shortened(text: &str) -> String {
+    match text.char_indices().nth(MAX_TEXT_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    }
+}
+
 /// Returns false if the user has turned colours off with `NO_COLOR`.
 pub fn colours_allowed() -> bool {
     env::var_os("NO_COLOR").is_none_or(|value| value.is_empty())

@@ -1,11 +1,13 @@
 //! Metrics in the text format of Prometheus.
 
 mod histogram;
+mod memory;
 mod page;
 mod process;
 
 pub use self::{
     histogram::Histogram,
+    memory::Memory,
     page::{Kind, Page},
     process::{render_process, resident_bytes},
 };

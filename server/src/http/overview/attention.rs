@@ -8,7 +8,10 @@ use wiber_api::{
     view::NodeView,
     words::{bytes, counted, duration, encoded, list},
 };
-use wiber_protocol::{overview::OverviewQuery, status::Filling};
+use wiber_protocol::{
+    overview::OverviewQuery,
+    status::{Filling, LOW_MEMORY},
+};
 
 use super::{Reports, groups, overview};
 use crate::{
@@ -18,6 +21,8 @@ use crate::{
 
 /// A cluster with more topics is in real use, and is offered no sample traffic.
 const FEW_TOPICS: u64 = 2;
+/// An overview lists at least this many full topics.
+const FULL_TOPICS_LISTED: u64 = 25;
 /// The Cluster page must not wait for a leader that hangs.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -35,6 +40,11 @@ fn of_node(node: &NodeView) -> Vec<String> {
         (fact.contains("certificate ") || fact.starts_with("cluster.yaml ")).then_some(fact)
     });
     texts.extend(of_files.map(|fact| format!("{id}’s {fact}")));
+    let lacks_memory = status
+        .warnings
+        .iter()
+        .any(|warning| warning.starts_with(LOW_MEMORY));
+    texts.extend(lacks_memory.then(|| format!("{id} is short of memory")));
     texts.extend((storage.repairs > 0).then(|| {
         format!(
             "{id} has repaired {}: check its disk",
@@ -113,11 +123,33 @@ async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
                 path: format!("/topics/{}/groups/{}", encoded(topic), encoded(group)),
             }
         });
+    // Both reports have the worst first, and end at their limits.
+    let listed = full.clone().count() as u64;
+    let is_cut = listed >= FULL_TOPICS_LISTED && topics.trouble_count > listed;
+    let more_topics = is_cut.then(|| AttentionItem {
+        text: format!(
+            "{} full or in trouble",
+            counted(topics.trouble_count - listed, "more topic is", "more topics are")
+        ),
+        path: "/topics".to_owned(),
+    });
+    let unlisted = list.trouble_count.saturating_sub(list.groups.len() as u64);
+    let more_groups = (unlisted > 0).then(|| AttentionItem {
+        text: format!(
+            "{} in trouble",
+            counted(unlisted, "more group is", "more groups are")
+        ),
+        path: "/groups".to_owned(),
+    });
     let has_sample = Sample::exists(reports.gateway.messages.running_client()?)
         .await
         .is_ok_and(|exists| exists);
     Ok(Attention {
-        items: full.chain(troubled).collect(),
+        items: full
+            .chain(more_topics)
+            .chain(troubled)
+            .chain(more_groups)
+            .collect(),
         is_empty: topics.all.topics == 0,
         has_sample,
         can_start_sample: !reports.gateway.sample.is_running()

@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 use wiber_state::Key;
 
-use super::{Broker, GroupRefusal, Route, effect, start_of_new};
+use super::{Broker, GroupRefusal, Route, effect, has_settings, start_of_new};
 use crate::{
     delivery::{
         Feed, Membership,
@@ -32,6 +32,18 @@ pub struct Joining {
     pub address: Option<SocketAddr>,
 }
 
+impl Joining {
+    fn changes(&self) -> GroupChanges {
+        let mut changes = GroupChanges::default();
+        changes.ack_timeout_ms = self
+            .settings
+            .ack_timeout
+            .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
+        changes.max_deliveries = self.settings.max_deliveries.map(Into::into);
+        changes
+    }
+}
+
 /// A new member.
 pub(crate) enum Joined {
     Member(Membership, Feed),
@@ -40,18 +52,23 @@ pub(crate) enum Joined {
 }
 
 impl Broker {
-    /// Creates the group or changes its settings, and joins it.
+    /// Creates the group or changes its settings, and joins it. Calls `on_change` before it changes an existing group.
     pub(crate) async fn join(
         &self,
         replica: &Arc<Replica>,
         joining: Joining,
         own: &OwnWrites,
+        on_change: impl FnOnce(&GroupChanges),
     ) -> Result<Joined, GroupRefusal> {
         if replica.leader() == Leader::Unknown {
             return Err(GroupRefusal::NotLeader);
         }
         // This node must have applied every earlier change of the group and of the log's format.
         replica.await_read_index().await?;
+        let changes = joining.changes();
+        if has_settings(replica, &joining.key, &changes) == Some(false) {
+            on_change(&changes);
+        }
         if replica.log_format.current() < 3
             && !joining.extends
             && let Some(joined) = self.join_coordinator(replica, &joining, own).await?
@@ -73,12 +90,7 @@ impl Broker {
         joining: &Joining,
         own: &OwnWrites,
     ) -> Result<Joined, GroupRefusal> {
-        let (key, mut changes) = (&joining.key, GroupChanges::default());
-        changes.ack_timeout_ms = joining
-            .settings
-            .ack_timeout
-            .map(|time| time.as_millis().try_into().unwrap_or(u64::MAX));
-        changes.max_deliveries = joining.settings.max_deliveries.map(Into::into);
+        let (key, changes) = (&joining.key, joining.changes());
         let start = match joining.start {
             Some(start) => start_of_new(replica, key, start, own).await?,
             None => None,

@@ -43,15 +43,5 @@ fn listed<'a>(mut candidates: impl Iterator<Item = (&'a str, &'a Topic)>, limit:
 
 /// Returns the consumer groups and the NATS consumers, sorted from the largest lag down.
 pub(super) fn groups_by_lag(replica: &Replica, state: &State) -> Vec<GroupStatus> {
-    let lines = replica.lines_by_lag(state);
-    let groups = lines.into_iter().map(|line| GroupStatus {
-        topic: line.topic,
-        group: line.group,
-        next_offset: line.next_offset,
-        lag: line.lag,
-        outstanding: line.outstanding,
-        redelivered: line.redelivered,
-        dead_letters: line.dead_letters,
-    });
-    groups.collect()
+    replica.lines_by_lag(state).into_iter().map(Into::into).collect()
 }

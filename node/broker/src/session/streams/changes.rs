@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The name of a stream for which the user has the right `manage`. The stream need not exist.
-pub struct ManagedStream<'a>(pub(super) Stream<'a>);
+pub(super) struct ManagedStream<'a>(pub(super) Stream<'a>);
 
 /// Which messages to delete. 0 and an empty filter restrict nothing.
 #[derive(Default, Deserialize)]
@@ -29,7 +29,7 @@ pub struct PurgeRequest {
 
 impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
-    pub async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
+    pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.checked(config)?);
         // nats.py asks for this in every bucket, which must not end an upgraded cluster's way back.
         if replica.keeps_older_format() && name.starts_with("KV_") {
@@ -53,7 +53,7 @@ impl ManagedStream<'_> {
         self.0.info().await
     }
 
-    pub async fn update(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
+    pub(super) async fn update(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (stream, config) = (&self.0, self.checked(config)?);
         let (old, revision) = stream.config()?;
         stream.require_manage(None)?;
@@ -98,7 +98,7 @@ impl ManagedStream<'_> {
         Err(ApiError::new(numbers.0, numbers.1, text))
     }
 
-    pub async fn delete(&self) -> Result<(), ApiError> {
+    pub(super) async fn delete(&self) -> Result<(), ApiError> {
         self.0.require_manage(None)?;
         self.0.config()?;
         self.0.change(StreamOp::Delete).await?;
@@ -113,7 +113,7 @@ impl ManagedStream<'_> {
             .ok_or(ApiError::SEALED)
     }
 
-    pub async fn delete_message(&self, offset: u64) -> Result<(), ApiError> {
+    pub(super) async fn delete_message(&self, offset: u64) -> Result<(), ApiError> {
         let (stream, config) = (&self.0, self.unsealed_config()?);
         require(!config.deny_delete, (500, 10057), "message delete not permitted")?;
         if let Err(limited) = stream.require_manage(None) {
@@ -137,7 +137,10 @@ impl ManagedStream<'_> {
     }
 
     /// Returns the number of deleted messages.
-    pub async fn purge(&self, PurgeRequest { seq, filter, keep }: PurgeRequest) -> Result<u64, ApiError> {
+    pub(super) async fn purge(
+        &self,
+        PurgeRequest { seq, filter, keep }: PurgeRequest,
+    ) -> Result<u64, ApiError> {
         require(
             !self.unsealed_config()?.deny_purge,
             (500, 10110),

@@ -27,10 +27,10 @@ pub enum Action {
 }
 
 /// A consumer that the user may delete, pause and reset.
-pub struct ManagedConsumer<'a> {
+pub(super) struct ManagedConsumer<'a> {
     stream: Stream<'a>,
     name: &'a str,
-    config: ConsumerConfig,
+    pub config: ConsumerConfig,
     revision: u64,
 }
 
@@ -54,7 +54,7 @@ impl<'a> Stream<'a> {
     }
 
     /// Returns a consumer's configuration and its revision.
-    fn consumer_config(&self, name: &str) -> Result<(ConsumerConfig, u64), ApiError> {
+    pub(super) fn consumer_config(&self, name: &str) -> Result<(ConsumerConfig, u64), ApiError> {
         self.with_consumer(name, |consumer| {
             (ConsumerConfig::stored(&consumer.definition), consumer.revision)
         })
@@ -67,7 +67,7 @@ impl<'a> Stream<'a> {
         subjects.try_for_each(|subject| self.require_manage(Some(subject)))
     }
 
-    pub fn managed_consumer(self, name: &'a str) -> Result<ManagedConsumer<'a>, ApiError> {
+    pub(super) fn managed_consumer(self, name: &'a str) -> Result<ManagedConsumer<'a>, ApiError> {
         let (config, revision) = self.consumer_config(name)?;
         // Clients delete their own temporary consumers when they unsubscribe.
         if config.durable_name.is_empty() {
@@ -83,9 +83,7 @@ impl<'a> Stream<'a> {
         })
     }
 
-    /// Creates or changes the consumer `config.name`, or one with a random name. Returns the name. `is_bound` says whether
-    /// a push consumer has a subscriber.
-    pub async fn define_consumer(
+    pub(super) async fn define_consumer(
         &self,
         config: ConsumerConfig,
         action: Action,
@@ -230,7 +228,7 @@ fn may_lose_messages(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
 }
 
 impl ManagedConsumer<'_> {
-    pub async fn delete(self) -> Result<(), ApiError> {
+    pub(super) async fn delete(self) -> Result<(), ApiError> {
         let (stream, broker) = (self.stream, &self.stream.session.broker);
         if let Some(local) = broker.consumers.local(stream.name, self.name) {
             local.end();
@@ -242,16 +240,14 @@ impl ManagedConsumer<'_> {
         Ok(())
     }
 
-    /// Pauses the consumer until a time. Without a time, ends the pause. Returns the new configuration.
-    pub async fn pause(mut self, until: Option<Time>) -> Result<ConsumerConfig, ApiError> {
+    pub(super) async fn pause(mut self, until: Option<Time>) -> Result<ConsumerConfig, ApiError> {
         self.config.pause_until = until.filter(Time::is_set);
         let definition = self.config.definition(self.stream.session.now_us());
         self.stream.redefine(self.name, definition, self.revision).await?;
         Ok(self.config)
     }
 
-    /// Makes the consumer begin again at a sequence, or else at its first unacknowledged message. Returns that sequence.
-    pub async fn reset(self, sequence: Option<u64>) -> Result<u64, ApiError> {
+    pub(super) async fn reset(self, sequence: Option<u64>) -> Result<u64, ApiError> {
         let Self {
             stream,
             name,

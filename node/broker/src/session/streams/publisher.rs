@@ -7,7 +7,8 @@ mod commit;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use wiber_protocol::record::Record;
+use wiber_protocol::{pattern::Pattern, record::Record};
+use wiber_telemetry::audit::{Entry, Outcome};
 
 pub use self::batch::{Answer, Batch, Submitted};
 use self::{batch::Request, commit::Commit};
@@ -93,7 +94,18 @@ impl Publisher {
             return false;
         };
         let reply = if target.config.no_ack { "" } else { message.reply };
-        match self.add_records(&target, &moment, message, reply) {
+        let purge = self.audit_purge(&target, message.subject, &message.body[..message.header_bytes]);
+        let added = self.add_records(&target, &moment, message, reply);
+        match (purge, &added) {
+            (Some(entry), Err(error)) => entry.end(Outcome::refused(&error.description)),
+            (Some(entry), Ok(Some(Request::Store(_) | Request::Finish(_)))) => {
+                self.batch.audited.push((self.batch.records.len() - 1, entry));
+            }
+            // The commit of an atomic batch writes the lines of its messages.
+            (Some(entry), Ok(_)) => entry.end(Outcome::Void),
+            (None, _) => {}
+        }
+        match added {
             Ok(Some(request)) => self.batch.answer_last(reply, request),
             Ok(None) if self.commit.is_some() => {}
             Ok(None) => answer(reply, Answer::Accepted),
@@ -110,18 +122,35 @@ impl Publisher {
     /// Returns the collected records, if there are any. Waits until the memory budget of all clients has space for them.
     pub async fn take_batch(&mut self, answer: impl FnOnce(&str, Answer<'_>)) -> Option<Batch> {
         if let Some(mut commit) = self.commit.take() {
+            let purges = commit
+                .drafts
+                .iter()
+                .zip(self.batch.records.len()..)
+                .filter_map(|(draft, at)| {
+                    Some((
+                        at,
+                        self.audit_purge(&commit.target, &draft.subject, &draft.block)?,
+                    ))
+                });
+            let purges: Vec<_> = purges.collect();
             match Box::pin(commit.records(&self.session)).await {
                 Ok(records) => {
+                    self.batch.audited.extend(purges);
                     let request = Request::Commit(commit.target, commit.id.into(), records.len());
                     for record in records {
                         self.add(record);
                     }
                     self.batch.answer_last(&commit.reply, request);
                 }
-                Err(error) => answer(
-                    &commit.reply,
-                    Answer::Stored(&commit.target.quoted_name, Err(error)),
-                ),
+                Err(error) => {
+                    for (_, entry) in purges {
+                        entry.end(Outcome::refused(&error.description));
+                    }
+                    answer(
+                        &commit.reply,
+                        Answer::Stored(&commit.target.quoted_name, Err(error)),
+                    );
+                }
             }
         }
         (self.current, self.messages) = (None, 0);
@@ -136,6 +165,23 @@ impl Publisher {
         let (routes, moment) = self.current.get_or_insert_with(|| (broker.routes(), None));
         let target = routes.storing(subject)?.clone();
         Some((target, *moment.get_or_insert_with(|| broker.stamper().moment())))
+    }
+
+    /// Begins the audit line of a message with these headers, if it purges a key or deletes the messages of other subjects.
+    /// Any other rollup is a publish that replaces a value.
+    fn audit_purge(&self, target: &Target, subject: &str, block: &[u8]) -> Option<Entry> {
+        if block.is_empty() {
+            return None;
+        }
+        let rollup = headers::value(block, "Nats-Rollup")?;
+        let action = if rollup.eq_ignore_ascii_case(b"all")
+            || !Pattern::new(subject).is_ok_and(|own| own.is_literal())
+        {
+            "roll up stream"
+        } else {
+            headers::value(block, "KV-Operation").map(|_| "purge key")?
+        };
+        Some(self.session.audit(action, &target.name))
     }
 
     /// Adds the records for a message. Returns `None` if it belongs to an atomic batch.

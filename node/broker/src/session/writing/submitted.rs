@@ -9,6 +9,7 @@ use crate::{
         counters::{count, count_many},
         trace::record_lamports,
     },
+    session::audit::{self, Audited},
     write::PublishResult,
 };
 
@@ -16,6 +17,7 @@ use crate::{
 pub struct Submitted {
     pub(super) named: Named,
     pub(super) pending: Pending,
+    pub(super) audited: Vec<Audited>,
     pub(super) is_followed: bool,
 }
 
@@ -24,6 +26,9 @@ impl Session {
     pub async fn result(&self, submitted: Submitted) -> (Named, PublishResult) {
         let (named, counters) = (submitted.named, self.counters());
         let (result, elapsed) = submitted.pending.result().await;
+        for Audited { at, entry, .. } in submitted.audited {
+            entry.end(audit::of_record(&result, at));
+        }
         match &result {
             PublishResult::Committed(outcomes) => self.note(&named, outcomes, submitted.is_followed),
             PublishResult::Forwarded(outcomes) => {

@@ -106,7 +106,7 @@ async fn a_nats_client_needs_tls_a_password_and_rights() {
     );
 }
 
-fn start_for_streams() -> Cluster {
+pub(super) fn start_for_streams() -> Cluster {
     let mut cluster = Cluster::of(1);
     cluster.open_nats_ports();
     cluster.secure(STRICT);

@@ -11,7 +11,7 @@ use super::{Cluster, DOCUMENT, STRICT, TIMEOUT};
 
 const HOST: &str = "127.0.0.1";
 
-fn cells(row: &str) -> Vec<&str> {
+pub(super) fn cells(row: &str) -> Vec<&str> {
     row.trim_matches('|')
         .split('|')
         .map(|cell| cell.trim().trim_matches('`'))
@@ -37,7 +37,7 @@ async fn every_cell_of_the_table_is_true() {
     }
 }
 
-async fn may(cluster: &Cluster, who: &str, port: &str, request: &str) -> bool {
+pub(super) async fn may(cluster: &Cluster, who: &str, port: &str, request: &str) -> bool {
     let connector = match who {
         "plain" | "local" => Connector::default(),
         "stranger" => cluster.stranger(),

@@ -27,8 +27,7 @@ fn a_read_keeps_to_the_users_subjects_of_a_stream_that_is_created_before_its_fir
 
         let streams = owner.streams(Instant::now() + TIMEOUT).await.expect("a leader");
         let config = json!({ "name": "S", "subjects": ["s.>"] });
-        let stream = streams.managed("S").expect("all rights");
-        let created = stream.create(serde_json::from_value(config).expect("a configuration"));
+        let created = streams.create_stream("S", serde_json::from_value(config).expect("a configuration"));
         assert!(created.await.is_ok());
         let mut wire = Wire::connect(cluster, 0).expect("a node that listens");
         wire.send("PUBLISH S 6 --key s.b\nsecret")

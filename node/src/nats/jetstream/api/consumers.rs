@@ -74,26 +74,24 @@ impl CreateRequest {
 
 impl Api<'_> {
     pub(super) async fn create_consumer(&self, stream: &str, name: &str, filter: &str) -> Answered {
-        let opened = self.streams.readable(stream)?;
-        let request = CreateRequest::parse(self.body, stream, name, filter)?;
+        let parsed = CreateRequest::parse(self.body, stream, name, filter);
+        let request =
+            parsed.map_err(|error| self.streams.readable(stream).map_or_else(Into::into, |_| error))?;
         let is_bound = |config: &ConsumerConfig| self.is_bound(config);
-        let defined = opened.define_consumer(request.config, request.action, request.pedantic, is_bound);
+        let defined =
+            self.streams
+                .define_consumer(stream, request.config, request.action, request.pedantic, is_bound);
         self.consumer_info(stream, &defined.await?).await
     }
 
     pub(super) async fn delete_consumer(&self, stream: &str, name: &str) -> Answered {
-        self.streams
-            .visible(stream)?
-            .managed_consumer(name)?
-            .delete()
-            .await?;
+        self.streams.delete_consumer(stream, name).await?;
         Ok(json!({ "success": true }))
     }
 
     pub(super) async fn pause(&self, stream: &str, name: &str) -> Answered {
         let PauseRequest { pause_until } = config::parse(self.body)?;
-        let consumer = self.streams.visible(stream)?.managed_consumer(name)?;
-        let config = consumer.pause(pause_until).await?;
+        let config = self.streams.pause_consumer(stream, name, pause_until).await?;
         let until = (config.pause_until.clone()).map_or_else(|| time_text(None), String::from);
         let mut answer = json!({ "paused": false, "pause_until": until });
         self.describe_pause(&config, &mut answer);
@@ -101,9 +99,8 @@ impl Api<'_> {
     }
 
     pub(super) async fn reset(&self, stream: &str, name: &str) -> Answered {
-        let consumer = self.streams.visible(stream)?.managed_consumer(name)?;
         let ResetRequest { seq } = config::parse(self.body)?;
-        let offset = consumer.reset(seq).await?;
+        let offset = self.streams.reset_consumer(stream, name, seq).await?;
         let mut info = self.consumer_info(stream, name).await?;
         info["reset_seq"] = json!(offset);
         Ok(info)

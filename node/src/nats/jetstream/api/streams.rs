@@ -42,8 +42,7 @@ impl Api<'_> {
     pub(super) async fn create_stream(&self, name: &str) -> Answered {
         let info = self
             .streams
-            .managed(name)?
-            .create(config::parse(self.body)?)
+            .create_stream(name, config::parse(self.body)?)
             .await?;
         let mut answer = self.describe_stream(&info);
         // `nats-server` also sets `did_create` for a stream that existed.
@@ -54,28 +53,27 @@ impl Api<'_> {
     pub(super) async fn update_stream(&self, name: &str) -> Answered {
         let info = self
             .streams
-            .managed(name)?
-            .update(config::parse(self.body)?)
+            .update_stream(name, config::parse(self.body)?)
             .await?;
         Ok(self.describe_stream(&info))
     }
 
     pub(super) async fn delete_stream(&self, name: &str) -> Answered {
-        self.streams.managed(name)?.delete().await?;
+        self.streams.delete_stream(name).await?;
         Ok(json!({ "success": true }))
     }
 
     pub(super) async fn delete_message(&self, name: &str) -> Answered {
         require(!config::is_empty(self.body), (400, 10003), "bad request")?;
         let DeleteRequest { seq, .. } = config::parse(self.body)?;
-        self.streams.managed(name)?.delete_message(seq).await?;
+        self.streams.delete_message(name, seq).await?;
         Ok(json!({ "success": true }))
     }
 
     pub(super) async fn purge(&self, name: &str) -> Answered {
         let request: PurgeRequest = config::parse(self.body)?;
         require(request.seq == 0 || request.keep == 0, (400, 10003), "bad request")?;
-        let purged = self.streams.managed(name)?.purge(request).await?;
+        let purged = self.streams.purge(name, request).await?;
         Ok(json!({ "success": true, "purged": purged }))
     }
 

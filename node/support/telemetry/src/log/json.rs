@@ -6,7 +6,7 @@ use chrono::{DateTime, SecondsFormat};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-use super::{Line, MAX_TEXT_CHARS};
+use super::{Line, shortened};
 
 #[derive(Serialize, Deserialize)]
 struct JsonLine {
@@ -75,13 +75,6 @@ impl Line {
             emphasis: line.emphasis,
             omitted: line.omitted.unwrap_or(0),
         })
-    }
-}
-
-fn shortened(text: &str) -> String {
-    match text.char_indices().nth(MAX_TEXT_CHARS) {
-        Some((end, _)) => format!("{}…", &text[..end]),
-        None => text.to_owned(),
     }
 }
 

@@ -47,6 +47,7 @@ impl Line {
             let style = if text.is_empty() { dim } else { text };
             let _ = write!(out, " {style}{key}={}", if text.is_empty() { reset } else { "" });
             match value.as_str() {
+                Some(text) if self.is_audit() => push_quoted(out, text),
                 Some(text) => push_value(out, text),
                 None => push_value(out, &value.to_string()),
             }
@@ -94,6 +95,19 @@ fn push_value(out: &mut String, value: &str) {
         out.push('"');
         push_clean(out, value);
         out.push('"');
+    }
+}
+
+/// Appends a value so that no part of it can pass for another field or line.
+fn push_quoted(out: &mut String, value: &str) {
+    if !value.is_empty()
+        && value
+            .chars()
+            .all(|c| c.is_ascii_alphanumeric() || "._-:/[]".contains(c))
+    {
+        out.push_str(value);
+    } else {
+        let _ = write!(out, "{value:?}");
     }
 }
 
@@ -187,6 +201,17 @@ mod tests {
             shown(&line, false),
             "TIME  INFO raft a b\\u{1b}[2J\\u{9b}c topic=\"x y\"\n"
         );
+    }
+
+    #[test]
+    fn a_value_of_an_audit_line_cannot_forge_a_field() {
+        let line = Line {
+            target: "audit".into(),
+            fields: vec![("object".into(), "\"a\" user=b\n\x1b\u{202e}".into())],
+            ..line()
+        };
+        let expected = r#"TIME  INFO audit follower object="\"a\" user=b\n\u{1b}\u{202e}""#;
+        assert_eq!(shown(&line, false).trim_end(), expected);
     }
 
     #[test]

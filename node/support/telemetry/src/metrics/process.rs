@@ -19,6 +19,7 @@ pub fn render_process(page: &mut Page) {
         &read("/proc/self/status"),
         &read("/proc/stat"),
     );
+    super::memory::render(page);
     if let Ok(open) = fs::read_dir("/proc/self/fd") {
         page.single(
             Kind::Gauge,
@@ -85,7 +86,7 @@ fn render_files(page: &mut Page, stat: &str, status: &str, system: &str) {
 }
 
 /// Returns the number in the line that starts with `key`.
-fn number_after<T: std::str::FromStr>(text: &str, key: &str) -> Option<T> {
+pub(super) fn number_after<T: std::str::FromStr>(text: &str, key: &str) -> Option<T> {
     let rest = text.lines().find_map(|line| line.strip_prefix(key))?;
     rest.split_whitespace().next()?.parse().ok()
 }

@@ -4,12 +4,13 @@ use std::{ops::Range, sync::Arc};
 
 use tokio::{sync::OwnedSemaphorePermit, time::Instant};
 use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkOutcome};
+use wiber_telemetry::audit::Entry;
 
 use crate::{
     broker::{Pending, Route, Write},
     jetstream::{error::ApiError, target::Target},
     observe::counters::{count, count_many},
-    session::Session,
+    session::{Session, audit},
     write::PublishResult,
 };
 
@@ -52,6 +53,8 @@ pub struct Batch {
     /// The position of each answered record, and the place of its reply subject in `replies`.
     requests: Vec<(usize, Range<usize>, Request)>,
     replies: String,
+    /// The position and the audit line of each record that purges.
+    pub(super) audited: Vec<(usize, Entry)>,
 }
 
 /// A batch that waits for its result. If it is dropped, records that are still in a queue are not stored.
@@ -104,8 +107,11 @@ impl Batch {
 impl Submitted {
     /// Waits for the result, and calls `answer` with the reply subject of each request.
     pub async fn answer(self, session: &Session, mut answer: impl FnMut(&str, Answer<'_>)) {
-        let Self { batch, pending } = self;
+        let Self { mut batch, pending } = self;
         let (result, _) = pending.result().await;
+        for (at, entry) in batch.audited.drain(..) {
+            entry.end(audit::of_record(&result, at));
+        }
         // Silence makes the client time out and retry under its id. An error would say that nothing was stored.
         if result == PublishResult::Unknown {
             return;

@@ -1,0 +1,78 @@
+//! Gives each request that can change something, and each backup, a line in the session's audit log. That goes by the
+//! method, so a new route needs nothing here but a name.
+
+use std::sync::Arc;
+
+use axum::{
+    body::{Body, to_bytes},
+    extract::Request,
+    http::{Method, StatusCode},
+    middleware::Next,
+    response::Response,
+};
+use futures_util::TryStreamExt as _;
+use parking_lot::Mutex;
+use wiber_broker::Session;
+use wiber_telemetry::audit::{Outcome, listed_json};
+
+/// Returns what a request does, or `None` if it gets no line.
+fn action(method: &Method, path: &str) -> Option<&'static str> {
+    Some(match path {
+        "/backup" => "back up",
+        _ if method.is_safe() => return None,
+        // These act as a NATS client of the session, which logs its own changes.
+        "/nats/tail" | "/nats/request" => return None,
+        "/members" => "change members",
+        "/switch-format" => "switch log format",
+        "/reload" => "reload",
+        "/clean" => "clean",
+        "/clean/cancel" => "cancel cleaning",
+        _ if path.starts_with("/faults/") => "change faults",
+        _ => "change",
+    })
+}
+
+pub(super) async fn log(request: Request, next: Next) -> Response {
+    let (method, path) = (request.method(), request.uri().path().to_owned());
+    let Some((action, session)) = action(method, &path).zip(request.extensions().get::<Session>()) else {
+        return next.run(request).await;
+    };
+    let entry = Arc::new(Mutex::new(Some(
+        session.audit(action, &format!("{method} {path}")),
+    )));
+    // The handler limits the size of the body.
+    let (described, mut seen) = (entry.clone(), Vec::new());
+    let request = request.map(|body| {
+        Body::from_stream(body.into_data_stream().inspect_ok(move |bytes| {
+            seen.extend_from_slice(bytes);
+            if let Some((entry, details)) = described.lock().as_mut().zip(listed_json(&seen)) {
+                entry.describe(&details);
+            }
+        }))
+    });
+    let (head, mut body) = next.run(request).await.into_parts();
+    let outcome = match head.status {
+        status if status.is_success() => Outcome::Done(None),
+        // The leader may have begun before it was lost.
+        StatusCode::SERVICE_UNAVAILABLE if matches!(&*path, "/members" | "/clean" | "/clean/cancel") => {
+            Outcome::Unknown
+        }
+        // The answer to a malformed body can quote a key.
+        status @ StatusCode::UNPROCESSABLE_ENTITY => Outcome::refused(status),
+        status => {
+            // The body of a refusal is in memory, so reading it cannot fail.
+            let bytes = to_bytes(body, usize::MAX).await.unwrap_or_default();
+            let json = serde_json::from_slice::<serde_json::Value>(&bytes).unwrap_or_default();
+            let text = String::from_utf8_lossy(&bytes).into_owned();
+            body = bytes.into();
+            Outcome::refused(format_args!(
+                "{status}: {}",
+                json["detail"].as_str().unwrap_or(text.trim())
+            ))
+        }
+    };
+    if let Some(entry) = entry.lock().take() {
+        entry.end(outcome);
+    }
+    Response::from_parts(head, body)
+}

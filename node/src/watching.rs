@@ -1,0 +1,43 @@
+//! The regular tasks that only tell an operator something.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+use wiber_broker::{Broker, platform::runtime};
+use wiber_protocol::status::LOW_MEMORY;
+use wiber_telemetry::{audit, metrics::Memory};
+
+const MEMORY_PERIOD: Duration = Duration::from_secs(10);
+const MEMORY_WARNING: &str = "memory";
+
+pub(crate) fn start(broker: &Arc<Broker>) {
+    runtime::spawn(broker.clone().watch_groups());
+    runtime::spawn(watch_memory(broker.clone()));
+    let audit = broker.audit.clone();
+    runtime::spawn(async move {
+        loop {
+            sleep(audit::PERIOD).await;
+            audit.end_period();
+        }
+    });
+}
+
+/// Warns in the status while memory is low, and in the log when that begins.
+async fn watch_memory(broker: Arc<Broker>) {
+    while let Ok(memory) = runtime::blocking(Memory::measure).await {
+        let warning = memory.filter(|memory| memory.is_low()).map(|memory| {
+            format!(
+                "{LOW_MEMORY}: over 90% of the {} MiB of this node's control group or machine are in use; add memory, or \
+                 delete topics, keys or delayed messages",
+                memory.limit_bytes >> 20
+            )
+        });
+        if warning.is_some() != broker.has_warning(MEMORY_WARNING) {
+            if let Some(warning) = &warning {
+                tracing::warn!(target: "node", "{warning}");
+            }
+            broker.show_warning(MEMORY_WARNING, warning);
+        }
+        sleep(MEMORY_PERIOD).await;
+    }
+}

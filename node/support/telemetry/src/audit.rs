@@ -1,0 +1,243 @@
+//! Audit lines: one log line for each request that deletes or reconfigures something.
+//!
+//! A request gets an [`Entry`] before it is checked, and the entry writes its line when it is dropped. So a request that is
+//! abandoned half-way leaves a line, too. Every request that may have taken effect is logged. Refusals cost a client
+//! nothing, so they are limited for each period, and the rest is counted.
+//!
+//! A line must contain no key, id, header or body of a message: users who may read none of these can read the log, and
+//! erasing a message does not reach it.
+
+use std::{
+    borrow::Cow,
+    collections::BTreeMap,
+    fmt::Display,
+    net::{IpAddr, SocketAddr},
+    sync::{Arc, Mutex, MutexGuard, PoisonError},
+    time::Duration,
+};
+
+use serde_json::Value;
+
+use crate::log::shortened;
+
+/// The log target of audit lines.
+pub const TARGET: &str = "audit";
+/// The start of every log filter. Only a filter that names the target turns audit lines off.
+pub const FILTER: &str = "audit=info";
+/// The time between two calls of [`Audit::end_period`].
+pub const PERIOD: Duration = Duration::from_mins(1);
+/// Further refusals of one client in a period are only counted.
+const REFUSALS_PER_CLIENT: u64 = 20;
+/// The refusals of further clients in a period are counted together.
+const MAX_CLIENTS: usize = 32;
+
+/// Who has sent a request, and from where.
+#[derive(Clone, Debug, Default)]
+pub struct Actor {
+    /// The user of a node.
+    pub user: Option<String>,
+    /// The role at the gateway.
+    pub role: Option<&'static str>,
+    pub from: Option<SocketAddr>,
+    /// The client's address as a proxy names it. Nothing checks this text.
+    pub forwarded_for: Option<String>,
+}
+
+/// A user or a role at an address.
+type Client = (Option<String>, Option<&'static str>, Option<IpAddr>);
+
+/// The audit log of one process.
+#[derive(Debug, Default)]
+pub struct Audit(Mutex<Refusals>);
+
+/// The refusals of the current period.
+#[derive(Debug, Default)]
+struct Refusals {
+    by_client: BTreeMap<Client, u64>,
+    of_others: u64,
+}
+
+impl Refusals {
+    /// Counts a refusal. Returns whether it gets a line.
+    fn admit(&mut self, actor: &Actor) -> bool {
+        let client = (actor.user.clone(), actor.role, actor.from.map(|from| from.ip()));
+        if self.by_client.len() == MAX_CLIENTS && !self.by_client.contains_key(&client) {
+            self.of_others += 1;
+            return false;
+        }
+        let count = self.by_client.entry(client).or_default();
+        *count += 1;
+        *count <= REFUSALS_PER_CLIENT
+    }
+}
+
+impl Audit {
+    /// Begins the line of a request. `action` becomes the line's message, so it must not be a client's text.
+    pub fn begin(
+        self: &Arc<Self>,
+        actor: Actor,
+        action: impl Into<Cow<'static, str>>,
+        object: &str,
+    ) -> Entry {
+        Entry {
+            audit: self.clone(),
+            actor,
+            action: action.into(),
+            object: shortened(object),
+            details: None,
+            outcome: Outcome::Unknown,
+            is_routine: false,
+        }
+    }
+
+    /// Logs how many refusals have got no line, and allows new ones.
+    pub fn end_period(&self) {
+        let Refusals { by_client, of_others } = std::mem::take(&mut *self.refusals());
+        for ((user, role, from), count) in by_client {
+            if let refusals @ 1.. = count.saturating_sub(REFUSALS_PER_CLIENT) {
+                let (user, from) = (user.as_deref(), from.map(|from| from.to_canonical().to_string()));
+                tracing::warn!(target: TARGET, user, role, from, refusals, "further requests of this client were refused");
+            }
+        }
+        if of_others > 0 {
+            tracing::warn!(target: TARGET, refusals = of_others, "requests of further clients were refused");
+        }
+    }
+
+    fn refusals(&self) -> MutexGuard<'_, Refusals> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+/// How a request has ended.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Outcome {
+    /// With the number of messages that the request has deleted or marked, if it counts them.
+    Done(Option<u64>),
+    /// Nothing was changed, for this reason.
+    Refused(String),
+    /// The request may have taken effect, or may still do so.
+    Unknown,
+    /// The request gets no line, because it is repeated or has turned out to concern nothing lasting.
+    Void,
+}
+
+impl Outcome {
+    pub fn refused(reason: impl Display) -> Self {
+        Self::Refused(shortened(&reason.to_string()))
+    }
+}
+
+/// The line of a request in progress. Without a call of [`Self::end`], its outcome is unknown.
+#[derive(Debug)]
+pub struct Entry {
+    audit: Arc<Audit>,
+    pub actor: Actor,
+    action: Cow<'static, str>,
+    object: String,
+    details: Option<String>,
+    outcome: Outcome,
+    is_routine: bool,
+}
+
+impl Entry {
+    /// Says what the request asks for, such as the new settings.
+    pub fn describe(&mut self, details: &str) {
+        self.details = (!details.is_empty()).then(|| shortened(details));
+    }
+
+    /// Notes that the request changes nothing lasting. It then gets a line only if it is refused.
+    pub fn mark_routine(&mut self) {
+        self.is_routine = true;
+    }
+
+    pub fn end(mut self, outcome: Outcome) {
+        self.outcome = outcome;
+    }
+}
+
+impl Drop for Entry {
+    fn drop(&mut self) {
+        let (outcome, messages, reason) = match &self.outcome {
+            Outcome::Done(messages) if !self.is_routine => ("done", *messages, None),
+            Outcome::Unknown if !self.is_routine => ("unknown", None, None),
+            Outcome::Refused(reason) if self.audit.refusals().admit(&self.actor) => {
+                ("refused", None, Some(reason.as_str()))
+            }
+            _ => return,
+        };
+        let actor = &self.actor;
+        let from = actor
+            .from
+            .map(|from| SocketAddr::new(from.ip().to_canonical(), from.port()).to_string());
+        tracing::info!(
+            target: TARGET,
+            object = self.object.as_str(),
+            user = actor.user.as_deref(),
+            role = actor.role,
+            from,
+            forwarded_for = actor.forwarded_for.as_deref(),
+            outcome,
+            messages,
+            details = self.details.as_deref(),
+            reason,
+            "{}",
+            self.action
+        );
+    }
+}
+
+/// Returns named values as `name=value`, for [`Entry::describe`]. Leaves out the values that can be a part of a message or
+/// a secret.
+pub fn listed<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> String {
+    let shown = values.into_iter().map(|(name, value)| match value {
+        Value::String(text) if name == "subject" && text.starts_with("$JS.API.STREAM.") => {
+            format!("{name}={text}")
+        }
+        _ if matches!(
+            name,
+            "key" | "message_id" | "subject" | "text" | "token" | "ticket"
+        ) =>
+        {
+            format!("{name}=…")
+        }
+        Value::String(text) if !text.contains([' ', '=']) => format!("{name}={text}"),
+        _ => format!("{name}={value}"),
+    });
+    shown.collect::<Vec<_>>().join(" ")
+}
+
+/// Like [`listed`], for the keys of a JSON object. Returns `None` for other bytes.
+pub fn listed_json(bytes: &[u8]) -> Option<String> {
+    let object: serde_json::Map<String, Value> = serde_json::from_slice(bytes).ok()?;
+    Some(listed(object.iter().map(|(name, value)| (name.as_str(), value))))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn neither_one_client_nor_many_get_unlimited_refusals() {
+        let at = |host, port| Actor {
+            from: Some(SocketAddr::from(([10, 0, 0, host], port))),
+            ..Actor::default()
+        };
+        let mut refusals = Refusals::default();
+        assert_eq!(
+            (0..1_000).filter(|port| refusals.admit(&at(0, *port))).count(),
+            20
+        );
+        assert_eq!((1..=200).filter(|host| refusals.admit(&at(*host, 1))).count(), 31);
+        assert_eq!(
+            refusals.by_client.values().sum::<u64>() + refusals.of_others,
+            1_200
+        );
+    }
+
+    #[test]
+    fn secrets_and_parts_of_messages_are_left_out() {
+        let listed = listed_json(br#"{"before":7,"key":"ada","note":"a key=b","subject":"$KV.people.ada"}"#);
+        assert_eq!(listed.unwrap(), r#"before=7 key=… note="a key=b" subject=…"#);
+    }
+}

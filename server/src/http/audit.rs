@@ -1,0 +1,218 @@
+//! Gives each request that deletes or reconfigures something a line in the audit log. The nodes see only the gateway's own
+//! login, so this line names the client.
+//!
+//! Every route with a method other than GET gets a line, unless [`ROUTINE`] lists it. This middleware runs before the access
+//! check, so that it also sees refusals.
+
+use std::{net::SocketAddr, sync::Arc};
+
+use axum::{
+    body::Body,
+    extract::{ConnectInfo, MatchedPath, Request, State},
+    http::{HeaderMap, Method, StatusCode},
+    middleware::Next,
+    response::Response,
+};
+use http_body_util::BodyExt as _;
+use parking_lot::Mutex;
+use serde_json::Value;
+use url::form_urlencoded;
+use wiber_api::role::UserRole;
+use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, listed, listed_json};
+
+use crate::openapi::Route;
+
+/// The paths to which a POST only publishes, reads, answers a job or logs in.
+const ROUTINE: [&str; 16] = [
+    "/api/batch",
+    "/api/events/{pattern}/ticket",
+    "/api/fn/history",
+    "/api/fn/publish",
+    "/api/groups/{topic}/{group}/ack",
+    "/api/groups/{topic}/{group}/extend",
+    "/api/groups/{topic}/{group}/nack",
+    "/api/groups/{topic}/{group}/pull",
+    "/api/groups/{topic}/{group}/reject",
+    "/api/nats/tail",
+    "/api/topics/{topic}/records",
+    "/api/topics/{topic}/republish",
+    "/api/topics/{topic}/request",
+    "/dm/{convo}",
+    "/login",
+    "/logout",
+];
+/// The socket whose parameters can change the settings of a group.
+const MEMBER_SOCKET: &str = "/live/records/{pattern}";
+/// The arguments in a larger body are not shown.
+const MAX_BODY_BYTES: usize = 64 << 10;
+/// Only the end of a longer list of proxies is shown. The client can write the start.
+const MAX_FORWARDED_BYTES: usize = 200;
+
+/// The audit log, and the methods and paths that get a line.
+pub(super) struct Audited {
+    audit: Arc<Audit>,
+    routes: Vec<(Method, String)>,
+}
+
+impl Audited {
+    pub(super) fn new(audit: Arc<Audit>, all: &[Route]) -> Arc<Self> {
+        let changes = |route: &&Route| {
+            let (method, path) =
+                (route.rest.as_ref()).map_or((&route.method, &route.path), |rest| (&rest.0, &rest.1));
+            !(method.is_safe() || method == Method::POST && ROUTINE.contains(&path.as_str()))
+        };
+        let routes = all.iter().filter(changes);
+        let routes = routes
+            .map(|route| (route.method.clone(), route.path.clone()))
+            .collect();
+        Arc::new(Self { audit, routes })
+    }
+
+    /// Returns the route of a request that gets a line.
+    fn route<'a>(&self, request: &'a Request) -> Option<&'a str> {
+        let (method, path) = (
+            request.method(),
+            request.extensions().get::<MatchedPath>()?.as_str(),
+        );
+        let is_audited = if path == MEMBER_SOCKET {
+            let mut names = form_urlencoded::parse(request.uri().query()?.as_bytes());
+            names.any(|(name, _)| name == "ack_timeout" || name == "max_deliveries")
+        } else {
+            self.routes
+                .iter()
+                .any(|route| route.0 == method && route.1 == path)
+        };
+        is_audited.then_some(path)
+    }
+}
+
+/// Reports the refusals that got no line. Never returns.
+pub(crate) async fn end_periods(audit: Arc<Audit>) {
+    loop {
+        tokio::time::sleep(PERIOD).await;
+        audit.end_period();
+    }
+}
+
+/// An extension of an answer: whether the handler knows that the request has changed nothing.
+#[derive(Clone, Copy)]
+pub(crate) struct IsRoutine(pub(crate) bool);
+
+/// An extension of a request that gets a line.
+#[derive(Clone)]
+struct AuditLine(Arc<Mutex<Option<Entry>>>);
+
+impl AuditLine {
+    fn edit(&self, edit: impl FnOnce(&mut Entry)) {
+        if let Some(entry) = self.0.lock().as_mut() {
+            edit(entry);
+        }
+    }
+}
+
+/// Notes the role of a request's sender.
+pub(super) fn note_role(request: &Request, role: Option<UserRole>) {
+    if let Some((line, role)) = request.extensions().get::<AuditLine>().zip(role) {
+        line.edit(|entry| entry.actor.role = Some(role.name()));
+    }
+}
+
+pub(super) async fn log(
+    State(audited): State<Arc<Audited>>,
+    ConnectInfo(peer): ConnectInfo<SocketAddr>,
+    mut request: Request,
+    next: Next,
+) -> Response {
+    let Some(route) = audited.route(&request) else {
+        return next.run(request).await;
+    };
+    let actor = Actor {
+        role: Some("-"),
+        from: Some(peer),
+        forwarded_for: forwarded_for(request.headers()),
+        user: None,
+    };
+    let action = format!("{} {route}", request.method());
+    let mut entry = audited.audit.begin(actor, action, request.uri().path());
+    entry.describe(&listed_query(&request));
+    let line = AuditLine(Arc::new(Mutex::new(Some(entry))));
+    request.extensions_mut().insert(line.clone());
+    let response = next.run(request).await;
+    if let Some(mut entry) = line.0.lock().take() {
+        if let Some(IsRoutine(true)) = response.extensions().get() {
+            entry.mark_routine();
+        }
+        entry.end(match response.status() {
+            StatusCode::INTERNAL_SERVER_ERROR | StatusCode::GATEWAY_TIMEOUT => Outcome::Unknown,
+            status if status.as_u16() >= 400 => Outcome::refused(status),
+            _ => Outcome::Done(None),
+        });
+    }
+    response
+}
+
+/// Lets the line of a request, if it gets one, show the arguments in its body. This hides the size of the body, so the limit
+/// calls it after its own checks.
+pub(super) fn note_arguments(request: Request) -> Request {
+    let Some(line) = request.extensions().get::<AuditLine>() else {
+        return request;
+    };
+    let mut arguments = Arguments {
+        line: line.clone(),
+        query: listed_query(&request),
+        body: Vec::new(),
+    };
+    request.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            arguments.add(frame.data_ref().map_or(&[][..], |bytes| bytes));
+            frame
+        }))
+    })
+}
+
+/// A copy of a request's body. It goes into the line when the handler has read the body and drops it.
+struct Arguments {
+    line: AuditLine,
+    query: String,
+    body: Vec<u8>,
+}
+
+impl Arguments {
+    fn add(&mut self, bytes: &[u8]) {
+        let room = MAX_BODY_BYTES - self.body.len();
+        self.body.extend_from_slice(&bytes[..bytes.len().min(room)]);
+    }
+}
+
+impl Drop for Arguments {
+    fn drop(&mut self) {
+        // The page's own functions also take forms. Anything else may be a message.
+        let is_form = self.body.contains(&b'=') && !self.body.contains(&b'"');
+        let body = listed_json(&self.body).or_else(|| is_form.then(|| listed_form(&self.body)));
+        let details = format!("{} {}", self.query, body.unwrap_or_default());
+        self.line.edit(|entry| entry.describe(details.trim()));
+    }
+}
+
+fn listed_query(request: &Request) -> String {
+    listed_form(request.uri().query().unwrap_or_default().as_bytes())
+}
+
+fn listed_form(form: &[u8]) -> String {
+    let pairs: Vec<_> = form_urlencoded::parse(form)
+        .map(|(name, value)| (name, Value::from(value)))
+        .collect();
+    listed(pairs.iter().map(|(name, value)| (&**name, value)))
+}
+
+/// Returns the client as the proxies name it.
+fn forwarded_for(headers: &HeaderMap) -> Option<String> {
+    let mut names = ["x-forwarded-for", "x-real-ip", "forwarded"].into_iter();
+    let values = headers.get_all(names.find(|name| headers.contains_key(*name))?);
+    let list = values
+        .iter()
+        .map(axum::http::HeaderValue::as_bytes)
+        .collect::<Vec<_>>()
+        .join(&b", "[..]);
+    Some(String::from_utf8_lossy(&list[list.len().saturating_sub(MAX_FORWARDED_BYTES)..]).into_owned())
+}
