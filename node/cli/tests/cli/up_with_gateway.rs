@@ -188,11 +188,11 @@ fn a_folder_whose_ports_another_cluster_has_taken_moves_with_its_data() {
     let (user, ports) = (User::new(), PortBlock::claim());
     let new = [WIBER, "up", "--node-port", &ports.first.to_string()];
     let (mut up, _) = user.start(&mut user.command("a", &new));
-    user.check("a", &["pub", "t", "of a"], 0, "published");
+    user.check("a", &["pub", "t", "of a"], 0, "offset 1");
     up.signal(Signal::INT);
     assert!(up.wait().success());
     let (mut other, _) = user.start(&mut user.command("b", &new));
-    user.check("b", &["pub", "t", "of b"], 0, "published");
+    user.check("b", &["pub", "t", "of b"], 0, "offset 1");
 
     // Both are refused although they do not see this user's list of clusters.
     for words in [&[WIBER, "up"][..], &[WIBER, "up", "--data-root", "more"]] {
