@@ -162,7 +162,10 @@ mod tests {
         assert!(page.as_mut().now_or_never().is_none());
         assert_eq!(budget.excess(), MAX_BYTES - RELIEVED_BYTES);
         budget.release(Holding::Queued, 8 << 20);
-        let granted: Vec<_> = crowd.iter_mut().filter_map(|room| room.now_or_never()).collect();
+        let granted: Vec<_> = crowd
+            .iter_mut()
+            .filter_map(futures_util::FutureExt::now_or_never)
+            .collect();
         assert_eq!(granted.len(), 1);
         assert!(page.now_or_never().is_some());
     }

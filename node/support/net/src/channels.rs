@@ -30,6 +30,8 @@ pub const ACCEPTED: &[u8] = b"OK channels\n";
 const PING_AFTER: Duration = Duration::from_secs(1);
 /// The client ends all channels if the node stays silent for this long after a ping, or within a frame.
 const SILENCE_TIMEOUT: Duration = Duration::from_secs(3);
+/// The timeout grows by this much for each channel, because one message can wake them all before the ping is answered.
+const SILENCE_PER_CHANNEL: Duration = Duration::from_millis(1);
 
 /// The client's side of a connection. The connection ends when it fails, or has been silent without channels.
 #[derive(Clone)]
@@ -113,7 +115,8 @@ async fn receive(
             if timeout(PING_AFTER, input.fill_buf()).await.is_err() && !shared.ping_if_used() {
                 return Ok(());
             }
-            timeout(SILENCE_TIMEOUT, read_frame(&mut input)).await??
+            let patience = SILENCE_TIMEOUT + SILENCE_PER_CHANNEL * shared.count();
+            timeout(patience, read_frame(&mut input)).await??
         };
         if let Some(opened) = shared.receive(kind, id, number, data)? {
             accept.as_mut().ok_or(io::ErrorKind::InvalidData)?(opened);

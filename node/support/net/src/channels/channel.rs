@@ -138,6 +138,10 @@ impl Shared {
         })
     }
 
+    pub(super) fn count(&self) -> u32 {
+        u32::try_from(self.state.lock().channels.len()).unwrap_or(u32::MAX)
+    }
+
     /// Queues a ping. Without channels, ends the connection instead and returns `false`.
     pub(super) fn ping_if_used(&self) -> bool {
         let state = &mut *self.state.lock();
