@@ -3,26 +3,43 @@
 //! A failed log ends its node. The next leader would have the same clients, and fail for the same reason. After a wait,
 //! the log continues and has lost nothing.
 
-use std::{io, path::Path, thread, time::Duration};
+use std::{
+    io,
+    path::Path,
+    sync::atomic::{AtomicUsize, Ordering::Relaxed},
+    thread,
+    time::Duration,
+};
 
 use rustix::io::Errno;
 
 /// The pause between two attempts to open a file.
 const RETRY_DELAY: Duration = Duration::from_millis(50);
 
+static WAITING_THREADS: AtomicUsize = AtomicUsize::new(0);
+
+/// Returns whether a thread of this process waits for a file descriptor. The disk is not to blame for that wait.
+pub fn lacks_descriptors() -> bool {
+    WAITING_THREADS.load(Relaxed) > 0
+}
+
 /// Calls `open`, which opens the file or folder `path`, until a file descriptor is free for it.
 pub(crate) fn wait_for_descriptor<T>(path: &Path, mut open: impl FnMut() -> io::Result<T>) -> io::Result<T> {
-    let mut is_logged = false;
+    let mut is_waiting = false;
     loop {
         match open() {
             Err(error) if is_missing_descriptor(&error) => {
-                if !std::mem::replace(&mut is_logged, true) {
+                if !std::mem::replace(&mut is_waiting, true) {
+                    WAITING_THREADS.fetch_add(1, Relaxed);
                     let path = path.display();
                     tracing::warn!(target: "storage", "cannot open {path} yet, trying again until it succeeds: {error}");
                 }
                 thread::sleep(RETRY_DELAY);
             }
-            result => return result,
+            result => {
+                WAITING_THREADS.fetch_sub(usize::from(is_waiting), Relaxed);
+                return result;
+            }
         }
     }
 }
@@ -40,6 +57,7 @@ mod tests {
     fn a_file_is_opened_as_soon_as_a_descriptor_is_free() {
         let mut results = [Err(Errno::MFILE), Err(Errno::NFILE), Ok("open")].into_iter();
         let opened = wait_for_descriptor(Path::new("some"), || {
+            assert!(results.len() == 3 || lacks_descriptors());
             Ok(results.next().expect("three attempts")?)
         });
         assert_eq!(opened.expect("open"), "open");

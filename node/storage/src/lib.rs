@@ -111,7 +111,6 @@ extern crate self as wiber_storage;
 #[path = "../../lab/disk/src/lib.rs"]
 mod memory_disk;
 
-pub use crate::real_disk::RealDisk;
 pub use crate::{
     api::{Done, FileDamage, LogOptions, LogStats, MAX_VOTE_BYTES, NoObserver, Observer, Recovered},
     damage::read_closed,
@@ -124,5 +123,6 @@ pub use crate::{
     shared::{Command, QUEUE_BYTES, QUEUE_COMMANDS, UNFLUSHED_BYTES},
     writer::Writer,
 };
+pub use crate::{free_descriptor::lacks_descriptors, real_disk::RealDisk};
 #[cfg(unix)]
 pub use format::NEWEST_VERSION;

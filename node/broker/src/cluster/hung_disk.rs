@@ -85,12 +85,17 @@ pub(crate) async fn watch(replica: Arc<Replica>, board: Arc<StatusBoard>, calls:
             }
             () = replica.await_period(PERIOD) => {}
         }
+        let lacks_descriptors = wiber_storage::lacks_descriptors();
         let look = Look {
             last_flush: board.flushed_us.load(Relaxed),
             has_unflushed: log.unflushed_bytes() > 0,
-            is_full: !log.has_disk_space(),
+            is_full: !log.has_disk_space() || lacks_descriptors,
             is_ceiling_late: board.local.lamport.is_late(),
-            calls: calls.open(),
+            calls: if lacks_descriptors {
+                Vec::new()
+            } else {
+                calls.open()
+            },
         };
         if judge.look(&look, replica.ran()) {
             probe.set(replica.log.probe().fuse());

@@ -17,7 +17,7 @@ pub(super) struct Look {
     /// Changes with each flush of the log.
     pub last_flush: u64,
     pub has_unflushed: bool,
-    /// On a full disk, the log's writer may wait for space.
+    /// Whether the disk or the table of open files is full. The log's writer may then wait for room.
     pub is_full: bool,
     /// Whether the Lamport clock has given up waiting for the disk.
     pub is_ceiling_late: bool,
