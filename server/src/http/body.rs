@@ -16,9 +16,10 @@ use axum::{
     response::{IntoResponse as _, Response},
 };
 use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use parking_lot::Mutex;
 use schemars::JsonSchema;
 use serde_json::json;
-use tokio::sync::Semaphore;
+use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower_http::timeout::TimeoutBody;
 
 use crate::{
@@ -32,7 +33,8 @@ const MAX_BODY_BYTES: usize = 4 << 20;
 /// Timeout for the next chunk of a request's body.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Requests wait while the large bodies of others add up to this size. A body of unknown size counts as the largest.
+/// Requests wait while the large bodies of others add up to this size. A body of unknown size counts as the largest
+/// until it is read.
 const ALL_BODIES_BYTES: usize = 1 << 30;
 /// A body up to this size never waits.
 const SMALL_BODY_BYTES: u32 = 16 << 10;
@@ -47,14 +49,15 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
     if request.body().size_hint().lower() > MAX_BODY_BYTES as u64 {
         return too_large().into_response();
     }
-    let bytes = request
-        .body()
-        .size_hint()
-        .upper()
-        .unwrap_or(MAX_BODY_BYTES as u64);
-    let _room = match u32::try_from(bytes) {
-        Ok(bytes) if bytes > SMALL_BODY_BYTES => budget.acquire_many(bytes).await.ok(),
+    let size = request.body().size_hint().upper();
+    let permit = match u32::try_from(size.unwrap_or(MAX_BODY_BYTES as u64)) {
+        Ok(bytes) if bytes > SMALL_BODY_BYTES => budget.acquire_many_owned(bytes).await.ok(),
         _ => None,
+    };
+    let room = permit.map(|permit| Arc::new(Mutex::new(permit)));
+    let request = match &room {
+        Some(room) if size.is_none() => request.map(|body| measured(body, Arc::clone(room))),
+        _ => request,
     };
     let was_too_large = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&was_too_large);
@@ -71,6 +74,37 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
         too_large().into_response()
     } else {
         response
+    }
+}
+
+/// Returns a body that, when it is dropped, shrinks `room` to the bytes that were read. A pull may wait long after that.
+fn measured(body: Body, room: Arc<Mutex<OwnedSemaphorePermit>>) -> Body {
+    let mut received = Received { room, bytes: 0 };
+    Body::new(body.map_frame(move |frame| {
+        received.count(frame.data_ref().map_or(0, Bytes::len));
+        frame
+    }))
+}
+
+/// The room of a body of unknown size, and how much of the body has arrived.
+struct Received {
+    room: Arc<Mutex<OwnedSemaphorePermit>>,
+    bytes: usize,
+}
+
+impl Received {
+    fn count(&mut self, bytes: usize) {
+        self.bytes += bytes;
+    }
+}
+
+impl Drop for Received {
+    fn drop(&mut self) {
+        let is_small = self.bytes <= SMALL_BODY_BYTES as usize;
+        let kept = if is_small { 0 } else { self.bytes };
+        let mut room = self.room.lock();
+        let unused = room.num_permits().saturating_sub(kept);
+        drop(room.split(unused));
     }
 }
 
@@ -125,5 +159,22 @@ impl<T: FromParams + JsonSchema> Describe for JsonBody<T> {
     fn describe(operation: &mut Operation<'_>) {
         let schema = operation.params::<T>();
         operation.body("application/json", &schema);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test]
+    async fn a_body_of_unknown_size_keeps_only_the_room_that_it_needs() {
+        for (bytes, kept) in [(20, 0), (100_000, 100_000)] {
+            let budget = budget();
+            let permit = budget.clone().try_acquire_many_owned(4 << 20).unwrap();
+            let room = Arc::new(Mutex::new(permit));
+            let body = measured(Body::from("x".repeat(bytes)), room.clone());
+            assert_eq!(body.collect().await.unwrap().to_bytes().len(), bytes);
+            assert_eq!(budget.available_permits(), ALL_BODIES_BYTES - kept);
+        }
     }
 }
