@@ -11,7 +11,7 @@ use wiber_protocol::line::{
 };
 
 use crate::{
-    Client, DetailedPage, Inner, Meter, Need,
+    Client, DetailedPage, Inner, Meter, Need, Room,
     connection_error::ConnectionError,
     dialer::ClusterId,
     link::Answer,
@@ -21,6 +21,8 @@ use crate::{
 
 /// See [`Need::Page`].
 const SMALL_PAGE_BYTES: usize = 1 << 20;
+/// The longest wait for a [`Meter`]'s room. The gateway may need 8 s to take it from clients that do not read.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// The position at which a read starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -187,7 +189,7 @@ impl Client {
     ///
     /// Asks one node after the other. If none can answer, for example during an election, tries again until
     /// [`crate::ClientOptions::attempt_timeout`] has passed. Fails at once if no node can be reached. The call takes at
-    /// most [`crate::ClientOptions::read_timeout`].
+    /// most [`crate::ClientOptions::read_timeout`], unless the client is [metered](Self::metered).
     ///
     /// # Errors
     /// See [`ReadError`].
@@ -210,14 +212,14 @@ impl Client {
     /// room of a large page only after a small one has proved too small.
     async fn read_within(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
         if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
-            let _room = meter.room(Need::Page).await;
+            let _room = await_room(meter, Need::Page).await?;
             return self.inner.read_page(read).await;
         }
         let large = Need::LargePage(read.max_bytes.min(MAX_READ_BYTES));
         let _room = if let Some(room) = meter.room(large).now_or_never() {
             room
         } else {
-            let room = meter.room(Need::Page).await;
+            let room = await_room(meter, Need::Page).await?;
             let page = self
                 .inner
                 .read_page(&read.clone().max_bytes(SMALL_PAGE_BYTES))
@@ -226,7 +228,7 @@ impl Client {
                 return Ok(page);
             }
             drop((page, room));
-            meter.room(large).await
+            await_room(meter, large).await?
         };
         self.inner.read_page(read).await
     }
@@ -264,6 +266,13 @@ impl Client {
         let read = Read::new(topic, from).limit(limit).consistency(consistency);
         self.read_page(&read).await
     }
+}
+
+async fn await_room(meter: &dyn Meter, need: Need) -> Result<Room, ReadError> {
+    let reason = "other reads and slow clients use up the memory for pages; try again later";
+    timeout(ROOM_TIMEOUT, meter.room(need))
+        .await
+        .map_err(|_| ReadError::Unavailable(reason.to_owned()))
 }
 
 /// The outcome of one node's answer: a complete read, a reason to ask the next node, or an error that ends the read.
