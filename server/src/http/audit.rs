@@ -133,7 +133,12 @@ pub(super) async fn log(
         user: None,
     };
     let action = format!("{} {route}", request.method());
-    let mut entry = audited.audit.begin(actor, action, request.uri().path());
+    let path = request.uri().path();
+    let object = match path.rsplit_once('/') {
+        Some((start, _)) if route.ends_with("{message_id}") => format!("{start}/…"),
+        _ => path.to_owned(),
+    };
+    let mut entry = audited.audit.begin(actor, action, &object);
     entry.describe(&listed_query(&request));
     let line = AuditLine(Arc::new(Mutex::new(Some(entry))));
     request.extensions_mut().insert(line.clone());
