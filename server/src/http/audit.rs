@@ -148,7 +148,10 @@ pub(super) async fn log(
             entry.mark_routine();
         }
         entry.end(match response.status() {
-            StatusCode::INTERNAL_SERVER_ERROR | StatusCode::GATEWAY_TIMEOUT => Outcome::Unknown,
+            // A 503 can also follow the first steps of an action.
+            StatusCode::INTERNAL_SERVER_ERROR
+            | StatusCode::SERVICE_UNAVAILABLE
+            | StatusCode::GATEWAY_TIMEOUT => Outcome::Unknown,
             status if status.as_u16() >= 400 => Outcome::refused(status),
             _ => Outcome::Done(None),
         });

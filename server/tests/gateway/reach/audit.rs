@@ -97,6 +97,15 @@ fn a_line_names_the_client_behind_a_proxy_and_the_arguments_but_no_secret() {
 }
 
 #[test]
+fn the_outcome_of_a_503_is_unknown() {
+    let home = start("json");
+    let operate = bearer(&home, "operate");
+    let head = [("authorization", &*operate)];
+    assert_eq!(ask(home.port, "DELETE", "/api/topics/t", &head, "").status, 503);
+    assert_eq!(lines(&home, 1)[0]["outcome"], "unknown");
+}
+
+#[test]
 fn a_clients_text_stays_in_its_field() {
     let home = start("text");
     let body = r#"{"topic":"a\n\u001b[2J\" role=\"x"}"#;
@@ -112,7 +121,7 @@ fn a_clients_text_stays_in_its_field() {
     });
     let line = log.lines().find(|line| line.contains("audit")).unwrap();
     assert!(
-        line.contains("reason=") && !line.contains('\x1b') && !line.contains("role=\"x"),
+        line.contains("details=") && !line.contains('\x1b') && !line.contains("role=\"x"),
         "{log}"
     );
 }
