@@ -305,6 +305,20 @@ tests:
         eval_time: 30m
         exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
 
+  # Nodes of earlier releases do not say whether their disk is filling.
+  - interval: 1m
+    input_series:
+      - { series: 'wiber_disk_free_bytes{job="wiber-bad",instance="a"}', values: "5x40" }
+      - { series: 'wiber_disk_size_bytes{job="wiber-bad",instance="a"}', values: "100x40" }
+      - { series: 'wiber_disk_full_in_seconds{job="wiber-bad",instance="b"}', values: "3600x40" }
+      - { series: 'wiber_disk_free_bytes{job="wiber-good"}', values: "5x40" }
+      - { series: 'wiber_disk_size_bytes{job="wiber-good"}', values: "100x40" }
+      - { series: 'wiber_disk_filling{job="wiber-good"}', values: "0x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberDiskFilling",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 2 }]
+
   # A group's series begin with its first dead letter, so no difference shows it.
   - interval: 1m
     input_series:

@@ -91,7 +91,11 @@ groups:
           description: "Free disk space, or delete records. The node continues by itself."
 
       - alert: WiberDiskFilling
-        expr: wiber_disk_filling == 1 unless wiber_disk_full == 1
+        # The second part is for nodes of earlier releases.
+        expr: >-
+          (wiber_disk_filling == 1
+          or ((wiber_disk_full_in_seconds < 86400 or wiber_disk_free_bytes < wiber_disk_size_bytes / 10) unless wiber_disk_filling))
+          unless wiber_disk_full == 1
         for: 5m
         labels:
           severity: warning
