@@ -59,7 +59,8 @@ pub struct Session {
 #[derive(Default)]
 struct Memory {
     own_writes: OwnWrites,
-    confirmation: Mutex<Option<access::Confirmation>>,
+    /// Forks share it, so that thousands of them do not each ask the leader.
+    confirmation: Arc<Mutex<Option<access::Confirmation>>>,
     /// Each change of a topic or group whose result is open holds a clone.
     open_changes: Arc<()>,
 }
@@ -85,6 +86,19 @@ impl Broker {
 }
 
 impl Session {
+    /// Opens a session of the same user and address that keeps track of its own writes.
+    #[must_use]
+    pub fn fork(&self) -> Self {
+        let memory = Arc::new(Memory {
+            confirmation: self.memory.confirmation.clone(),
+            ..Memory::default()
+        });
+        Self {
+            memory,
+            ..self.clone()
+        }
+    }
+
     /// Returns the user's name. `None` for a client that needs no login.
     pub fn user(&self) -> Option<&str> {
         match &self.rights {

@@ -28,7 +28,7 @@ pub(super) async fn serve(
             drop(channel.write_all(&refusal).now_or_never());
             return;
         };
-        let (session, clients) = (session.clone(), clients.clone());
+        let (session, clients) = (session.fork(), clients.clone());
         runtime::spawn(async move {
             let (input, output) = (Box::new(channel.clone()), Box::new(channel.clone()));
             tokio::select! {
