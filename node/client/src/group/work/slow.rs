@@ -133,7 +133,8 @@ impl Group {
                 answered => answered?,
             };
             is_count_lost |= used.was_repeated;
-            self.keep(used);
+            // Only pulls take spare connections, so this one is closed.
+            drop(used);
             let (WorkReply::Redriven(step) | WorkReply::Dropped(step)) = reply else {
                 return Err(WorkError::Unknown(
                     "the node has answered another request".to_owned(),
