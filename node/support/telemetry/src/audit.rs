@@ -30,6 +30,13 @@ pub const PERIOD: Duration = Duration::from_mins(1);
 const REFUSALS_PER_CLIENT: u64 = 20;
 /// The refusals of further clients in a period are counted together.
 const MAX_CLIENTS: usize = 32;
+/// Subjects that start like this name only a stream or a consumer.
+const SHOWN_SUBJECTS: [&str; 4] = [
+    "$JS.API.STREAM.",
+    "$JS.API.CONSUMER.DELETE.",
+    "$JS.API.CONSUMER.PAUSE.",
+    "$JS.API.CONSUMER.RESET.",
+];
 
 /// Who has sent a request, and from where.
 #[derive(Clone, Debug, Default)]
@@ -191,7 +198,9 @@ impl Drop for Entry {
 /// a secret.
 pub fn listed<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> String {
     let shown = values.into_iter().map(|(name, value)| match value {
-        Value::String(text) if name == "subject" && text.starts_with("$JS.API.STREAM.") => {
+        Value::String(text)
+            if name == "subject" && SHOWN_SUBJECTS.iter().any(|start| text.starts_with(start)) =>
+        {
             format!("{name}={text}")
         }
         _ if matches!(
@@ -239,5 +248,7 @@ mod tests {
     fn secrets_and_parts_of_messages_are_left_out() {
         let listed = listed_json(br#"{"before":7,"key":"ada","note":"a key=b","subject":"$KV.people.ada"}"#);
         assert_eq!(listed.unwrap(), r#"before=7 key=… note="a key=b" subject=…"#);
+        let deletion = listed_json(br#"{"subject":"$JS.API.CONSUMER.DELETE.S.c"}"#);
+        assert_eq!(deletion.unwrap(), "subject=$JS.API.CONSUMER.DELETE.S.c");
     }
 }
