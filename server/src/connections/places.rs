@@ -125,8 +125,8 @@ impl Places {
             ),
             (
                 "websockets_open",
-                "Open WebSockets.",
-                used(Waiting::Socket) + used(Waiting::Dashboard),
+                "Open WebSockets and event streams.",
+                used(Waiting::Socket) + used(Waiting::Dashboard) + used(Waiting::Stream),
             ),
             ("websockets_max", "Limit of open WebSockets.", self.all.0),
         ] {
