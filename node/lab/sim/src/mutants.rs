@@ -107,6 +107,16 @@ pub enum Broken {
 }
 
 impl Broken {
+    fn needs_format_2(self) -> bool {
+        matches!(
+            self,
+            Self::GapsNotInCheckpoint
+                | Self::CleaningSkipsRecord
+                | Self::EraseKeepsFile
+                | Self::BatchNotAtomic
+        )
+    }
+
     /// Chooses settings under which the broken guarantee matters, so that one of the first seeds detects it.
     pub(crate) fn expose(self, settings: &mut Settings) {
         let (faults, fault_pause_ms): (&[Fault], _) = match self {
@@ -156,13 +166,7 @@ impl Broken {
             | Self::DowntimeNotCounted => (&[Fault::Crash, Fault::PowerLossOfAll], 1_500),
             Self::HistoriesNotCompared | Self::NoRoomToClean => return,
         };
-        let needs_format_2 = matches!(
-            self,
-            Self::GapsNotInCheckpoint
-                | Self::CleaningSkipsRecord
-                | Self::EraseKeepsFile
-                | Self::BatchNotAtomic
-        );
+        let needs_format_2 = self.needs_format_2();
         *settings = Settings {
             nats: None,
             workers_after: None,
