@@ -169,7 +169,10 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         // Surveys without a result must take only a small part of the leader's time.
         let pause = (began.elapsed() * PAUSE_PER_SURVEY).min(10 * PERIOD);
         let force = |index: Option<u64>| plan::force(&segments, snapshot_bytes, index?);
-        let worth_it = || plan::last_resort(&segments, purged_bytes(replica), least_gain(replica));
+        let worth_it = || {
+            let files = replica.disk_space.log.segments();
+            plan::last_resort(&segments, &files, purged_bytes(replica), least_gain(replica))
+        };
         let wanted = force(unerased)
             .or_else(|| decide(&segments, snapshot_bytes))
             .or_else(|| force(pressure.is_high.then(worth_it).flatten()))

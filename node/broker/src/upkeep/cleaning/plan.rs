@@ -46,17 +46,33 @@ pub(crate) fn is_last_resort(usage: Usage, least_bytes: u64) -> bool {
     usage.dead_bytes >= least_bytes.max(usage.live_bytes / LAST_RESORT_COPIES)
 }
 
-/// Returns the end of the shortest prefix that is worth cleaning on a disk that is nearly full. `purged_bytes` are cut off
-/// already, but still in the first file.
-pub(crate) fn last_resort(segments: &[(u64, Usage)], purged_bytes: u64, least_bytes: u64) -> Option<u64> {
-    let mut prefix = Usage {
-        live_bytes: 0,
-        dead_bytes: purged_bytes,
-    };
-    let end = segments.iter().find(|(_, usage)| {
-        prefix.live_bytes += usage.live_bytes;
-        prefix.dead_bytes += usage.dead_bytes;
-        is_last_resort(prefix, least_bytes)
+/// Returns the end of the shortest prefix that is worth cleaning on a disk that is nearly full. `files` has the first index
+/// and the size of each file. `purged_bytes` are cut off already, but still in the first file. A cut within a file leaves
+/// such bytes again, so they count only for a prefix that ends with a file, or for all segments.
+pub(crate) fn last_resort(
+    segments: &[(u64, Usage)],
+    files: &[(u64, u64)],
+    purged_bytes: u64,
+    least_bytes: u64,
+) -> Option<u64> {
+    let (newest, _) = segments.last()?;
+    let (mut live_bytes, mut dead_bytes) = (0, 0);
+    let end = segments.iter().find(|(last, usage)| {
+        live_bytes += usage.live_bytes;
+        dead_bytes += usage.dead_bytes;
+        let ends_file = files
+            .binary_search_by_key(&(last + 1), |(first, _)| *first)
+            .is_ok();
+        let freed_bytes = if ends_file || last == newest {
+            purged_bytes
+        } else {
+            0
+        };
+        let gain = Usage {
+            live_bytes,
+            dead_bytes: dead_bytes + freed_bytes,
+        };
+        is_last_resort(gain, least_bytes)
     });
     Some(end?.0)
 }
@@ -127,9 +143,19 @@ mod tests {
     fn a_full_disk_is_cleaned_for_a_hundredth() {
         let segments = segments(&[100, 100, 99, 97, 100]);
         assert_eq!(decide(&segments, 0), None);
-        assert_eq!(last_resort(&segments, 0, 1), Some(3));
-        assert_eq!(last_resort(&segments, 0, 5), None);
-        assert_eq!(last_resort(&segments, 5, 5), Some(0));
+        let files = [(0, 100), (1, 400)];
+        assert_eq!(last_resort(&segments, &files, 0, 1), Some(3));
+        assert_eq!(last_resort(&segments, &files, 0, 5), None);
+        assert_eq!(last_resort(&segments, &files, 5, 5), Some(0));
+    }
+
+    #[test]
+    fn the_purged_start_of_a_file_must_pay_for_all_copies_up_to_the_end_of_a_file() {
+        let segments = segments(&[100; 10]);
+        assert_eq!(last_resort(&segments, &[(0, 1_000)], 5, 1), None);
+        assert_eq!(last_resort(&segments, &[(0, 800), (8, 200)], 5, 1), None);
+        assert_eq!(last_resort(&segments, &[(0, 300), (3, 700)], 5, 1), Some(2));
+        assert_eq!(last_resort(&segments, &[(0, 1_000)], 10, 1), Some(9));
     }
 
     #[test]
