@@ -142,7 +142,7 @@ impl DiskSpace {
 
     pub(crate) fn report(&self) -> DiskReport {
         let reserved = self.log.reserved();
-        DiskReport {
+        let measured = DiskReport {
             spare_bytes: self.own_spare_bytes(),
             log_bytes: self.log.file_bytes(),
             capacity_bytes: self
@@ -151,7 +151,8 @@ impl DiskSpace {
                 .saturating_sub(reserved.wanted_bytes),
             copy_bytes: reserved.unspent_bytes,
             end_index: self.log.last().map_or(0, |(_, index)| index + 1),
-        }
+        };
+        within_quota(measured, self.log.reserve_bytes())
     }
 
     fn spare_bytes(&self) -> u64 {
@@ -163,5 +164,37 @@ impl DiskSpace {
             return UNLIMITED;
         }
         self.log.spare_bytes().saturating_sub(self.log.unflushed_bytes())
+    }
+}
+
+/// Corrects the capacity of a disk that is full although its file system has room, which does not show a user's quota. Without
+/// a quota, a full disk has at most the room that the reserve of a new file needs.
+fn within_quota(mut report: DiskReport, reserve_bytes: u64) -> DiskReport {
+    if report.is_full() && report.room_bytes() > 4 * reserve_bytes {
+        report.capacity_bytes = report.log_bytes;
+    }
+    report
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_disk_that_is_full_by_quota_has_no_room() {
+        let capacity = |spare_bytes, capacity_bytes| {
+            let measured = DiskReport {
+                spare_bytes,
+                log_bytes: 1_000,
+                capacity_bytes,
+                copy_bytes: 0,
+                end_index: 0,
+            };
+            within_quota(measured, 16).capacity_bytes
+        };
+        assert_eq!(capacity(5, 9_000), 1_000);
+        assert_eq!(capacity(UNLIMITED, 9_000), 9_000);
+        assert_eq!(capacity(5, 1_010), 1_010);
+        assert_eq!(capacity(5, 900), 900);
     }
 }
