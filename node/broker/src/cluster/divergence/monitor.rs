@@ -62,7 +62,8 @@ async fn watch(replica: &Replica, id: RaftId, member: &Member) {
     let mut presence = link.presence();
     loop {
         presence.borrow_and_update();
-        let pause = if look(replica, &link, id).await.is_ok() {
+        // A disk may hang for days.
+        let pause = if look(replica, &link, id).await.is_ok() || link.disk_hangs() {
             INTERVAL
         } else {
             RETRY_PAUSE
