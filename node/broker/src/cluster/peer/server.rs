@@ -127,8 +127,12 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
         }
         match request {
             request if is_for_hung_disk(&request, &server) => {
-                let refused = Response::Refused(DISK_HANGS.to_owned());
-                if answers.send(header, kind, refused).await.is_none() {
+                let response = match request {
+                    // It needs no disk, and must not wait for a slot behind requests that do.
+                    Request::Configuration { known } => server.local.agreement.answer(known),
+                    _ => Response::Refused(DISK_HANGS.to_owned()),
+                };
+                if answers.send(header, kind, response).await.is_none() {
                     return "answers can no longer be sent".to_owned();
                 }
             }
@@ -191,8 +195,8 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
     None
 }
 
-/// Returns whether the request must be refused because the disk hangs. It would wait for the disk, or make the sender count
-/// on this node.
+/// Returns whether the request must not reach its handler because the disk hangs. It could wait for the disk, or make the
+/// sender count on this node.
 fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
     let Some(replica) = server.replica.get().filter(|replica| replica.disk_hangs()) else {
         return false;
