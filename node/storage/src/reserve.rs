@@ -88,7 +88,7 @@ impl Writer {
 
     /// Like [`Self::reserve_disk_space`], but while the disk is full, it looks for free space only once in a while. Nodes that
     /// share a disk write at the same moments, and would take the space that another one moves to a new segment.
-    pub(crate) fn reserve_after_append(&mut self) -> Result<(), Failure> {
+    pub(crate) fn reserve_if_due(&mut self) -> Result<(), Failure> {
         let is_due = self.shared.lock().has_disk_space
             || self.must_roll
             || u128::from(self.disk.now_us().saturating_sub(self.refused_at_us))

@@ -109,6 +109,8 @@ impl Writer {
 
     fn run(&mut self) -> Result<(), Failure> {
         let end_index = self.tail.end.index;
+        let is_scrub = |task: &Task| matches!(task, Task::Scrub { .. });
+        let only_scrubs = !self.waiting.is_empty() && self.waiting.iter().all(is_scrub);
         let flushed = self.run_commands();
         if flushed.as_ref().is_err_and(|failure| !failure.waits_for_space()) {
             return flushed;
@@ -118,8 +120,8 @@ impl Writer {
         self.unlink_purged()?;
         flushed?;
         // Reserve disk space last, so that no callback has to wait for it.
-        if self.tail.end.index > end_index && !frees_space {
-            self.reserve_after_append()
+        if (self.tail.end.index > end_index || only_scrubs) && !frees_space {
+            self.reserve_if_due()
         } else {
             self.reserve_disk_space()
         }
