@@ -3,7 +3,8 @@
 //!
 //! A log has no gaps, so a full follower needs all earlier records before such an entry. It can afford them only if no
 //! new ones follow. So a leader whose commits stall asks the followers for their space. If it has no majority with space,
-//! it refuses new records and tells the followers, which then accept everything that it sends.
+//! it refuses new records and tells the followers, which then accept everything that it sends. A single full follower gets
+//! the same permission when that lets it catch up.
 //!
 //! Consuming a message can take more space than the message frees, and space returns only in whole segments. So no fixed
 //! reserve lasts for every work queue. Each node reserves extra space for every message that waits in one, and for the
