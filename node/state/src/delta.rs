@@ -201,6 +201,13 @@ impl Sum {
 
     /// Adds the next delta.
     pub(super) fn add(&mut self, delta: Delta) -> Result<(), DecodeError> {
+        // Later deltas replace the rows of earlier ones, so merging them now and then frees memory. A merge applies
+        // the retention, so it must precede this delta's: the delta may exempt a topic before it expires the others.
+        let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
+        if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
+            let merged = self.take_topics()?;
+            self.push_reader(&merged)?;
+        }
         self.ages.kept.extend(&delta.ages);
         if let Some(last_index) = delta.expired {
             self.ages.expire(last_index);
@@ -219,12 +226,6 @@ impl Sum {
                 }
             }
             return Ok(());
-        }
-        // Later deltas replace the rows of earlier ones, so merging them now and then frees memory.
-        let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
-        if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
-            let merged = self.take_topics()?;
-            self.push_reader(&merged)?;
         }
         self.push_reader(&delta.topics)
     }
