@@ -9,7 +9,7 @@ mod command;
 mod in_flight;
 mod running;
 
-use std::{ops::RangeInclusive, sync::Arc};
+use std::sync::Arc;
 
 use async_stream::stream;
 use axum::extract::ws::Utf8Bytes;
@@ -22,7 +22,7 @@ use wiber_protocol::work::receipt_offset;
 use self::{
     command::{Answer, MemberCommand, Target},
     in_flight::InFlight,
-    running::Running,
+    running::{About, Running},
 };
 use super::{json, pump::Input, records::Frame};
 use crate::{
@@ -58,7 +58,7 @@ pub(super) fn frames(
     let frames = stream! {
         tokio::pin!(recreated);
         loop {
-            if let Some(command) = socket.next.take_if(|command| socket.running.admits(&command.offsets()))
+            if let Some(command) = socket.next.take_if(|command| socket.running.admits(&command.about()))
                 && let Err(frame) = socket.execute(command)
             {
                 yield json(&frame);
@@ -189,7 +189,7 @@ impl Socket {
 
     /// Starts a command. If the command is invalid, returns a frame with the error.
     fn execute(&mut self, command: MemberCommand) -> Result<(), Frame> {
-        let (handle, about) = (self.handle.clone(), command.offsets());
+        let (handle, about) = (self.handle.clone(), command.about());
         match command {
             MemberCommand::Ack { first, last } => self.start(about, true, Some(last), async move {
                 handle.ack_offsets(first..=last, CHANGE_TIMEOUT).await?;
@@ -236,7 +236,7 @@ impl Socket {
     /// Runs a command `about` some records. If it `is_answer` and succeeds, they have their answer. An error names `offset`.
     fn start(
         &mut self,
-        about: RangeInclusive<u64>,
+        about: About,
         is_answer: bool,
         offset: Option<u64>,
         command: impl Future<Output = Result<Frame, ApiError>> + Send + 'static,
@@ -245,7 +245,7 @@ impl Socket {
         self.running.start(about.clone(), async move {
             let result = command.await;
             if is_answer && result.is_ok() {
-                shared.in_flight.lock().answered(about, sent);
+                shared.in_flight.lock().answered(about.offsets, sent);
             }
             result.unwrap_or_else(|error| error_frame(error, offset))
         });

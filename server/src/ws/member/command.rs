@@ -6,6 +6,7 @@ use serde_json::Value;
 use wiber_client::Publish;
 use wiber_protocol::work::{MAX_DELAY_MS, receipt_offset};
 
+use super::running::About;
 use crate::{
     batch_message::BatchMessage,
     request::{ApiError, Params, from_params},
@@ -80,8 +81,15 @@ from_params!(MemberMessage {
 });
 
 impl MemberCommand {
+    pub(super) fn about(&self) -> About {
+        About {
+            offsets: self.offsets(),
+            is_plain_ack: matches!(self, Self::Ack { .. }),
+        }
+    }
+
     /// Returns the offsets of the records that the command concerns. No record has the offset 0.
-    pub(super) fn offsets(&self) -> RangeInclusive<u64> {
+    fn offsets(&self) -> RangeInclusive<u64> {
         let offset = match self {
             Self::Ack { first, last } => return *first..=*last,
             Self::Nack { offset } | Self::Answer(Target::Offset(offset), _) => *offset,

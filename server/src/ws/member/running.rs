@@ -14,10 +14,18 @@ const MAX_CONCURRENT_COMMANDS: usize = 64;
 
 type Command<T> = BoxFuture<'static, (u64, T)>;
 
+/// The records that a command concerns.
+#[derive(Clone)]
+pub(super) struct About {
+    pub offsets: RangeInclusive<u64>,
+    /// Acknowledgements by offset have the same effect in any order, so they do not wait for each other.
+    pub is_plain_ack: bool,
+}
+
 /// The running commands. They are cancelled when it is dropped.
 pub(super) struct Running<T> {
-    /// The offsets that each command concerns, by its number.
-    offsets: BTreeMap<u64, RangeInclusive<u64>>,
+    /// What each command concerns, by its number.
+    about: BTreeMap<u64, About>,
     last_number: u64,
     /// `None` until the first command.
     task: Option<Task<T>>,
@@ -58,28 +66,27 @@ impl<T: Send + 'static> Task<T> {
 impl<T: Send + 'static> Running<T> {
     pub(super) fn new() -> Self {
         Self {
-            offsets: BTreeMap::new(),
+            about: BTreeMap::new(),
             last_number: 0,
             task: None,
         }
     }
 
-    /// Returns whether a command about `offsets` may start now.
-    pub(super) fn admits(&self, offsets: &RangeInclusive<u64>) -> bool {
-        let overlaps =
-            |other: &RangeInclusive<u64>| other.start() <= offsets.end() && offsets.start() <= other.end();
-        self.offsets.len() < MAX_CONCURRENT_COMMANDS && !self.offsets.values().any(overlaps)
+    /// Returns whether a command may start now.
+    pub(super) fn admits(&self, new: &About) -> bool {
+        let conflicts = |old: &About| {
+            old.offsets.start() <= new.offsets.end()
+                && new.offsets.start() <= old.offsets.end()
+                && !(old.is_plain_ack && new.is_plain_ack)
+        };
+        self.about.len() < MAX_CONCURRENT_COMMANDS && !self.about.values().any(conflicts)
     }
 
     /// Starts a command that [`Self::admits`] allows.
-    pub(super) fn start(
-        &mut self,
-        offsets: RangeInclusive<u64>,
-        command: impl Future<Output = T> + Send + 'static,
-    ) {
+    pub(super) fn start(&mut self, about: About, command: impl Future<Output = T> + Send + 'static) {
         self.last_number += 1;
         let (number, task) = (self.last_number, self.task.get_or_insert_with(Task::spawn));
-        self.offsets.insert(number, offsets);
+        self.about.insert(number, about);
         // The queue has room for all admitted commands. If the task has panicked, `next` tells.
         drop(
             task.commands
@@ -93,7 +100,7 @@ impl<T: Send + 'static> Running<T> {
             return std::future::pending().await;
         };
         let (number, result) = task.results.recv().await?;
-        self.offsets.remove(&number);
+        self.about.remove(&number);
         Some(result)
     }
 }
