@@ -29,11 +29,9 @@ fn with_cut(nodes: usize) -> Cluster {
 fn a_single_node_writes_its_lost_files_again_from_memory() {
     let mut cluster = with_cut(1);
     let folder = cluster.node_folder(0);
-    let (flipped, truncated) = (
-        ["origin.json", "log/start"],
-        ["identity.json", "log/committed", "log/deleted"],
-    );
-    let deleted = ["index/cut", "log/vote", "lamport"];
+    let (flipped, truncated) = (["origin.json"], ["identity.json", "log/committed", "log/deleted"]);
+    // A flipped bit in `log/start` would not be counted, because the test of the disk writes that file anyway.
+    let deleted = ["index/cut", "log/vote", "log/start", "lamport"];
     for name in flipped {
         flip_bit(&folder.join(name));
     }

@@ -2,10 +2,14 @@
 
 use std::{
     fs,
+    io::{self, Write},
     net::TcpStream,
     process::{Command, Stdio},
 };
 
+use tokio_rustls::rustls::{
+    ClientConfig, ClientConnection, RootCertStore, StreamOwned, crypto::ring, pki_types::CertificateDer,
+};
 use wiber_testkit::{TIMEOUT, wait_for, with_open_files};
 
 use super::{output_of, token, works};
@@ -46,7 +50,6 @@ fn https_has_a_secure_cookie_and_readable_refusals() {
     let (cert, key) = (home.path("cert.pem"), home.path("key.pem"));
     fs::write(&cert, made.cert.pem()).unwrap();
     fs::write(&key, made.signing_key.serialize_pem()).unwrap();
-    // This limit allows 21 connections.
     let mut command = with_open_files(256, &home.command());
     command
         .env("WIBER_TLS_CERT", &cert)
@@ -99,11 +102,29 @@ fn https_has_a_secure_cookie_and_readable_refusals() {
             .contains("https://")
     );
 
-    let mut idle: Vec<_> = (0..20).map(|_| connect(home.port)).collect();
+    // An idle connection would give way.
+    let mut busy = Vec::new();
     wait_for("503", TIMEOUT, || {
-        idle.push(connect(home.port));
+        busy.extend((0..20).flat_map(|_| begin_upload(home.port, renewed.cert.der())));
         curl("GET", "/api/cluster")
             .starts_with("HTTP/1.1 503")
             .then_some(())
     });
+}
+
+/// Sends the head of a publish over HTTPS, without the body.
+#[allow(deprecated, reason = "the gateway has no other provider than ring")]
+fn begin_upload(port: u16, certificate: &CertificateDer<'static>) -> io::Result<impl Write + use<>> {
+    let mut roots = RootCertStore::empty();
+    roots.add(certificate.clone()).unwrap();
+    let config = ClientConfig::builder_with_provider(ring::default_provider().into())
+        .with_safe_default_protocol_versions()
+        .unwrap()
+        .with_root_certificates(roots)
+        .with_no_client_auth();
+    let tls = ClientConnection::new(config.into(), "127.0.0.1".try_into().unwrap()).unwrap();
+    let mut stream = StreamOwned::new(tls, connect(port));
+    stream
+        .write_all(b"POST /api/topics/t/records HTTP/1.1\r\nhost: 127.0.0.1\r\ncontent-length: 1\r\n\r\n")?;
+    Ok(stream)
 }
