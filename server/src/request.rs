@@ -23,6 +23,10 @@ pub(crate) use self::{
     params::{FromParams, NoParams, Params, TextRule, from_params},
 };
 
+/// An extension of an answer: whether the handler knows that the request has changed nothing.
+#[derive(Clone, Copy)]
+pub(crate) struct IsRoutine(pub(crate) bool);
+
 /// The state that the handlers of all routes share.
 #[derive(Clone)]
 pub(crate) struct GatewayState {

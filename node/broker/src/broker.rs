@@ -13,6 +13,7 @@ mod start;
 mod start_replica;
 mod submit;
 mod troubles;
+mod watch_disk;
 
 use std::{path::PathBuf, sync::Arc, time::Duration};
 

@@ -2,6 +2,8 @@
 //! today, but nothing here assumes that it is the only one.
 
 #[cfg(feature = "lab")]
+pub(crate) mod cleaner;
+pub(crate) mod disk_state;
 mod inspection;
 pub(crate) mod leader;
 
@@ -21,7 +23,6 @@ use crate::{
         watermark::Watermarks,
     },
     clock::{Clock, ClusterClock, Mark, RunningTime, leader_clock::LeaderClock},
-    cluster::hung_disk::DiskState,
     history::Histories,
     index::Index,
     observe::rates::Rates,
@@ -32,7 +33,7 @@ use crate::{
 };
 
 pub struct Replica {
-    pub(crate) cleaner: crate::upkeep::cleaning::Cleaner,
+    pub(crate) cleaner: cleaner::Cleaner,
     pub(crate) own: RaftId,
     pub(crate) raft: Raft,
     pub(crate) log: LogStore,
@@ -72,7 +73,7 @@ pub struct Replica {
     pub(crate) majority_lost: AtomicBool,
     /// Whether this leader sends no heartbeats, so that others can elect a leader that reaches a majority.
     pub(crate) heartbeats_paused: AtomicBool,
-    pub(crate) disk: DiskState,
+    pub(crate) disk: disk_state::DiskState,
     /// Whether the node is about to stop the engine. Then the node refuses the requests of peers.
     pub(crate) stopping: AtomicBool,
     /// The number of backups that are reading the log. Retention waits for them before it deletes entries.

@@ -304,20 +304,6 @@ pub struct GroupStatus {
     pub dead_letters: u64,
 }
 
-impl From<crate::line::GroupLine> for GroupStatus {
-    fn from(line: crate::line::GroupLine) -> Self {
-        Self {
-            topic: line.topic,
-            group: line.group,
-            next_offset: line.next_offset,
-            lag: line.lag,
-            outstanding: line.outstanding,
-            redelivered: line.redelivered,
-            dead_letters: line.dead_letters,
-        }
-    }
-}
-
 /// The size of a node's log on disk, and the duration of its flushes.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -72,6 +72,7 @@
 mod api;
 mod appender;
 mod damage;
+mod demand;
 mod disk;
 mod entry;
 mod error;

@@ -6,31 +6,6 @@
 
 use crate::{disk::BLOCK_BYTES, failure::Failure, shared::DISK_SPACE_CHECK_INTERVAL, writer::Writer};
 
-/// What the log reserves in addition to [`crate::LogOptions::reserve_bytes`].
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct Demand {
-    /// See [`crate::Log::reserve_extra`].
-    pub(crate) extra_bytes: u64,
-    /// See [`crate::Log::reserve_for_copies`].
-    pub(crate) for_copies: u64,
-    pub(crate) is_scarce: bool,
-    /// The size of the copies for which no file was deleted yet.
-    pub(crate) copied_bytes: u64,
-    /// The number of [`crate::Loan`]s. While there is one, the reservation does not grow.
-    pub(crate) loans: u32,
-}
-
-impl Demand {
-    /// Returns the space for copies that is not used yet.
-    pub(crate) fn unspent_bytes(self) -> u64 {
-        self.for_copies.saturating_sub(self.copied_bytes)
-    }
-
-    pub(crate) fn wanted_bytes(self, reserve_bytes: u64) -> u64 {
-        reserve_bytes + self.extra_bytes + self.unspent_bytes()
-    }
-}
-
 impl Writer {
     /// Starts a new segment with `reserve_bytes` of reserved space, or with what the old one had. Returns `false` if the disk
     /// is full. New entries then go into the reserved space of the old segment.

@@ -15,11 +15,11 @@ use parking_lot::{Condvar, Mutex, MutexGuard};
 
 use crate::{
     api::{Done, FileDamage},
+    demand::Demand,
     entry::{Mark, StoredEntry},
     format::frame_bytes,
     gap::Patch,
     open_files::OpenFiles,
-    reserve::Demand,
     segment::SegmentId,
     state::State,
 };

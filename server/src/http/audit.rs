@@ -94,10 +94,6 @@ pub(crate) async fn end_periods(audit: Arc<Audit>) {
     }
 }
 
-/// An extension of an answer: whether the handler knows that the request has changed nothing.
-#[derive(Clone, Copy)]
-pub(crate) struct IsRoutine(pub(crate) bool);
-
 /// An extension of a request that gets a line.
 #[derive(Clone)]
 struct AuditLine(Arc<Mutex<Option<Entry>>>);
@@ -144,7 +140,7 @@ pub(super) async fn log(
     request.extensions_mut().insert(line.clone());
     let response = next.run(request).await;
     if let Some(mut entry) = line.0.lock().take() {
-        if let Some(IsRoutine(true)) = response.extensions().get() {
+        if let Some(crate::request::IsRoutine(true)) = response.extensions().get() {
             entry.mark_routine();
         }
         entry.end(match response.status() {

@@ -21,9 +21,8 @@ use super::{LiveState, Upgrade, json, member};
 use crate::{
     batch_message::StoredResult,
     connections::Waiting,
-    http::audit::IsRoutine,
     messages::{CLUSTER_REPLACED, Messages},
-    request::{ApiError, PathOf, QueryOf, from_params},
+    request::{ApiError, IsRoutine, PathOf, QueryOf, from_params},
 };
 
 /// A socket must open also while the nodes do not answer.

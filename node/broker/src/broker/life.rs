@@ -172,7 +172,12 @@ impl Broker {
         spawn_until(ended, catch_up::run(replica()));
         spawn_until(
             ended,
-            hung_disk::watch(replica(), self.board.clone(), self.disk_calls.clone()),
+            hung_disk::watch(
+                replica(),
+                self.board.local.clone(),
+                self.board.flushed_us.clone(),
+                self.disk_calls.clone(),
+            ),
         );
         spawn_until(ended, hung_disk::give_way(replica(), names()));
         spawn_until(ended, slowness::run(replica()));

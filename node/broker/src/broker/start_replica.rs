@@ -17,7 +17,7 @@ use super::{Broker, flushes::FlushObserver, life::spawn_until};
 use crate::{
     applied::{deliveries::Deliveries, local_members::LocalMembers, watermark::Watermarks},
     clock::{RunningTime, leader_clock::LeaderClock},
-    cluster::{hung_disk::DiskState, membership::moves, repair::lost_tail},
+    cluster::{membership::moves, repair::lost_tail},
     history::{Histories, deleted::DeletedEntries},
     index::{self, IndexWriter},
     observe::rates::Rates,
@@ -197,7 +197,7 @@ impl Broker {
         let (own, timings) = (self.local.identity.raft_id(), self.local.timings);
         let network = Network::new(self.links.clone(), histories.clone(), timings.append);
         let (candidacy, backups) = (network.candidacy.clone(), watch::Sender::new(0));
-        let disk = DiskState::new(network.is_muted.clone());
+        let disk = crate::replica::disk_state::DiskState::new(network.is_muted.clone());
         let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
 
         let purging = purge::run(raft.clone(), histories.clone(), cuts, backups.subscribe());
@@ -238,7 +238,7 @@ impl Broker {
             local_members,
             summary: Mutex::default(),
             outlines,
-            cleaner: crate::upkeep::cleaning::Cleaner::default(),
+            cleaner: crate::replica::cleaner::Cleaner::default(),
             rates,
             publisher,
             advances,

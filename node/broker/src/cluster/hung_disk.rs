@@ -11,7 +11,7 @@ mod judge;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
+        atomic::{AtomicU64, Ordering::Relaxed},
     },
     time::Duration,
 };
@@ -26,37 +26,15 @@ use crate::{
     cluster::leadership::hand_over,
     platform::disk_calls::DiskCalls,
     replica::Replica,
-    report::status::StatusBoard,
-    rpc::{link::DISK_HANGS, names::Names},
+    rpc::{
+        link::{DISK_HANGS, Local},
+        names::Names,
+    },
 };
 
 const PERIOD: Duration = Duration::from_millis(250);
 /// After this time, the other nodes have also noticed a stall that began at the same moment.
 const NOTICED_BY_ALL: Duration = PROBE_AFTER.saturating_add(Duration::from_secs(1));
-
-/// What the node knows about its disk, beyond [`crate::replica::OutOfService::disk_hangs`].
-pub(crate) struct DiskState {
-    /// For how long the log has waited for a flush.
-    stalled_ms: AtomicU64,
-    /// Whether the engine's messages are held back. Shared with [`crate::raft::Network`].
-    is_muted: Arc<AtomicBool>,
-}
-
-impl DiskState {
-    pub(crate) fn new(is_muted: Arc<AtomicBool>) -> Self {
-        let stalled_ms = AtomicU64::new(0);
-        Self { stalled_ms, is_muted }
-    }
-
-    pub(crate) fn stalled_ms(&self) -> u64 {
-        self.stalled_ms.load(Relaxed)
-    }
-
-    /// Returns whether this node has given up any leadership, whatever the engine believes.
-    pub(crate) fn is_muted(&self) -> bool {
-        self.is_muted.load(Relaxed)
-    }
-}
 
 impl Replica {
     pub(crate) fn disk_hangs(&self) -> bool {
@@ -69,7 +47,12 @@ impl Replica {
 }
 
 /// Watches the disk. Never returns.
-pub(crate) async fn watch(replica: Arc<Replica>, board: Arc<StatusBoard>, calls: DiskCalls) {
+pub(crate) async fn watch(
+    replica: Arc<Replica>,
+    local: Arc<Local>,
+    flushed_us: Arc<AtomicU64>,
+    calls: DiskCalls,
+) {
     let (log, mut judge) = (
         replica.log.log(),
         Judge::new(replica.timings.disk_hang, replica.ran()),
@@ -87,10 +70,10 @@ pub(crate) async fn watch(replica: Arc<Replica>, board: Arc<StatusBoard>, calls:
         }
         let lacks_descriptors = wiber_storage::lacks_descriptors();
         let look = Look {
-            last_flush: board.flushed_us.load(Relaxed),
+            last_flush: flushed_us.load(Relaxed),
             has_unflushed: log.unflushed_bytes() > 0,
             is_full: !log.has_disk_space() || lacks_descriptors,
-            is_ceiling_late: board.local.lamport.is_late(),
+            is_ceiling_late: local.lamport.is_late(),
             calls: if lacks_descriptors {
                 Vec::new()
             } else {

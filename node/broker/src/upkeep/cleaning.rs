@@ -8,16 +8,9 @@ mod copy;
 mod erasure;
 mod plan;
 
-use std::{
-    sync::{Arc, atomic::AtomicU64},
-    time::Duration,
-};
+use std::{sync::Arc, time::Duration};
 
-use parking_lot::Mutex;
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep},
-};
+use tokio::time::{Instant, sleep};
 use wiber_protocol::upkeep::Upkeep;
 use wiber_state::{Survey, Usage};
 
@@ -46,32 +39,6 @@ const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
 /// How long a round waits for the space of the cut before it.
 const DELETING: Duration = Duration::from_secs(3);
-
-/// What the task of cleaning shares with others.
-pub(crate) struct Cleaner {
-    /// Taken from the reading of a chunk until its commit. An erasure in between would leave copies of deleted records behind it.
-    copy_turn: Semaphore,
-    /// The entry of an erasure that is cancelled, although the log's format cannot say so.
-    cancelled: AtomicU64,
-    /// Why cleaning is paused although somebody waits for it.
-    obstacle: Mutex<Option<String>>,
-}
-
-impl Default for Cleaner {
-    fn default() -> Self {
-        Self {
-            copy_turn: Semaphore::new(1),
-            cancelled: AtomicU64::new(0),
-            obstacle: Mutex::default(),
-        }
-    }
-}
-
-impl Cleaner {
-    pub(crate) fn obstacle(&self) -> Option<String> {
-        self.obstacle.lock().clone()
-    }
-}
 
 /// The reason why cleaning stopped before it was done.
 #[derive(Debug, thiserror::Error)]

@@ -4,9 +4,9 @@
 //! largest such step, as if everything were live, and refuses messages when it cannot. On a small disk the leader ends
 //! files and index segments together and early, which keeps the step small.
 
-mod forecast;
+pub(crate) mod forecast;
 pub(crate) mod members;
-mod warning;
+pub(crate) mod warning;
 
 use std::{
     sync::{Arc, atomic::Ordering::Relaxed},

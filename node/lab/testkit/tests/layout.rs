@@ -153,7 +153,7 @@ fn no_crate_has_an_import_circle_between_its_top_level_modules() {
 }
 
 /// The modules of `node/src` that are no port. So a new module counts as a port until somebody says otherwise.
-const NO_PORTS: [&str; 9] = [
+const NO_PORTS: [&str; 10] = [
     "free_space",
     "lib",
     "logging",
@@ -162,6 +162,7 @@ const NO_PORTS: [&str; 9] = [
     "program",
     "reload",
     "security",
+    "watching",
     "socket",
 ];
 

@@ -76,6 +76,20 @@ impl TopicLine {
     }
 }
 
+impl From<GroupLine> for crate::status::GroupStatus {
+    fn from(line: GroupLine) -> Self {
+        Self {
+            topic: line.topic,
+            group: line.group,
+            next_offset: line.next_offset,
+            lag: line.lag,
+            outstanding: line.outstanding,
+            redelivered: line.redelivered,
+            dead_letters: line.dead_letters,
+        }
+    }
+}
+
 impl GroupLine {
     pub fn write(&self, out: &mut Vec<u8>) {
         write(GROUP, self, out);

@@ -21,7 +21,7 @@ use serde_json::Value;
 use crate::log::shortened;
 
 /// The log target of audit lines.
-pub const TARGET: &str = "audit";
+pub const TARGET: &str = crate::log::AUDIT_TARGET;
 /// The start of every log filter. Only a filter that names the target turns audit lines off.
 pub const FILTER: &str = "audit=info";
 /// The time between two calls of [`Audit::end_period`].

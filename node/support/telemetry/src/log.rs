@@ -11,6 +11,8 @@ use tracing::Level;
 
 pub use self::text::{date, render_date, utc_offset_min};
 
+pub(crate) const AUDIT_TARGET: &str = "audit";
+
 /// Maximum number of characters of a log message or a field's value. A longer text is cut and ends in an ellipsis.
 const MAX_TEXT_CHARS: usize = 1_000;
 
@@ -39,7 +41,7 @@ pub struct Line {
 
 impl Line {
     pub fn is_audit(&self) -> bool {
-        self.target == crate::audit::TARGET
+        self.target == AUDIT_TARGET
     }
 }
 

@@ -5,7 +5,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-pub(super) const PERIOD: Duration = Duration::from_secs(5);
+pub(crate) const PERIOD: Duration = Duration::from_secs(5);
 /// The stretches in which a steady growth is looked for, in samples: from half a minute to an hour.
 const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
 /// A stretch warns of a time that is at most this multiple of its own length. So an hour warns of a day.
@@ -31,10 +31,10 @@ pub(super) struct Forecast {
 }
 
 #[derive(Default)]
-pub(super) struct History(VecDeque<Sample>);
+pub(crate) struct History(VecDeque<Sample>);
 
 impl History {
-    pub(super) fn is_empty(&self) -> bool {
+    pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 

@@ -1,23 +1,19 @@
-//! Measures the disk of the log, and warns in the status and in the node's log when it is filling.
+//! Judges a measurement of the disk, and words the warning that it is filling.
 
-use std::{cmp::Reverse, ops::Bound, sync::Arc, time::Duration};
+use std::{cmp::Reverse, ops::Bound, sync::Arc};
 
-use tokio::time::{Instant, sleep};
 use wiber_protocol::status::{DiskStatus, Filling, TopicSize};
 use wiber_state::{State, Topic};
 use wiber_storage::DiskSize;
 
-use super::forecast::{Forecast, History, PERIOD, Sample};
-use crate::{Broker, platform::pauses::share_thread, replica::Replica};
+use super::forecast::{Forecast, History, Sample};
+use crate::{platform::pauses::share_thread, replica::Replica};
 
 const LARGEST_TOPICS: usize = 3;
 /// The number of topics that are compared under one lock of the state.
 const TOPICS_PER_STEP: usize = 512;
 /// The size of a topic's delayed messages is estimated from this many of them.
 const DELAYED_SAMPLE: usize = 16;
-const STARTING_PAUSE: Duration = Duration::from_millis(250);
-/// The warning is logged again after this time.
-const LOG_PAUSE: Duration = Duration::from_mins(10);
 
 /// What the status says about the disk.
 #[derive(Clone, Default)]
@@ -26,37 +22,7 @@ pub(crate) struct Measured {
     pub filling: Option<Filling>,
 }
 
-impl Broker {
-    /// Keeps the disk's part of the status up to date. Runs forever.
-    pub async fn watch_disk(self: Arc<Self>) {
-        let (mut history, mut logged_at) = (History::default(), None::<Instant>);
-        loop {
-            let measured = match self.measure_disk().await {
-                Ok(size) => judge(self.replica.get().as_deref(), size, &mut history).await,
-                Err(error) => {
-                    tracing::debug!(target: "storage", "cannot measure the free space: {error}");
-                    Measured::default()
-                }
-            };
-            let is_full = self
-                .replica
-                .get()
-                .is_some_and(|replica| !replica.log.log().has_disk_space());
-            if let Some(warning) = sentence(&measured, is_full)
-                && logged_at.is_none_or(|at| at.elapsed() >= LOG_PAUSE)
-            {
-                tracing::warn!(target: "storage", "{warning}");
-                logged_at = Some(Instant::now());
-            }
-            *self.board.disk.lock() = measured;
-            // The first sample comes early, so that the first messages count as growth.
-            let is_starting = history.is_empty() && !is_full;
-            sleep(if is_starting { STARTING_PAUSE } else { PERIOD }).await;
-        }
-    }
-}
-
-async fn judge(replica: Option<&Replica>, size: DiskSize, history: &mut History) -> Measured {
+pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &mut History) -> Measured {
     let disk = |forecast: Forecast| {
         Some(DiskStatus {
             size_bytes: size.size_bytes,

@@ -1,0 +1,46 @@
+//! Measures the disk of the log, and warns in the status and in the node's log when it is filling.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+
+use super::Broker;
+use crate::upkeep::disk_space::{
+    Measured,
+    forecast::{History, PERIOD},
+    warning::{judge, sentence},
+};
+
+const STARTING_PAUSE: Duration = Duration::from_millis(250);
+/// The warning is logged again after this time.
+const LOG_PAUSE: Duration = Duration::from_mins(10);
+
+impl Broker {
+    /// Keeps the disk's part of the status up to date. Runs forever.
+    pub async fn watch_disk(self: Arc<Self>) {
+        let (mut history, mut logged_at) = (History::default(), None::<Instant>);
+        loop {
+            let measured = match self.measure_disk().await {
+                Ok(size) => judge(self.replica.get().as_deref(), size, &mut history).await,
+                Err(error) => {
+                    tracing::debug!(target: "storage", "cannot measure the free space: {error}");
+                    Measured::default()
+                }
+            };
+            let is_full = self
+                .replica
+                .get()
+                .is_some_and(|replica| !replica.log.log().has_disk_space());
+            if let Some(warning) = sentence(&measured, is_full)
+                && logged_at.is_none_or(|at| at.elapsed() >= LOG_PAUSE)
+            {
+                tracing::warn!(target: "storage", "{warning}");
+                logged_at = Some(Instant::now());
+            }
+            *self.board.disk.lock() = measured;
+            // The first sample comes early, so that the first messages count as growth.
+            let is_starting = history.is_empty() && !is_full;
+            sleep(if is_starting { STARTING_PAUSE } else { PERIOD }).await;
+        }
+    }
+}
