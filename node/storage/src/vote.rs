@@ -77,8 +77,18 @@ impl Slots {
     ) -> Result<Self, Failure> {
         let path = dir.join(kind.file_name());
         let written = [2, 1].map(|sequence| encode(FIRST_VERSION, kind, stamp, sequence, payload));
+        let file = match replace(disk, &path, &written) {
+            // A power failure can tear both slots of this file. The node must start on a full disk, too.
+            Err(failure) if failure.is_full() && kind == SlotKind::Committed => {
+                let file = disk.open(&path).map_err(|_| failure)?;
+                with_context("write", &path, file.write_at(&contents(&written), 0))?;
+                with_context("sync", &path, file.sync_all())?;
+                file
+            }
+            replaced => replaced?,
+        };
         Ok(Self {
-            file: replace(disk, &path, &written)?,
+            file,
             path,
             kind,
             stamp,
