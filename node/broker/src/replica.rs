@@ -1,9 +1,9 @@
 //! This node's replica of a Raft group: the engine, the log, the index and the applied state. A process has one replica
 //! today, but nothing here assumes that it is the only one.
 
-#[cfg(feature = "lab")]
 pub(crate) mod cleaner;
 pub(crate) mod disk_state;
+#[cfg(feature = "lab")]
 mod inspection;
 pub(crate) mod leader;
 
