@@ -3,11 +3,14 @@
 use std::time::Duration;
 
 use rustix::process::Signal;
-use tokio::time::timeout;
+use tokio::time::{sleep, timeout};
 use wiber_client::{Client, ClientOptions, GroupOptions, Member, MemberEvent, RecordLine, SubscribeStart};
 use wiber_protocol::config::ClusterConfig;
 
-use crate::cluster::{Cluster, TIMEOUT, wait_for};
+use crate::{
+    cluster::{Cluster, TIMEOUT, wait_for},
+    library::in_time,
+};
 
 fn client(cluster: &Cluster) -> Client {
     let config = std::fs::read(cluster.config()).expect("a configuration");
@@ -62,6 +65,17 @@ async fn a_member_continues_at_the_next_leader_without_missing_a_record() {
     cluster.signal(old, Signal::STOP);
     wait_for("another node leads", TIMEOUT, || cluster.leader_among(&others));
     publish(&client, 4..=4).await;
+    // A node that is back within a few election timeouts keeps its members.
+    in_time(async {
+        while !client
+            .groups(Some("t"))
+            .await
+            .is_ok_and(|groups| groups[0].members == Some(0))
+        {
+            sleep(Duration::from_millis(20)).await;
+        }
+    })
+    .await;
     cluster.signal(old, Signal::CONT);
     // The new leader may have given record 4 to the member before it removed the member.
     let mut next = event(&mut member).await;
