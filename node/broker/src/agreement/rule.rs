@@ -46,7 +46,7 @@ pub(crate) struct Agreed {
 pub(crate) struct Poll<'a> {
     /// Each set needs a majority of its own.
     pub sets: Vec<Vec<Voice>>,
-    /// This node's file. For the limits, a voter of an older version is taken to have it, too.
+    /// This node's file. Its limits also stand for those of voters that run an older version.
     pub own: &'a FileSummary,
     /// Whether voters of older versions count as answers for the retention.
     pub counts_older: bool,

@@ -214,7 +214,7 @@ impl Replica {
         ))
     }
 
-    /// Returns this part of the status, and its warnings.
+    /// Returns the key `configuration` of the status, and the warnings about the files.
     pub(crate) fn configuration_status(&self, has_founded: bool) -> (ConfigurationStatus, Vec<String>) {
         let wrong_id = self.wrong_cluster_id();
         let (policy, comparison) = (self.agreed().policy, self.agreement().comparison.lock().clone());

@@ -226,7 +226,7 @@ impl Group {
     }
 
     /// Sends the answer `own` with retries. If the receipt has expired after an attempt without a reply, asks whether that
-    /// attempt was the cause, and then returns `if_own`.
+    /// attempt took effect. Returns `if_own` if it did.
     async fn send_answer<T>(
         &self,
         command: &Bytes,
