@@ -7,7 +7,15 @@
 //! A `BATCH` with its messages counts as one command. An older node would store the messages one by one, so the first
 //! batch of a connection holds them back until the node has accepted the `BATCH` line.
 
-use std::{collections::VecDeque, pin::pin, sync::Arc, time::Duration};
+use std::{
+    collections::VecDeque,
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicUsize, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use bytes::Bytes;
 use tokio::{
@@ -102,20 +110,24 @@ pub(crate) const ENDED: &str = "the connection's task has ended";
 #[derive(Debug)]
 pub(crate) struct Link {
     requests: mpsc::Sender<Request>,
+    /// Counts each record, topic or group as it arrives, before its answer is complete.
+    pub(crate) records: Arc<AtomicUsize>,
 }
 
 impl Link {
     /// Starts the task that owns the connection to `node`. The task ends when the link is dropped.
     pub(crate) fn open(node: &NodeSpec, dialer: &Arc<Dialer>) -> Self {
         let (requests, queue) = mpsc::channel(MAX_QUEUED);
+        let records = Arc::<AtomicUsize>::default();
         let link = LinkTask {
+            records: records.clone(),
             dialer: Arc::clone(dialer),
             node: node.clone(),
             stall_timeout: dialer.options.attempt_timeout * 2,
             queue,
         };
         tokio::spawn(link.run());
-        Self { requests }
+        Self { requests, records }
     }
 
     /// Sends one command and waits for its complete answer, without a timeout.
@@ -157,6 +169,7 @@ impl Link {
 }
 
 struct LinkTask {
+    records: Arc<AtomicUsize>,
     dialer: Arc<Dialer>,
     node: NodeSpec,
     /// The connection is closed if a command waits for its answer and no byte arrives for this long.
@@ -172,7 +185,7 @@ impl LinkTask {
                     let left = self.dialer.left(opened.cluster.clone());
                     let mut connection = Connection::new(opened);
                     connection.send(first);
-                    let reason = connection.serve(&mut self.queue, self.stall_timeout, left).await;
+                    let reason = connection.serve(&mut self, left).await;
                     let NodeSpec { host, port, .. } = &self.node;
                     tracing::debug!(host, port, %reason, "connection ended");
                     connection.fail(&reason);
@@ -275,13 +288,8 @@ impl Connection {
 
     /// Sends commands and receives answers until the connection fails, the client is dropped, or the client has `left` the
     /// node's cluster. Returns why the connection ended.
-    async fn serve(
-        &mut self,
-        queue: &mut mpsc::Receiver<Request>,
-        stall_timeout: Duration,
-        left: impl Future<Output = ()>,
-    ) -> ConnectionError {
-        let mut left = pin!(left);
+    async fn serve(&mut self, link: &mut LinkTask, left: impl Future<Output = ()>) -> ConnectionError {
+        let (mut left, stall_timeout) = (pin!(left), link.stall_timeout);
         loop {
             let room = self.waiting.len() < MAX_IN_FLIGHT
                 && self.sender.unsent_bytes() < MAX_UNSENT_BYTES
@@ -295,14 +303,14 @@ impl Connection {
                 biased;
                 read = self.incoming.read_buf(received) => match read {
                     Ok(0) => return ConnectionError::Closed,
-                    Ok(_) => if let Err(reason) = self.take_lines() { return reason },
+                    Ok(_) => if let Err(reason) = self.take_lines(&link.records) { return reason },
                     Err(e) => return ConnectionError::Receive(e),
                 },
                 sent = self.sender.send_some(), if !self.sender.is_flushed() => if let Err(reason) = sent {
                     return reason;
                 },
                 () = &mut left => return ConnectionError::ClusterReplaced,
-                request = queue.recv(), if room => match request {
+                request = link.queue.recv(), if room => match request {
                     Some(request) => self.send(request),
                     None => return ConnectionError::ClientDropped,
                 },
@@ -313,7 +321,7 @@ impl Connection {
         }
     }
 
-    fn take_lines(&mut self) -> Result<(), ConnectionError> {
+    fn take_lines(&mut self, records: &AtomicUsize) -> Result<(), ConnectionError> {
         self.alive_at = Instant::now();
         while let Some(line) = self.lines.next_line() {
             let Line::Text(line) = line else {
@@ -321,6 +329,7 @@ impl Connection {
             };
             let line = std::str::from_utf8(&line)?;
             if self.arriving.take(line)? {
+                records.fetch_add(1, Relaxed);
                 self.arrived_bytes += line.len();
                 if self.arrived_bytes > MAX_ANSWER_BYTES {
                     return Err(ConnectionError::Unexpected(format!(

@@ -1,7 +1,7 @@
 //! The nodes that a client uses. A node keeps its position in the list for ever, so that a command can refer to it by
 //! its position while the list changes.
 
-use std::sync::{Arc, PoisonError, RwLock};
+use std::sync::{Arc, PoisonError, RwLock, atomic::Ordering::Relaxed};
 
 use tokio::{
     sync::{Mutex, watch},
@@ -84,6 +84,13 @@ impl Nodes {
     pub(crate) fn count(&self) -> usize {
         let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
         nodes.iter().filter(|node| node.is_used()).count()
+    }
+
+    /// Returns a number that changes while strong reads receive records.
+    pub(crate) fn strongly_read_records(&self) -> usize {
+        let nodes = self.0.read().unwrap_or_else(PoisonError::into_inner);
+        let counts = nodes.iter().map(|node| node.strong_reads.records.load(Relaxed));
+        counts.fold(0, usize::wrapping_add)
     }
 
     /// Returns the position of the first used node from `at` on. After the last node, the search continues with the

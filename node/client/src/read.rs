@@ -1,28 +1,16 @@
-//! Reads one page of a topic from the first node that can answer.
+//! The request for one page of a topic, and its result.
 
-use std::time::Duration;
+mod asking;
+mod metered;
 
 use bytes::Bytes;
-use futures_util::FutureExt as _;
-use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::line::{
-    Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, OriginLine, ReadCommand, ReadSelect,
-    ReadStart, RecordLine, Reply,
+    Command, Consistency, LineError, MAX_READ_BYTES, MAX_READ_RECORDS, ReadCommand, ReadSelect, ReadStart,
+    RecordLine,
 };
 
-use crate::{
-    Client, DetailedPage, Inner, Meter, Need, Room,
-    connection_error::ConnectionError,
-    dialer::ClusterId,
-    link::Answer,
-    reasons::{Reason, Reasons},
-    refusal::explained,
-};
-
-/// See [`Need::Page`].
-const SMALL_PAGE_BYTES: usize = 1 << 20;
-/// The longest wait for a [`Meter`]'s room. The gateway may need 8 s to take it from clients that do not read.
-const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
+pub(crate) use self::asking::Judged;
+use crate::{Client, DetailedPage};
 
 /// The position at which a read starts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -105,13 +93,6 @@ impl Read {
     pub fn consistency(mut self, consistency: Consistency) -> Self {
         self.consistency = consistency;
         self
-    }
-
-    /// Returns whether a higher limit of bytes could add records to `page`.
-    fn may_have_more_than(&self, page: &DetailedPage) -> bool {
-        let has_older = self.from == ReadFrom::Last && page.first_offset() > page.log_start_offset.max(1);
-        (1..self.limit.min(MAX_READ_RECORDS)).contains(&(page.records.len() as u64))
-            && (has_older || page.next_offset <= page.high_watermark)
     }
 
     fn command(&self) -> Result<Bytes, LineError> {
@@ -203,34 +184,9 @@ impl Client {
     /// See [`ReadError`].
     pub async fn read_page_detailed(&self, read: &Read) -> Result<DetailedPage, ReadError> {
         match &self.meter {
-            Some(meter) if read.limit > 0 => Box::pin(self.read_within(&**meter, read)).await,
+            Some(meter) if read.limit > 0 => Box::pin(self.inner.read_metered(&**meter, read)).await,
             _ => self.inner.read_page(read).await,
         }
-    }
-
-    /// Reads a page when `meter` has room for it. Most pages are much smaller than they may be, so a read waits for the
-    /// room of a large page only after a small one has proved too small.
-    async fn read_within(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
-        if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
-            let _room = await_room(meter, Need::Page).await?;
-            return self.inner.read_page(read).await;
-        }
-        let large = Need::LargePage(read.max_bytes.min(MAX_READ_BYTES));
-        let _room = if let Some(room) = meter.room(large).now_or_never() {
-            room
-        } else {
-            let room = await_room(meter, Need::Page).await?;
-            let page = self
-                .inner
-                .read_page(&read.clone().max_bytes(SMALL_PAGE_BYTES))
-                .await?;
-            if !read.may_have_more_than(&page) {
-                return Ok(page);
-            }
-            drop((page, room));
-            await_room(meter, large).await?
-        };
-        self.inner.read_page(read).await
     }
 
     /// Returns the log index at which the topic's offsets began at 1, or `None` for an unknown topic. A saved offset has lost its
@@ -266,199 +222,6 @@ impl Client {
         let read = Read::new(topic, from).limit(limit).consistency(consistency);
         self.read_page(&read).await
     }
-}
-
-async fn await_room(meter: &dyn Meter, need: Need) -> Result<Room, ReadError> {
-    let reason = "other reads and slow clients use up the memory for pages; try again later";
-    timeout(ROOM_TIMEOUT, meter.room(need))
-        .await
-        .map_err(|_| ReadError::Unavailable(reason.to_owned()))
-}
-
-/// The outcome of one node's answer: a complete read, a reason to ask the next node, or an error that ends the read.
-pub(crate) type Judged<T> = Result<Result<T, Reason>, ReadError>;
-
-/// The node that has answered a read.
-pub(crate) struct Source {
-    node: usize,
-    pub(crate) cluster: Option<ClusterId>,
-}
-
-impl Inner {
-    pub(crate) async fn read_page(&self, read: &Read) -> Result<DetailedPage, ReadError> {
-        Ok(self.read_with_source(read).await?.0)
-    }
-
-    /// Asks the node that has answered a read for the origin of `topic`. Returns `None` if the node is too old to tell.
-    pub(crate) async fn origin_at(
-        &self,
-        source: &Source,
-        topic: &str,
-    ) -> Result<Option<OriginLine>, ReadError> {
-        if source.cluster.is_none() {
-            return Ok(None);
-        }
-        let mut command = Vec::new();
-        Command::Origin { topic }.write(&mut command)?;
-        let longest = self.options.attempt_timeout;
-        let reason = match self
-            .ask_node(source.node, &command.into(), Consistency::Local, longest)
-            .await
-        {
-            Ok(answer) if answer.cluster != source.cluster => {
-                Reason::Said(ConnectionError::ClusterReplaced.to_string())
-            }
-            Ok(answer) => match OriginLine::parse(&answer.reply) {
-                None if answer.reply != "ERR unknown" => Reason::said(&answer.reply),
-                origin => return Ok(origin),
-            },
-            Err(reason) => reason,
-        };
-        Err(ReadError::Unavailable(
-            self.named(source.node, &reason.to_string()),
-        ))
-    }
-
-    pub(crate) async fn read_with_source(&self, read: &Read) -> Result<(DetailedPage, Source), ReadError> {
-        let command = read.command()?;
-        let until = Instant::now() + self.options.read_timeout;
-        // Retries end at this time, because an election is normally over by then.
-        let again_until = until.min(Instant::now() + self.options.attempt_timeout);
-        let mut backoff = self.backoff();
-        // The errors of the previous round. The caller gets them after a timeout, because the last round may have been
-        // cut short.
-        let mut failed = None;
-        loop {
-            let judge = |mut answer: Answer| {
-                let cluster = answer.cluster.take();
-                Ok(judge(&read.topic, answer)?.map(|page| (page, cluster)))
-            };
-            let reasons = match self.ask_each(&command, read.consistency, until, judge).await? {
-                Ok(((page, cluster), node)) => return Ok((page, Source { node, cluster })),
-                Err(reasons) => reasons,
-            };
-            let left = again_until.saturating_duration_since(Instant::now());
-            if left.is_zero() {
-                return Err(self.unavailable(&failed.unwrap_or(reasons)));
-            }
-            if !reasons.is_any_reached() {
-                return Err(self.unavailable(&reasons));
-            }
-            failed = Some(reasons);
-            sleep(backoff.next().min(left)).await;
-        }
-    }
-
-    /// Asks each node once, in turn, until one answers. Takes at most `read_timeout`.
-    pub(crate) async fn ask_in_turn<T>(
-        &self,
-        command: &Bytes,
-        consistency: Consistency,
-        judge: impl FnMut(Answer) -> Judged<T>,
-    ) -> Result<T, ReadError> {
-        let until = Instant::now() + self.options.read_timeout;
-        let asked = self.ask_each(command, consistency, until, judge).await?;
-        asked
-            .map(|(found, _)| found)
-            .map_err(|reasons| self.unavailable(&reasons))
-    }
-
-    fn unavailable(&self, reasons: &Reasons) -> ReadError {
-        ReadError::Unavailable(self.in_words(reasons))
-    }
-
-    /// Asks each node once, in turn, until one answers. Each node gets an equal share of the remaining time, so a
-    /// silent node leaves time for the others. Returns the result and the node.
-    async fn ask_each<T>(
-        &self,
-        command: &Bytes,
-        consistency: Consistency,
-        until: Instant,
-        mut judge: impl FnMut(Answer) -> Judged<T>,
-    ) -> Result<Result<(T, usize), Reasons>, ReadError> {
-        let mut reasons = Reasons::default();
-        let mut node = self.preferred();
-        for left in (1..=self.nodes.count()).rev() {
-            let share =
-                until.saturating_duration_since(Instant::now()) / u32::try_from(left).unwrap_or(u32::MAX);
-            let found = match self.ask_node(node, command, consistency, share).await {
-                Ok(answer) => judge(answer)?,
-                Err(reason) => Err(reason),
-            };
-            match found {
-                Ok(found) => {
-                    self.prefer(node);
-                    return Ok(Ok((found, node)));
-                }
-                Err(reason) => reasons.note(node, reason),
-            }
-            node = self.after(node);
-        }
-        match reasons.denial(self.nodes.count()) {
-            Some(denial) => Err(ReadError::Rejected(denial)),
-            None => Ok(Err(reasons)),
-        }
-    }
-
-    async fn ask_node(
-        &self,
-        node: usize,
-        command: &Bytes,
-        consistency: Consistency,
-        longest: Duration,
-    ) -> Result<Answer, Reason> {
-        let node = self.nodes.get(node);
-        match timeout(longest, node.reads(consistency).ask(command.clone(), None)).await {
-            Ok(answered) => Ok(answered?),
-            Err(_) => Err(Reason::no_answer_in_time()),
-        }
-    }
-
-    /// Checks that a node has every committed record, with a strong read that returns no records. `topic` can also be a
-    /// pattern. Returns the reason if the node cannot confirm it.
-    pub(crate) async fn has_newest(&self, node: usize, topic: &str) -> Result<(), Reason> {
-        let read = Read::new(topic, ReadFrom::Last).limit(0);
-        let Ok(command) = read.command() else {
-            return Ok(());
-        };
-        let longest = self.options.attempt_timeout;
-        let answer = self.ask_node(node, &command, read.consistency, longest).await?;
-        // An answer that rejects the read itself says nothing about the node.
-        judge(topic, answer).map_or(Ok(()), |judged| judged.map(|_| ()))
-    }
-}
-
-fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> Judged<DetailedPage> {
-    let page = match Reply::parse(&reply) {
-        Some(Reply::ReadEnd {
-            high_watermark,
-            log_start_offset,
-            consistency,
-            next_offset,
-        }) => DetailedPage {
-            records,
-            high_watermark,
-            log_start_offset,
-            consistency,
-            next_offset,
-        },
-        Some(Reply::OffsetOutOfRange { start, end }) => {
-            return Err(ReadError::OffsetOutOfRange { start, end });
-        }
-        // The node cannot read its disk. Ask another node, which has the same records.
-        Some(Reply::Refused { text }) if text.starts_with("cannot_read") => {
-            return Ok(Err(Reason::said(&reply)));
-        }
-        Some(Reply::Refused { .. }) => return Err(ReadError::Rejected(explained(&reply))),
-        _ => return Ok(Err(Reason::said(&reply))),
-    };
-    let offsets = page.records.iter().map(|record| record.offset);
-    let is_rising = offsets.chain([page.next_offset]).is_sorted_by(|a, b| a < b);
-    if !is_rising || page.records.iter().any(|record| record.topic != topic) {
-        let why = "a page with records that are out of order or not of this topic";
-        return Ok(Err(Reason::Said(why.to_owned())));
-    }
-    Ok(Ok(page))
 }
 
 impl From<DetailedPage> for ReadPage {

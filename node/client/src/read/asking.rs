@@ -1,0 +1,203 @@
+//! Asks one node after the other, until one can answer a read.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep, timeout};
+use wiber_protocol::line::{Command, Consistency, OriginLine, Reply};
+
+use super::{Read, ReadError, ReadFrom};
+use crate::{
+    DetailedPage, Inner,
+    connection_error::ConnectionError,
+    dialer::ClusterId,
+    link::Answer,
+    reasons::{Reason, Reasons},
+    refusal::explained,
+};
+
+/// The outcome of one node's answer: a complete read, a reason to ask the next node, or an error that ends the read.
+pub(crate) type Judged<T> = Result<Result<T, Reason>, ReadError>;
+
+/// The node that has answered a read.
+pub(crate) struct Source {
+    node: usize,
+    pub(crate) cluster: Option<ClusterId>,
+}
+
+impl Inner {
+    pub(crate) async fn read_page(&self, read: &Read) -> Result<DetailedPage, ReadError> {
+        Ok(self.read_with_source(read).await?.0)
+    }
+
+    /// Asks the node that has answered a read for the origin of `topic`. Returns `None` if the node is too old to tell.
+    pub(crate) async fn origin_at(
+        &self,
+        source: &Source,
+        topic: &str,
+    ) -> Result<Option<OriginLine>, ReadError> {
+        if source.cluster.is_none() {
+            return Ok(None);
+        }
+        let mut command = Vec::new();
+        Command::Origin { topic }.write(&mut command)?;
+        let longest = self.options.attempt_timeout;
+        let reason = match self
+            .ask_node(source.node, &command.into(), Consistency::Local, longest)
+            .await
+        {
+            Ok(answer) if answer.cluster != source.cluster => {
+                Reason::Said(ConnectionError::ClusterReplaced.to_string())
+            }
+            Ok(answer) => match OriginLine::parse(&answer.reply) {
+                None if answer.reply != "ERR unknown" => Reason::said(&answer.reply),
+                origin => return Ok(origin),
+            },
+            Err(reason) => reason,
+        };
+        Err(ReadError::Unavailable(
+            self.named(source.node, &reason.to_string()),
+        ))
+    }
+
+    pub(crate) async fn read_with_source(&self, read: &Read) -> Result<(DetailedPage, Source), ReadError> {
+        let command = read.command()?;
+        let until = Instant::now() + self.options.read_timeout;
+        // Retries end at this time, because an election is normally over by then.
+        let again_until = until.min(Instant::now() + self.options.attempt_timeout);
+        let mut backoff = self.backoff();
+        // The errors of the previous round. The caller gets them after a timeout, because the last round may have been
+        // cut short.
+        let mut failed = None;
+        loop {
+            let judge = |mut answer: Answer| {
+                let cluster = answer.cluster.take();
+                Ok(judge(&read.topic, answer)?.map(|page| (page, cluster)))
+            };
+            let reasons = match self.ask_each(&command, read.consistency, until, judge).await? {
+                Ok(((page, cluster), node)) => return Ok((page, Source { node, cluster })),
+                Err(reasons) => reasons,
+            };
+            let left = again_until.saturating_duration_since(Instant::now());
+            if left.is_zero() {
+                return Err(self.unavailable(&failed.unwrap_or(reasons)));
+            }
+            if !reasons.is_any_reached() {
+                return Err(self.unavailable(&reasons));
+            }
+            failed = Some(reasons);
+            sleep(backoff.next().min(left)).await;
+        }
+    }
+
+    /// Asks each node once, in turn, until one answers. Takes at most `read_timeout`.
+    pub(crate) async fn ask_in_turn<T>(
+        &self,
+        command: &Bytes,
+        consistency: Consistency,
+        judge: impl FnMut(Answer) -> Judged<T>,
+    ) -> Result<T, ReadError> {
+        let until = Instant::now() + self.options.read_timeout;
+        let asked = self.ask_each(command, consistency, until, judge).await?;
+        asked
+            .map(|(found, _)| found)
+            .map_err(|reasons| self.unavailable(&reasons))
+    }
+
+    fn unavailable(&self, reasons: &Reasons) -> ReadError {
+        ReadError::Unavailable(self.in_words(reasons))
+    }
+
+    /// Asks each node once, in turn, until one answers. Each node gets an equal share of the remaining time, so a
+    /// silent node leaves time for the others. Returns the result and the node.
+    async fn ask_each<T>(
+        &self,
+        command: &Bytes,
+        consistency: Consistency,
+        until: Instant,
+        mut judge: impl FnMut(Answer) -> Judged<T>,
+    ) -> Result<Result<(T, usize), Reasons>, ReadError> {
+        let mut reasons = Reasons::default();
+        let mut node = self.preferred();
+        for left in (1..=self.nodes.count()).rev() {
+            let share =
+                until.saturating_duration_since(Instant::now()) / u32::try_from(left).unwrap_or(u32::MAX);
+            let found = match self.ask_node(node, command, consistency, share).await {
+                Ok(answer) => judge(answer)?,
+                Err(reason) => Err(reason),
+            };
+            match found {
+                Ok(found) => {
+                    self.prefer(node);
+                    return Ok(Ok((found, node)));
+                }
+                Err(reason) => reasons.note(node, reason),
+            }
+            node = self.after(node);
+        }
+        match reasons.denial(self.nodes.count()) {
+            Some(denial) => Err(ReadError::Rejected(denial)),
+            None => Ok(Err(reasons)),
+        }
+    }
+
+    async fn ask_node(
+        &self,
+        node: usize,
+        command: &Bytes,
+        consistency: Consistency,
+        longest: Duration,
+    ) -> Result<Answer, Reason> {
+        let node = self.nodes.get(node);
+        match timeout(longest, node.reads(consistency).ask(command.clone(), None)).await {
+            Ok(answered) => Ok(answered?),
+            Err(_) => Err(Reason::no_answer_in_time()),
+        }
+    }
+
+    /// Checks that a node has every committed record, with a strong read that returns no records. `topic` can also be a
+    /// pattern. Returns the reason if the node cannot confirm it.
+    pub(crate) async fn has_newest(&self, node: usize, topic: &str) -> Result<(), Reason> {
+        let read = Read::new(topic, ReadFrom::Last).limit(0);
+        let Ok(command) = read.command() else {
+            return Ok(());
+        };
+        let longest = self.options.attempt_timeout;
+        let answer = self.ask_node(node, &command, read.consistency, longest).await?;
+        // An answer that rejects the read itself says nothing about the node.
+        judge(topic, answer).map_or(Ok(()), |judged| judged.map(|_| ()))
+    }
+}
+
+fn judge(topic: &str, Answer { records, reply, .. }: Answer) -> Judged<DetailedPage> {
+    let page = match Reply::parse(&reply) {
+        Some(Reply::ReadEnd {
+            high_watermark,
+            log_start_offset,
+            consistency,
+            next_offset,
+        }) => DetailedPage {
+            records,
+            high_watermark,
+            log_start_offset,
+            consistency,
+            next_offset,
+        },
+        Some(Reply::OffsetOutOfRange { start, end }) => {
+            return Err(ReadError::OffsetOutOfRange { start, end });
+        }
+        // The node cannot read its disk. Ask another node, which has the same records.
+        Some(Reply::Refused { text }) if text.starts_with("cannot_read") => {
+            return Ok(Err(Reason::said(&reply)));
+        }
+        Some(Reply::Refused { .. }) => return Err(ReadError::Rejected(explained(&reply))),
+        _ => return Ok(Err(Reason::said(&reply))),
+    };
+    let offsets = page.records.iter().map(|record| record.offset);
+    let is_rising = offsets.chain([page.next_offset]).is_sorted_by(|a, b| a < b);
+    if !is_rising || page.records.iter().any(|record| record.topic != topic) {
+        let why = "a page with records that are out of order or not of this topic";
+        return Ok(Err(Reason::Said(why.to_owned())));
+    }
+    Ok(Ok(page))
+}

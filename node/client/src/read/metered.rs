@@ -1,0 +1,84 @@
+//! Reads a page when a [`Meter`] has room for it.
+
+use std::{pin::pin, time::Duration};
+
+use futures_util::FutureExt as _;
+use tokio::time::timeout;
+use wiber_protocol::line::{Consistency, MAX_READ_BYTES, MAX_READ_RECORDS};
+
+use super::{Read, ReadError, ReadFrom};
+use crate::{DetailedPage, Inner, Meter, Need, Room};
+
+/// See [`Need::Page`].
+const SMALL_PAGE_BYTES: usize = 1 << 20;
+/// The longest wait for room. The gateway may need 8 s to take it from clients that do not read.
+const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
+/// A strong read gives up its room, or its place in the queue for it, when no strong read has got a record for this long.
+const MAJORITY_PATIENCE: Duration = Duration::from_millis(200);
+
+impl Inner {
+    /// A strong read waits for a missing majority without room, which local reads need then.
+    pub(super) async fn read_metered(
+        &self,
+        meter: &dyn Meter,
+        read: &Read,
+    ) -> Result<DetailedPage, ReadError> {
+        if read.consistency == Consistency::Strong {
+            if let Some(result) = self.while_records_arrive(self.read_in_room(meter, read)).await {
+                return result;
+            }
+            self.read_page(&Read::new(&read.topic, ReadFrom::Last).limit(0))
+                .await?;
+        }
+        self.read_in_room(meter, read).await
+    }
+
+    async fn while_records_arrive<T>(&self, reading: impl Future<Output = T>) -> Option<T> {
+        let mut reading = pin!(reading);
+        loop {
+            let before = self.nodes.strongly_read_records();
+            let result = timeout(MAJORITY_PATIENCE, &mut reading).await.ok();
+            if result.is_some() || self.nodes.strongly_read_records() == before {
+                return result;
+            }
+        }
+    }
+
+    /// Most pages are much smaller than they may be, so a read waits for the room of a large page only after a small one
+    /// has proved too small.
+    async fn read_in_room(&self, meter: &dyn Meter, read: &Read) -> Result<DetailedPage, ReadError> {
+        if read.max_bytes <= SMALL_PAGE_BYTES || read.limit == 1 {
+            let _room = await_room(meter, Need::Page).await?;
+            return self.read_page(read).await;
+        }
+        let large = Need::LargePage(read.max_bytes.min(MAX_READ_BYTES));
+        let _room = if let Some(room) = meter.room(large).now_or_never() {
+            room
+        } else {
+            let room = await_room(meter, Need::Page).await?;
+            let page = self.read_page(&read.clone().max_bytes(SMALL_PAGE_BYTES)).await?;
+            if !read.may_have_more_than(&page) {
+                return Ok(page);
+            }
+            drop((page, room));
+            await_room(meter, large).await?
+        };
+        self.read_page(read).await
+    }
+}
+
+impl Read {
+    /// Returns whether a higher limit of bytes could add records to `page`.
+    fn may_have_more_than(&self, page: &DetailedPage) -> bool {
+        let has_older = self.from == ReadFrom::Last && page.first_offset() > page.log_start_offset.max(1);
+        (1..self.limit.min(MAX_READ_RECORDS)).contains(&(page.records.len() as u64))
+            && (has_older || page.next_offset <= page.high_watermark)
+    }
+}
+
+async fn await_room(meter: &dyn Meter, need: Need) -> Result<Room, ReadError> {
+    let reason = "other reads and slow clients use up the memory for pages; try again later";
+    timeout(ROOM_TIMEOUT, meter.room(need))
+        .await
+        .map_err(|_| ReadError::Unavailable(reason.to_owned()))
+}
