@@ -3,6 +3,7 @@
 mod answers;
 mod clusters;
 mod group;
+mod metered;
 mod ordered;
 mod publish;
 mod read;

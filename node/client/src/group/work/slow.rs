@@ -1,7 +1,7 @@
 //! The requests that may take long: pulls, redrives and drops. Each has a connection of its own, and is cut into requests
 //! of about a second, so that a silent node is noticed. A shared connection notices that by itself, so its pulls wait longer.
 
-use std::{pin::pin, time::Duration};
+use std::{pin::pin, sync::Mutex, time::Duration};
 
 use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep_until, timeout};
@@ -44,22 +44,31 @@ impl Group {
         };
         let mut takes_turn = self.client.meter.is_some();
         loop {
-            let turn = if takes_turn {
+            let turn = Mutex::new(if takes_turn {
                 timeout(left(), self.client.inner.pull_turns.acquire()).await.ok()
             } else {
                 None
-            };
+            });
             let wait = left();
-            let asked = if takes_turn {
-                Duration::ZERO
-            } else {
-                wait.min(slice)
+            // On a shared connection, a first request without a wait ends the turn. An own connection needs no turn.
+            let asked = |is_shared| {
+                if is_shared {
+                    Duration::ZERO
+                } else {
+                    wait.min(slice)
+                }
+            };
+            let first = |is_shared: bool| {
+                if !is_shared && let Ok(mut turn) = turn.lock() {
+                    *turn = None;
+                }
+                request(asked(is_shared))
             };
             // The box keeps the retries out of the memory of a pull that waits on a shared connection.
-            let (mut records, _, mut used) = Box::pin(self.ask_alone(&self.name, request(asked))).await?;
+            let (mut records, _, mut used) = Box::pin(self.ask_alone(&self.name, first)).await?;
             drop(turn);
             takes_turn = used.wire.is_shared;
-            let is_done = !records.is_empty() || asked == wait;
+            let is_done = !records.is_empty() || asked(used.wire.is_shared) == wait;
             if !is_done && used.wire.is_shared {
                 // The answer comes before the connection's own `PING` is due.
                 let request = request(left().min(slice * (2 * SHARED_KEEPALIVES - 5)));
@@ -116,10 +125,10 @@ impl Group {
             (nats_consumer(&self.name), Settled::default(), Some(0..u64::MAX));
         let mut is_count_lost = false;
         while let Some(within) = rest {
-            let request = WorkRequest::Settle {
+            let request = |_| WorkRequest::Settle {
                 redrives,
                 letters: letters.clone(),
-                within,
+                within: within.clone(),
                 is_nats: consumer.is_some(),
             };
             let (_, reply, used) = match self.ask_alone(consumer.unwrap_or(&self.name), request).await {
@@ -159,16 +168,18 @@ impl Group {
         Ok(total)
     }
 
-    /// Also returns the connection, which the caller may keep.
+    /// `request` learns whether its connection is shared. Also returns the connection, which the caller may keep.
     async fn ask_alone(
         &self,
         group: &str,
-        request: WorkRequest,
+        request: impl Fn(bool) -> WorkRequest,
     ) -> Result<(Vec<RecordDetails>, WorkReply, Used), WorkError> {
         // The records of a lost pull come again, so that attempt does not matter.
-        let is_pull = matches!(request, WorkRequest::Pull { .. });
-        let (inner, command) = (&self.client.inner, &self.command(group, request));
-        command.write(&mut Vec::new())?;
+        let is_pull = matches!(request(true), WorkRequest::Pull { .. });
+        let (inner, command) = (&self.client.inner, &|is_shared| {
+            self.command(group, request(is_shared))
+        });
+        command(true).write(&mut Vec::new())?;
         let until = Instant::now() + self.deadline + inner.options.keepalive / 2;
         let attempt = move |at, may_be_done: bool| async move {
             let may_be_done = may_be_done && !is_pull;
@@ -186,7 +197,8 @@ impl Group {
                     }
                 },
             };
-            let (records, line) = match self.exchange(&mut wire, command, sleep_until(until)).await {
+            let command = command(wire.is_shared);
+            let (records, line) = match self.exchange(&mut wire, &command, sleep_until(until)).await {
                 Ok(answer) => answer,
                 Err(reason) => {
                     // The node's other connections have probably failed, too.
