@@ -73,6 +73,13 @@ impl Client {
     }
 }
 
+/// Returns the approximate memory of a record.
+pub(crate) fn record_bytes(record: &RecordDetails) -> usize {
+    let optional = record.data.iter().chain(&record.header_block);
+    let texts = optional.chain(record.headers.values()).chain([&record.text]);
+    RECORD_BYTES + texts.map(String::len).sum::<usize>()
+}
+
 /// Memory that counts until this value is dropped.
 #[derive(Debug)]
 pub(crate) struct Held {
@@ -91,10 +98,8 @@ impl Held {
     }
 
     pub(crate) fn record(meter: &Arc<dyn Meter>, holding: Holding, record: &RecordDetails) -> Self {
-        let optional = record.data.iter().chain(&record.header_block);
-        let texts = optional.chain(record.headers.values()).chain([&record.text]);
         let mut held = Self::new(meter, holding);
-        held.set(RECORD_BYTES + texts.map(String::len).sum::<usize>());
+        held.set(record_bytes(record));
         held
     }
 

@@ -11,13 +11,11 @@ use wiber_protocol::{
     reorder::{Origin, Released, Reorder, ReorderLimits},
 };
 
-use crate::meter::{Held, Holding, Meter};
+use crate::meter::{Held, Holding, Meter, record_bytes};
 
 /// Maximum number of held-back records. If there are more, the earliest ones are delivered at once.
 const MAX_HELD_RECORDS: usize = 65_536;
 const MAX_HELD_BYTES: usize = 64 << 20;
-/// The approximate size in bytes of a record without its text and data.
-const RECORD_BYTES: usize = 256;
 
 type HeldBack = (Box<RecordDetails>, Option<Held>);
 
@@ -55,7 +53,7 @@ impl Order {
             lamport: record.logical_time,
             node: record.node.as_str().into(),
         };
-        let bytes = RECORD_BYTES + record.text.len() + record.data.as_ref().map_or(0, String::len);
+        let bytes = record_bytes(&record);
         let held = (self.meter.as_ref()).map(|meter| Held::record(meter, Holding::HeldBack, &record));
         self.buffer.push(self.now_us(), origin, bytes, (record, held));
     }
