@@ -39,8 +39,7 @@ pub struct Clients {
     lag_records: u64,
     register: Mutex<register::Register>,
     machines: Arc<Watch>,
-    /// The places for the channels of all connections.
-    channels: Arc<tokio::sync::Semaphore>,
+    channels: Mutex<channels::Places>,
 }
 
 impl Clients {
@@ -54,7 +53,7 @@ impl Clients {
             node,
             pace: Mutex::default(),
             register: Mutex::default(),
-            channels: Arc::new(tokio::sync::Semaphore::new(channels::MAX_CHANNELS)),
+            channels: Mutex::default(),
             turns: tokio::sync::Semaphore::new(subscription::pace::AT_ONCE),
             messages,
             records,

@@ -1,5 +1,7 @@
 //! Tests the line protocol: sends raw bytes to a real node and checks that the answers are as in `docs/protocol.md`.
 
+#[cfg(target_os = "linux")]
+mod channels;
 mod commands;
 mod follows;
 mod gaps;

@@ -35,3 +35,13 @@ pub fn wait_for<T>(what: &str, within: Duration, mut check: impl FnMut() -> Opti
         thread::sleep(Duration::from_millis(5));
     }
 }
+
+/// Makes the kernel drop every packet for `stream`. To its peer, this machine has vanished.
+#[cfg(target_os = "linux")]
+pub fn drop_packets(stream: &std::net::TcpStream) {
+    // The whole program is `ret #0`, which keeps no byte of a packet.
+    let filter = [socket2::SockFilter::new(6, 0, 0, 0)];
+    socket2::SockRef::from(stream)
+        .attach_filter(&filter)
+        .expect("a socket filter");
+}

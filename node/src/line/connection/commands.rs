@@ -105,7 +105,8 @@ impl Reader<'_> {
         }
     }
 
-    /// Passes a `RECEIPT` to the responder, and refuses any other line.
+    /// Passes a `RECEIPT` to the responder, and refuses any other line. `Command` is exhaustive and released, so it cannot
+    /// get a variant for this verb.
     async fn ask_receipt(&mut self, text: &[u8]) -> Option<()> {
         match ReceiptCommand::parse(text) {
             Ok(ReceiptCommand {

@@ -3,7 +3,7 @@
 //! `TCP_USER_TIMEOUT` would also end a live client with a closed receive window, such as `wiber sub | less`. But the machine of
 //! that client answers every window probe. So this module counts what stays unanswered. Linux lists the count for each socket
 //! in `/proc/net/tcp` (`get_tcp4_sock` in `net/ipv4/tcp_ipv4.c`). Other systems give up by their own limits. Idle connections
-//! need only [`wiber_names::keepalive`].
+//! need only [`wiber_names::keepalive`]. [`crate::probes`] limits the pause between two window probes.
 
 use std::{
     collections::BTreeMap,
@@ -51,6 +51,7 @@ struct Watched {
     /// The number of unanswered packets at the last look.
     last_count: u32,
     suspect_until: Option<Instant>,
+    is_shared: bool,
     vanished: CancellationToken,
 }
 
@@ -93,11 +94,25 @@ impl Watch {
 
     /// Gives up on `peer` within seconds if its machine does not answer, because waiting for it does harm.
     pub fn suspect(&self, peer: SocketAddr) {
+        self.edit(peer, |watched| {
+            if !watched.is_shared {
+                watched.suspect_until = Some(Instant::now() + SUSPECT_FOR);
+                self.suspected.notify_one();
+            }
+        });
+    }
+
+    /// Notes that the connection of `peer` carries many clients. It is never suspected, because one of them almost always
+    /// gives a reason, and a short fault would then end them all.
+    pub fn note_shared(&self, peer: SocketAddr) {
+        self.edit(peer, |watched| watched.is_shared = true);
+    }
+
+    fn edit(&self, peer: SocketAddr, edit: impl Fn(&mut Watched)) {
         let (peer, mut open) = (plain(peer), self.open.lock());
         let from_peer = open.range_mut((peer, SocketAddr::from(([0; 4], 0)))..);
         for (_, watched) in from_peer.take_while(|(ends, _)| ends.0 == peer) {
-            watched.suspect_until = Some(Instant::now() + SUSPECT_FOR);
-            self.suspected.notify_one();
+            edit(watched);
         }
     }
 
