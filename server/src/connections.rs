@@ -23,7 +23,7 @@ use tokio::{
     sync::{OwnedSemaphorePermit, Semaphore},
     time::{Instant, sleep, timeout},
 };
-use wiber_net::accept::LogInterval;
+use wiber_net::{accept::LogInterval, vanished::Watch};
 use wiber_telemetry::metrics::{Kind, Page};
 
 use self::{budget::Budget, places::Places};
@@ -46,6 +46,7 @@ pub(crate) struct Connections {
     pub(crate) limits: ConnectionLimits,
     /// A client that takes nothing of its output for this long loses its connection.
     pub(crate) send_timeout: Duration,
+    pub(crate) machines: Arc<Watch>,
     slots: Arc<Semaphore>,
     places: Places,
     budget: Arc<Budget>,
@@ -65,6 +66,7 @@ impl Connections {
         Arc::new(Self {
             limits,
             send_timeout,
+            machines: Arc::default(),
             slots: Arc::new(Semaphore::new(limits.connections())),
             places: Places::new(limits.waiting),
             budget: Arc::default(),

@@ -238,7 +238,10 @@ impl Gateway {
             supervisor: supervisor.clone(),
         };
         let player = Player::new(faults, client.clone());
-        let messages = Messages::new(client.metered(Connection::new(&connections)), cluster.clone());
+        let messages = Messages::new(
+            client.metered(Connection::new(&connections, None)),
+            cluster.clone(),
+        );
         let sockets = Sockets::new(self.ping_interval, closing.clone());
         let state = request::GatewayState {
             trends: crate::trends::Trends::start(cluster.clone(), &closing),

@@ -10,9 +10,9 @@ mod lease;
 mod member;
 pub(crate) mod work;
 
-use std::{ops::RangeInclusive, sync::Arc, time::Duration};
+use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Duration};
 
-use tokio::sync::mpsc;
+use tokio::sync::{mpsc, oneshot};
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use wiber_protocol::line::{
     Command, DEFAULT_IN_FLIGHT, LineError, Membership, RecordDetails, RecordLine, SubscribeCommand,
@@ -23,7 +23,11 @@ pub use self::{
     ack::{AckError, DEFAULT_ACK_DEADLINE},
     lease::Lease,
 };
-use self::{deliveries::Deliveries, lease::Leases, member::MemberTask};
+use self::{
+    deliveries::Deliveries,
+    lease::Leases,
+    member::{MemberTask, Nack, Waiter},
+};
 use crate::{Client, Detailed, Restart, detailed::Queued, origin::Origin};
 
 /// Maximum number of nacks that wait to be sent. [`MemberHandle::nack`] waits until there is room.
@@ -249,8 +253,7 @@ pub struct MemberHandle {
     client: Client,
     topic: String,
     group: String,
-    /// Passes the offsets of rejected records to the member's task.
-    nacks: mpsc::Sender<u64>,
+    nacks: mpsc::Sender<Nack>,
     deliveries: Deliveries,
     leases: Leases,
 }
@@ -290,21 +293,29 @@ impl MemberHandle {
     /// Rejects the record, so that the group delivers it again at once. This has no effect after the acknowledgement
     /// timeout or a lost connection, because the group then delivers the record again anyway.
     pub async fn nack(&self, record: &RecordLine) {
-        self.give_back(record.offset, Some(&record.id)).await;
+        self.give_back(record.offset, Some(&record.id), None).await;
     }
 
     /// Rejects the record with this offset, like [`Self::nack`].
     pub async fn nack_offset(&self, offset: u64) {
-        self.give_back(offset, None).await;
+        self.give_back(offset, None, None).await;
     }
 
-    async fn give_back(&self, offset: u64, id: Option<&str>) {
+    /// Like [`Self::nack_offset`], and waits until the node has answered or the connection has ended. Another task must
+    /// take the member's events meanwhile, because the answer comes between them.
+    pub async fn nack_offset_and_wait(&self, offset: u64) {
+        let (waiter, answered) = oneshot::channel();
+        self.give_back(offset, None, Some(waiter)).await;
+        let Err(_) = answered.await;
+    }
+
+    async fn give_back(&self, offset: u64, id: Option<&str>, waiter: Waiter) {
         if self.deliveries.cluster_of(offset, id).is_err() {
             return;
         }
         // Sending fails only after the member's task has ended. Then the group delivers the record again anyway, unless
         // the group was deleted.
-        let _ = self.nacks.send(offset).await;
+        let _ = self.nacks.send((offset, waiter)).await;
     }
 }
 
@@ -345,6 +356,7 @@ impl Client {
             events,
             meter: self.meter.clone(),
             nacks: given_back,
+            unanswered: VecDeque::new(),
         };
         Ok(Member {
             events: receiver,

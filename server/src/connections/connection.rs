@@ -2,6 +2,7 @@
 
 use std::{
     fmt,
+    net::SocketAddr,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicUsize, Ordering::Relaxed},
@@ -36,6 +37,7 @@ const CROWD: usize = 1_000;
 /// An extension of each request.
 pub(crate) struct Connection {
     pub(crate) all: Arc<Connections>,
+    peer: Option<SocketAddr>,
     /// Everything that counts towards the budget, and the part of it that only waits for the client.
     held_bytes: AtomicUsize,
     queued_bytes: AtomicUsize,
@@ -69,10 +71,11 @@ pub(super) struct Stall {
 }
 
 impl Connection {
-    /// Creates a connection that no limit counts. It also stands for the reads that belong to no single client.
-    pub(crate) fn new(all: &Arc<Connections>) -> Arc<Self> {
+    /// Creates a connection that no limit counts. Without `peer`, it stands for the reads that belong to no single client.
+    pub(crate) fn new(all: &Arc<Connections>, peer: Option<SocketAddr>) -> Arc<Self> {
         Arc::new(Self {
             all: all.clone(),
+            peer,
             held_bytes: AtomicUsize::new(0),
             queued_bytes: AtomicUsize::new(0),
             has_had_room: AtomicBool::new(false),
@@ -92,6 +95,13 @@ impl Connection {
 
     pub(crate) fn close(&self) {
         self.closed.cancel();
+    }
+
+    /// Closes the connection within seconds if the client's machine does not answer.
+    pub(crate) fn suspect(&self) {
+        if let Some(peer) = self.peer {
+            self.all.machines.suspect(peer);
+        }
     }
 
     /// Waits until the connection must be dropped, or has been.

@@ -2,6 +2,7 @@
 
 use std::{
     io::{self, IoSlice},
+    net::SocketAddr,
     pin::Pin,
     sync::{Arc, atomic::Ordering::Relaxed},
     task::{Context, Poll},
@@ -32,11 +33,19 @@ pub(crate) struct Watched {
 }
 
 impl Watched {
-    pub(crate) fn new(stream: TcpStream, all: &Arc<Connections>, slot: OwnedSemaphorePermit) -> Self {
+    pub(crate) fn new(
+        stream: TcpStream,
+        peer: SocketAddr,
+        all: &Arc<Connections>,
+        slot: OwnedSemaphorePermit,
+    ) -> Self {
         // An error is ignored: without the option, a slow reader only has to be faster.
         #[cfg(target_os = "linux")]
         let _ = SockRef::from(&stream).set_tcp_notsent_lowat(UNSENT_BYTES);
-        let (connection, id) = (Connection::new(all), all.last_id.fetch_add(1, Relaxed));
+        let (connection, id) = (
+            Connection::new(all, Some(peer)),
+            all.last_id.fetch_add(1, Relaxed),
+        );
         all.open.lock().insert(id, connection.clone());
         Self {
             stream,

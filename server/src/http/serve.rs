@@ -63,7 +63,7 @@ pub(crate) async fn serve(
 ) {
     // The limit is not the acceptor's, because an idle connection gives way to a new one.
     let mut acceptor = Acceptor::new(listener, Semaphore::MAX_PERMITS, AtLimit::Close, closing.clone())
-        .allowing_pauses(Arc::default());
+        .allowing_pauses(all.machines.clone());
     let limit = all.limits.connections();
     let (refuser, mut refusal_logged) = (Refuser::new(AtLimit::Http), LogInterval::default());
     let tls_refusals = Arc::new(Semaphore::new(MAX_TLS_REFUSALS));
@@ -88,7 +88,7 @@ pub(crate) async fn serve(
             None if let Ok(permit) = tls_refusals.clone().try_acquire_owned() => (permit, too_many.clone()),
             None => continue,
         };
-        let socket = Watched::new(stream, &all, permit);
+        let socket = Watched::new(stream, peer, &all, permit);
         let stranger = (!peer.ip().to_canonical().is_loopback()).then(|| strangers.add(peer.ip()));
         let (connection, authenticated) = (socket.connection.clone(), CancellationToken::new());
         let server = Server {

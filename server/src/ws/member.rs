@@ -3,7 +3,7 @@
 //!
 //! The gateway confirms each answer. The confirmations may be sent in any order, so each contains the record's offset.
 //!
-//! When the socket closes, the group redelivers all unacknowledged records.
+//! When the socket closes, the commands that it has sent still run. Then the group redelivers all unacknowledged records.
 
 mod command;
 mod in_flight;
@@ -16,6 +16,7 @@ use axum::extract::ws::Utf8Bytes;
 use futures_util::{FutureExt as _, Stream};
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::Instant};
+use wiber_api::service::ServiceError;
 use wiber_client::{Detailed, Group, GroupOptions, LineError, MemberEvent, MemberHandle, Restart, WorkError};
 use wiber_protocol::work::receipt_offset;
 
@@ -26,6 +27,7 @@ use self::{
 };
 use super::{json, pump::Input, records::Frame};
 use crate::{
+    connections::Connection,
     messages::{CHANGE_TIMEOUT, Messages},
     request::ApiError,
 };
@@ -34,12 +36,13 @@ use crate::{
 const MAX_QUEUED_MESSAGES: usize = 16;
 
 /// Joins a consumer group. Returns the input for the client's commands, and the frames to send to it. The frames end when
-/// the group is deleted or cannot be joined, or when the cluster is recreated.
+/// the group is deleted or cannot be joined, when the cluster is recreated, or after the last command of a dropped input.
 pub(super) fn frames(
     messages: &Messages,
     topic: &str,
     group: &str,
     options: GroupOptions,
+    connection: Arc<Connection>,
 ) -> Result<(Input, impl Stream<Item = Utf8Bytes> + Send + use<>), LineError> {
     let (commands, mut received) = mpsc::channel::<Utf8Bytes>(MAX_QUEUED_MESSAGES);
     let (mut member, recreated) = messages.join(topic, group, options)?;
@@ -51,17 +54,22 @@ pub(super) fn frames(
     });
     let mut socket = Socket {
         handle: member.handle(),
+        connection,
         shared: shared.clone(),
         running: Running::new(),
         next: None,
     };
     let frames = stream! {
         tokio::pin!(recreated);
+        let mut has_input = true;
         loop {
             if let Some(command) = socket.next.take_if(|command| socket.running.admits(&command.about()))
-                && let Err(frame) = socket.execute(command)
+                && let Some(frame) = socket.execute(command).unwrap_or_else(Some)
             {
                 yield json(&frame);
+            }
+            if !has_input && socket.running.is_empty() {
+                return;
             }
             let frame = tokio::select! {
                 () = &mut recreated => break,
@@ -71,16 +79,19 @@ pub(super) fn frames(
                     None => return,
                 },
                 completed = socket.running.next() => match completed {
-                    Some(frame) => frame,
+                    Some(Some(frame)) => frame,
+                    Some(None) => continue,
                     None => return,
                 },
-                Some(text) = received.recv(), if socket.next.is_none() => match MemberCommand::parse(&text) {
-                    Ok(command) => {
-                        socket.next = Some(command);
-                        continue;
+                text = received.recv(), if has_input && socket.next.is_none() => {
+                    match text.as_deref().map(MemberCommand::parse).transpose() {
+                        Ok(command) => {
+                            (has_input, socket.next) = (command.is_some(), command);
+                            continue;
+                        }
+                        Err(error) => error_frame(error, None),
                     }
-                    Err(error) => error_frame(error, None),
-                },
+                }
             };
             // The frame must not stay in memory while the client is slow.
             let text = json(&frame);
@@ -102,6 +113,10 @@ struct Shared {
 }
 
 impl Shared {
+    fn group(&self) -> Result<Group, ServiceError> {
+        self.messages.group(&self.topic, &self.group)
+    }
+
     /// Returns whether a record that the socket delivered up to the time `until` may still be pending. The cluster must
     /// say that, because the worker can also answer and extend on other connections.
     async fn is_busy(self: Arc<Self>, until: Instant) -> bool {
@@ -122,9 +137,10 @@ impl Shared {
 
 struct Socket {
     handle: MemberHandle,
+    connection: Arc<Connection>,
     shared: Arc<Shared>,
-    /// The running commands of the client. They are cancelled when the socket closes.
-    running: Running<Frame>,
+    /// The running commands of the client. A result is `None` if its command was confirmed at the start.
+    running: Running<Option<Frame>>,
     /// The command that waits for running ones.
     next: Option<MemberCommand>,
 }
@@ -152,6 +168,10 @@ impl Socket {
     fn on_event(&self, event: Detailed<MemberEvent>) -> Frame {
         let event = match event {
             Detailed::Record(payload) => {
+                // A member whose machine has vanished would use up the attempts of its jobs.
+                if payload.delivery > Some(1) {
+                    self.connection.suspect();
+                }
                 self.shared
                     .in_flight
                     .lock()
@@ -187,8 +207,8 @@ impl Socket {
         }
     }
 
-    /// Starts a command. If the command is invalid, returns a frame with the error.
-    fn execute(&mut self, command: MemberCommand) -> Result<(), Frame> {
+    /// Starts a command. Returns its confirmation if that is due at once, or the frame that refuses it.
+    fn execute(&mut self, command: MemberCommand) -> Result<Option<Frame>, Frame> {
         let (handle, about) = (self.handle.clone(), command.about());
         match command {
             MemberCommand::Ack { first, last } => self.start(about, true, Some(last), async move {
@@ -199,10 +219,11 @@ impl Socket {
                 })
             }),
             MemberCommand::Nack { offset } if self.shared.in_flight.lock().take(offset) => {
-                self.start(about, false, Some(offset), async move {
-                    handle.nack_offset(offset).await;
-                    Ok(Frame::Nacked { offset })
-                });
+                let receipt = self.shared.in_flight.lock().receipt(offset);
+                let by_receipt = self.shared.group().ok().zip(receipt);
+                self.running
+                    .start(about, nack(handle, by_receipt, offset).map(|()| None));
+                return Ok(Some(Frame::Nacked { offset }));
             }
             MemberCommand::Nack { offset } => return Err(not_in_flight(offset)),
             MemberCommand::Answer(target, answer) => {
@@ -215,22 +236,13 @@ impl Socket {
                         .ok_or_else(|| not_in_flight(offset))?,
                     Target::Receipt(receipt) => receipt,
                 };
-                let (
-                    offset,
-                    Shared {
-                        messages,
-                        topic,
-                        group,
-                        ..
-                    },
-                ) = (receipt_offset(&receipt), &*self.shared);
-                let group = messages.group(topic, group);
+                let (offset, group) = (receipt_offset(&receipt), self.shared.group());
                 self.start(about, answer != Answer::Extend, offset, async move {
                     Ok(send(&group?, &receipt, offset.unwrap_or(0), answer).await?)
                 });
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     /// Runs a command `about` some records. If it `is_answer` and succeeds, they have their answer. An error names `offset`.
@@ -247,8 +259,19 @@ impl Socket {
             if is_answer && result.is_ok() {
                 shared.in_flight.lock().answered(about.offsets, sent);
             }
-            result.unwrap_or_else(|error| error_frame(error, offset))
+            Some(result.unwrap_or_else(|error| error_frame(error, offset)))
         });
+    }
+}
+
+/// Gives back the record at `offset`. With a receipt, the nack shares a connection with the other commands, and so keeps its
+/// place among them. Records of older log formats have none.
+async fn nack(handle: MemberHandle, by_receipt: Option<(Group, String)>, offset: u64) {
+    let Some((group, receipt)) = by_receipt else {
+        return handle.nack_offset_and_wait(offset).await;
+    };
+    if let Err(error) = group.nack(&receipt, None, None).await {
+        tracing::debug!(%error, offset, "a nack has failed, so the timeout returns its record");
     }
 }
 

@@ -6,7 +6,11 @@
 use std::{pin::pin, sync::Arc, time::Duration};
 
 use axum::extract::ws::{Message, Utf8Bytes};
-use futures_util::{FutureExt as _, StreamExt as _, future::BoxFuture, stream::BoxStream};
+use futures_util::{
+    FutureExt as _, StreamExt as _,
+    future::BoxFuture,
+    stream::{BoxStream, Fuse},
+};
 use hyper::upgrade::Upgraded;
 use hyper_util::rt::TokioIo;
 use tokio::{
@@ -18,7 +22,7 @@ use tokio_util::sync::CancellationToken;
 use tungstenite::protocol::frame::coding::{CloseCode, Control, Data, OpCode};
 
 use super::framing::{self, Decoder, Received, Violation};
-use crate::connections::Connection;
+use crate::{connections::Connection, messages::CHANGE_TIMEOUT};
 
 /// If the browser gives no sign of life for this many intervals between pings (45 s), the connection is closed.
 const IDLE_PINGS: u32 = 3;
@@ -50,7 +54,14 @@ pub(super) struct Pump {
 impl Pump {
     /// Sends `frames` until they end, the connection is lost, the gateway shuts down or the token is revoked.
     pub(super) async fn run(&mut self, frames: BoxStream<'static, Message>) {
-        let Some((code, reason)) = self.exchange(frames).await else {
+        let mut frames = frames.fuse();
+        let closed = self.exchange(&mut frames).await;
+        // A worker may close its socket right after its last commands. The frames end when those are done.
+        if self.input.take().is_some() && !self.closing.is_cancelled() && !self.revoked.is_cancelled() {
+            let _ = timeout(CHANGE_TIMEOUT, frames.by_ref().count()).await;
+        }
+        drop(frames);
+        let Some((code, reason)) = closed else {
             return;
         };
         let mut out = Vec::new();
@@ -73,8 +84,10 @@ impl Pump {
     }
 
     /// Returns the code and the reason of the close frame, or `None` if none can be sent.
-    async fn exchange(&mut self, frames: BoxStream<'static, Message>) -> Option<(CloseCode, &'static str)> {
-        let mut frames = frames.fuse();
+    async fn exchange(
+        &mut self,
+        frames: &mut Fuse<BoxStream<'static, Message>>,
+    ) -> Option<(CloseCode, &'static str)> {
         let mut pings = interval_at(Instant::now() + self.ping_interval, self.ping_interval);
         pings.set_missed_tick_behavior(MissedTickBehavior::Delay);
         // A message from the browser that waits for free space in `input`.

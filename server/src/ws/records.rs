@@ -262,7 +262,8 @@ pub(super) async fn open(
             options
         };
         let is_routine = role < UserRole::Operate || query.keeps_group(&gateway.messages, &pattern).await;
-        let (input, frames) = member::frames(&messages, &pattern, group, options)?;
+        let (input, frames) =
+            member::frames(&messages, &pattern, group, options, upgrade.connection.clone())?;
         let mut response = sockets.open(upgrade, Waiting::Socket, frames.map(Message::Text), Some(input))?;
         response.extensions_mut().insert(IsRoutine(is_routine));
         return Ok(response);

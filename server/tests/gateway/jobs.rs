@@ -210,6 +210,47 @@ fn the_commands_of_a_socket_take_effect_in_their_order() {
 }
 
 #[test]
+fn neither_a_later_command_nor_the_close_overtakes_a_command_of_a_socket() {
+    const JOBS: u64 = 100;
+    let home = with_jobs(JOBS);
+    let mut socket = Socket::open(home.port, "/live/records/t?group=g&max_in_flight=1024");
+    let mut next_job = || socket.json_where(|frame| frame["event"] == "record")["payload"].take();
+    let jobs: Vec<_> = (0..JOBS).map(|_| next_job()).collect();
+    for job in &jobs {
+        socket.send(&json!({"nack": job["offset"]}).to_string());
+        socket.send(&json!({"ack": job["receipt"]}).to_string());
+    }
+    // Each job has its `nacked`, the refusal of its receipt, and its second delivery.
+    for _ in 0..3 * JOBS {
+        let frame = socket.json();
+        assert_ne!(frame["event"], "acked", "{frame}");
+    }
+    for offset in 1..=JOBS {
+        let result = json!({"topic": "out", "text": "done"});
+        socket.send(&json!({"ack": offset, "messages": [result]}).to_string());
+    }
+    socket.close();
+    socket.close_code();
+    assert_eq!(call(&home, "GET out/records", "", 200)["high_watermark"], JOBS);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn a_socket_whose_machine_vanishes_does_not_use_up_the_attempts_of_its_jobs() {
+    let home = with_jobs(1);
+    let path = "/live/records/jobs?group=g&ack_timeout=1000&max_deliveries=12";
+    let mut socket = Socket::open(home.port, path);
+    socket.json_where(|frame| frame["event"] == "connected");
+    wiber_testkit::drop_packets(&socket.stream);
+    call(&home, "POST jobs/records", "job", 200);
+    wait_for("the member has left", 2 * TIMEOUT, || {
+        (crate::monitoring::gateway_metric(&home, r#"waiting_clients{kind="socket"}"#) == 0).then_some(())
+    });
+    let pulled = call(&home, "POST /api/groups/jobs/g/pull", r#"{"wait_ms":5000}"#, 200);
+    assert!(pulled["records"][0]["delivery"].as_u64() > Some(1), "{pulled}");
+}
+
+#[test]
 fn a_waiting_pull_gets_the_job_of_a_member_that_hangs() {
     let home = with_jobs(1);
     let mut hung = Socket::open(home.port, "/live/records/t?group=g&ack_timeout=3000");

@@ -23,7 +23,7 @@ pub(crate) enum Frame {
 }
 
 pub(crate) struct Socket {
-    stream: TcpStream,
+    pub(crate) stream: TcpStream,
     bytes: Vec<u8>,
 }
 
@@ -131,6 +131,11 @@ impl Socket {
         let mut frame = vec![0x81, 0x80 | 0x7e, length[0], length[1], 0, 0, 0, 0];
         frame.extend_from_slice(text.as_bytes());
         self.stream.write_all(&frame).unwrap();
+    }
+
+    /// Sends a close frame.
+    pub(crate) fn close(&mut self) {
+        self.stream.write_all(&[0x88, 0x80, 0, 0, 0, 0]).unwrap();
     }
 
     /// Sends only the head of a text frame of this length.

@@ -1,10 +1,13 @@
 //! The background task of a consumer-group member. The task connects to a node, and joins the group again after
 //! each failure.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
 
 use futures_util::future::OptionFuture;
-use tokio::{sync::mpsc, time::sleep};
+use tokio::{
+    sync::{mpsc, oneshot},
+    time::sleep,
+};
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
     config::NodeSpec,
@@ -22,6 +25,11 @@ use crate::{
     wire::{Intake, Wire},
 };
 
+/// The offset of a rejected record.
+pub(super) type Nack = (u64, Waiter);
+/// Whoever waits for the answer to a nack. Dropping it ends the wait.
+pub(super) type Waiter = Option<oneshot::Sender<Infallible>>;
+
 pub(super) struct MemberTask {
     pub(super) client: Arc<Inner>,
     pub(super) topic: String,
@@ -36,7 +44,9 @@ pub(super) struct MemberTask {
     pub(super) was_member: bool,
     pub(super) events: mpsc::Sender<Queued<MemberEvent>>,
     pub(super) meter: Option<Arc<dyn Meter>>,
-    pub(super) nacks: mpsc::Receiver<u64>,
+    pub(super) nacks: mpsc::Receiver<Nack>,
+    /// The nacks of the connection that have no answer yet, oldest first.
+    pub(super) unanswered: VecDeque<Waiter>,
 }
 
 /// Why a connection ended.
@@ -74,6 +84,7 @@ impl MemberTask {
             let Err(left) = self.serve(node, &mut joined).await else {
                 return;
             };
+            self.unanswered.clear();
             if joined {
                 backoff.reset();
                 self.leases.hurry();
@@ -148,16 +159,23 @@ impl MemberTask {
     ) -> Result<(), Disconnect> {
         let event = event.queued(self.meter.as_ref());
         loop {
-            tokio::select! {
+            let nack = tokio::select! {
                 biased;
                 permit = self.events.reserve() => {
                     permit.map_err(|_| Disconnect::Dropped)?.send(event);
                     return Ok(());
                 }
                 reason = wire.send() => return Err(reason.into()),
-                Some(offset) = self.nacks.recv() => nack(wire, &self.topic, &self.group, offset)?,
-            }
+                Some(nack) = self.nacks.recv() => nack,
+            };
+            self.nack(wire, nack)?;
         }
+    }
+
+    fn nack(&mut self, wire: &mut Wire, (offset, waiter): Nack) -> Result<(), ConnectionError> {
+        self.unanswered.push_back(waiter);
+        let (topic, group) = (&self.topic, &self.group);
+        wire.queue(&Command::Nack { topic, group, offset })
     }
 
     /// Checks on a new connection that cluster and topic are still the same. Otherwise tells the program.
@@ -220,8 +238,8 @@ impl MemberTask {
                     continue;
                 }
                 line = wire.next() => line?,
-                Some(offset) = self.nacks.recv() => {
-                    nack(&mut wire, &self.topic, &self.group, offset)?;
+                Some(nack) = self.nacks.recv() => {
+                    self.nack(&mut wire, nack)?;
                     continue;
                 }
             };
@@ -274,7 +292,7 @@ impl MemberTask {
     }
 
     fn parse_event(
-        &self,
+        &mut self,
         line: &str,
         spec: &NodeSpec,
         joined: &mut bool,
@@ -293,7 +311,10 @@ impl MemberTask {
                 });
             }
             // These lines answer a nack. The program needs no event for them.
-            Some(Reply::Nacked { .. } | Reply::NotDelivered { .. }) if *joined => return Ok(None),
+            Some(Reply::Nacked { .. } | Reply::NotDelivered { .. }) if *joined => {
+                self.unanswered.pop_front();
+                return Ok(None);
+            }
             Some(Reply::Skipped { first, last, .. }) => MemberEvent::Skipped { first, last },
             Some(
                 Reply::Ended {
@@ -326,8 +347,4 @@ impl MemberTask {
         }
         Ok(record)
     }
-}
-
-fn nack(wire: &mut Wire, topic: &str, group: &str, offset: u64) -> Result<(), ConnectionError> {
-    wire.queue(&Command::Nack { topic, group, offset })
 }

@@ -48,6 +48,28 @@ async fn a_nack_does_not_wait_after_a_member_reached_its_limit() {
 }
 
 #[tokio::test]
+async fn a_nack_can_be_awaited_until_its_answer_or_the_end_of_its_connection() {
+    let node = FakeNode::start("n1").await;
+    let client = client(&[&node.spec], options());
+    let mut member = client.join("t", "g", GroupOptions::new()).expect("a group");
+    let mut conn = node.accept().await;
+    conn.expect("SUBSCRIBE t --group g").await;
+    conn.send("OK subscribed t group g").await;
+    expect_joined(&mut member, "n1").await;
+    let [first, second] = [1, 2].map(|offset| {
+        let handle = member.handle();
+        tokio::spawn(async move { handle.nack_offset_and_wait(offset).await })
+    });
+    conn.expect("NACK t g 1").await;
+    conn.expect("NACK t g 2").await;
+    conn.send("OK nacked t g 1").await;
+    soon(first).await.expect("no panic");
+    assert!(!second.is_finished());
+    drop(conn);
+    soon(second).await.expect("no panic");
+}
+
+#[tokio::test]
 async fn a_member_follows_redirects_and_joins_the_next_leader() {
     let nodes = [
         FakeNode::start("n1").await,

@@ -72,6 +72,10 @@ impl<T: Send + 'static> Running<T> {
         }
     }
 
+    pub(super) fn is_empty(&self) -> bool {
+        self.about.is_empty()
+    }
+
     /// Returns whether a command may start now.
     pub(super) fn admits(&self, new: &About) -> bool {
         let conflicts = |old: &About| {
