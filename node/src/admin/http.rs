@@ -39,7 +39,12 @@ pub(super) async fn serve(listener: Listener, gate: Arc<Gate>, router: Router, s
         let (gate, router, shutdown) = (gate.clone(), router.clone(), shutdown.clone());
         let serve = move |stream, caller| {
             let router = router.layer(from_fn_with_state(caller, login::check));
-            http::serve(stream, TowerToHyperService::new(router), HEAD_LIMITS, shutdown)
+            http::serve(
+                wiber_net::probes::Restoring::new(stream),
+                TowerToHyperService::new(router),
+                HEAD_LIMITS,
+                shutdown,
+            )
         };
         connections.spawn(async move {
             tokio::select! {

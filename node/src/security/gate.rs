@@ -285,7 +285,7 @@ impl Gate {
     async fn log_in_lines(self: &Arc<Self>, socket: TcpStream) -> Option<(Input, Output, Session, Caller)> {
         if self.is_open() {
             let caller = self.caller(socket.peer_addr().ok()?);
-            let (input, output) = Stream::Plain(socket).into_split();
+            let (input, output) = wiber_net::probes::split(Stream::Plain(socket));
             return Some((input, output, caller.session(Login::None).await.ok()?, caller));
         }
         // A client that needs no login may be idle before its first command.
@@ -365,7 +365,7 @@ async fn log_in(mut stream: Stream, caller: Caller) -> Option<(Input, Output, Se
             if line.is_some() {
                 send(&mut stream, b"OK authenticated\n").await.ok()?;
             }
-            let (input, output) = stream.into_split();
+            let (input, output) = wiber_net::probes::split(stream);
             Some((Box::new(Cursor::new(start).chain(input)), output, session, caller))
         }
         Err(reason) => {

@@ -17,5 +17,5 @@ pub use crate::{
     failure::{explain, is_denied},
     files::{TlsError, server_config},
     node::{NodeTls, can_name},
-    stream::{Chain, Stream},
+    stream::{Chain, Halves, Stream},
 };

@@ -12,7 +12,8 @@ use tokio::{
 };
 use tokio_rustls::TlsStream;
 
-type Halves = (
+/// The receiving and the sending half of a connection.
+pub type Halves = (
     Box<dyn AsyncRead + Send + Sync + Unpin>,
     Box<dyn AsyncWrite + Send + Sync + Unpin>,
 );

@@ -75,6 +75,7 @@ impl Drop for Watched {
             // The reset frees the kernel's buffer at once. An error is ignored, because the socket is closed anyway.
             let _ = SockRef::from(&self.stream).set_linger(Some(Duration::ZERO));
         }
+        wiber_net::probes::restore(&self.stream);
         self.set_blocked(false);
         self.connection.all.open.lock().remove(&self.id);
         self.connection.close();

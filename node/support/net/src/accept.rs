@@ -14,6 +14,7 @@ use wiber_names::keepalive;
 pub use crate::refusal::{AtLimit, MAX_REFUSALS, Refuser};
 use crate::{
     listening::Listener,
+    probes,
     vanished::{self, Watch},
 };
 
@@ -97,6 +98,7 @@ impl Acceptor {
             return keepalive::end_when_silent(stream).map(|()| None);
         };
         keepalive::probe_when_idle(stream)?;
+        probes::hasten(stream);
         Ok(Some(watch.add(peer, stream.local_addr()?)))
     }
 
@@ -266,6 +268,23 @@ mod tests {
         let client = wiber_names::connect("127.0.0.1", address.port()).await.unwrap();
         assert_eq!(limits(&client), Some(keepalive::SILENCE));
         assert_eq!(limits(&acceptor.next().await.unwrap().stream), None);
+    }
+
+    #[tokio::test]
+    #[cfg(target_os = "linux")]
+    async fn a_pausing_client_is_probed_often_until_its_socket_is_closed() {
+        if !std::path::Path::new("/proc/sys/net/ipv4/tcp_rto_max_ms").exists() {
+            return;
+        }
+        let (acceptor, address, _) = full(AtLimit::Close).await;
+        let mut acceptor = acceptor.allowing_pauses(Arc::default());
+        let _client = TcpStream::connect(address).await.unwrap();
+        let stream = acceptor.next().await.unwrap().stream;
+        let same = socket2::SockRef::from(&stream).try_clone().unwrap();
+        let pause_ms = || nix::sys::socket::getsockopt(&same, probes::option::LongestPause).unwrap();
+        assert_eq!(pause_ms(), 15_000);
+        drop(probes::split(wiber_tls::Stream::Plain(stream)));
+        assert_eq!(pause_ms(), 120_000);
     }
 
     #[test]

@@ -13,6 +13,7 @@ pub mod login;
 pub mod open_files;
 pub mod pending;
 pub mod ports;
+pub mod probes;
 mod refusal;
 pub mod signals;
 pub mod vanished;

@@ -1,0 +1,99 @@
+//! Keeps the probes of a closed receive window frequent, so that [`crate::vanished`] notices in time when they stay
+//! unanswered.
+//!
+//! Linux doubles the pause between two probes up to `TCP_RTO_MAX_MS`, two minutes by default. It has that option since 6.15.
+//! But once a socket is closed, Linux drops its unsent output when the pause reaches that limit, even if the client answers
+//! (`tcp_probe_timer` in `net/ipv4/tcp_timer.c`). So the default is restored before the close.
+
+use std::{
+    io,
+    pin::Pin,
+    task::{Context, Poll},
+};
+
+use tokio::{
+    io::{AsyncRead, AsyncWrite, ReadBuf},
+    net::TcpStream,
+};
+use wiber_tls::Stream;
+
+const SHORT_PAUSE_MS: usize = 15_000;
+const DEFAULT_PAUSE_MS: usize = 120_000;
+
+#[cfg(target_os = "linux")]
+pub(crate) mod option {
+    use nix::{getsockopt_impl, libc, setsockopt_impl, sockopt_impl};
+
+    /// From `include/uapi/linux/tcp.h`.
+    const TCP_RTO_MAX_MS: libc::c_int = 44;
+
+    sockopt_impl!(LongestPause, Both, libc::IPPROTO_TCP, TCP_RTO_MAX_MS, usize);
+}
+
+#[cfg_attr(not(target_os = "linux"), expect(unused_variables))]
+fn set_longest_pause(stream: &TcpStream, ms: usize) {
+    // An error means that the kernel lacks the option. It then notices a vanished machine later.
+    #[cfg(target_os = "linux")]
+    let _ = nix::sys::socket::setsockopt(stream, option::LongestPause, &ms);
+}
+
+pub(crate) fn hasten(stream: &TcpStream) {
+    set_longest_pause(stream, SHORT_PAUSE_MS);
+}
+
+/// Gives a client that pauses the usual time to take the rest of its output. Call it before closing the socket.
+pub fn restore(stream: &TcpStream) {
+    set_longest_pause(stream, DEFAULT_PAUSE_MS);
+}
+
+/// A connection, or its sending half, that calls [`restore`] when it is dropped.
+pub struct Restoring<S>(S, fn(&S) -> &TcpStream);
+
+impl Restoring<Stream> {
+    pub fn new(stream: Stream) -> Self {
+        Self(stream, |stream| match stream {
+            Stream::Plain(tcp) => tcp,
+            Stream::Tls(tls) => tls.get_ref().0,
+        })
+    }
+}
+
+/// Like [`Stream::into_split`], with halves that are [`Restoring`].
+pub fn split(stream: Stream) -> wiber_tls::Halves {
+    if let Stream::Plain(tcp) = stream {
+        let (read, write) = tcp.into_split();
+        return (Box::new(read), Box::new(Restoring(write, AsRef::as_ref)));
+    }
+    let (read, write) = tokio::io::split(Restoring::new(stream));
+    (Box::new(read), Box::new(write))
+}
+
+impl<S> Drop for Restoring<S> {
+    fn drop(&mut self) {
+        restore(self.1(&self.0));
+    }
+}
+
+impl<S: AsyncRead + Unpin> AsyncRead for Restoring<S> {
+    fn poll_read(
+        mut self: Pin<&mut Self>,
+        cx: &mut Context<'_>,
+        into: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_read(cx, into)
+    }
+}
+
+impl<S: AsyncWrite + Unpin> AsyncWrite for Restoring<S> {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        Pin::new(&mut self.0).poll_write(cx, bytes)
+    }
+
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_flush(cx)
+    }
+
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.0).poll_shutdown(cx)
+    }
+}
