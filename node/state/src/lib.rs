@@ -9,7 +9,6 @@
 
 mod ages;
 mod apply;
-mod by_prefix;
 mod checkpoint;
 mod chunks;
 mod command;
@@ -27,6 +26,7 @@ mod journal;
 pub mod mutant;
 mod now;
 mod old_groups;
+mod overlaps;
 mod read;
 mod saved;
 mod saving;
@@ -59,7 +59,7 @@ pub use apply::WILDCARD_KEYS;
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;
-pub use committed::{Committed, Outline, Piece, Pieces, expand, expand_each};
+pub use committed::{Committed, Directory, Outline, Piece, Pieces, expand, expand_each};
 pub use compat::format_refusal;
 pub use consumers::{
     AdvisoryKind, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,

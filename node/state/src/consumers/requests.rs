@@ -7,7 +7,7 @@ use wiber_protocol::{
 };
 
 use super::{AdvisoryKind, Consumer, Consumers, Delivery, Env, Grant, Key, Wanted};
-use crate::by_prefix::ByPrefix;
+use crate::overlaps::PatternSet;
 
 /// The offsets that answers have finished, and the advisories for them.
 type Answered = (Vec<u64>, Vec<(AdvisoryKind, Grant)>);
@@ -119,7 +119,7 @@ impl Consumers {
 
     /// Returns whether another consumer of the stream may want one of the subjects of `filters`.
     pub(crate) fn share_subjects(&self, key: &Key, filters: &[Pattern]) -> bool {
-        let by_prefix = ByPrefix::of(filters);
+        let own = PatternSet::of(filters);
         let others = self
             .filters
             .near(&key.topic, filters)
@@ -128,7 +128,7 @@ impl Consumers {
             .filter_map(|other| self.nats(&key.topic, other))
             .any(|other| {
                 let theirs = &other.definition.filters;
-                filters.is_empty() || theirs.is_empty() || by_prefix.overlaps(theirs)
+                filters.is_empty() || theirs.is_empty() || own.overlaps(theirs)
             })
     }
 }

@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 
 use super::{MAX_STREAM_SUBJECTS, Stream, Streams};
-use crate::{Consumers, Invariant, Key, Topic, Topics, by_prefix::ByPrefix, mutant, now::Now};
+use crate::{Consumers, Invariant, Key, Topic, Topics, mutant, now::Now, overlaps::PatternSet};
 
 pub(crate) type Changed = Result<(), PublishOutcome>;
 
@@ -41,7 +41,7 @@ impl Streams {
             StreamRefusal::TopicHasOtherLimits,
         )?;
         let (mut streams, mut subjects) = (1, definition.subjects.len());
-        let own = ByPrefix::of(&definition.subjects);
+        let own = PatternSet::of(&definition.subjects);
         for (_, other) in self.iter().filter(|(other, _)| ***other != *name) {
             let theirs = &other.definition.subjects;
             require(!own.overlaps(theirs), StreamRefusal::SubjectsOverlap)?;

@@ -1,0 +1,96 @@
+//! Finds overlaps among many patterns.
+//!
+//! A set of patterns is compared with another pattern in one pass over its parts, with one bit for each pattern of the set.
+//! So thousands of subjects need not be compared pair by pair.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::pattern::Pattern;
+
+type Bits = u128;
+
+/// The patterns of a set, by what they have at one position.
+#[derive(Default)]
+struct Level<'a> {
+    /// Those that are long enough.
+    present: Bits,
+    /// Those whose last part it is.
+    last: Bits,
+    by_part: BTreeMap<&'a str, Bits>,
+}
+
+impl Level<'_> {
+    fn with(&self, part: &str) -> Bits {
+        self.by_part.get(part).copied().unwrap_or(0)
+    }
+}
+
+/// Has the levels for each [`Bits::BITS`] patterns.
+pub(crate) struct PatternSet<'a>(Vec<Vec<Level<'a>>>);
+
+impl<'a> PatternSet<'a> {
+    pub(crate) fn of(patterns: &'a [Pattern]) -> Self {
+        Self(patterns.chunks(Bits::BITS as usize).map(levels_of).collect())
+    }
+
+    /// Returns whether some name matches a pattern of this set and one of `others`.
+    pub(crate) fn overlaps(&self, others: &[Pattern]) -> bool {
+        others
+            .iter()
+            .any(|other| self.0.iter().any(|levels| overlaps(levels, other)))
+    }
+}
+
+fn levels_of(patterns: &[Pattern]) -> Vec<Level<'_>> {
+    let mut levels: Vec<Level<'_>> = Vec::new();
+    for (number, pattern) in patterns.iter().enumerate() {
+        let (bit, mut last) = (1 << number, 0);
+        for (at, part) in pattern.as_str().split('.').enumerate() {
+            if at == levels.len() {
+                levels.push(Level::default());
+            }
+            levels[at].present |= bit;
+            *levels[at].by_part.entry(part).or_default() |= bit;
+            last = at;
+        }
+        levels[last].last |= bit;
+    }
+    levels
+}
+
+fn overlaps(levels: &[Level<'_>], other: &Pattern) -> bool {
+    let (mut levels, mut fitting, mut ending) = (levels.iter(), Bits::MAX, 0);
+    for part in other.as_str().split('.') {
+        let Some(level) = levels.next() else { return false };
+        fitting &= level.present;
+        if fitting == 0 || part == ">" || fitting & level.with(">") != 0 {
+            return fitting != 0;
+        }
+        if part != "*" {
+            fitting &= level.with("*") | level.with(part);
+        }
+        ending = level.last;
+    }
+    fitting & ending != 0
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_set_overlaps_what_one_of_its_patterns_overlaps(
+            strangers in 0_usize..300,
+            texts in proptest::collection::vec(r"((a|ab|\*)\.){0,3}(a|ab|\*|>)", 2..5),
+        ) {
+            let texts = (0..strangers).map(|number| format!("z.z.z.z.z.{number}")).chain(texts);
+            let patterns: Vec<_> = texts.map(|text| Pattern::new(&text).unwrap()).collect();
+            let (own, other) = patterns.split_at(patterns.len() - 1);
+            let expected = own.iter().any(|own| own.overlaps(&other[0]));
+            prop_assert_eq!(PatternSet::of(own).overlaps(other), expected);
+        }
+    }
+}
