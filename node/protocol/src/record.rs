@@ -214,14 +214,19 @@ impl Batch {
 
 /// Reads the clock and the names of a batch.
 fn read_head(reader: &mut Reader) -> Result<(u64, Vec<Arc<str>>), DecodeError> {
+    let (clock_ms, count) = read_counted_head(reader)?;
+    let mut names = Vec::new();
+    for _ in 0..count {
+        names.push(reader.string("batch name")?.into());
+    }
+    Ok((clock_ms, names))
+}
+
+/// Returns a batch's clock and the number of its names.
+fn read_counted_head(reader: &mut Reader) -> Result<(u64, usize), DecodeError> {
     let version = reader.u8("batch version")?;
     if version != VERSION {
         return Err(DecodeError::unknown("batch version", version));
     }
-    let clock_ms = reader.u64("batch clock")?;
-    let mut names = Vec::new();
-    for _ in 0..reader.count("batch names")? {
-        names.push(reader.string("batch name")?.into());
-    }
-    Ok((clock_ms, names))
+    Ok((reader.u64("batch clock")?, reader.count("batch names")?))
 }

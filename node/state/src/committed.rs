@@ -3,11 +3,15 @@
 //! An entry does not contain the offsets and the final Lamport times of its records. The reader computes them from the
 //! entry's [`EntryNote`] in the index, with the same rules as [`crate::State::apply`].
 
+mod directory;
 mod outline;
 
 use std::sync::Arc;
 
-pub use self::outline::{Outline, Piece, Pieces};
+pub use self::{
+    directory::Directory,
+    outline::{Outline, Piece, Pieces},
+};
 use crate::{EntryNote, Position, next_lamport};
 use wiber_protocol::{
     codec::DecodeError,
@@ -155,6 +159,13 @@ mod tests {
                     let at = usize::try_from(position.note.log_index).expect("a small index") - 1;
                     let records = expand(&entries[at], position, topic).expect("the entry is whole");
                     assert_pieces_have(&records, &entries[at], position, topic);
+                    let directory = Directory::of(&entries[at], &position.note).unwrap();
+                    assert_eq!(directory.records([(topic, position.base_offset)]).unwrap(), records);
+                    let lamports = |records: Vec<Committed>| records.iter().map(|record| record.lamport).collect::<Vec<_>>();
+                    assert_eq!(
+                        lamports(directory.records([("b", 1), ("a", 1)]).unwrap()),
+                        lamports(expand_each(&entries[at], &position.note, |_| Some(0)).unwrap())
+                    );
                     records
                 }).collect();
                 let expected: Vec<Committed> =

@@ -1,5 +1,6 @@
 //! Keeps the applied entries of which a reader has taken only a part. The next key or the next job is often in the same entry.
-//! The places of their records take less memory, so these stay known for longer.
+//! The places of their records take less memory, so these stay known for longer. An entry with many topics is kept for the
+//! readers of the other topics.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -7,7 +8,8 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use wiber_state::{Outline, Pieces};
+use wiber_protocol::{codec::DecodeError, entry::Entry};
+use wiber_state::{Directory, EntryNote, Outline, Pieces};
 
 /// Beyond this size, a [`Cache`] drops the value that was added first.
 const MAX_BYTES: usize = 16 << 20;
@@ -19,8 +21,9 @@ pub(crate) type Key = (u64, Arc<str>, Option<u64>);
 
 #[derive(Default)]
 pub(crate) struct Outlines {
-    pub records: Cache<Outline>,
-    pub places: Cache<Pieces>,
+    pub records: Cache<Key, Outline>,
+    pub places: Cache<Key, Pieces>,
+    directories: Cache<u64, Directory>,
 }
 
 impl Outlines {
@@ -28,27 +31,46 @@ impl Outlines {
     pub(crate) fn clear(&self) {
         self.records.clear();
         self.places.clear();
+        self.directories.clear();
+    }
+
+    /// Returns `None` if the entry has few topics.
+    pub(crate) fn directory(
+        &self,
+        entry: &Entry,
+        note: &EntryNote,
+    ) -> Result<Option<Arc<Directory>>, DecodeError> {
+        if !Directory::is_needed_for(entry) {
+            return Ok(None);
+        }
+        if let Some(known) = self.directories.get(&note.log_index) {
+            return Ok(Some(known));
+        }
+        let mut directory = Directory::of(entry, note)?;
+        let (bytes, directory) = (directory.detach(), Arc::new(directory));
+        self.directories.put(note.log_index, bytes, directory.clone());
+        Ok(Some(directory))
     }
 
     pub(crate) fn put(&self, key: Key, mut outline: Outline) {
         if key.2.is_none()
             && let Some(pieces) = outline.pieces()
         {
-            self.places.put(key.clone(), pieces.size_bytes(), pieces);
+            self.places.put(key.clone(), pieces.size_bytes(), pieces.into());
         }
-        self.records.put(key, outline.detach(), outline);
+        self.records.put(key, outline.detach(), outline.into());
     }
 }
 
-pub(crate) struct Cache<V>(Mutex<Kept<V>>);
+pub(crate) struct Cache<K, V>(Mutex<Kept<K, V>>);
 
-struct Kept<V> {
-    values: BTreeMap<Key, Arc<V>>,
-    sizes: VecDeque<(Key, usize)>,
+struct Kept<K, V> {
+    values: BTreeMap<K, Arc<V>>,
+    sizes: VecDeque<(K, usize)>,
     bytes: usize,
 }
 
-impl<V> Default for Cache<V> {
+impl<K, V> Default for Cache<K, V> {
     fn default() -> Self {
         Self(Mutex::new(Kept {
             values: BTreeMap::new(),
@@ -58,8 +80,8 @@ impl<V> Default for Cache<V> {
     }
 }
 
-impl<V> Cache<V> {
-    pub(crate) fn get(&self, key: &Key) -> Option<Arc<V>> {
+impl<K: Ord + Clone, V> Cache<K, V> {
+    pub(crate) fn get(&self, key: &K) -> Option<Arc<V>> {
         self.0.lock().values.get(key).cloned()
     }
 
@@ -67,9 +89,9 @@ impl<V> Cache<V> {
         *self.0.lock() = Self::default().0.into_inner();
     }
 
-    fn put(&self, key: Key, bytes: usize, value: V) {
+    fn put(&self, key: K, bytes: usize, value: Arc<V>) {
         let (mut kept, bytes) = (self.0.lock(), bytes + OVERHEAD_BYTES);
-        if kept.values.insert(key.clone(), value.into()).is_none() {
+        if kept.values.insert(key.clone(), value).is_none() {
             kept.sizes.push_back((key, bytes));
             kept.bytes += bytes;
         }

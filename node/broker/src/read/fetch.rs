@@ -195,7 +195,11 @@ impl Replica {
             return Ok(None);
         };
         let entry = Entry::decode_stored(bytes).map_err(damaged)?;
-        Ok(Some(expand(&entry, position, topic).map_err(damaged)?))
+        let records = match self.outlines.directory(&entry, &position.note).map_err(damaged)? {
+            Some(directory) => directory.records([(topic, position.base_offset)]),
+            None => expand(&entry, position, topic),
+        };
+        Ok(Some(records.map_err(damaged)?))
     }
 }
 

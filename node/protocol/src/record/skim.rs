@@ -4,7 +4,7 @@ use std::{ops::Range, sync::Arc};
 
 use bytes::Bytes;
 
-use super::{Record, form::read_record, read_head};
+use super::{Record, form::read_record, read_counted_head, read_head};
 use crate::codec::{DecodeError, Reader};
 
 /// An encoded batch, or some of its records. They can be decoded one by one.
@@ -35,7 +35,17 @@ impl Head {
             bytes: bytes.clone(),
             head: self.clone(),
         };
-        skimmed.visit(Reader::new(bytes), visit).map(|_| skimmed)
+        skimmed
+            .visit(Reader::new(bytes), self.only_own(visit))
+            .map(|_| skimmed)
+    }
+
+    /// Turns a visitor of one topic into one for [`Skimmed::visit`].
+    fn only_own(
+        &self,
+        mut visit: impl FnMut(u64, Option<Range<usize>>),
+    ) -> impl FnMut(u64, u64, Range<usize>) {
+        move |lamport, topic, place| visit(lamport, (Some(topic) == self.topic).then_some(place))
     }
 }
 
@@ -46,28 +56,65 @@ impl Skimmed {
         topic: &str,
         visit: impl FnMut(u64, Option<Range<usize>>),
     ) -> Result<Self, DecodeError> {
+        let (skimmed, reader) = Self::begin(bytes, Some(topic))?;
+        skimmed.visit_all(reader, skimmed.head.only_own(visit))?;
+        Ok(skimmed)
+    }
+
+    /// Calls `visit` for each record: with its [`Record::lamport`], its topic, and its position in `bytes`.
+    pub fn of_all_topics(
+        bytes: Bytes,
+        mut visit: impl FnMut(u64, &Arc<str>, usize),
+    ) -> Result<Self, DecodeError> {
+        let (skimmed, reader) = Self::begin(bytes, None)?;
+        let mut unknown = None;
+        skimmed.visit_all(reader, |lamport, topic, place| {
+            match usize::try_from(topic)
+                .ok()
+                .and_then(|at| skimmed.head.names.get(at))
+            {
+                Some(topic) => visit(lamport, topic, place.start),
+                None => unknown = Some(DecodeError::unknown("record topic", topic)),
+            }
+        })?;
+        unknown.map_or(Ok(skimmed), Err)
+    }
+
+    /// Returns the number of topics and nodes that a batch names.
+    pub fn count_names(bytes: Bytes) -> Result<usize, DecodeError> {
+        Ok(read_counted_head(&mut Reader::new(bytes))?.1)
+    }
+
+    /// Also returns a reader behind the head.
+    fn begin(bytes: Bytes, topic: Option<&str>) -> Result<(Self, Reader), DecodeError> {
         let mut reader = Reader::new(bytes.clone());
         let (_, names) = read_head(&mut reader)?;
-        let topic = names.iter().position(|name| **name == *topic).map(|at| at as u64);
-        let count = reader.count("batch records")?;
-        let skimmed = Self {
-            bytes,
-            head: Head {
-                names: names.into(),
-                topic,
-            },
+        let head = Head {
+            topic: topic
+                .and_then(|topic| names.iter().position(|name| **name == *topic))
+                .map(|at| at as u64),
+            names: names.into(),
         };
-        match skimmed.visit(reader, visit)? {
-            found if found == count => Ok(skimmed),
+        Ok((Self { bytes, head }, reader))
+    }
+
+    fn visit_all(
+        &self,
+        mut reader: Reader,
+        visit: impl FnMut(u64, u64, Range<usize>),
+    ) -> Result<(), DecodeError> {
+        let count = reader.count("batch records")?;
+        match self.visit(reader, visit)? {
+            found if found == count => Ok(()),
             found => Err(DecodeError::unknown("number of batch records", found as u64)),
         }
     }
 
-    /// Returns the number of records.
+    /// Calls `visit` with the Lamport time, the number of the topic and the place of each record. Returns their count.
     fn visit(
         &self,
         mut reader: Reader,
-        mut visit: impl FnMut(u64, Option<Range<usize>>),
+        mut visit: impl FnMut(u64, u64, Range<usize>),
     ) -> Result<usize, DecodeError> {
         let mut count = 0;
         while reader.remaining() > 0 {
@@ -76,7 +123,7 @@ impl Skimmed {
             let len = reader.count("record")?;
             let behind = reader.remaining() - len;
             reader.u8("record flags")?;
-            let is_wanted = Some(reader.varint("record topic")?) == self.head.topic;
+            let topic = reader.varint("record topic")?;
             reader.varint("record node")?;
             let id = reader.count("record id")?;
             reader.skip("record id", id)?;
@@ -85,7 +132,8 @@ impl Skimmed {
             }
             visit(
                 reader.varint("record lamport")?,
-                is_wanted.then_some(position..self.bytes.len() - behind),
+                topic,
+                position..self.bytes.len() - behind,
             );
             reader.skip(
                 "record",

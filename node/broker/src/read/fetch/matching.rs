@@ -3,7 +3,7 @@
 use std::{io, sync::Arc};
 
 use wiber_protocol::{entry::Entry, pattern::Pattern, upkeep::Copied};
-use wiber_state::{Age, Matched, Matching, State};
+use wiber_state::{Age, Directory, Matched, Matching, State};
 
 use super::{Committed, FetchError, damaged, expand_each, hot};
 use crate::{read::live::LiveReader, replica::Replica};
@@ -144,13 +144,17 @@ impl Replica {
 
     /// Returns the matching records of a log entry, or `None` if the entry is not in memory.
     pub(crate) fn hot_matched(&self, matched: &Matched) -> Result<Option<Vec<Committed>>, FetchError> {
-        match hot(self.log.log(), matched.note.log_index) {
-            Some(bytes) => Ok(Some(expand_matched(
-                &Entry::decode_stored(bytes).map_err(damaged)?,
-                matched,
-            )?)),
-            None => Ok(None),
+        let Some(bytes) = hot(self.log.log(), matched.note.log_index) else {
+            return Ok(None);
+        };
+        let entry = Entry::decode_stored(bytes).map_err(damaged)?;
+        if matched.topics.len() < Directory::MANY_TOPICS
+            && let Some(directory) = self.outlines.directory(&entry, &matched.note).map_err(damaged)?
+        {
+            let topics = matched.topics.iter().map(|(topic, base)| (&**topic, *base));
+            return Ok(Some(directory.records(topics).map_err(damaged)?));
         }
+        Ok(Some(expand_matched(&entry, matched)?))
     }
 
     /// Reads log entries from files and returns the matching records of each entry. Stops when the entries reach

@@ -4,6 +4,7 @@ use std::{io, ops::Range, sync::Arc};
 
 use bytes::Bytes;
 use wiber_protocol::{
+    codec::DecodeError,
     entry::{Entry, HEADER_BYTES},
     upkeep::SkimmedChunk,
 };
@@ -86,7 +87,13 @@ impl Page {
                     positions.split_off(taken),
                 ))));
             };
-            self.add_entry(&Entry::decode_stored(bytes).map_err(damaged)?, position)?;
+            let entry = Entry::decode_stored(bytes).map_err(damaged)?;
+            if let Some(directory) = self.outlines.directory(&entry, &position.note).map_err(damaged)? {
+                let topic = self.topic.clone();
+                self.add_each(|offset| directory.record(&topic, position.base_offset, offset))?;
+            } else {
+                self.add_entry(&entry, position)?;
+            }
         }
         Ok(None)
     }
@@ -199,11 +206,18 @@ impl Page {
         Ok(true)
     }
 
-    /// Returns the number of added records.
     fn add_outline(&mut self, outline: &Outline) -> io::Result<usize> {
+        self.add_each(|offset| outline.record(offset))
+    }
+
+    /// Adds records while `record_at` has the next offset. Returns their number.
+    fn add_each(
+        &mut self,
+        record_at: impl Fn(u64) -> Option<Result<Committed, DecodeError>>,
+    ) -> io::Result<usize> {
         let before = self.records.len();
         while !self.is_full()
-            && let Some(record) = outline.record(self.unread.next_offset())
+            && let Some(record) = record_at(self.unread.next_offset())
         {
             self.add([record.map_err(damaged)?]);
         }

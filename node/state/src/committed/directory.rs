@@ -1,0 +1,88 @@
+//! Finds the records of every topic in a log entry that has many topics.
+//!
+//! Each of these topics may have a reader. If each reader searched the whole entry, their time would grow with the square of
+//! the number of topics.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::{
+    codec::DecodeError,
+    entry::{Entry, EntryKind},
+    ids::LogId,
+    record::Skimmed,
+};
+
+use crate::{Committed, EntryNote, next_lamport};
+
+/// The accepted records of a log entry, by topic. Each is decoded only when it is needed.
+pub struct Directory {
+    batch: Skimmed,
+    log_id: LogId,
+    /// The position in the batch and the Lamport time of each record.
+    topics: BTreeMap<Arc<str>, Vec<(usize, u64)>>,
+}
+
+impl Directory {
+    /// An entry with fewer topics is searched by each of its readers.
+    pub const MANY_TOPICS: usize = 64;
+
+    pub fn is_needed_for(entry: &Entry) -> bool {
+        entry.kind == EntryKind::Records
+            && Skimmed::count_names(entry.payload()).is_ok_and(|names| names >= Self::MANY_TOPICS)
+    }
+
+    pub fn of(entry: &Entry, note: &EntryNote) -> Result<Self, DecodeError> {
+        let mut topics = BTreeMap::<_, Vec<_>>::new();
+        let (mut lamport, mut ordinal) = (note.lamport_before, 0);
+        let batch = Skimmed::of_all_topics(entry.payload(), |received, topic, position| {
+            if note.rejected.binary_search(&ordinal).is_err() {
+                lamport = next_lamport(lamport, received);
+                topics.entry(topic.clone()).or_default().push((position, lamport));
+            }
+            ordinal += 1;
+        })?;
+        Ok(Self {
+            batch,
+            log_id: entry.log_id,
+            topics,
+        })
+    }
+
+    /// Returns `None` if there is no record with this offset. The topic's first record in the entry has `base_offset`.
+    pub fn record(
+        &self,
+        topic: &str,
+        base_offset: u64,
+        offset: u64,
+    ) -> Option<Result<Committed, DecodeError>> {
+        let at = usize::try_from(offset.checked_sub(base_offset)?).ok()?;
+        let &(position, lamport) = self.topics.get(topic)?.get(at)?;
+        Some(self.batch.record(position).map(|record| Committed {
+            record,
+            offset,
+            lamport,
+            log_id: self.log_id,
+        }))
+    }
+
+    /// Returns the records of some topics in the entry's order. Each topic comes with its base offset.
+    pub fn records<'a>(
+        &self,
+        topics: impl IntoIterator<Item = (&'a str, u64)>,
+    ) -> Result<Vec<Committed>, DecodeError> {
+        let of_topic = |(topic, base)| (base..).map_while(move |offset| self.record(topic, base, offset));
+        let mut records: Vec<Committed> = topics.into_iter().flat_map(of_topic).collect::<Result<_, _>>()?;
+        records.sort_by_key(|committed| committed.lamport);
+        Ok(records)
+    }
+
+    /// See [`Skimmed::detach`].
+    pub fn detach(&mut self) -> usize {
+        const NODE_BYTES: usize = 64;
+        let places = self.topics.values();
+        self.batch.detach()
+            + places
+                .map(|places| NODE_BYTES + places.capacity() * size_of::<(usize, u64)>())
+                .sum::<usize>()
+    }
+}
