@@ -52,6 +52,19 @@ fn record(origin: &Location<'_>, pause: Duration) {
 /// awaiting something that is ready does not give up the thread.
 pub async fn share_thread() {
     if BEGAN.get().is_some_and(|began| began.elapsed() > TURN) {
+        yield_thread().await;
+    }
+}
+
+/// Lets other tasks run, also those that wait for a socket or a timer.
+///
+/// Tokio wakes a task that has yielded after it has looked at the sockets. But `yield_now` ends at any wake-up, and a task
+/// that runs several futures, like the one that applies entries, gets others. So a task of its own yields here.
+pub(crate) async fn yield_thread() {
+    if BEGAN.get().is_some() {
+        // It fails only when the runtime ends.
+        drop(tokio::spawn(tokio::task::yield_now()).await);
+    } else {
         tokio::task::yield_now().await;
     }
 }
@@ -95,6 +108,18 @@ impl Pauses {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn another_wake_up_does_not_end_the_sharing_of_the_thread() {
+        let mut sharing = std::pin::pin!(share_thread());
+        let mut context = std::task::Context::from_waker(std::task::Waker::noop());
+        for _ in 0..3 {
+            BEGAN.set(Instant::now().checked_sub(2 * TURN));
+            assert!(sharing.as_mut().poll(&mut context).is_pending());
+        }
+        BEGAN.set(None);
+        sharing.await;
+    }
 
     #[test]
     fn the_longest_pause_is_remembered_for_a_minute() {

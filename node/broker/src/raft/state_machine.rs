@@ -37,7 +37,10 @@ use crate::{
         rates::{Amount, Rates},
         trace::{Trace, record_lamports},
     },
-    platform::{pauses::share_thread, runtime},
+    platform::{
+        pauses::{share_thread, yield_thread},
+        runtime,
+    },
 };
 
 /// The applied state, and the channels that report its changes. Only the Raft engine changes the state. Other tasks
@@ -102,7 +105,7 @@ impl StateMachine {
             )
         };
         while is_unfinished {
-            tokio::task::yield_now().await;
+            yield_thread().await;
             let mut state = self.state.write();
             state.walk_on();
             is_unfinished = state.is_walking();
