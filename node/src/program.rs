@@ -5,7 +5,7 @@ mod own_name;
 mod rebuild;
 mod signals;
 
-use std::{process::ExitCode, sync::Arc};
+use std::{process::ExitCode, sync::Arc, time::Duration};
 
 use rand::Rng;
 use tokio_util::sync::CancellationToken;
@@ -50,6 +50,10 @@ pub fn main(commit: &'static str) -> ExitCode {
     run(&args, commit).unwrap_or_else(cli::start_error)
 }
 
+/// An idle thread of the blocking pool ends after this time. The pool uses its threads in turn, so with Tokio's ten seconds
+/// a few calls a second would keep all threads of the largest burst alive, each with megabytes of the allocator's.
+const IDLE_THREAD_LIFE: Duration = Duration::from_millis(100);
+
 /// Fails if the node does not start.
 fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     let open_files = open_files::raise_limit();
@@ -58,7 +62,7 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
         builder.worker_threads(worker_threads());
     }
-    let runtime = builder.enable_all().build()?;
+    let runtime = builder.thread_keep_alive(IDLE_THREAD_LIFE).enable_all().build()?;
     let mut signals = runtime.block_on(async { Signals::new(args.started_by) })?;
     let signal = runtime.block_on(async {
         tokio::select! {
