@@ -135,7 +135,7 @@ async fn await_successors(replica: &Replica) {
                 .members
                 .get(&id)
                 .and_then(|member| replica.links.get(member));
-            id != replica.own && !link.is_some_and(|link| link.disk_hangs())
+            id != replica.own && link.is_some_and(|link| link.is_connected() && !link.disk_hangs())
         };
         if !membership.is_majority(works) || mutant::is_broken(Mutant::HungLeaderStays) {
             needed_at = replica.ran();
