@@ -264,6 +264,7 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
         let mut problems = report.problems(is_configured);
         if problems.is_empty() && patience.is_some() {
             problems = ready::copying(&report);
+            problems.extend(ready::not_compared(&report));
         }
         if problems.is_empty() {
             problems = ready::problems(&report, is_configured || patience.is_some()).await;

@@ -38,6 +38,12 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     replica.apply_files();
     loop {
         let comparison = replica.compare_files().await;
+        let is_incomplete = || !comparison.not_compared.is_empty() || replica.agreed().lacks_answers;
+        if replica.started.elapsed() < PERIOD && is_incomplete() {
+            // The first questions came before the connections, and until the answers the status shows no retention.
+            tokio::time::sleep(PERIOD / 20).await;
+            continue;
+        }
         let differences = comparison.differences.iter().map(ToString::to_string);
         let now: Vec<String> = differences
             .chain(replica.retention_warning())

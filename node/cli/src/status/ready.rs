@@ -5,7 +5,7 @@ use std::time::Duration;
 use wiber_net::admin::{self, AdminError};
 use wiber_protocol::{
     config::NodeSpec,
-    status::{MemberList, Trouble},
+    status::{MemberList, Role, Trouble},
 };
 
 use crate::format::escaped;
@@ -53,6 +53,18 @@ pub(super) fn copying(report: &super::Report<'_>) -> Vec<String> {
     let behind = voters.filter(|voter| voter.trouble == Some(Trouble::Behind));
     let all = learners.chain(behind.map(|voter| &voter.id));
     all.map(|id| format!("{} has not copied the log yet", escaped(id)))
+        .collect()
+}
+
+/// Returns the members whose `cluster.yaml` the leader could compare, but has not yet. Until then, the retention is not settled.
+pub(super) fn not_compared(report: &super::Report<'_>) -> Vec<String> {
+    let statuses = || report.rows.iter().filter_map(super::NodeRow::status);
+    let leaders = statuses().filter(|status| status.role == Role::Leader);
+    let unknown =
+        leaders.flat_map(|leader| leader.configuration.iter().flat_map(|known| &known.not_compared));
+    unknown
+        .filter(|id| statuses().any(|status| status.id == **id && status.configuration.is_some()))
+        .map(|id| format!("the leader has not read the cluster.yaml of {} yet", escaped(id)))
         .collect()
 }
 

@@ -11,6 +11,13 @@ use serde_json::Value;
 use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, wait_for};
 
 #[test]
+fn a_new_cluster_shows_its_retention_when_the_wait_ends() {
+    let cluster = Cluster::start_with(3, "retention: { max_age: 7d }\n");
+    let table = cluster.stdout_of(&["status", "--wait"]);
+    assert!(table.contains("retention: max_age 7d"), "{table}");
+}
+
+#[test]
 fn a_healthy_cluster_exits_with_0_and_a_killed_node_with_1() {
     let mut cluster = Cluster::start(3);
     let leader = cluster.wait_for_leader();
