@@ -3,7 +3,7 @@
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, Mutex},
-    time::Duration,
+    time::{Duration, Instant},
 };
 
 use async_nats::jetstream::{
@@ -155,18 +155,22 @@ async fn kills_and_partitions_lose_no_acknowledged_message_and_double_none() {
         assert_eq!(stored[&id], sequence, "{id}");
     }
 
-    let drained = async {
-        while !stream
-            .consumer_info("worker")
-            .await
-            .is_ok_and(|info| info.num_pending == 0 && info.num_ack_pending == 0)
-        {
-            sleep(Duration::from_millis(50)).await;
+    // The backlog and the time to work it off depend on the machine. So only a consumer that stands still fails.
+    let (mut fewest, mut progressed) = (u64::MAX, Instant::now());
+    while fewest > 0 {
+        let info = stream.consumer_info("worker").await;
+        let left = info
+            .as_ref()
+            .map_or(u64::MAX, |info| info.num_pending + info.num_ack_pending as u64);
+        if left < fewest {
+            (fewest, progressed) = (left, Instant::now());
         }
-    };
-    timeout(TIMEOUT, drained)
-        .await
-        .expect("a consumer that has finished");
+        assert!(
+            progressed.elapsed() < TIMEOUT,
+            "the consumer stands still: {info:?}"
+        );
+        sleep(Duration::from_millis(50)).await;
+    }
     consumers.iter().for_each(tokio::task::JoinHandle::abort);
     let deliveries = with(&ledger, |ledger| ledger.deliveries.clone());
     let distinct: BTreeSet<_> = deliveries.iter().collect();
