@@ -70,7 +70,7 @@ impl Conn {
                 bail!(
                     "`{}` in answer to `{}`",
                     String::from_utf8_lossy(&line),
-                    command.trim_end()
+                    command.lines().next().unwrap_or_default()
                 );
             }
             each(&line)?;
