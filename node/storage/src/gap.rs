@@ -2,6 +2,9 @@
 //!
 //! The chain of hashes makes this safe. The hash before the damage and the hash after it are known, so other entries
 //! than the original ones are refused. The same entries have the same size, so they fill the gap exactly.
+//!
+//! No log has the purged entries at the start of the oldest segment. If they are lost, too, a hole takes their place. The other
+//! log then also tells its hash before the first kept entry, which must lead to the known hash after the gap.
 
 use std::{
     io,
@@ -13,8 +16,9 @@ use crate::{
     disk::Disk,
     entry::StoredEntry,
     failure::{Failure, with_context},
-    format::{FRAME_HEADER_BYTES, FrameHeader, SegmentHeader, chain},
+    format::{FRAME_HEADER_BYTES, FrameHeader, SegmentHeader, chain, frame_bytes},
     scan::{Scanned, Window},
+    segment::Segment,
 };
 
 /// A damaged part of a segment: its header, or consecutive entries.
@@ -25,8 +29,11 @@ pub struct Gap {
     /// The position of the first damaged frame, or 0 for the segment's header.
     position: u64,
     entries: Range<u64>,
-    hash_before: u64,
+    /// `None` if the gap begins with purged entries, which `entries` leaves out.
+    hash_before: Option<u64>,
     hash_after: u64,
+    /// The position behind such a gap.
+    end_position: Option<u64>,
     /// The [`crate::state::State::generation`] of an open log when the gap was found.
     pub(crate) generation: u64,
 }
@@ -46,8 +53,9 @@ impl Gap {
             header,
             position: 0,
             entries: header.base_index..header.base_index,
-            hash_before: header.prefix_hash,
+            hash_before: Some(header.prefix_hash),
             hash_after: header.prefix_hash,
+            end_position: None,
             generation: 0,
         }
     }
@@ -70,10 +78,38 @@ impl Gap {
         Ok(after.map(|(end, hash_after)| Self {
             position: scanned.len_bytes,
             entries: first..end,
-            hash_before: scanned.prefix_hash,
+            hash_before: Some(scanned.prefix_hash),
             hash_after,
             ..Self::of_header(window.path(), header)
         }))
+    }
+
+    /// Leaves out the entries below `first_index`. `segment` is this gap's in the open log.
+    pub(crate) fn without_purged(
+        mut self,
+        first_index: u64,
+        segment: &Segment,
+        window: &mut Window,
+    ) -> io::Result<Self> {
+        if self.entries.start < first_index && first_index < self.entries.end {
+            let next = window.next_header(self.header.seed(), self.position)?;
+            self.end_position = Some(next.map_or(segment.len_bytes, |(at, _)| at));
+            (self.entries.start, self.hash_before) = (first_index, None);
+        }
+        Ok(self)
+    }
+
+    /// Returns the index at which [`Self::after_hash`] needs the other log's hash, if it does.
+    pub fn needs_hash_at(&self) -> Option<u64> {
+        self.hash_before.is_none().then(|| self.entries.start - 1)
+    }
+
+    #[must_use]
+    pub fn after_hash(self, hash: u64) -> Self {
+        Self {
+            hash_before: Some(hash),
+            ..self
+        }
     }
 
     pub fn file(&self) -> &Path {
@@ -94,7 +130,13 @@ impl Gap {
         if !entries.iter().map(|entry| entry.index).eq(self.entries()) {
             return None;
         }
-        let (mut bytes, mut hash) = (Vec::new(), self.hash_before);
+        let (mut bytes, mut hash, mut gap) = (Vec::new(), self.hash_before?, self.clone());
+        if let Some(end_position) = self.end_position {
+            let size_bytes: usize = entries.iter().map(|entry| frame_bytes(entry.bytes.len())).sum();
+            gap.position = end_position
+                .checked_sub(size_bytes as u64)
+                .filter(|at| *at > self.position)?;
+        }
         if self.position == 0 {
             bytes.extend(self.header.encode());
         }
@@ -110,12 +152,11 @@ impl Gap {
                 prefix_hash: hash,
                 entry_crc,
             };
-            bytes.extend(frame.encode(seed, self.position + bytes.len() as u64));
+            bytes.extend(frame.encode(seed, gap.position + bytes.len() as u64));
             bytes.extend_from_slice(&entry.bytes);
             let padding_bytes = frame.frame_bytes() - FRAME_HEADER_BYTES - entry.bytes.len();
             bytes.resize(bytes.len() + padding_bytes, 0);
         }
-        let gap = self.clone();
         (hash == self.hash_after).then_some(Patch { gap, bytes })
     }
 }

@@ -192,7 +192,9 @@ impl Log {
             return Ok(None);
         }
         let end = Some((segment.end_index, segment.end_hash));
-        Gap::after(&scanned, &mut window, segment.header, end)
+        let gap = Gap::after(&scanned, &mut window, segment.header, end)?;
+        gap.map(|gap| gap.without_purged(first_index, segment, &mut window))
+            .transpose()
     }
 
     /// Writes a patch, and sets `is_written` before it calls `done`. Writes nothing if the log was truncated or purged

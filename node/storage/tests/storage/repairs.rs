@@ -173,6 +173,36 @@ fn damage_in_a_purged_entry_needs_no_repair() {
 }
 
 #[test]
+fn a_lost_segment_that_begins_with_purged_entries_gets_the_kept_ones_back() {
+    for purged in [3, 4] {
+        let disk = disk_with(&three_segments());
+        let mut driven = open(&disk).unwrap();
+        driven.log.purge(1, purged, Acks::default().done());
+        driven.turn();
+        let hash = driven.log.mark(purged).unwrap().unwrap().hash;
+        disk.unlink(&segment(3)).unwrap();
+        driven.log.scrub(0, 200);
+        for is_header in [true, false] {
+            let mut gap = driven.log.find_gaps().unwrap().remove(0);
+            if !is_header {
+                assert_eq!(gap.needs_hash_at(), Some(purged));
+                let kept = entries(gap.entries(), 1, 100);
+                assert!(gap.clone().after_hash(hash ^ 1).patch(&kept).is_none());
+                gap = gap.after_hash(hash);
+            }
+            driven
+                .log
+                .patch(patch_for(&gap), Arc::default(), Acks::default().done());
+            driven.turn();
+        }
+        assert_eq!(repair_open(&mut driven), 0);
+        let kept = entries(purged + 1..9, 1, 100);
+        assert_eq!(driven.read_all(), kept);
+        assert_eq!(open(&disk).unwrap().read_all(), kept);
+    }
+}
+
+#[test]
 fn a_closed_log_gives_its_intact_entries_to_another_copy() {
     let disk = disk_with(&flipped(&three_segments(), 3, HEADER + FRAME + 8));
     let read = |wanted| read_closed(Path::new(DIR), STAMP, &disk, wanted, 1_000).unwrap();

@@ -7,7 +7,7 @@ use wiber_protocol::{
     entry::Entry,
     ids::LogId,
     membership::Member,
-    rpc::{EntriesReply, REPAIR_FRAMES, Request, Response},
+    rpc::{EntriesReply, HistoryRequest, REPAIR_FRAMES, Request, Response},
 };
 use wiber_storage::{Disk, Gap, LogOptions, Patch, Stamp, StoredEntry};
 
@@ -121,9 +121,20 @@ async fn ask(link: &Link, gap: Option<&Gap>, timings: &Timings) -> Offer {
         }
         let next = start + entries.len() as u64;
         if next == from || next >= end || bytes > LogOptions::MAX_SEGMENT_BYTES {
-            let Some(gap) = gap.cloned() else {
+            let Some(mut gap) = gap.cloned() else {
                 return Offer::Lacks(reply);
             };
+            if let Some(index) = gap.needs_hash_at() {
+                let request = Request::History(HistoryRequest { at: vec![index] });
+                let asked = link.call(request, Some(hello.raft_id), timings.append);
+                let Ok(Response::History(history)) = asked.await else {
+                    return Offer::Silent;
+                };
+                let Some(Some(mark)) = history.marks.first() else {
+                    return Offer::Lacks(reply);
+                };
+                gap = gap.after_hash(mark.hash);
+            }
             return match runtime::blocking(move || gap.patch(&entries)).await {
                 Ok(Some(patch)) => Offer::Patch(Box::new(patch)),
                 Ok(None) => Offer::Lacks(reply),
