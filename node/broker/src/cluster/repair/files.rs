@@ -145,6 +145,11 @@ impl Files {
     }
 
     async fn scrub_small(&self) -> io::Result<()> {
+        // This fails for good if the folder was emptied or unmounted. An identity without its log would block the next start.
+        let in_log = match self.scrub_beside_segments(None).await {
+            Err(error) if !is_full(&error) => return Err(error),
+            in_log => in_log,
+        };
         let (local, kept) = (self.local.clone(), self.kept.clone());
         let scrub = move || {
             let own = [local.identity.scrub(), local.lamport.scrub()];
@@ -153,8 +158,7 @@ impl Files {
                 .chain(kept.scrub())
                 .collect::<Vec<_>>()
         };
-        let beside_log = self.report(runtime::blocking(scrub).await?);
-        self.scrub_beside_segments(None).await.and(beside_log)
+        in_log.and(self.report(runtime::blocking(scrub).await?))
     }
 
     async fn scrub_beside_segments(&self, summary: Option<u64>) -> io::Result<()> {
