@@ -12,6 +12,8 @@ const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
 const REACH: u64 = 24;
 /// The growth of other programs' files counts from this many samples on: ten minutes.
 const OF_OTHERS: usize = 120;
+/// Before that, it counts up to this multiple of the node's own growth, because the nodes of one cluster may share a disk.
+const NODES_ON_DISK: u64 = 7;
 /// A disk that others use is nearly full with less than this, and less than a tenth of its size.
 const LOW_BYTES: u64 = 1 << 30;
 
@@ -80,7 +82,7 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
     let of_all = if len >= OF_OTHERS && is_lowest {
         rise(room)
     } else {
-        0
+        rise(room).min(own * NODES_ON_DISK)
     };
     let seconds = third as u64 * PERIOD.as_secs();
     stretch
@@ -100,7 +102,11 @@ fn mostly_used(samples: &[Sample]) -> Option<u64> {
         return None;
     }
     let seconds = (samples.len() as u64 - 1) * PERIOD.as_secs();
-    let growth = now.live_bytes.checked_sub(first.live_bytes)?;
+    let own = now.live_bytes.checked_sub(first.live_bytes)?;
+    let growth = first
+        .room_bytes
+        .saturating_sub(now.room_bytes)
+        .clamp(own, own * NODES_ON_DISK);
     now.room_bytes.saturating_mul(seconds).checked_div(growth)
 }
 
@@ -139,6 +145,14 @@ mod tests {
         assert_eq!(
             last(&forecasts(120, |n| 20_000 - 100 * n, |_| 1)),
             (true, Some(404))
+        );
+    }
+
+    #[test]
+    fn the_other_nodes_on_a_disk_count_from_the_start() {
+        assert_eq!(
+            last(&forecasts(6, |n| 10_500 - 200 * n, |n| 100 * n)),
+            (true, Some(150))
         );
     }
 
