@@ -13,6 +13,8 @@ use wiber_folder::atomic_file::at;
 const MAX_FILE_BYTES: u64 = 4 * 1024 * 1024;
 /// The number of full log files that are kept in addition to the current one.
 const KEPT_FILES: u32 = 3;
+/// So much space is reserved behind the end of the file. A full disk is when operators delete, and each deletion has a line.
+const RESERVE_BYTES: u64 = 1 << 20;
 
 /// A log file that is rotated when it is full.
 #[derive(Debug)]
@@ -21,6 +23,10 @@ pub(super) struct RotatingFile {
     max_bytes: u64,
     file: File,
     written_bytes: u64,
+    /// The size up to which the file has space.
+    reserved_bytes: u64,
+    /// Whether the last write has failed, so that the file may end inside a line.
+    is_torn: bool,
 }
 
 impl RotatingFile {
@@ -36,6 +42,8 @@ impl RotatingFile {
             max_bytes,
             file,
             written_bytes,
+            reserved_bytes: 0,
+            is_torn: false,
         })
     }
 
@@ -45,6 +53,7 @@ impl RotatingFile {
         }
         rename_if_there(&self.path, &self.numbered(1))?;
         (self.file, self.written_bytes) = append_to(&self.path)?;
+        (self.reserved_bytes, self.is_torn) = (0, false);
         Ok(())
     }
 
@@ -64,8 +73,18 @@ impl Write for RotatingFile {
         if self.written_bytes >= self.max_bytes {
             self.rotate()?;
         }
+        if self.is_torn {
+            self.file.write_all(b"\n")?;
+        }
+        let written = self.file.write_all(lines);
+        self.is_torn = written.is_err();
+        written?;
         self.written_bytes += lines.len() as u64;
-        self.file.write_all(lines)
+        let wanted_bytes = self.written_bytes + RESERVE_BYTES;
+        if self.reserved_bytes + RESERVE_BYTES / 8 < wanted_bytes && reserve(&self.file, wanted_bytes) {
+            self.reserved_bytes = wanted_bytes;
+        }
+        Ok(())
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -80,6 +99,17 @@ fn append_to(path: &Path) -> io::Result<(File, u64)> {
         Ok((file, len))
     };
     open().map_err(|e| at(path, "cannot open", &e))
+}
+
+/// Returns false if the disk is full, or cannot keep space for a file.
+#[cfg(target_os = "linux")]
+fn reserve(file: &File, size_bytes: u64) -> bool {
+    rustix::fs::fallocate(file, rustix::fs::FallocateFlags::KEEP_SIZE, 0, size_bytes).is_ok()
+}
+
+#[cfg(not(target_os = "linux"))]
+fn reserve(_: &File, _: u64) -> bool {
+    false
 }
 
 fn rename_if_there(from: &Path, to: &Path) -> io::Result<()> {
@@ -106,6 +136,21 @@ mod tests {
         assert_eq!(read("console.log.1"), "line 6\nline 7\n");
         assert_eq!(read("console.log.3"), "line 2\nline 3\n");
         assert_eq!(fs::read_dir(folder.path()).unwrap().count(), 4);
+    }
+
+    #[cfg(target_os = "linux")]
+    #[test]
+    fn the_next_lines_have_their_space() {
+        use std::os::unix::fs::MetadataExt as _;
+        let folder = tempfile::tempdir().unwrap();
+        let path = folder.path().join("console.log");
+        RotatingFile::open(&path).unwrap().write_all(b"line\n").unwrap();
+        let can_reserve = reserve(&File::create(folder.path().join("other")).unwrap(), 1);
+        let metadata = fs::metadata(&path).unwrap();
+        assert_eq!(
+            (metadata.len(), metadata.blocks() * 512 > RESERVE_BYTES),
+            (5, can_reserve)
+        );
     }
 
     #[test]
