@@ -138,11 +138,12 @@ impl Submission {
         self.records.iter().map(Record::size_bytes).sum()
     }
 
-    /// Returns whether all records are changes that may delete records. These are accepted on a full disk.
+    /// Returns whether all records are changes that may delete records or a group. These are accepted on a full disk.
     fn may_free_space(&self) -> bool {
         self.records.iter().all(|record| match Command::of(record) {
             Command::Topic(op) => !matches!(op, TopicAction::Create { .. } | TopicAction::Cancel { .. }),
             Command::Stream(op) => op.may_free_space(),
+            Command::Group(op) => op.action == GroupAction::Delete,
             _ => false,
         })
     }

@@ -30,6 +30,7 @@ fn check_freed_by(command: &str, disks_mib: &[u32]) {
     let cluster = start_on_disks(disks_mib);
     let text = "x".repeat(500_000);
     cluster.await_answer(0, &format!("PUB kept --id 1 {text}"), "OK ");
+    cluster.await_answer(0, "GROUP kept g --set", "OK ");
     wait_for("a majority of the disks is full", 2 * TIMEOUT, || {
         let mut conn = cluster.conn(0);
         conn.send(format!("PUB big {text}\n").repeat(4));
@@ -41,6 +42,7 @@ fn check_freed_by(command: &str, disks_mib: &[u32]) {
         };
         (refused > 0 && (0..disks_mib.len()).filter(is_full).count() * 2 > disks_mib.len()).then_some(())
     });
+    cluster.await_answer(0, "GROUP kept g --delete", "OK ");
     cluster.await_answer(0, command, "OK topic_");
     cluster.await_answer(0, &format!("PUB kept --id 2 {text}"), "OK ");
     for at in cluster.running() {
