@@ -93,6 +93,13 @@ fn unavailable_reason(live: Live) -> Option<String> {
     if running.peek().is_none() {
         return Some("No node of the cluster is running.".to_owned());
     }
+    let is_out = |node: &NodeView| {
+        node.live_status()
+            .is_some_and(|status| status.out_of_service.is_some())
+    };
+    if running.clone().all(is_out) {
+        return Some("No node of the cluster is in service.".to_owned());
+    }
     // A node with term 0 has just started, or waits for the cluster to form. It cannot answer yet.
     let takes_part = |node: &NodeView| node.live_status().is_some_and(|status| status.term > 0);
     let may_be_asked = cfg!(feature = "ssr") || running.any(takes_part);

@@ -65,6 +65,9 @@ pub(crate) async fn send(
     let running = Running::begin(replica).ok_or(BackupError::Busy)?;
     let replica = running.0.clone();
     let deadline = tokio::time::Instant::now() + READ_INDEX_TIMEOUT;
+    if replica.disk_hangs() {
+        return Err(io::Error::other(crate::rpc::link::DISK_HANGS).into());
+    }
     while let Err(error) = replica.await_read_index().await {
         if tokio::time::Instant::now() >= deadline {
             return Err(error.into());
