@@ -12,7 +12,7 @@ use std::{
     time::Duration,
 };
 
-use anyhow::{Context as _, anyhow};
+use anyhow::{Context as _, anyhow, bail};
 use clap::Args;
 use wiber_net::login::{self, Login};
 use wiber_protocol::{
@@ -88,9 +88,39 @@ impl Source {
 impl NodesOptions {
     /// Returns the selected nodes, at least one. Each call reads the configuration file again.
     ///
-    /// The first call also [installs](login::install) the TLS settings and the credentials of this process.
+    /// The first call also [installs](login::install) the TLS settings and the credentials of this process, and fails
+    /// if the nodes are in another cluster than the file names.
     pub(crate) fn resolve(&self) -> Result<Vec<NodeSpec>, UsageError> {
+        let is_first = !login::is_installed();
+        let nodes = self.resolve_any_cluster()?;
+        if is_first {
+            self.check_cluster_id(&nodes).map_err(usage)?;
+        }
+        Ok(nodes)
+    }
+
+    /// Like [`Self::resolve`], without [`Self::check_cluster_id`].
+    pub(crate) fn resolve_any_cluster(&self) -> Result<Vec<NodeSpec>, UsageError> {
         self.read_nodes().map_err(usage)
+    }
+
+    /// Fails if the configuration file has the key `cluster_id`, and `nodes` are in another cluster.
+    pub(crate) fn check_cluster_id(&self, nodes: &[NodeSpec]) -> anyhow::Result<()> {
+        let Some(path) = self.config_file() else {
+            return Ok(());
+        };
+        let Some(expected) = read_config(path)?.expected_cluster() else {
+            return Ok(());
+        };
+        let found = runtime::block_on(async { Ok(own_cluster::cluster_of(nodes).await) })?;
+        match found.filter(|found| *found != expected.to_string()) {
+            Some(found) => bail!(
+                "{} names the cluster {expected}, but its addresses lead to the cluster {found}. Start the right cluster; \
+                 after a restore, set `cluster_id` to the new id",
+                path.display()
+            ),
+            None => Ok(()),
+        }
     }
 
     fn read_nodes(&self) -> anyhow::Result<Vec<NodeSpec>> {

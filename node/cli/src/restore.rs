@@ -102,6 +102,16 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     for (id, place) in &restored.set_aside {
         writeln!(text, "the old data of {id} is in {}", place.display())?;
     }
+    if nodes::read_config(&options.config())?
+        .expected_cluster()
+        .is_some()
+    {
+        writeln!(
+            text,
+            "set `cluster_id: \"{}\"` in every cluster.yaml",
+            restored.cluster_id
+        )?;
+    }
     // A node without a folder here may have old data on another machine.
     let is_elsewhere = |node: &NodeSpec| restored.set_aside.iter().all(|(id, _)| *id != node.id);
     if options.data_root().as_os_str() == SYSTEM_DATA_ROOT {

@@ -240,7 +240,14 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
 }
 
 pub(crate) fn run(options: &StatusOptions) -> anyhow::Result<()> {
-    let problems = runtime::block_on(show(options, options.nodes.resolve()?))?;
+    // The status of another cluster is shown, because it has the id that the file needs after a restore.
+    let nodes = options.nodes.resolve_any_cluster()?;
+    let mut problems = runtime::block_on(show(options, nodes.clone()))?;
+    if !options.watch
+        && let Err(error) = options.nodes.check_cluster_id(&nodes)
+    {
+        problems.push(error.to_string());
+    }
     ensure!(problems.is_empty(), problems.join("; "));
     Ok(())
 }

@@ -112,6 +112,19 @@ impl OwnCluster {
     }
 }
 
+/// Returns the cluster to which `nodes` lead. `None` if none answers or they disagree, which the command's requests report.
+pub(super) async fn cluster_of(nodes: &[NodeSpec]) -> Option<String> {
+    let ask = |node: NodeSpec| async { (timeout(ANSWER_TIMEOUT, ask(&node)).await, node) };
+    let mut answers: JoinSet<_> = nodes.iter().cloned().map(ask).collect();
+    while let Some(answer) = answers.join_next().await {
+        if let Ok((Ok(Some(line)), node)) = answer {
+            let census = OwnCluster::new(nodes).count(&node, line).await;
+            return Some(census.choice().ok()??.cluster_id);
+        }
+    }
+    None
+}
+
 /// Asks a node for its cluster on both ports. The first release names it only on the admin port, which some users must
 /// not read.
 async fn ask(node: &NodeSpec) -> Option<NodesLine> {

@@ -37,6 +37,28 @@ fn no_command_uses_the_address_of_another_cluster() {
     assert!(errors.contains("two clusters"), "{errors}");
 }
 
+#[test]
+fn no_command_uses_another_cluster_than_its_file_names() {
+    let cluster = Cluster::start(1);
+    let own = cluster.status(0).unwrap()["cluster_id"].clone();
+    let file = fs::read_to_string(cluster.config()).unwrap();
+    let pin = |id: &str| fs::write(cluster.config(), format!("{file}cluster_id: {id}\n")).unwrap();
+    pin(&own.to_string());
+    cluster.ok("pub t hello");
+    pin("\"91be0c5d27f84a6e8d13b7a0c4e2f659\"");
+    for (words, expected) in [
+        (&["topics", "delete", "t", "--yes"][..], 2),
+        (&["members"], 2),
+        (&["status"], 1),
+    ] {
+        let (code, _, errors) = cluster.run(words);
+        assert_eq!(code, Some(expected), "{errors}");
+        assert!(errors.contains(own.as_str().unwrap()), "{errors}");
+    }
+    pin(&own.to_string());
+    assert_eq!(cluster.stdout_of(&["history", "t", "-f", "%s"]), "hello");
+}
+
 /// A running `wiber sub t`.
 struct Reader {
     process: Process,
