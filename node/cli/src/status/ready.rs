@@ -45,15 +45,19 @@ pub(super) async fn problems(report: &super::Report<'_>, asks_all: bool) -> Vec<
         .collect()
 }
 
-/// Returns the members that still copy the log: learners, and voters that are far behind.
+/// Returns the members that still copy the log: learners, and voters that the leader cannot count on yet.
 pub(super) fn copying(report: &super::Report<'_>) -> Vec<String> {
     let members = report.members.iter().flat_map(|members| &members.0);
-    let learners = members.filter(|member| !member.voter).map(|member| &member.id);
+    let learners = members.filter(|member| !member.voter);
+    let learners = learners.map(|member| (&member.id, Trouble::Behind));
     let voters = report.verdict.voters.iter();
-    let behind = voters.filter(|voter| voter.trouble == Some(Trouble::Behind));
-    let all = learners.chain(behind.map(|voter| &voter.id));
-    all.map(|id| format!("{} has not copied the log yet", escaped(id)))
-        .collect()
+    let all = learners.chain(voters.filter_map(|voter| Some((&voter.id, voter.trouble?))));
+    all.filter_map(|(id, trouble)| match trouble {
+        Trouble::Behind => Some(format!("{} has not copied the log yet", escaped(id))),
+        Trouble::CutOff | Trouble::TailInDoubt => Some(format!("{} {}", escaped(id), trouble.words())),
+        _ => None,
+    })
+    .collect()
 }
 
 /// Returns the members whose `cluster.yaml` the leader could compare, but has not yet. Until then, the retention is not settled.
