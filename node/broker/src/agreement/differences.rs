@@ -22,18 +22,12 @@ pub(crate) struct Comparison {
     pub differences: Vec<Difference>,
     /// The keys in which another value is at least as common as this node's.
     pub own_keys: Vec<String>,
-    /// The members whose files are unknown.
-    pub not_compared: Vec<String>,
 }
 
 impl Comparison {
     /// Compares the files of the members, each with its name. `own` is the name of this node.
     pub(crate) fn of(members: &BTreeMap<&str, Option<&FileSummary>>, own: &str) -> Self {
-        let unknown = members.iter().filter(|(_, file)| file.is_none());
-        let mut comparison = Self {
-            not_compared: unknown.map(|(name, _)| (*name).to_owned()).collect(),
-            ..Self::default()
-        };
+        let mut comparison = Self::default();
         let files: Vec<_> = members
             .iter()
             .filter_map(|(name, file)| Some((*name, (*file)?)))
@@ -155,7 +149,6 @@ mod tests {
                 "cluster.yaml differs in users.bo: listed on n1, n2; not set on n3",
             ]
         );
-        assert_eq!(comparison.not_compared, ["n4"]);
         assert!(
             comparison
                 .warning()

@@ -50,6 +50,8 @@ pub(crate) struct Poll<'a> {
     pub own: &'a FileSummary,
     /// Whether voters of older versions count as answers for the retention.
     pub counts_older: bool,
+    /// Whether the only voter's file may be older than the log. It is then no majority for the retention.
+    pub may_be_stale: bool,
 }
 
 /// Returns `policy` with a retention that also keeps what `other` keeps.
@@ -75,7 +77,7 @@ impl Poll<'_> {
             .map(|file| file.policy)
             .reduce(keeping)
             .unwrap_or(policy);
-        let kept = if has_answers {
+        let kept = if has_answers && !self.may_be_stale {
             of_files
         } else {
             keeping(of_files, policy)
@@ -137,6 +139,7 @@ mod tests {
             sets: sets.iter().map(|set| set.to_vec()).collect(),
             own: sets[0][0].file().unwrap(),
             counts_older,
+            may_be_stale: false,
         };
         let agreed = poll.decide(file(30).policy, file(30).limits);
         (agreed.policy.max_age_ms, agreed.limits.topics)

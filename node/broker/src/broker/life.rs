@@ -135,7 +135,6 @@ impl Broker {
         let Some(formed) = formed.filter(|formed| formed.founding.members.contains_key(&own)) else {
             return;
         };
-        self.board.has_founded.store(true, Ordering::Relaxed);
         let folder = self.log_dir.parent().unwrap_or(&self.log_dir);
         tracing::warn!(
             target: "node",

@@ -107,7 +107,6 @@ impl Broker {
             disk: Mutex::default(),
             shown_warnings: Mutex::default(),
             is_lame_duck: false.into(),
-            has_founded: false.into(),
             faults: start.machine.faults.clone(),
             configured: configured.clone(),
             local: local.clone(),

@@ -64,8 +64,6 @@ pub(crate) struct StatusBoard {
     pub nats: Mutex<Option<String>>,
     /// Whether the node is about to stop.
     pub is_lame_duck: std::sync::atomic::AtomicBool,
-    /// Whether this process has founded its cluster.
-    pub has_founded: std::sync::atomic::AtomicBool,
     pub configured: Vec<Member>,
     pub local: Arc<Local>,
     pub links: Arc<Links>,
@@ -186,8 +184,7 @@ impl StatusBoard {
             status.warnings.extend(self.differences(state));
             status.warnings.extend(self.moved());
         }
-        let (configuration, warnings) =
-            replica.configuration_status(self.has_founded.load(Ordering::Relaxed));
+        let (configuration, warnings) = replica.configuration_status();
         status.configuration = Some(configuration);
         status.warnings.extend(warnings);
         status.limits = Some(replica.log_format.limits());

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use futures_util::future::join_all;
 use wiber_protocol::{
     config::in_words,
-    ids::RaftId,
+    ids::{ClusterId, RaftId},
     membership::Member,
     rpc::{CONFIGURATION_FRAMES, Request, Response},
     status::ConfigurationStatus,
@@ -19,7 +19,7 @@ use crate::{
         Agreement, Comparison,
         rule::{Agreed, Poll, Voice},
     },
-    replica::Replica,
+    replica::{Replica, leader::Leader},
 };
 
 /// How often the other members are asked.
@@ -29,6 +29,8 @@ const QUIET_PERIODS: u32 = 5;
 /// For this long after its start, a node does not delete by its own file alone because the other voters are too old to
 /// tell theirs. That covers an upgrade. A longer pause could fill the disks.
 const UPGRADE_TIME: Duration = Duration::from_hours(1);
+/// A cluster is called new until its replicated clock shows a day.
+const NEW_MS: u64 = 86_400_000;
 /// The first log format that has [`Upkeep::Policy`].
 const POLICY_FORMAT: u32 = 4;
 
@@ -37,9 +39,9 @@ pub(crate) async fn run(replica: Arc<Replica>) {
     let (mut seen, mut periods, mut logged) = (Vec::new(), 0, Vec::new());
     replica.apply_files();
     loop {
+        let has_members = replica.raft.state(|state| state.voters().count() > 0);
         let comparison = replica.compare_files().await;
-        let is_incomplete = || !comparison.not_compared.is_empty() || replica.agreed().lacks_answers;
-        if replica.started.elapsed() < PERIOD && is_incomplete() {
+        if replica.started.elapsed() < PERIOD && !(has_members && replica.not_compared().is_empty()) {
             // The first questions came before the connections, and until the answers the status shows no retention.
             tokio::time::sleep(PERIOD / 20).await;
             continue;
@@ -170,8 +172,19 @@ impl Replica {
             sets,
             own: &own,
             counts_older: self.started.elapsed() >= UPGRADE_TIME,
+            may_be_stale: self.may_have_stale_file(),
         };
         poll.decide(policy, limits)
+    }
+
+    /// Returns whether this node is the only voter of a restored or forced cluster, and nothing shows that its file was
+    /// edited since. Older formats have no retention in the log that could stay instead.
+    fn may_have_stale_file(&self) -> bool {
+        let is_named = |id: ClusterId| self.agreement().own().keys.get("cluster_id") == Some(&id.to_string());
+        self.agreement().continues_log
+            && self.raft.state(|state| state.voters().count() == 1)
+            && self.state.read().log_format() >= POLICY_FORMAT
+            && !self.links.cluster_id().is_some_and(is_named)
     }
 
     /// As the leader of `term`, writes the agreed settings to the log if it has others.
@@ -203,7 +216,13 @@ impl Replica {
         let is_settled = self.started.elapsed() > PERIOD * QUIET_PERIODS
             && !self.majority_lost.load(std::sync::atomic::Ordering::Relaxed);
         let waits = is_settled && self.raft.state(|state| state.is_leader()) && self.agreed().lacks_answers;
-        waits.then(|| {
+        let id = self.links.cluster_id().filter(|_| waits)?;
+        Some(if self.may_have_stale_file() {
+            format!(
+                "this node's cluster.yaml keeps less than the cluster did before it got its new id, so its retention waits \
+                 until most nodes have confirmed it. For a single node, confirm it with `cluster_id: \"{id}\"` in the file"
+            )
+        } else {
             "the retention of this node's cluster.yaml waits until most nodes have confirmed it; start or upgrade the \
              other nodes, or remove them from the file"
                 .to_owned()
@@ -220,8 +239,29 @@ impl Replica {
         ))
     }
 
+    /// Returns the members whose files are unknown.
+    fn not_compared(&self) -> Vec<String> {
+        let membership = self.raft.state(|state| state.membership());
+        let voices = self.agreement().voices(&membership, self.own);
+        let unknown = membership
+            .members
+            .iter()
+            .filter(|(id, _)| voices[id].file().is_none());
+        let mut names: Vec<String> = unknown.map(|(_, member)| member.name.clone()).collect();
+        names.sort_unstable();
+        names
+    }
+
+    fn is_new(&self) -> bool {
+        let age_ms = match self.leader() {
+            Leader::Own { term } => self.leader_clock.now_ms(term),
+            _ => self.state.read().clock_ms,
+        };
+        !self.agreement().continues_log && age_ms < NEW_MS
+    }
+
     /// Returns the key `configuration` of the status, and the warnings about the files.
-    pub(crate) fn configuration_status(&self, has_founded: bool) -> (ConfigurationStatus, Vec<String>) {
+    pub(crate) fn configuration_status(&self) -> (ConfigurationStatus, Vec<String>) {
         let wrong_id = self.wrong_cluster_id();
         let (policy, comparison) = (self.agreed().policy, self.agreement().comparison.lock().clone());
         let max_format = self.log_format.local.max_format;
@@ -231,10 +271,10 @@ impl Replica {
             max_message_bytes: self.agreement().max_message_bytes() as u64,
             pinned_log_format: max_format.is_pinned.then_some(max_format.format),
             has_cluster_id: self.agreement().own().keys.contains_key("cluster_id"),
-            has_founded,
+            is_new: self.is_new(),
             differences: comparison.differences.clone(),
             own_differences: comparison.own_keys.len().max(wrong_id.iter().len()) as u64,
-            not_compared: comparison.not_compared.clone(),
+            not_compared: self.not_compared(),
         };
         let warnings = [comparison.warning(), self.retention_warning(), wrong_id];
         (status, warnings.into_iter().flatten().collect())

@@ -8,9 +8,6 @@ use wiber_protocol::{
 
 use crate::format::escaped;
 
-/// A cluster is called new while a process that founded it has run for less than this.
-const NEW_MS: u64 = 86_400_000;
-
 /// Returns a node's version with its commit, and the pin of its log format.
 pub(super) fn version(status: &NodeStatus) -> String {
     let version = match (&status.version, &status.commit) {
@@ -45,10 +42,11 @@ pub(super) fn lines(status: &NodeStatus) -> Option<String> {
             .filter_map(|(key, value)| Some(format!("{} {value}", key.strip_prefix(prefix)?)));
         Some(values.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
     };
-    let is_new = configuration.has_founded && status.uptime_ms < NEW_MS;
     let cluster = [
         Some(format!("cluster: {id}")),
-        is_new.then(|| "new, founded from empty data folders".to_owned()),
+        configuration
+            .is_new
+            .then(|| "new, founded from empty data folders".to_owned()),
         (!configuration.has_cluster_id)
             .then(|| format!("with `cluster_id: \"{id}\"` in cluster.yaml, empty folders cannot replace it")),
     ];

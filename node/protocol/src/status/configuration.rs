@@ -20,8 +20,8 @@ pub struct ConfigurationStatus {
     pub pinned_log_format: Option<u32>,
     /// Whether this node's file has the key `cluster_id`.
     pub has_cluster_id: bool,
-    /// Whether this process has founded the cluster from an empty data folder, alone or with others.
-    pub has_founded: bool,
+    /// Whether the cluster was founded from empty data folders, and has run for less than a day.
+    pub is_new: bool,
     /// The keys in which the files differ, at most [`STATUS_DIFFERENCES`].
     pub differences: Vec<Difference>,
     /// The number of keys in which this node's file does not have the most common value. A wrong `cluster_id` counts, too.

@@ -74,6 +74,25 @@ fn a_stale_file_is_named_and_decides_nothing_until_the_others_agree() {
 }
 
 #[test]
+fn the_only_file_of_a_forced_cluster_keeps_less_only_when_it_names_that_cluster() {
+    let mut cluster = Cluster::start(1);
+    cluster.publish_surely("t", "first");
+    cluster.stop(0);
+    let stale = "retention: { max_age: 1s }\n";
+    cluster.configure_node(0, stale);
+    cluster.start_node_with(0, &["--force-new-cluster"]);
+    let status = await_warning(&cluster, 0, "For a single node, confirm it");
+    assert_eq!(status["configuration"]["max_age_ms"], Value::Null);
+    assert_eq!(status["configuration"]["is_new"], false);
+    assert_eq!(cluster.settled_history("t").len(), 1);
+
+    cluster.stop(0);
+    cluster.configure_node(0, &format!("{stale}cluster_id: {}\n", status["cluster_id"]));
+    cluster.start_node(0);
+    cluster.await_log_line(0, "retention.max_age 1s");
+}
+
+#[test]
 fn with_cluster_id_empty_folders_found_no_cluster() {
     let mut cluster = Cluster::start(2);
     cluster.await_log_line(0, "founded the new, empty cluster");
@@ -109,4 +128,8 @@ fn with_cluster_id_empty_folders_found_no_cluster() {
     fs::rename(aside, cluster.data_root()).expect("a data root");
     cluster.start();
     assert_eq!(cluster.settled_history("t").len(), 1);
+    assert_eq!(
+        cluster.status(0).expect("a status")["configuration"]["is_new"],
+        true
+    );
 }
