@@ -1,6 +1,6 @@
 //! `wiber-gateway`: the gateway of a Wiber cluster, with its web page.
 
-/// Unlike the allocator of glibc, it returns the memory of many clients after they have left.
+/// Unlike the allocator of glibc, it keeps no peak for each thread.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
