@@ -11,6 +11,9 @@ pub use crate::settings::{
 
 /// A worker's error is cut to this many bytes.
 pub const MAX_ERROR_BYTES: usize = 1_024;
+/// The delays after the first and further failures that Wiber's worker loops use in a group without a backoff. The last one
+/// repeats.
+pub const DEFAULT_BACKOFF_MS: [u64; 7] = [1_000, 5_000, 30_000, 120_000, 600_000, 1_800_000, 3_600_000];
 /// Maximum number of records of one pull.
 pub const MAX_PULL_RECORDS: u64 = 1_024;
 /// The longest wait of one pull.
@@ -69,6 +72,11 @@ pub struct DelayedRecord {
     pub due_ms: i64,
     /// The size of the body.
     pub bytes: u64,
+}
+
+/// Returns the delay after the failure of this attempt, or `None` if `backoff_ms` is empty.
+pub fn backoff_after(attempt: u64, backoff_ms: &[u64]) -> Option<u64> {
+    (1..=attempt).zip(backoff_ms).last().map(|(_, ms)| *ms)
 }
 
 /// Returns as much of a worker's error as is stored.

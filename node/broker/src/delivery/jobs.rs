@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     line::HandedOut,
+    work::backoff_after,
     work_op::{Receipt, Verdict, WorkAction},
 };
 use wiber_state::{Committed, Consumer, Grant, Key, State};
@@ -21,6 +22,8 @@ pub struct Job {
     pub attempt: u32,
     pub receipt: ReceiptText,
     pub ack_timeout_ms: u64,
+    /// The group's backoff after this attempt.
+    pub backoff_ms: Option<u64>,
 }
 
 impl Job {
@@ -32,7 +35,7 @@ impl Job {
         };
         self.committed
             .view()
-            .write_job(how, &self.receipt, self.ack_timeout_ms, out);
+            .write_job(how, &self.receipt, (self.ack_timeout_ms, self.backoff_ms), out);
     }
 }
 
@@ -74,6 +77,10 @@ impl JobReader {
         let loaded = self.replica.load(&self.key, &offsets, max_bytes).await?;
         let (read, unread) = grants.split_at(loaded.len());
         *grants = unread;
+        let definition = self
+            .group(&self.replica.state.read())
+            .map(|group| group.definition.clone());
+        let backoff_ms = definition.as_ref().map_or(&[][..], |of| &of.settings.backoff_ms);
         let mut jobs = Vec::with_capacity(read.len());
         for (grant, found) in read.iter().zip(loaded) {
             match found {
@@ -82,6 +89,7 @@ impl JobReader {
                     attempt: grant.attempt.try_into().unwrap_or(u32::MAX),
                     receipt: self.receipts.text(self.receipt(grant)),
                     ack_timeout_ms,
+                    backoff_ms: backoff_after(grant.attempt, backoff_ms),
                 }),
                 None => self.give_back(grant),
             }

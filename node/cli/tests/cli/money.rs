@@ -52,7 +52,12 @@ async fn book(client: Client, stage: usize, job: RecordDetails) -> Result<Vec<Pu
 async fn work(stage: usize, addresses: &str) {
     let client = Client::connect(addresses).await.expect("a cluster");
     let worker = client.group(CHAIN[stage], "bank").worker().parallel(16);
-    let worker = worker.setup(GroupSetup::new().order(Order::Key).max_deliveries(100));
+    let worker = worker.setup(
+        GroupSetup::new()
+            .order(Order::Key)
+            .max_deliveries(100)
+            .backoff([std::time::Duration::ZERO]),
+    );
     worker
         .run(|job| book(client.clone(), stage, job))
         .await

@@ -49,6 +49,28 @@ fn a_failed_job_has_its_error_in_the_dead_letter_and_can_be_redriven() {
 }
 
 #[test]
+fn a_worker_puts_a_failed_job_off_until_its_group_has_a_backoff_of_its_own() {
+    let cluster = Cluster::start(1);
+    cluster.ok("pub jobs first");
+    let _worker = worker(&cluster, "", "echo $WIBER_OFFSET >> attempts; exit 3");
+    let attempts_of = |offset: &str| {
+        let attempts = fs::read_to_string(cluster.path("attempts")).unwrap_or_default();
+        attempts.lines().filter(|line| *line == offset).count()
+    };
+    wait_for("a second attempt", TIMEOUT, || {
+        (attempts_of("1") >= 2).then_some(())
+    });
+    assert_eq!(cluster.ok("history dead.jobs.g"), "");
+
+    // The worker's own delays would take over two minutes.
+    cluster.ok("groups set jobs g --backoff 0ms");
+    cluster.ok("pub jobs second");
+    wait_for("the last attempt", TIMEOUT, || {
+        (attempts_of("2") == 5).then_some(())
+    });
+}
+
+#[test]
 fn long_jobs_and_replies_are_extended_and_ctrl_c_lets_a_job_end() {
     let cluster = Cluster::start(1);
     for line in [

@@ -41,6 +41,9 @@ pub struct RecordDetails {
     /// The group's acknowledgement timeout. It comes with the receipt.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ack_timeout_ms: Option<u64>,
+    /// How long a nack without a delay puts this job off. Missing if the group has no backoff.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backoff_ms: Option<u64>,
 }
 
 impl RecordDetails {
@@ -62,6 +65,7 @@ impl RecordDetails {
             ttl_ms,
             receipt,
             ack_timeout_ms,
+            backoff_ms,
         } = serde_json::from_str(&line[RECORD.len()..])?;
         Ok(Self {
             line: plain,
@@ -72,6 +76,7 @@ impl RecordDetails {
             ttl_ms,
             receipt,
             ack_timeout_ms,
+            backoff_ms,
         })
     }
 }
@@ -88,6 +93,7 @@ struct Rest {
     ttl_ms: Option<u64>,
     receipt: Option<String>,
     ack_timeout_ms: Option<u64>,
+    backoff_ms: Option<u64>,
 }
 
 impl Deref for RecordDetails {

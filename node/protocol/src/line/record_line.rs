@@ -96,16 +96,17 @@ impl RecordView<'_> {
         self.write_json_with(how, None, out);
     }
 
-    /// Like [`Self::write_record_with`], with the receipt of the delivery and the group's acknowledgement timeout.
+    /// Like [`Self::write_record_with`], with the receipt of the delivery, the group's acknowledgement timeout, and its backoff
+    /// after this attempt.
     pub fn write_job(
         &self,
         how: HandedOut<'_>,
         receipt: &dyn fmt::Display,
-        timeout_ms: u64,
+        (timeout_ms, backoff_ms): (u64, Option<u64>),
         out: &mut Vec<u8>,
     ) {
         out.extend_from_slice(RECORD.as_bytes());
-        self.write_json_with(how, Some((receipt, timeout_ms)), out);
+        self.write_json_with(how, Some((receipt, timeout_ms, backoff_ms)), out);
     }
 
     /// Appends a line that has only the JSON document.
@@ -113,7 +114,12 @@ impl RecordView<'_> {
         self.write_json_with(HandedOut::default(), None, out);
     }
 
-    fn write_json_with(&self, how: HandedOut<'_>, job: Option<(&dyn fmt::Display, u64)>, out: &mut Vec<u8>) {
+    fn write_json_with(
+        &self,
+        how: HandedOut<'_>,
+        job: Option<(&dyn fmt::Display, u64, Option<u64>)>,
+        out: &mut Vec<u8>,
+    ) {
         put(out, r#"{"topic":"#, self.topic);
         put(out, r#","id":"#, self.id);
         put(out, r#","offset":"#, &self.offset);
@@ -161,9 +167,12 @@ impl RecordView<'_> {
             }
             out.push(b'}');
         }
-        if let Some((receipt, timeout_ms)) = job {
+        if let Some((receipt, timeout_ms, backoff_ms)) = job {
             push_fmt(out, format_args!(r#","receipt":"{receipt}""#));
             put(out, r#","ack_timeout_ms":"#, &timeout_ms);
+            if let Some(backoff_ms) = backoff_ms {
+                put(out, r#","backoff_ms":"#, &backoff_ms);
+            }
         }
         if let Some((group, deliveries)) = how.group {
             put(out, r#","group":"#, group);

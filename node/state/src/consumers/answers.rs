@@ -6,6 +6,7 @@ use wiber_protocol::{
     group_report::GroupEventKind as Event,
     life::LifeStepKind as Step,
     stream_op::{Ack, AckPolicy},
+    work::backoff_after,
     work_op::{Expiry, NATS_ID_MODULUS, Receipt, Verdict},
 };
 
@@ -52,11 +53,8 @@ impl Consumer {
         let (ack, error) = match verdict {
             Verdict::Ack => (Ack::Done, &None),
             Verdict::Nack { delay_ms, error } => {
-                let backoff = (1..=attempts).zip(&self.definition.settings.backoff_ms).last();
-                (
-                    Ack::Retry(delay_ms.or(backoff.map(|(_, ms)| *ms)).unwrap_or(0)),
-                    error,
-                )
+                let backoff_ms = backoff_after(attempts, &self.definition.settings.backoff_ms);
+                (Ack::Retry(delay_ms.or(backoff_ms).unwrap_or(0)), error)
             }
             Verdict::Extend => (Ack::InProgress, &None),
             Verdict::Reject { error } => (Ack::Terminate, error),

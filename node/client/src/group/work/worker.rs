@@ -8,6 +8,7 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
+use wiber_protocol::work::{DEFAULT_BACKOFF_MS, GroupConfig, backoff_after};
 
 use super::{Group, GroupSetup, WorkError};
 use crate::{Detailed, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, Refusal, SubscribeStart};
@@ -31,7 +32,8 @@ enum Then {
 }
 
 impl JobError {
-    /// Asks for another attempt after the group's backoff. After the last attempt, the dead letter has this text.
+    /// Asks for another attempt after the group's backoff. In a group without one, the delays are 1 s, 5 s, 30 s, 2 min, 10 min,
+    /// 30 min, and then an hour. After the last attempt, the dead letter has this text.
     pub fn retry(text: impl fmt::Display) -> Self {
         Self {
             text: text.to_string(),
@@ -112,6 +114,8 @@ pub struct Worker {
     setup: GroupSetup,
     parallel: u32,
     max_run: Duration,
+    /// Whether the group had no backoff at the start. Its jobs say if it has one by now, unless their node is of a release.
+    has_own_backoff: bool,
     report: Arc<dyn Fn(WorkerEvent) + Send + Sync>,
 }
 
@@ -127,6 +131,7 @@ impl Group {
             setup: GroupSetup::new(),
             parallel: 1,
             max_run: DEFAULT_MAX_RUN,
+            has_own_backoff: false,
             report: Arc::new(log),
         }
     }
@@ -180,11 +185,12 @@ impl Worker {
     {
         let (drain, mut stop) = (CancellationToken::new(), pin!(stop));
         self.setup.start.get_or_insert(SubscribeStart::Beginning);
-        tokio::select! {
+        let config = tokio::select! {
             biased;
             () = &mut stop => return Ok(()),
             set_up = self.set_up() => set_up?,
-        }
+        };
+        self.has_own_backoff = config.backoff_ms.is_empty();
         let (
             Group {
                 client, topic, name, ..
@@ -236,13 +242,13 @@ impl Worker {
     }
 
     /// Sets up the group. A worker may start before its cluster, so this waits for it.
-    async fn set_up(&self) -> Result<(), WorkError> {
+    async fn set_up(&self) -> Result<GroupConfig, WorkError> {
         loop {
             match self.group.set(&self.setup).await {
                 Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {
                     (self.report)(WorkerEvent::Disconnected(reason));
                 }
-                result => return result.map(drop),
+                result => return result,
             }
         }
     }
@@ -258,6 +264,9 @@ impl Worker {
         F: Future<Output = Result<R, JobError>> + Send + 'static,
     {
         let offset = job.offset;
+        let own_delay = backoff_after(job.delivery.unwrap_or(1).into(), &DEFAULT_BACKOFF_MS)
+            .filter(|_| self.has_own_backoff && job.backoff_ms.is_none())
+            .map(Duration::from_millis);
         let running = async {
             let _place = places.acquire().await;
             match timeout(self.max_run, AbortOnDropHandle::new(tokio::spawn(handler(job)))).await {
@@ -277,7 +286,7 @@ impl Worker {
             Err(JobError { text, then }) => {
                 self.problem(format!("offset {offset} failed: {text}"));
                 match then {
-                    Then::Retry(delay) => self.group.nack(&receipt, delay, Some(&text)).await,
+                    Then::Retry(delay) => self.group.nack(&receipt, delay.or(own_delay), Some(&text)).await,
                     Then::Reject => self.group.reject(&receipt, Some(&text)).await,
                 }
             }
