@@ -21,7 +21,10 @@ use tokio::{
     time::timeout,
 };
 use wiber_client::RecordDetails;
-use wiber_protocol::{record::MAX_BODY_BYTES, work::MAX_ERROR_BYTES};
+use wiber_protocol::{
+    record::MAX_BODY_BYTES,
+    work::{MAX_ERROR_BYTES, stored_error},
+};
 
 use self::reaper::Reaper;
 use crate::exit::{UsageError, usage};
@@ -190,7 +193,7 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8]))
 /// Returns the end of `bytes` as a text that the cluster stores whole.
 fn text_end(bytes: &[u8]) -> String {
     let text = String::from_utf8_lossy(bytes);
-    text[text.ceil_char_boundary(text.len().saturating_sub(MAX_ERROR_BYTES))..].to_owned()
+    stored_error(&text).to_owned()
 }
 
 fn is_stdout_closed() -> bool {

@@ -9,7 +9,7 @@ pub use crate::settings::{
     Order,
 };
 
-/// A worker's error is cut to this many bytes.
+/// A worker's error is cut to this many of its last bytes.
 pub const MAX_ERROR_BYTES: usize = 1_024;
 /// The delays after the first and further failures that Wiber's worker loops use in a group without a backoff. The last one
 /// repeats.
@@ -79,9 +79,9 @@ pub fn backoff_after(attempt: u64, backoff_ms: &[u64]) -> Option<u64> {
     (1..=attempt).zip(backoff_ms).last().map(|(_, ms)| *ms)
 }
 
-/// Returns as much of a worker's error as is stored.
+/// Returns as much of a worker's error as is stored: its end, where a traceback has the cause.
 pub fn stored_error(error: &str) -> &str {
-    &error[..error.floor_char_boundary(MAX_ERROR_BYTES)]
+    &error[error.ceil_char_boundary(error.len().saturating_sub(MAX_ERROR_BYTES))..]
 }
 
 /// Returns the offset of the record that a receipt names. Programs outside Wiber must treat receipts as opaque.

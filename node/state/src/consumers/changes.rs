@@ -54,6 +54,7 @@ impl Consumers {
                 now_ms: env.now.clock_ms,
                 date_ms: env.now.date_ms,
                 log_index: env.now.log_index,
+                is_format_4: env.now.format.at_least(4),
                 room,
                 woken,
             };

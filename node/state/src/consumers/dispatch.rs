@@ -43,6 +43,7 @@ pub(crate) struct Context<'a> {
     /// Cluster time, for what is only shown. `now_ms` stands while the cluster is down.
     pub date_ms: u64,
     pub log_index: u64,
+    pub is_format_4: bool,
     /// How many more records may be pending in the cluster.
     pub room: u64,
     /// The tokens of the members that have news.

@@ -139,12 +139,12 @@ impl Consumer {
                 && matches!(step.kind, Kind::Nacked | Kind::Rejected)
         };
         if let Some(step) = self.history.failed.back_mut().filter(is_it) {
-            let cut = if error.len() > MAX_ERROR_BYTES { "…" } else { "" };
-            step.text = Some(
-                [&error[..error.floor_char_boundary(MAX_ERROR_BYTES)], cut]
-                    .concat()
-                    .into(),
-            );
+            let parts = match error.len().checked_sub(MAX_ERROR_BYTES) {
+                None | Some(0) => [error, ""],
+                Some(excess) if context.is_format_4 => ["…", &error[error.ceil_char_boundary(excess)..]],
+                Some(_) => [&error[..error.floor_char_boundary(MAX_ERROR_BYTES)], "…"],
+            };
+            step.text = Some(parts.concat().into());
         }
     }
 

@@ -100,3 +100,17 @@ fn downtime_moves_no_earlier_step() {
         [5_000, 9_000]
     );
 }
+
+#[test]
+fn from_log_format_4_on_a_long_error_keeps_its_end() {
+    let mut case = Case::new("-", |_| {});
+    case.change(&Change::Upkeep(Upkeep::Format(4, ClusterLimits::default())));
+    case.join(1, 1);
+    let traceback = "€".repeat(1_000) + "cause";
+    let error = Some(wiber_protocol::work::stored_error(&traceback).to_owned());
+    case.answer(1, Verdict::Reject { error });
+    assert_eq!(
+        life(&case, 1).steps[1].text,
+        Some(format!("…{}cause", "€".repeat(65)))
+    );
+}
