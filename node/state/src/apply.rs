@@ -186,8 +186,16 @@ impl State {
             Key::listed(record.topic.clone(), &op.group),
             self.now().with(&self.topics),
         );
+        let by_interest = self.format.at_least(4) && self.streams.keeps_by_interest(&key.topic);
+        let covered = op
+            .answer()
+            .filter(|_| by_interest)
+            .map(|(receipt, verdict)| self.consumers.covered_by(&key, receipt, verdict));
         let (outcome, done) = self.consumers.change_work(origin, record, &key, &op.action, env);
-        self.consumed(&key, done.as_slice());
+        match covered.zip(done) {
+            Some((earlier, offset)) => self.consumed(&key, &[earlier, vec![offset]].concat()),
+            None => self.consumed(&key, done.as_slice()),
+        }
         outcome
     }
 

@@ -6,6 +6,7 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::{Origin, Record},
     rpc::PublishOutcome,
+    stream_op::Ack,
     work_op::{Expiry, Receipt, Verdict, WorkAction, WorkOutcome},
 };
 
@@ -184,6 +185,18 @@ impl Consumers {
                 Err(expiry)
             }
         })
+    }
+
+    /// Returns the earlier messages that an answer also ends, by the policy `all`.
+    pub(crate) fn covered_by(&self, key: &Key, receipt: Receipt, verdict: &Verdict) -> Vec<u64> {
+        let ends = matches!(verdict, Verdict::Ack | Verdict::Reject { .. });
+        let consumer = self
+            .get(key)
+            .filter(|consumer| ends && consumer.covers_earlier(Ack::Done));
+        consumer
+            .into_iter()
+            .flat_map(|consumer| consumer.open_below(receipt.offset))
+            .collect()
     }
 
     /// After a timeout, a member has the new deliveries in its buffer behind the old ones. Its refused answers to the old

@@ -43,6 +43,31 @@ async fn finish(context: &Context, job: &Message) -> Result<u64, String> {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_finish_with_the_policy_all_deletes_the_earlier_messages_of_a_stream_by_interest() {
+    let cluster = start("lan");
+    let context = connect(&cluster, 0).await;
+    let of_orders = async_nats::jetstream::stream::Config {
+        name: "ORDERS".to_owned(),
+        subjects: vec!["orders.>".to_owned()],
+        retention: async_nats::jetstream::stream::RetentionPolicy::Interest,
+        ..Default::default()
+    };
+    let mut stream = context.create_stream(of_orders).await.unwrap();
+    let config = pull::Config {
+        ack_policy: async_nats::jetstream::consumer::AckPolicy::All,
+        filter_subject: "orders.*".to_owned(),
+        ..Default::default()
+    };
+    let (consumer, mut jobs) = (create_consumer(&context, config).await, Vec::new());
+    for sequence in 1..=3 {
+        publish(&context, "orders.a", "job").await;
+        jobs.push(take(&consumer, (sequence, 1)).await);
+    }
+    finish(&context, &jobs[1]).await.unwrap();
+    assert_eq!(stream.info().await.unwrap().state.messages, 1);
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_push_consumers_leave_room_for_an_ordered_one() {
     let mut cluster = Cluster::of(1);
     cluster.open_nats_ports();
