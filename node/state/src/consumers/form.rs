@@ -9,8 +9,9 @@
 //! rest    = { place · failure · delivery · holder · losses · key option · error option · copy option } for each pending
 //!         · count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
-//!         · wake_ms option · has_capacity + is_idle · count · { skip (3) }* · events · resets · count · { kept offset }*
-//!         · history
+//!         · wake_ms option · has_capacity + is_idle + 4 × has_more · count · { skip (3) }* · events · resets · count · { kept offset }*
+//!         · history · [more]
+//! more    = inherited dead letters                                       (log format 4)
 //! ```
 
 use std::sync::Arc;
@@ -29,7 +30,6 @@ use super::{
     answered::Answered,
     consumer::{Pending, Place},
     holders::Held,
-    letters::Marks,
     locks::Lock,
 };
 use crate::{
@@ -42,13 +42,15 @@ wire! { Compact:
     enum Kind [Group, Nats]
     enum Place [Waiting, Held, Queued, Parked]
     struct Lock { from, is_taken, has_passed, queued }
-    struct Marks { scope, count, ranges }
     struct Holder {
         token, joined_ms, max_in_flight, remaining, received, skips_before, last_timed_out,
         node, address, extends, is_alone, silent_since_ms, held,
     }
     struct Held { offset, due_ms, log_index }
 }
+
+/// Says that the fields of log format 4 follow.
+const HAS_MORE: u64 = 4;
 
 const FAILURES: [Option<Failure>; 5] = [
     None,
@@ -203,12 +205,14 @@ impl Consumer {
             put!(out, *key, *lock);
         }
         let holders = &self.holders;
-        put!(out, self.marks, holders.last_number, holders.last_served);
+        put!(out, self.marks.scope, self.marks.count, self.marks.ranges);
+        put!(out, holders.last_number, holders.last_served);
         put!(out, holders.iter().len() as u64);
         for (number, holder) in holders.iter() {
             put!(out, number, *holder);
         }
-        let waiting = u64::from(self.has_capacity) + u64::from(self.is_idle);
+        let has_more = self.marks.inherited > 0;
+        let waiting = u64::from(self.has_capacity) + u64::from(self.is_idle) + HAS_MORE * u64::from(has_more);
         put!(
             out,
             self.wake_ms,
@@ -222,6 +226,9 @@ impl Consumer {
             put!(out, super::history::History::default());
         } else {
             put!(out, self.history);
+        }
+        if has_more {
+            put!(out, self.marks.inherited);
         }
     }
 
@@ -246,19 +253,23 @@ impl Consumer {
         for _ in 0..reader.count("locks")? {
             self.locks.put(reader.get("locked key")?, reader.get("lock")?);
         }
-        self.marks = reader.get("marks")?;
+        (self.marks.scope, self.marks.count) = reader.get("marks")?;
+        self.marks.ranges = reader.get("marks")?;
         (self.holders.last_number, self.holders.last_served) = reader.get("holders")?;
         for _ in 0..reader.count("holders")? {
             self.holders.put(reader.varint("holder")?, reader.get("holder")?);
         }
         self.wake_ms = reader.get("wake time")?;
         let waiting = reader.varint("capacity")?;
-        (self.has_capacity, self.is_idle) = (waiting > 0, waiting > 1);
+        (self.has_capacity, self.is_idle) = (waiting % HAS_MORE > 0, waiting % HAS_MORE > 1);
         self.skips = reader.get("skips")?;
         self.events = reader.get("events")?;
         self.resets = reader.get("resets")?;
         self.kept = reader.get("kept messages")?;
         self.history = reader.get("history")?;
+        if waiting >= HAS_MORE {
+            self.marks.inherited = reader.varint("inherited dead letters")?;
+        }
         Ok(())
     }
 }

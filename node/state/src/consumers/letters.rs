@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    Consumer, Consumers, Kind, Source,
+    Consumer, Consumers, Env, Key, Kind, Source,
     consumer::{Pending, Place},
     dispatch::Context,
 };
@@ -91,18 +91,22 @@ pub(super) struct Marks {
     pub scope: u64,
     /// The last offset of each range by its first.
     pub ranges: BTreeMap<u64, u64>,
-    /// The number of marks, including those of deleted dead letters.
+    /// The number of marks, including those of deleted dead letters, and without those of inherited ones.
     pub count: u64,
+    /// The dead letters up to this offset are older than the consumer. Its deleted namesake may have settled them, so only a
+    /// request that names them concerns them. It is 0 before log format 4.
+    pub inherited: u64,
 }
 
 impl Marks {
-    /// Counts the stored dead letters without a mark.
+    /// Counts the stored dead letters that have no mark and are not inherited.
     pub(super) fn unmarked_in(&self, dead: &Topic) -> u64 {
-        let ranges = self.ranges.iter().filter(|_| self.scope == dead.created_index);
-        dead.records()
-            - ranges
-                .map(|(first, last)| dead.count(*first..last + 1))
-                .sum::<u64>()
+        if self.scope != dead.created_index {
+            return dead.records();
+        }
+        let own = |first: u64, last: u64| dead.count(first.max(self.inherited + 1)..last + 1);
+        let marked = self.ranges.iter().map(|(first, last)| own(*first, *last));
+        own(0, dead.high_watermark) - marked.sum::<u64>()
     }
 
     /// Returns the last offset of the range that contains `offset`.
@@ -120,7 +124,7 @@ impl Marks {
             .filter(|(_, end)| **end + 1 == offset);
         self.ranges
             .insert(before.map_or(offset, |(first, _)| *first), last);
-        self.count += 1;
+        self.count += u64::from(offset > self.inherited);
     }
 }
 
@@ -151,13 +155,25 @@ impl Consumer {
         })
     }
 
-    /// Returns the first offset of the topic `dead` from `offset` on that was neither redriven nor dropped.
+    /// Returns the first offset of the topic `dead` from `offset` on that is not inherited, and was neither redriven nor dropped.
     pub fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
-        let last = self
-            .marks
-            .end_of_range(offset)
-            .filter(|_| self.marks.scope == dead.created_index);
-        last.map_or(offset, |last| last + 1)
+        if self.marks.scope != dead.created_index {
+            return offset;
+        }
+        let offset = offset.max(self.marks.inherited + 1);
+        self.marks.end_of_range(offset).map_or(offset, |last| last + 1)
+    }
+
+    /// Notes the dead letters that a new consumer finds.
+    pub(super) fn inherit_letters(&mut self, key: &Key, env: Env<'_>) {
+        let dead = env
+            .now
+            .format
+            .at_least(4)
+            .then(|| env.topics.get(&key.dead_topic()));
+        if let Some(dead) = dead.flatten() {
+            (self.marks.scope, self.marks.inherited) = (dead.created_index, dead.high_watermark);
+        }
     }
 
     /// Returns the parked records.
@@ -201,6 +217,7 @@ impl Consumer {
     fn enter_scope(&mut self, dead: &Topic) {
         if std::mem::replace(&mut self.marks.scope, dead.created_index) != dead.created_index {
             self.marks.ranges.clear();
+            self.marks.inherited = 0;
             self.pending.values_mut().for_each(|pending| pending.copy = None);
             self.copies = 0;
         }

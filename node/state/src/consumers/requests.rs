@@ -41,6 +41,7 @@ impl Consumers {
             if is_format_3 {
                 consumer.start_receipts();
             }
+            consumer.inherit_letters(&key, env);
             self.insert(key, consumer);
         }
     }

@@ -166,7 +166,9 @@ impl Consumers {
             (None, Some(_)) if self.len() >= MAX_CONSUMERS => return PublishOutcome::TooManyGroups,
             (None, Some(start)) => {
                 let start = start.clamp(1, env.topics.next_offset(&key.topic));
-                self.insert(key, Consumer::new_group(origin, new, start));
+                let mut group = Consumer::new_group(origin, new, start);
+                group.inherit_letters(&key, env);
+                self.insert(key, group);
                 WorkOutcome::Created
             }
             (Some(old), _) => {

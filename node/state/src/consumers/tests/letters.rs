@@ -125,3 +125,26 @@ fn a_redrive_after_a_seek_delivers_no_record_twice() {
     case.answer(2, Verdict::Ack);
     assert_eq!(case.held(1), []);
 }
+
+#[test]
+fn a_group_that_is_made_anew_has_only_its_own_dead_letters_open() {
+    let mut case = Case::new("--", |_| {});
+    case.change(&Change::Upkeep(Upkeep::Format(4, ClusterLimits::default())));
+    let bury = |case: &mut Case, offset| {
+        case.join(1, 8);
+        case.answer(offset, REJECT);
+        case.write_dead_letters();
+    };
+    let open = |case: &Case| {
+        let (group, topics) = (case.group(), &case.state.topics);
+        let first = group.next_unsettled(topics.get("dead.t.g").unwrap(), 1);
+        (first, group.open_letters(&Key::group("t", "g"), topics))
+    };
+    bury(&mut case, 1);
+    case.act_as_released(GroupAction::Delete);
+    case.set(|_| {});
+    bury(&mut case, 2);
+    assert_eq!(open(&case), (2, 1));
+    assert_eq!((case.settle(true, 1, 1), open(&case)), (count(1), (2, 1)));
+    assert_eq!((case.settle(true, 2, 2), open(&case)), (count(1), (3, 0)));
+}
