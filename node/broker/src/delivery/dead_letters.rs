@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkAction};
 use wiber_state::{DueLetter, Key};
 
-use super::letter::dead_letter;
+use super::letter::{dead_letter, keep_header_block};
 use crate::{
     read::fetch::FetchError,
     replica::{Replica, leader::Leader},
@@ -122,7 +122,13 @@ async fn record_for(
 ) -> Result<Record, FetchError> {
     let original = replica.load(key, &[due_letter.offset], 1).await?.pop().flatten();
     Ok(match original {
-        Some(original) => dead_letter(stamper, key, &original.record, due_letter),
+        Some(original) => {
+            let mut letter = dead_letter(stamper, key, &original.record, due_letter);
+            if replica.log_format.current() >= 4 {
+                keep_header_block(&mut letter, &original.record);
+            }
+            letter
+        }
         None => stamper.work_op(
             key,
             WorkAction::Abandon {

@@ -3,6 +3,7 @@
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::{Extras, Record},
+    stream_op::StreamMessage,
 };
 use wiber_state::{Committed, DueLetter, Failure, Key};
 
@@ -69,6 +70,17 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
             action,
         }),
         ..stamped
+    }
+}
+
+/// Gives a dead letter the block of NATS headers that its original has beside its own headers. That needs log format 4.
+pub(super) fn keep_header_block(letter: &mut Record, original: &Record) {
+    let message = original.extras().stream_message.as_ref();
+    if let Some(block) = message.and_then(|message| message.header_block.clone()) {
+        letter.extras.get_or_insert_default().stream_message = Some(StreamMessage {
+            header_block: Some(block),
+            ..StreamMessage::default()
+        });
     }
 }
 

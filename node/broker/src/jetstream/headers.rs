@@ -89,7 +89,7 @@ pub fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
         .and_then(|message| message.header_block.as_ref());
     let block = kept.map_or_else(
         || render(&record.headers, record.body.len()),
-        |block| block.to_vec(),
+        |block| with_origin(block, record),
     );
     // This is how NATS clients know a deleted key.
     let tombstone: Added<'_> = if record.extras().ends_key {
@@ -98,6 +98,26 @@ pub fn of_record(record: &Record, added: Added<'_>) -> Vec<u8> {
         &[]
     };
     with(with(block, tombstone), added)
+}
+
+/// A dead letter has the block of its original. Adds the headers that say where it comes from.
+fn with_origin(block: &[u8], record: &Record) -> Vec<u8> {
+    if record.group_op.is_none() {
+        return block.to_vec();
+    }
+    let origin = record
+        .headers
+        .iter()
+        .filter(|(name, _)| name.starts_with("dead-"));
+    let origin: Vec<_> = origin
+        .map(|(name, value)| (name.as_str(), value.replace(['\r', '\n'], " ")))
+        .collect();
+    let others = without(block, |key| origin.iter().any(|(name, _)| name.as_bytes() == key));
+    let added: Vec<_> = origin
+        .iter()
+        .map(|(name, value)| (*name, value as &dyn Display))
+        .collect();
+    with(others, &added)
 }
 
 /// Adds headers to a block, which may be empty.

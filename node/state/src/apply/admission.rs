@@ -63,7 +63,10 @@ impl State {
         if self.sweeps.is_deleting(&record.topic) && Command::of(record) == Command::Publish {
             return Some(PublishOutcome::TopicBusy);
         }
-        if let Some(message) = &extras.stream_message {
+        // A dead letter has these fields only for the headers of its original.
+        if let Some(message) = &extras.stream_message
+            && !Command::of(record).is_dead_letter()
+        {
             return self.stream_refusal(record, message, claims);
         }
         if let Some(origin) = extras.releases {

@@ -68,6 +68,29 @@ async fn a_finish_with_the_policy_all_deletes_the_earlier_messages_of_a_stream_b
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn a_job_that_only_its_dead_letter_holds_is_redriven_with_all_of_its_headers() {
+    let cluster = start("lan");
+    let context = connect(&cluster, 0).await;
+    create_orders(&context).await;
+    let mut headers = async_nats::HeaderMap::new();
+    for (name, value) in [("Tag", "a"), ("Tag", "b"), ("Claims", &"c".repeat(9_000))] {
+        headers.append(name, value);
+    }
+    let sent = context.publish_with_headers("orders.a", headers.clone(), "job".into());
+    sent.await.unwrap().await.unwrap();
+    let consumer = ordered_consumer(&context).await;
+    take(&consumer, (1, 1))
+        .await
+        .ack_with(AckKind::Term)
+        .await
+        .unwrap();
+    cluster.await_answer(0, "READ dead.ORDERS.worker --from 1", "RECORD");
+    context.get_stream("ORDERS").await.unwrap().purge().await.unwrap();
+    cluster.await_answer(0, "REDRIVE ORDERS worker --all", r#"OK redriven {"count":1"#);
+    assert_eq!(take(&consumer, (1, 1)).await.headers, Some(headers));
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn ten_thousand_push_consumers_leave_room_for_an_ordered_one() {
     let mut cluster = Cluster::of(1);
     cluster.open_nats_ports();
