@@ -43,6 +43,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
         let has_timers = |state: &State| {
             state.due_ms().is_some()
                 || state.consumers.wake_ms().is_some()
+                || state.consumers.retry_ms(state.clock_ms).is_some()
                 || state.delayed.count() > 0
                 || state.ids.window.due_ms().is_some()
         };
@@ -164,6 +165,8 @@ fn needs_tick(state: &State, clock_ms: u64, has_space: bool) -> bool {
         .chain(delayed_ms)
         // On a full disk no worker can acknowledge, so deadlines cause no entry.
         .chain(state.consumers.wake_ms().filter(|_| has_space))
+        // A node that restarts knows the time only from the log.
+        .chain(state.consumers.retry_ms(state.clock_ms).filter(|_| has_space))
         .min()
         .is_some_and(|due_ms| {
             let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);

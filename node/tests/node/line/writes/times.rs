@@ -65,3 +65,30 @@ fn timers_survive_a_crash_of_all_nodes() {
         (0..3).for_each(|at| cluster.start_node(at));
     });
 }
+
+/// Regression: without members, nothing wrote the clock, so the delay began again at each restart.
+#[test]
+fn the_log_keeps_the_time_while_a_job_waits_for_its_next_attempt() {
+    let mut cluster = crate::line::one();
+    let conn = &mut cluster.conn(0);
+    conn.ask("GROUP t g --set --start");
+    publish(conn, "PUBLISH t 0");
+    let job: serde_json::Value =
+        serde_json::from_str(&conn.ask("PULL t g")["RECORD ".len()..]).expect("a job");
+    conn.line();
+    conn.check(
+        &format!(
+            "NACK t g --receipt {} --delay 3000",
+            job["receipt"].as_str().expect("a receipt")
+        ),
+        "OK nacked t g 1",
+    );
+    let applied = |cluster: &Cluster| cluster.status(0)?["applied_index"].as_u64();
+    let nacked = applied(&cluster).expect("a status");
+    wait_for("three seconds are in the log", TIMEOUT, || {
+        (applied(&cluster)? >= nacked + 3).then_some(())
+    });
+    cluster.kill(0);
+    cluster.start();
+    assert!(cluster.conn(0).ask("PULL t g --wait 2500").starts_with("RECORD"));
+}
