@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{Publish, PublishOptions};
+use wiber_client::{Delay, Publish, PublishOptions};
 use wiber_protocol::line::{check_id, check_key};
 
 use crate::{
@@ -39,6 +39,11 @@ pub(crate) struct BatchMessage {
     /// The record is deleted after this many milliseconds.
     #[schemars(range(min = 1))]
     ttl_ms: Option<u64>,
+    /// The record is delivered after this many milliseconds. Excludes `at`, `expect` and `expect_key`.
+    delay_ms: Option<u64>,
+    /// The time of delivery, in microseconds since the Unix epoch.
+    #[schemars(with = "Option<f64>", description = "The time of delivery, in Unix seconds.")]
+    at: Option<i64>,
 }
 
 from_params!(BatchMessage {
@@ -52,10 +57,20 @@ from_params!(BatchMessage {
     end_key: flag(),
     expect_key: number(),
     ttl_ms: number_in(1..=u64::MAX),
-} then has_one_body);
+    delay_ms: number(),
+    at: seconds(),
+} then check);
 
-fn has_one_body(message: &BatchMessage) -> Result<(), ApiError> {
+fn check(message: &BatchMessage) -> Result<(), ApiError> {
+    check_one_delay(message.delay_ms, message.at)?;
     check_one_body(message.text.as_deref(), message.data.as_deref())
+}
+
+pub(crate) fn check_one_delay(delay_ms: Option<u64>, at_us: Option<i64>) -> Result<(), ApiError> {
+    if delay_ms.is_some() && at_us.is_some() {
+        return Err(ApiError::invalid("`delay_ms` and `at` exclude each other."));
+    }
+    Ok(())
 }
 
 pub(crate) fn check_one_body(text: Option<&str>, data: Option<&[u8]>) -> Result<(), ApiError> {
@@ -77,7 +92,7 @@ impl BatchMessage {
             ends_key: self.end_key,
             expect_key: self.expect_key,
             ttl_ms: self.ttl_ms,
-            delay: None,
+            delay: self.delay_ms.map(Delay::ForMs).or(self.at.map(Delay::UntilUs)),
         });
         for (key, value) in self.headers.into_iter().flatten() {
             publish = publish.header(key, value);
@@ -96,6 +111,7 @@ impl BatchMessage {
 #[derive(Serialize, JsonSchema)]
 pub(crate) struct StoredResult {
     id: String,
+    /// `null` for a delayed message.
     offset: Option<u64>,
 }
 

@@ -46,7 +46,7 @@ impl From<PublishError> for BatchError {
 impl Client {
     /// Stores all of the messages or none, and returns a result for each. They may belong to different topics.
     ///
-    /// A batch has 1 to 1,000 messages with at most 2 MiB together, and none may be delayed. All expectations refer to
+    /// A batch has 1 to 1,000 messages with at most 2 MiB together. Delayed ones need log format 4. All expectations refer to
     /// the state before the batch. `deadline` replaces the deadlines of the messages.
     ///
     /// # Errors
@@ -91,9 +91,6 @@ pub(crate) fn with_messages<'a>(
 ) -> Result<Bytes, BatchError> {
     let mut bytes = 0;
     for (at, (message, id)) in messages.enumerate() {
-        if message.options.delay.is_some() {
-            return Err(BatchError::at(at, rejected(LineError::DELAY_IN_BATCH)));
-        }
         command.extend_from_slice(
             &message
                 .command_with(id)
@@ -128,7 +125,9 @@ impl Inner {
             }
             match self.judge_publish(id, line) {
                 Outcome::Done(Ok(published)) => {
-                    duplicate = duplicate.or(published.duplicate.then_some(at));
+                    // The answer to a delayed message does not say whether it was stored before.
+                    let may_be_old = published.duplicate || published.is_delayed();
+                    duplicate = duplicate.or(may_be_old.then_some(at));
                     stored.push(published);
                 }
                 Outcome::Done(Err(error)) => return Outcome::Done(Err(BatchError::at(at, error))),

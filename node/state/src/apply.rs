@@ -67,7 +67,7 @@ impl State {
                     None if is_single || (finish.is_some() && at == 0) => {
                         self.apply_record(origin, record, &mut applied.deliveries)
                     }
-                    None => self.store(record),
+                    None => self.accept(origin, record),
                 };
                 if matches!(
                     outcome,
@@ -222,6 +222,10 @@ impl State {
         if let Some(outcome) = self.refusal(record, &mut Claims::default()) {
             return outcome;
         }
+        self.accept(origin, record)
+    }
+
+    fn accept(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
         match record.extras().delay {
             Some(delay) => self.delay(origin, record, delay),
             None => self.store(record),

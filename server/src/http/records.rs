@@ -84,9 +84,7 @@ from_params!(PublishQuery {
 
 impl PublishQuery {
     fn options(&self) -> Result<PublishOptions, ApiError> {
-        if self.delay_ms.is_some() && self.at.is_some() {
-            return Err(ApiError::invalid("`delay_ms` and `at` exclude each other."));
-        }
+        crate::batch_message::check_one_delay(self.delay_ms, self.at)?;
         Ok(PublishOptions {
             key: self.key.clone(),
             ends_key: self.end_key,

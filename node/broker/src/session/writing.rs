@@ -84,10 +84,6 @@ impl Message {
         self.id.as_deref()
     }
 
-    pub fn is_delayed(&self) -> bool {
-        self.options.delay.is_some()
-    }
-
     /// Returns the announced size of the body.
     pub fn body_bytes(&self) -> usize {
         self.body_bytes

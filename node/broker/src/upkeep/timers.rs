@@ -251,6 +251,7 @@ pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Reco
         for (origin, record) in records.into_iter().filter(|(origin, _)| unread.remove(origin)) {
             let extras = Extras {
                 delay: None,
+                with_next: false,
                 releases: Some(origin),
                 ..record.extras().clone()
             };

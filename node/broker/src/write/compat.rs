@@ -2,6 +2,7 @@
 
 use wiber_protocol::{
     entry::{Cut, EntryKind},
+    record::Record,
     upkeep::{NEWEST_LOG_FORMAT, Upkeep},
 };
 
@@ -32,6 +33,12 @@ impl PendingBatch {
     }
 }
 
+fn delayed_in_atomic_batch(records: &[Record]) -> Option<&Record> {
+    let batches = records.split_inclusive(|record| !record.extras().with_next);
+    let mut parts = batches.filter(|batch| batch.len() > 1).flatten();
+    parts.find(|record| record.extras().delay.is_some())
+}
+
 impl Batcher {
     /// Switches the log to a newer format if the batch has a use for that. Returns the part of the batch that the log can
     /// store, or `None` if all submitters are answered.
@@ -44,6 +51,13 @@ impl Batcher {
         let format = &self.log_format;
         while format.is_new() && !format.has_applied(term) && self.is_wanted(term, &batch) {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
+        }
+        // In an older format, `apply` refuses such a batch.
+        if let current @ ..4 = format.current()
+            && let Some(cause) = delayed_in_atomic_batch(&batch.records).map(Cause::from)
+            && format.obstacle(4).is_none()
+        {
+            batch = self.switch_for(term, (4, cause), batch, current).await?;
         }
         while let current @ ..NEWEST_LOG_FORMAT = format.current()
             && let Some(record) = batch

@@ -33,9 +33,6 @@ impl OpenBatch {
     }
 
     fn admit(&mut self, message: Message) -> Result<Message, LineError> {
-        if message.is_delayed() {
-            return Err(LineError::DELAY_IN_BATCH);
-        }
         let content_bytes = self.content_bytes + message.content_bytes();
         if content_bytes > MAX_BATCH_BYTES {
             return Err(LineError::BATCH_TOO_LARGE);

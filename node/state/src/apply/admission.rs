@@ -13,6 +13,7 @@ pub(super) struct Claims<'a> {
     is_batch: bool,
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
+    delayed: u64,
     /// The records and bytes of each topic that refuses new records when it is full.
     sizes: BTreeMap<&'a str, (u64, u64)>,
     /// The topic and key of each record that displaces older ones.
@@ -38,8 +39,10 @@ impl State {
         };
         let mut ids = BTreeSet::new();
         let refusals = records.iter().map(|record| {
-            if Command::of(record) != Command::Publish || record.extras().delay.is_some() {
+            if Command::of(record) != Command::Publish {
                 Some(PublishOutcome::BatchRefused)
+            } else if record.extras().delay.is_some() && !self.format.at_least(4) {
+                Some(PublishOutcome::NeedsFormat(4))
             } else if record.client_id && !ids.insert((&record.topic, &record.id)) {
                 Some(PublishOutcome::Conflict)
             } else {
@@ -141,7 +144,8 @@ impl State {
                 return Some(PublishOutcome::TooManyTopics);
             }
         }
-        if extras.delay.is_some() && self.delayed.count() >= limits.delayed_records {
+        claims.delayed += u64::from(extras.delay.is_some());
+        if extras.delay.is_some() && self.delayed.count() + claims.delayed > limits.delayed_records {
             return Some(PublishOutcome::TooManyDelayed);
         }
         let displaced = topic.and_then(|topic| displaced_bytes(record, topic, claims));

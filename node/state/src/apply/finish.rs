@@ -92,7 +92,9 @@ impl State {
     /// Remembers the `outcomes` of the messages of a finish.
     pub(super) fn end_finish(&mut self, finish: &Finish<'_>, outcomes: &[PublishOutcome]) {
         for (at, outcome) in outcomes.iter().enumerate() {
-            if let PublishOutcome::Published { offset, .. } = outcome {
+            if *outcome == PublishOutcome::Delayed {
+                self.ids.remember(&finish.mark(at), FINISHES, 0, self.clock_ms);
+            } else if let PublishOutcome::Published { offset, .. } = outcome {
                 self.ids
                     .remember(&finish.mark(at), FINISHES, *offset, self.clock_ms);
                 let env = self.now().with(&self.topics);

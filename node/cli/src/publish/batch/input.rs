@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, io::Read};
 use anyhow::{Context as _, bail, ensure};
 use serde::Deserialize;
 use serde_json::{Deserializer, Value};
-use wiber_client::{Publish, PublishOptions, RecordLine};
+use wiber_client::{Delay, Publish, PublishOptions, RecordLine};
 
 use crate::{
     publish::plain_text::{self, PlainText},
@@ -57,6 +57,9 @@ struct Fields {
     expect_key: Option<u64>,
     ttl: Option<String>,
     ttl_ms: Option<u64>,
+    delay: Option<String>,
+    delay_ms: Option<u64>,
+    at: Option<String>,
 }
 
 /// Reads a whole batch. A message without an id gets `batch_id` and its number.
@@ -121,6 +124,12 @@ impl Batch {
             (Some(span), None) => Some(when::span_ms(&span).map_err(anyhow::Error::msg)?),
             (None, ms) => ms,
         };
+        let delay = match (fields.delay, fields.delay_ms, fields.at) {
+            (None, ms, None) => ms.map(Delay::ForMs),
+            (Some(span), None, None) => Some(Delay::ForMs(when::span_ms(&span).map_err(anyhow::Error::msg)?)),
+            (None, None, Some(time)) => Some(Delay::UntilUs(when::due(&time).map_err(anyhow::Error::msg)?)),
+            _ => bail!("give only one of `delay`, `delay_ms` and `at`"),
+        };
         let content = RecordLine {
             text: fields.text.unwrap_or_default(),
             data: fields.data,
@@ -133,7 +142,7 @@ impl Batch {
             ends_key: fields.end_key,
             expect_key: fields.expect_key,
             ttl_ms,
-            delay: None,
+            delay,
         });
         for (name, value) in fields.headers {
             message = message.header(name, value);

@@ -36,6 +36,40 @@ fn the_largest_batches_are_stored_in_one_entry_and_only_once() {
 }
 
 #[test]
+fn a_batch_and_a_finish_store_their_delayed_messages_with_the_others_and_only_once() {
+    let cluster = one();
+    let conn = &mut cluster.conn(0);
+    conn.ask("GROUP jobs g --set --start");
+    conn.check(
+        "BATCH 2\nPUBLISH later 0 --id no --delay 1\nPUBLISH jobs 0 --id j --expect 9",
+        "OK batch 2",
+    );
+    conn.expect("ERR batch_refused no");
+    conn.expect("ERR offset_mismatch 0");
+    conn.check(
+        "BATCH 2\nPUBLISH later 0 --id soon --delay 1\nPUBLISH jobs 0 --id j",
+        "OK batch 2",
+    );
+    conn.expect("OK delayed soon");
+    assert_eq!(offset(&conn.line()), 1);
+
+    let job: serde_json::Value =
+        serde_json::from_str(&conn.ask("PULL jobs g")["RECORD ".len()..]).expect("a job");
+    conn.line();
+    let receipt = job["receipt"].as_str().expect("a receipt");
+    for _ in 0..2 {
+        conn.check(
+            &format!("BATCH 1 --ack jobs g --receipt {receipt}\nPUBLISH later 0 --id far --delay 3600000"),
+            "OK batch 1",
+        );
+        conn.expect("OK delayed far");
+    }
+    cluster.await_answer(0, "READ later --from 1", "RECORD");
+    assert_eq!(column(conn, "READ later", "id"), ["soon"]);
+    assert_eq!(column(conn, "TOPICS later", "delayed"), [1]);
+}
+
+#[test]
 fn one_refused_part_refuses_its_batch_and_no_other_publish() {
     let cluster = one();
     let conn = &mut cluster.conn(0);
@@ -53,10 +87,6 @@ fn one_refused_part_refuses_its_batch_and_no_other_publish() {
         (
             "PUBLISH t 4 --ttl 0\nPING\n",
             "ERR usage: --ttl is at least 1 millisecond",
-        ),
-        (
-            "PUBLISH t 0 --delay 1\n",
-            "ERR usage: a message in a batch cannot have --delay or --at",
         ),
         (&large(MIB + 1), "ERR too_large 1048576"),
     ] {

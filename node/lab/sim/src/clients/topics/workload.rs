@@ -51,7 +51,7 @@ impl Workload {
             0..50 => vec![self.message(false)],
             50..65 => (0..self.dice.between(2, 6))
                 .rev()
-                .map(|left| self.message(left > 0))
+                .map(|left| self.part(left > 0))
                 .collect(),
             65..75 => vec![self.delayed_message()],
             75..79 if !self.delayed.is_empty() => {
@@ -149,6 +149,16 @@ impl Workload {
                 },
             )
         }
+    }
+
+    /// Returns a message of an atomic batch.
+    fn part(&mut self, with_next: bool) -> Record {
+        if self.world.oracle().log_format() < 4 || !self.dice.permille(150) {
+            return self.message(with_next);
+        }
+        let mut record = self.delayed_message();
+        record.extras.get_or_insert_default().with_next = with_next;
+        record
     }
 
     fn delayed_message(&mut self) -> Record {

@@ -37,16 +37,23 @@ struct Request {
 impl Oracle {
     /// Notes that a client is about to send a request for the first time.
     pub fn requests(&self, world: &World, records: &[Record]) {
-        let request = Request {
-            records: records.to_vec(),
-            asked_us: world.now_us(),
-            answers: Vec::new(),
-        };
-        self.0
-            .lock()
-            .requests
-            .asked
-            .insert(records[0].id.clone(), request);
+        let asked = &mut self.0.lock().requests.asked;
+        // The leader's copy of a delayed record is found by that record's id.
+        let delayed = records[1..]
+            .chunks(1)
+            .filter(|part| part[0].extras().delay.is_some());
+        for records in delayed.chain([records]) {
+            let request = Request {
+                records: records.to_vec(),
+                asked_us: world.now_us(),
+                answers: Vec::new(),
+            };
+            asked.insert(records[0].id.clone(), request);
+        }
+    }
+
+    pub fn log_format(&self) -> u32 {
+        self.0.lock().reference.log_format()
     }
 
     /// Notes the answer of the node `who` to a request. The next look at the cluster checks it.
@@ -200,9 +207,10 @@ impl Inner {
         let extras = Extras {
             delay,
             releases: None,
+            with_next: original.extras().with_next,
             ..copy.extras().clone()
         };
-        if (&copy.body, &extras) != (&original.body, original.extras()) {
+        if copy.extras().with_next || (&copy.body, &extras) != (&original.body, original.extras()) {
             world.fail(format!(
                 "the delayed record {original:?} is delivered as {copy:?}"
             ));
