@@ -44,6 +44,16 @@ fn ask(port: u16, request: &str, body: &str) -> anyhow::Result<String> {
     Ok(body.to_owned())
 }
 
+fn await_text(stream: &mut TcpStream, text: &str) -> anyhow::Result<()> {
+    let (mut received, mut part) = (Vec::new(), [0; 1_024]);
+    while !String::from_utf8_lossy(&received).contains(text) {
+        let bytes = stream.read(&mut part)?;
+        ensure!(bytes > 0, "the connection has ended before {text}");
+        received.extend_from_slice(&part[..bytes]);
+    }
+    Ok(())
+}
+
 pub(super) fn is_healthy(gateway_port: u16) -> bool {
     ask(gateway_port, "GET /api/topics", "").is_ok()
 }
@@ -67,12 +77,14 @@ pub(super) fn clients(round: &Round<'_>) -> anyhow::Result<()> {
             &format!("POST {group}/ack"),
             &format!(r#"{{"receipt":{receipt}}}"#),
         )?;
-        let _member = open(
+        let mut member = open(
             port,
             &format!("GET /live/records/{topic}?group=workers"),
             UPGRADE,
             "",
         )?;
+        // A member that joined after the cleanup would make the group again.
+        await_text(&mut member, "\"connected\"")?;
         ask(port, &format!("GET /api/topics/{topic}/records"), "")?;
         ask(port, &format!("GET /api/topics/{topic}/groups"), "")?;
         ask(port, &format!("GET /api/topics/{topic}/export"), "").map(drop)
