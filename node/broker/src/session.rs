@@ -153,6 +153,14 @@ impl Session {
         replica.map_or(0, |replica| replica.state.read().max_groups() as u64)
     }
 
+    /// Returns whether a member keeps the log from this format.
+    pub fn lacks_format(&self, format: u32) -> bool {
+        self.broker
+            .replica
+            .get()
+            .is_some_and(|replica| !replica.can_use_format(format))
+    }
+
     /// Returns why the cluster refuses a request that needs a newer log format.
     pub fn format_refusal(&self, format: u32) -> String {
         let replica = self.broker.replica.get();

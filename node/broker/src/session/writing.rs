@@ -84,6 +84,11 @@ impl Message {
         self.id.as_deref()
     }
 
+    /// Returns the log format that an atomic batch with this message needs beyond that of any batch.
+    pub fn format_in_batch(&self) -> Option<u32> {
+        self.options.delay.map(|_| 4)
+    }
+
     /// Returns the announced size of the body.
     pub fn body_bytes(&self) -> usize {
         self.body_bytes

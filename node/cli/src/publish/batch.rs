@@ -18,7 +18,7 @@ use crate::{end::Interrupt, exit::Interrupted, exit_codes, nodes::NodesOptions, 
         "Each message is a JSON object, for example:\n  \
          {\"topic\":\"orders\",\"text\":\"one tea\"}\n  \
          {\"topic\":\"stock\",\"key\":\"tea\",\"expect_key\":7,\"text\":\"41\"}\n\n\
-         Further fields: data (base64), id, headers, expect, end_key, ttl (such as \"1h\"). A batch has up to 1,000 \
+         Further fields: data (base64), id, headers, expect, end_key, ttl and delay (such as \"1h\"), at. A batch has up to 1,000 \
          messages and 2 MiB.\n\n",
         exit_codes!("if all messages are stored", "if none was stored or the result is unknown")
     )

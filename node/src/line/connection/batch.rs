@@ -6,9 +6,13 @@
 //! circle.
 
 use wiber_broker::{Finish, Message};
-use wiber_protocol::line::{LineError, MAX_BATCH_BYTES, Reply};
+use wiber_protocol::line::{LineError, MAX_BATCH_BYTES, Reply, WorkRefusal};
 
-use super::{super::responder::Step, Reader, commands::error_line};
+use super::{
+    super::{refusals::written, responder::Step},
+    Reader,
+    commands::error_line,
+};
 
 /// A message, or the answer line that refuses it.
 pub(super) type Part = Result<Message, Vec<u8>>;
@@ -65,7 +69,12 @@ impl Reader<'_> {
     /// Adds a `PUBLISH` to the open batch. Outside a batch, publishes or refuses it at once.
     pub(super) async fn take_publish(&mut self, part: Part) -> Option<()> {
         match (&mut self.batch, part) {
-            (Some(batch), part) => {
+            (Some(batch), mut part) => {
+                let format = part.as_ref().ok().and_then(Message::format_in_batch);
+                if let Some(format) = format.filter(|format| self.session.lacks_format(*format)) {
+                    let reason = self.session.format_refusal(format);
+                    part = Err(written(|out| WorkRefusal::NeedsUpgrade.write(reason, out)));
+                }
                 batch.add(part);
                 if batch.is_complete() {
                     self.close_batch().await

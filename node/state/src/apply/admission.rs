@@ -39,10 +39,9 @@ impl State {
         };
         let mut ids = BTreeSet::new();
         let refusals = records.iter().map(|record| {
-            if Command::of(record) != Command::Publish {
+            let is_too_early = record.extras().delay.is_some() && !self.format.at_least(4);
+            if Command::of(record) != Command::Publish || is_too_early {
                 Some(PublishOutcome::BatchRefused)
-            } else if record.extras().delay.is_some() && !self.format.at_least(4) {
-                Some(PublishOutcome::NeedsFormat(4))
             } else if record.client_id && !ids.insert((&record.topic, &record.id)) {
                 Some(PublishOutcome::Conflict)
             } else {

@@ -318,7 +318,7 @@ impl Worker {
                     sleep(FULL_PAUSE).await;
                     waited += FULL_PAUSE;
                 }
-                Err(error @ (WorkError::Message(_) | WorkError::Rejected(_))) => {
+                Err(error @ (WorkError::Message(_) | WorkError::Rejected(_) | WorkError::Refused(..))) => {
                     return Err(JobError::retry(format_args!("the result was refused: {error}")));
                 }
                 // The job has come back to this worker meanwhile, and need not run again.

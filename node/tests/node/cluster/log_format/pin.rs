@@ -51,6 +51,9 @@ fn a_request_beyond_the_pin_is_refused_on_every_node() {
     for at in 0..3 {
         let refusal = format!("ERR needs_upgrade this request needs log format 3, but n3 runs with {PIN}=2");
         cluster.await_answer(at, "GROUP t g --set --order key", &refusal);
+        let conn = &mut cluster.conn(at);
+        conn.check("BATCH 1\nPUBLISH t 0 --delay 1", "OK batch 1");
+        conn.expect(&refusal.replace("format 3", "format 4"));
     }
     cluster.await_answer(0, "TOPIC u --create", "OK topic_created u");
     await_status(&cluster, "/log_format", &2.into());
