@@ -176,7 +176,7 @@ struct Nack {
     /// The time until the next attempt. Without it, the group's `backoff_ms` applies.
     #[schemars(range(max = "MAX_DELAY_MS"))]
     delay_ms: Option<u64>,
-    /// What went wrong, for the dead letter. The first 1,024 bytes are kept.
+    /// What went wrong, for the dead letter. The last 1,024 bytes are kept.
     error: Option<String>,
 }
 
@@ -231,7 +231,7 @@ async fn extend(
 #[derive(JsonSchema)]
 struct Reject {
     receipt: String,
-    /// What went wrong, for the dead letter. The first 1,024 bytes are kept.
+    /// What went wrong, for the dead letter. The last 1,024 bytes are kept.
     error: Option<String>,
 }
 

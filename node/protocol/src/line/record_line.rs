@@ -147,12 +147,16 @@ impl RecordView<'_> {
             .stream_message
             .as_ref()
             .and_then(|message| message.header_block.as_ref());
+        // The block of a dead letter is that of its original.
         if let Some(block) = block.filter(|block| {
-            block
-                .split(|byte| *byte == b'\n')
-                .filter(|line| line.contains(&b':'))
-                .count()
-                > self.headers.len()
+            let lines = block.split(|byte| *byte == b'\n');
+            let in_block = lines.filter(|line| line.contains(&b':') && !line.starts_with(b"dead-"));
+            in_block.count()
+                > self
+                    .headers
+                    .iter()
+                    .filter(|(name, _)| !name.starts_with("dead-"))
+                    .count()
         }) {
             put(out, r#","more_headers":true,"header_block":"#, &text(block));
         }

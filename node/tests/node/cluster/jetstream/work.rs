@@ -85,6 +85,8 @@ async fn a_job_that_only_its_dead_letter_holds_is_redriven_with_all_of_its_heade
         .await
         .unwrap();
     cluster.await_answer(0, "READ dead.ORDERS.worker --from 1", "RECORD");
+    let letter = cluster.conn(0).ask("READ dead.ORDERS.worker --from 1");
+    assert!(letter.contains(r#""more_headers":true"#), "{letter}");
     context.get_stream("ORDERS").await.unwrap().purge().await.unwrap();
     cluster.await_answer(0, "REDRIVE ORDERS worker --all", r#"OK redriven {"count":1"#);
     assert_eq!(take(&consumer, (1, 1)).await.headers, Some(headers));
