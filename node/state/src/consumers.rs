@@ -130,7 +130,7 @@ struct Facts {
     expiry_ms: Option<u64>,
     wake_ms: Option<u64>,
     letter_due_ms: Option<u64>,
-    retry_ms: Option<u64>,
+    retries_ms: [Option<u64>; 2],
     /// Whether the consumer belongs to each of [`Summary::sets`].
     sets: [bool; 4],
     needs_letters: bool,
@@ -155,8 +155,8 @@ struct Summary {
     wakes: BTreeSet<(u64, Key)>,
     /// The time of each consumer's next dead letter.
     due_letters: BTreeSet<(u64, Key)>,
-    /// The time of each consumer's next redelivery. It is rounded up to seconds, so that it seldom changes.
-    retries: BTreeSet<(u64, Key)>,
+    /// The time of each consumer's next redelivery, and of its last one. They are rounded up to seconds, so that they seldom change.
+    retries: [BTreeSet<(u64, Key)>; 2],
     sets: [BTreeSet<Key>; 4],
     /// The number of consumers that need the records of each dead-letter topic.
     pins: BTreeMap<Arc<str>, usize>,
@@ -195,9 +195,11 @@ impl Facts {
                 .first()
                 .filter(|_| consumer.definition.rules.has_dead_letters)
                 .map(|(due_ms, _)| *due_ms),
-            retry_ms: consumer
-                .due_ms()
-                .map(|due_ms| due_ms.div_ceil(1_000).saturating_mul(1_000)),
+            retries_ms: [
+                consumer.due_ms(),
+                consumer.by_due.last().map(|(due_ms, _)| *due_ms),
+            ]
+            .map(|due_ms| Some(due_ms?.div_ceil(1_000).saturating_mul(1_000))),
             sets: [
                 consumer.definition.is_push,
                 consumer.holders.member_count() > 0,
@@ -216,7 +218,9 @@ impl Summary {
         reindex(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);
         reindex(&mut self.wakes, key, old.wake_ms, new.wake_ms);
         reindex(&mut self.due_letters, key, old.letter_due_ms, new.letter_due_ms);
-        reindex(&mut self.retries, key, old.retry_ms, new.retry_ms);
+        for (at, retries) in self.retries.iter_mut().enumerate() {
+            reindex(retries, key, old.retries_ms[at], new.retries_ms[at]);
+        }
         for (set, change) in self.sets.iter_mut().zip(old.sets.into_iter().zip(new.sets)) {
             match change {
                 (false, true) => _ = set.insert(key.clone()),
@@ -308,13 +312,16 @@ impl Consumers {
         self.summary.wakes.first().map(|(wake_ms, _)| *wake_ms)
     }
 
-    /// Returns the first time after `clock_ms` at which a consumer can deliver a record again. `apply` does nothing then.
+    /// Returns an early time after `clock_ms` at which a consumer can deliver a record again, if there is any such time. `apply`
+    /// does nothing then.
     pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {
-        let retries = &self.summary.retries;
-        // This spares most calls the key of the search.
-        retries.last().filter(|(last_ms, _)| *last_ms > clock_ms)?;
-        let mut later = retries.range((clock_ms + 1, Key::group("", ""))..);
-        later.next().map(|(retry_ms, _)| *retry_ms)
+        let first_later = |retries: &BTreeSet<(u64, Key)>| {
+            // This spares most calls the key of the search.
+            retries.last().filter(|(last_ms, _)| *last_ms > clock_ms)?;
+            let mut later = retries.range((clock_ms + 1, Key::group("", ""))..);
+            later.next().map(|(retry_ms, _)| *retry_ms)
+        };
+        self.summary.retries.iter().filter_map(first_later).min()
     }
 
     /// Returns the time of the replicated clock at which the next unused consumer is deleted.

@@ -203,3 +203,20 @@ fn a_sole_member_that_hangs_does_not_empty_its_queue() {
         (0, vec![])
     );
 }
+
+#[test]
+fn a_retry_that_is_due_hides_no_later_one_from_the_leader() {
+    let mut case = Case::new("--", |_| {});
+    case.act(WorkAction::Pull { token: 1, max: 2 });
+    for (offset, delay_ms) in [(1, Some(1_000)), (2, Some(9_000))] {
+        case.answer(
+            offset,
+            Verdict::Nack {
+                delay_ms,
+                error: None,
+            },
+        );
+    }
+    let retries_ms = [0, 1_000, 9_000].map(|clock_ms| case.state.consumers.retry_ms(clock_ms));
+    assert_eq!(retries_ms, [Some(1_000), Some(9_000), None]);
+}
