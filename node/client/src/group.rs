@@ -256,9 +256,16 @@ pub struct MemberHandle {
     nacks: mpsc::Sender<Nack>,
     deliveries: Deliveries,
     leases: Leases,
+    drain: CancellationToken,
 }
 
 impl MemberHandle {
+    /// Asks for no further records. The member keeps those that it has, and some may still be on their way. It needs log
+    /// format 3.
+    pub fn drain(&self) {
+        self.drain.cancel();
+    }
+
     /// Notes that the program works on `record`, so that it can extend the deadline. Returns `None` if the record has no
     /// receipt, because the cluster is not in log format 3 yet.
     pub fn lease(&self, record: &RecordDetails) -> Option<Lease> {
@@ -343,11 +350,13 @@ impl Client {
         let (events, receiver) = mpsc::channel(options.in_flight());
         let (nacks, given_back) = mpsc::channel(MAX_WAITING_NACKS);
         let (deliveries, leases) = (Deliveries::default(), Leases::default());
+        let (is_worker, drain) = (drain.is_some(), drain.unwrap_or_default());
         let task = MemberTask {
             origin: Origin::new(false),
             deliveries: deliveries.clone(),
             leases: leases.clone(),
-            drain,
+            is_worker,
+            drain: drain.clone(),
             was_member: false,
             client: Arc::clone(&self.inner),
             topic: topic.to_owned(),
@@ -368,6 +377,7 @@ impl Client {
                 nacks,
                 deliveries,
                 leases,
+                drain,
             },
             _task: AbortOnDropHandle::new(tokio::spawn(task.run())),
         })

@@ -86,6 +86,10 @@ pub(super) fn frames(
                 text = received.recv(), if has_input && socket.next.is_none() => {
                     match text.as_deref().map(MemberCommand::parse).transpose() {
                         Ok(command) => {
+                            if command.is_none() {
+                                // The last answers make room for jobs that nobody would see.
+                                socket.handle.drain();
+                            }
                             (has_input, socket.next) = (command.is_some(), command);
                             continue;
                         }

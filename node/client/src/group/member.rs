@@ -38,8 +38,10 @@ pub(super) struct MemberTask {
     pub(super) origin: Origin,
     pub(super) deliveries: Deliveries,
     pub(super) leases: Leases,
-    /// Only for a worker. It is cancelled when the worker wants no further records.
-    pub(super) drain: Option<CancellationToken>,
+    /// Whether the member joins an existing group, and extends its records.
+    pub(super) is_worker: bool,
+    /// It is cancelled when the member wants no further records.
+    pub(super) drain: CancellationToken,
     /// Whether the member has ever joined the group.
     pub(super) was_member: bool,
     pub(super) events: mpsc::Sender<Queued<MemberEvent>>,
@@ -74,9 +76,7 @@ impl MemberTask {
         let mut node = self.client.preferred();
         let mut reasons = Reasons::default();
         loop {
-            if self.options.limit == Some(0)
-                || self.drain.as_ref().is_some_and(CancellationToken::is_cancelled)
-            {
+            if self.options.limit == Some(0) || self.drain.is_cancelled() {
                 // The member wants no further records, so it does not join again.
                 return self.idle().await;
             }
@@ -223,11 +223,12 @@ impl MemberTask {
         let mut wire = Wire::connect(&client, &node).await?;
         wire.intake = self.meter.as_ref().map(Intake::for_records);
         self.check_origin(&mut wire, &spec.id).await?;
-        let mut drain = self.drain.clone();
+        let mut drain = Some(self.drain.clone());
         let max_in_flight = self.options.in_flight() as u64;
-        wire.queue(&match drain {
-            Some(_) => self.work_command(WorkRequest::Work { max_in_flight }),
-            None => self.options.command(&self.topic, &self.group),
+        wire.queue(&if self.is_worker {
+            self.work_command(WorkRequest::Work { max_in_flight })
+        } else {
+            self.options.command(&self.topic, &self.group)
         })?;
         loop {
             let line = tokio::select! {
