@@ -104,16 +104,23 @@ impl NodesOptions {
         self.read_nodes().map_err(usage)
     }
 
+    /// Returns the `cluster_id` of the configuration file. [`Self::resolve`] reports a file that cannot be read.
+    pub(crate) fn expected_cluster(&self) -> Option<String> {
+        Some(
+            read_config(self.config_file()?)
+                .ok()?
+                .expected_cluster()?
+                .to_string(),
+        )
+    }
+
     /// Fails if the configuration file has the key `cluster_id`, and `nodes` are in another cluster.
     pub(crate) fn check_cluster_id(&self, nodes: &[NodeSpec]) -> anyhow::Result<()> {
-        let Some(path) = self.config_file() else {
-            return Ok(());
-        };
-        let Some(expected) = read_config(path)?.expected_cluster() else {
+        let Some((path, expected)) = self.config_file().zip(self.expected_cluster()) else {
             return Ok(());
         };
         let found = runtime::block_on(async { Ok(own_cluster::cluster_of(nodes).await) })?;
-        match found.filter(|found| *found != expected.to_string()) {
+        match found.filter(|found| *found != expected) {
             Some(found) => bail!(
                 "{} names the cluster {expected}, but its addresses lead to the cluster {found}. Start the right cluster; \
                  after a restore, set `cluster_id` to the new id",

@@ -78,6 +78,10 @@ pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
 /// changes. Without a file, it learns the nodes from the cluster.
 pub(crate) fn lasting_client(nodes: Vec<NodeSpec>, options: &NodesOptions) -> Client {
     let client = client(nodes);
+    // The nodes may have been down when the command began.
+    if let Some(expected) = options.expected_cluster() {
+        client.expect_cluster(&expected);
+    }
     if options.config_file().is_some() {
         tokio::spawn(follow_config(client.clone(), options.clone()));
     } else {

@@ -8,7 +8,7 @@ mod greeting;
 
 use std::{
     sync::{
-        Arc, Mutex, MutexGuard, PoisonError, Weak,
+        Arc, Mutex, MutexGuard, OnceLock, PoisonError, Weak,
         atomic::{AtomicBool, Ordering},
     },
     time::Duration,
@@ -55,6 +55,8 @@ pub(crate) struct Dialer {
     voters: Mutex<Voters>,
     /// The client's cluster. `None` until a node has named one.
     cluster: watch::Sender<Option<ClusterId>>,
+    /// The only cluster that the client may choose first.
+    pub(crate) expected: OnceLock<ClusterId>,
     /// The last census and its time. The lock is held during a census.
     last: tokio::sync::Mutex<Option<(Census, Instant)>>,
     /// Whether a task repeats the census, because no majority of the present addresses has named a cluster yet.
@@ -68,6 +70,7 @@ impl Dialer {
             outside,
             voters: Mutex::default(),
             cluster: watch::Sender::new(None),
+            expected: OnceLock::new(),
             last: tokio::sync::Mutex::new(None),
             is_confirming: AtomicBool::new(false),
         })
@@ -139,6 +142,16 @@ impl Dialer {
         let own = || self.cluster().filter(|own| **own == *named);
         if let Some(own) = own() {
             return Ok(own);
+        }
+        if let Some(expected) = self
+            .expected
+            .get()
+            .filter(|expected| ***expected != *named && self.cluster().is_none())
+        {
+            return Err(ConnectionError::Refused(format!(
+                "the node at this address is in the cluster {named}, not in {expected}. Start the right cluster; after a \
+                 restore, use the new id"
+            )));
         }
         let mut last = self.last.lock().await;
         if let Some(own) = own() {

@@ -198,6 +198,11 @@ impl Client {
         self.inner.nodes.set(nodes, &self.inner.dialer);
     }
 
+    /// Makes a client that has not reached a cluster yet wait for the one with this id. Only the first call has an effect.
+    pub fn expect_cluster(&self, cluster_id: &str) {
+        self.inner.dialer.expected.get_or_init(|| cluster_id.into());
+    }
+
     /// Lets `nodes` count for the choice of the cluster, even while the client does not use them. Call this if you give
     /// [`Self::set_nodes`] only the nodes that run: otherwise a single node of another cluster could be a majority.
     pub fn set_witnesses(&self, nodes: &[NodeSpec]) {

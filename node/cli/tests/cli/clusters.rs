@@ -59,6 +59,29 @@ fn no_command_uses_another_cluster_than_its_file_names() {
     assert_eq!(cluster.stdout_of(&["history", "t", "-f", "%s"]), "hello");
 }
 
+#[test]
+fn a_reader_that_waits_for_its_cluster_does_not_take_another_one() {
+    let mut cluster = Cluster::start(1);
+    cluster.kill_all();
+    let (file, config) = (
+        fs::read_to_string(cluster.config()).unwrap(),
+        cluster.path("pinned.yaml"),
+    );
+    fs::write(
+        &config,
+        file + "cluster_id: \"91be0c5d27f84a6e8d13b7a0c4e2f659\"\n",
+    )
+    .unwrap();
+    let errors = cluster.path("errors");
+    let mut command = Command::new(env!("CARGO_BIN_EXE_wiber"));
+    command.args(["sub", "t", "--config"]).arg(config);
+    let _reader = Process::spawn(command.stderr(fs::File::create(&errors).unwrap()));
+    let says = |words| fs::read_to_string(&errors).ok()?.contains(words).then_some(());
+    wait_for("the reader waits", TIMEOUT, || says("refused"));
+    cluster.start_node(0);
+    wait_for("the reader refuses the node", TIMEOUT, || says("not in 91be0c5d"));
+}
+
 /// A running `wiber sub t`.
 struct Reader {
     process: Process,
