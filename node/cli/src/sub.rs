@@ -267,8 +267,9 @@ impl Output {
 /// Reports failed connections on stderr, but each node only once until a connection succeeds.
 #[derive(Debug, Default)]
 pub(crate) struct ConnectionReport {
-    /// The nodes whose failure was reported since the last successful connection.
-    reported: BTreeSet<String>,
+    /// The nodes whose failure was reported since the last successful connection. That a node is in another cluster counts
+    /// apart.
+    reported: BTreeSet<(String, bool)>,
 }
 
 impl ConnectionReport {
@@ -282,7 +283,8 @@ impl ConnectionReport {
     /// node's name and a colon.
     fn is_news(&mut self, reason: &str) -> bool {
         let node = reason.split(": ").next().unwrap_or_default();
-        self.reported.insert(node.to_owned())
+        self.reported
+            .insert((node.to_owned(), reason.contains("cluster")))
     }
 
     /// Called after a successful connection. Prints `message` if a failure was reported before.

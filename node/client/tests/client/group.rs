@@ -70,6 +70,22 @@ async fn a_nack_can_be_awaited_until_its_answer_or_the_end_of_its_connection() {
 }
 
 #[tokio::test]
+async fn a_member_that_drains_still_gets_the_records_on_their_way() {
+    let node = FakeNode::start("n1").await;
+    let client = client(&[&node.spec], options());
+    let mut member = client.join("t", "g", GroupOptions::new()).expect("a group");
+    let mut conn = node.accept().await;
+    conn.expect("SUBSCRIBE t --group g").await;
+    conn.send("OK subscribed t group g").await;
+    expect_joined(&mut member, "n1").await;
+    member.handle().drain();
+    conn.expect("DRAIN t g").await;
+    conn.send("OK draining true").await;
+    conn.send(&delivered(1, 1)).await;
+    assert_eq!(soon(member.next_record()).await.expect("a record").offset, 1);
+}
+
+#[tokio::test]
 async fn a_member_follows_redirects_and_joins_the_next_leader() {
     let nodes = [
         FakeNode::start("n1").await,
