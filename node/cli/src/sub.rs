@@ -284,7 +284,7 @@ impl ConnectionReport {
     fn is_news(&mut self, reason: &str) -> bool {
         let node = reason.split(": ").next().unwrap_or_default();
         self.reported
-            .insert((node.to_owned(), reason.contains("cluster")))
+            .insert((node.to_owned(), reason.contains("at this address is in")))
     }
 
     /// Called after a successful connection. Prints `message` if a failure was reported before.
