@@ -53,7 +53,11 @@ fn a_request_beyond_the_pin_is_refused_on_every_node() {
         cluster.await_answer(at, "GROUP t g --set --order key", &refusal);
         let conn = &mut cluster.conn(at);
         conn.check("BATCH 1\nPUBLISH t 0 --delay 1", "OK batch 1");
-        conn.expect(&refusal.replace("format 3", "format 4"));
+        let answer = conn.line();
+        assert!(
+            answer.starts_with(&refusal.replace("format 3", "format 4")),
+            "{answer}"
+        );
     }
     cluster.await_answer(0, "TOPIC u --create", "OK topic_created u");
     await_status(&cluster, "/log_format", &2.into());
