@@ -162,7 +162,11 @@ impl Writer {
                 crate::summary::remove(&*self.disk, path),
             )?;
         }
-        with_context("unlink", path, self.disk.unlink(path))?;
+        match self.disk.unlink(path) {
+            // The file was lost before the log had noticed.
+            Err(error) if error.kind() == io::ErrorKind::NotFound => {}
+            unlinked => with_context("unlink", path, unlinked)?,
+        }
         with_context("fsync", &self.dir, self.disk.sync_dir(&self.dir))
     }
 

@@ -203,6 +203,18 @@ fn a_lost_segment_that_begins_with_purged_entries_gets_the_kept_ones_back() {
 }
 
 #[test]
+fn a_lost_segment_that_is_purged_before_its_repair_stops_nothing() {
+    let disk = disk_with(&three_segments());
+    let mut driven = open(&disk).unwrap();
+    disk.unlink(&segment(0)).unwrap();
+    driven.log.purge(1, 4, Acks::default().done());
+    driven.turn();
+    driven.store(entries(9..10, 1, 100));
+    assert!(driven.log.failed().is_none());
+    assert_eq!(open(&disk).unwrap().read_all(), entries(5..10, 1, 100));
+}
+
+#[test]
 fn a_closed_log_gives_its_intact_entries_to_another_copy() {
     let disk = disk_with(&flipped(&three_segments(), 3, HEADER + FRAME + 8));
     let read = |wanted| read_closed(Path::new(DIR), STAMP, &disk, wanted, 1_000).unwrap();
