@@ -15,6 +15,8 @@ use crate::{
 
 /// The pause between two join requests.
 const PAUSE: Duration = Duration::from_millis(500);
+/// A leader without a majority asks after this time. If it was removed meanwhile, no other node tells it of a newer term.
+const DESERTED_AFTER: Duration = Duration::from_secs(5);
 
 /// Asks to join whenever this node is not a voter or hears no leader. Ends only when the engine stops, and then returns
 /// an error.
@@ -24,7 +26,12 @@ pub(crate) async fn run(replica: &Arc<Replica>, discovery: &Discovery) -> anyhow
     let mut refused_us = None;
     loop {
         let is_voter = state.read(|state| state.voters().any(|id| id == replica.own));
-        let is_led = replica.hears_leader() || matches!(replica.leader(), Leader::Own { .. });
+        let is_deserted =
+            state.read(|state| state.since_quorum_ack().is_some_and(|age| age > DESERTED_AFTER));
+        let is_led = match replica.leader() {
+            Leader::Own { .. } => !is_deserted,
+            _ => replica.hears_leader(),
+        };
         if is_led && refused_us.is_some_and(|refused_us| has_heard_leader_since(replica, refused_us)) {
             tracing::info!(target: "node", "the leader has accepted this node as a member again");
             replica.out_of_service.send_modify(|out| out.not_a_member = None);
