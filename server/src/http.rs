@@ -30,6 +30,7 @@ mod page_data;
 mod prefix;
 mod records;
 mod rest;
+mod results;
 mod sample;
 mod search;
 mod serve;
@@ -72,6 +73,7 @@ pub(crate) fn router(
     );
     let mut api = records::routes()
         .merge(batch::routes())
+        .merge(results::routes())
         .merge(trace::routes())
         .merge(faults::routes())
         .merge(search::routes())

@@ -20,7 +20,7 @@ use tokio::{
     process::Command,
     time::timeout,
 };
-use wiber_client::RecordDetails;
+use wiber_client::{RecordDetails, result_ttl_of};
 use wiber_protocol::{
     record::MAX_BODY_BYTES,
     work::{MAX_ERROR_BYTES, stored_error},
@@ -34,7 +34,7 @@ const OUTPUT_GRACE: Duration = Duration::from_millis(250);
 
 pub(crate) struct JobCommand {
     words: Vec<OsString>,
-    /// Whether stdout is the job's result. Otherwise it is the worker's stdout.
+    /// Whether the stdout of every job is kept. Otherwise it is the worker's stdout, unless the job asks for its result.
     keeps_stdout: bool,
     max_run: Duration,
     reaper: Reaper,
@@ -95,6 +95,10 @@ impl JobCommand {
         }
     }
 
+    fn keeps_stdout_of(&self, job: &RecordDetails) -> bool {
+        self.keeps_stdout || result_ttl_of(job).is_some()
+    }
+
     /// Returns the command's stdout if it is kept.
     pub(crate) async fn run(&self, job: &RecordDetails) -> Result<Vec<u8>, Failure> {
         let body = job.body().map_err(|error| Failure::OfJob(error.to_string()))?;
@@ -143,7 +147,7 @@ impl JobCommand {
                 "the command wrote more than {MAX_BODY_BYTES} bytes"
             ))),
             (true, _) => Ok(result),
-            _ if !self.keeps_stdout && is_stdout_closed() => {
+            _ if !self.keeps_stdout_of(job) && is_stdout_closed() => {
                 Err(Failure::OfWorker("the worker's stdout is closed".to_owned()))
             }
             (_, []) => Err(Failure::OfJob(status.to_string())),
@@ -168,7 +172,7 @@ impl JobCommand {
                     .map(|key| ("WIBER_KEY", key.replace('\0', "\u{fffd}"))),
             )
             .stdin(Stdio::piped())
-            .stdout(if self.keeps_stdout {
+            .stdout(if self.keeps_stdout_of(job) {
                 Stdio::piped()
             } else {
                 Stdio::inherit()

@@ -15,6 +15,7 @@ mod plain_text;
 mod progress;
 mod record_options;
 mod report;
+mod result;
 
 use anyhow::{Context as _, anyhow, ensure};
 use wiber_client::{Message, OrderedPublisher, Publish, PublishError, Published};
@@ -30,9 +31,12 @@ use self::{
 use crate::{end::Interrupt, exit::Interrupted, runtime, topic};
 
 pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
+    let options = &mut options.clone();
+    options.result.ask(&mut options.headers);
     let (source, nodes) = (options.source()?, options.nodes.resolve()?);
     let is_single = source != Source::Lines;
-    let mut report = Report::new(options.json, options.verbose || is_single, is_single);
+    let prints_lines = options.verbose || (is_single && !options.result.wait_result);
+    let mut report = Report::new(options.json, prints_lines, is_single);
     let published = runtime::block_on(async {
         match source {
             Source::Lines => publish_lines(options, nodes, &mut report).await,
@@ -74,8 +78,12 @@ async fn publish_one(
             client.send(&options.message(&id, body)).await
         }
     };
-    let number = 1;
-    report.add(&LineResult { number, id, result })
+    let (number, job) = (1, result.clone().ok().filter(|_| options.result.wait_result));
+    report.add(&LineResult { number, id, result })?;
+    match job {
+        Some(job) => result::print_result(&client, options, &job).await,
+        None => Ok(()),
+    }
 }
 
 async fn publish_lines(

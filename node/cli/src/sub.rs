@@ -13,7 +13,7 @@ use clap::Args;
 use wiber_client::{
     Detailed, Read, ReadFrom, RecordDetails, Subscribe, SubscribeStart, Subscription, SubscriptionEvent,
 };
-use wiber_protocol::config::NodeSpec;
+use wiber_protocol::{config::NodeSpec, line::Keys};
 
 use self::group::GroupArgs;
 use crate::{
@@ -32,7 +32,7 @@ const MAX_BUFFERED_BYTES: usize = 64 << 10;
 #[derive(Clone, Debug, Args)]
 #[command(
     after_help = concat!(
-        "Examples:\n  wiber sub lobby\n  wiber sub 'orders.>' --since 10m -f '%t %o %s\\n'\n  wiber sub orders --group billing --from-start\n\n\
+        "Examples:\n  wiber sub lobby\n  wiber sub 'orders.>' --since 10m -f '%t %o %s\\n'\n  wiber sub orders --keys 'acme.>'\n  wiber sub orders --group billing --from-start\n\n\
          In a pattern, `*` matches one part of a name, and `>` at the end matches all following parts.\n\n",
         exit_codes!(
             "after --count records, or when the output is closed",
@@ -61,6 +61,12 @@ pub(crate) struct SubOptions {
     /// Start with the current value of every key. A line on stderr says when the table is complete
     #[arg(long, group = "from", conflicts_with_all = ["order", "group"])]
     table: bool,
+    /// Only the records with this key. With --table, start with its current value
+    #[arg(long, value_parser = topic::key, allow_negative_numbers = true, conflicts_with_all = ["keys", "group"])]
+    key: Option<String>,
+    /// Only the records whose keys match this pattern, such as `acme.>`
+    #[arg(long, value_name = "PATTERN", value_parser = keys, conflicts_with_all = ["last", "group"])]
+    keys: Option<String>,
     /// Sort the records by the cluster time of their publication. Each record is held back for up to this time, such as `500ms`.
     /// A record that arrives later than that is printed at once and marked as late
     #[arg(long, value_name = "TIME", value_parser = order)]
@@ -77,6 +83,11 @@ pub(crate) struct SubOptions {
     format: FormatOptions,
     #[command(flatten)]
     nodes: NodesOptions,
+}
+
+fn keys(text: &str) -> Result<String, String> {
+    Keys::matching(text).map_err(topic::in_words)?;
+    Ok(text.to_owned())
 }
 
 fn order(text: &str) -> Result<Duration, &'static str> {
@@ -99,6 +110,9 @@ impl SubOptions {
                     "--timeout must be longer than --order, which holds the records back"
                 }
                 (true, _) if self.table => "--table needs a single topic, not a pattern",
+                (true, _) if self.key.is_some() || self.keys.is_some() => {
+                    "--key and --keys need a single topic, not a pattern"
+                }
                 (true, false) if of_one_topic => "--offset and --last need a single topic, not a pattern",
                 _ => return Ok(()),
             },
@@ -139,7 +153,8 @@ async fn follow_until(
         (true, ..) => SubscribeStart::Beginning,
         (_, Some(offset), ..) => SubscribeStart::From(offset),
         (_, _, Some(count), _) => {
-            let mut newest = client.read_all(Read::new(&options.topic, ReadFrom::Last).limit(count));
+            let read = Read::new(&options.topic, ReadFrom::Last).limit(count);
+            let mut newest = client.read_all(options.key.iter().fold(read, Read::key));
             match end.unless(newest.first_offset()).await {
                 Some(offset) => SubscribeStart::From(offset?),
                 None => return Ok(()),
@@ -158,6 +173,12 @@ async fn follow_until(
     }
     if options.table {
         subscribe = subscribe.table();
+    }
+    if let Some(key) = &options.key {
+        subscribe = subscribe.key(key);
+    }
+    if let Some(pattern) = &options.keys {
+        subscribe = subscribe.keys(pattern);
     }
     let subscription = client
         .subscribe_to(&subscribe)

@@ -5,7 +5,7 @@ use std::{ffi::OsString, sync::Arc, time::Duration};
 use anyhow::{Context as _, anyhow, ensure};
 use clap::Args;
 use tokio::sync::watch;
-use wiber_client::{GroupSetup, JobError, Publish, RecordDetails, WorkerEvent};
+use wiber_client::{Bytes, GroupSetup, JobError, JobResults, Publish, RecordDetails, WorkerEvent};
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
@@ -28,7 +28,7 @@ Examples:
 
 The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY, WIBER_ENDS_KEY \
 and, if the job has a key, WIBER_KEY. Exit code 0 acknowledges the job. Any other asks for another attempt, with the end of \
-stderr as the error. The deadline is extended while the command runs. A new group starts with the oldest record.
+stderr as the error. If the job asks for its result, stdout is that result. The deadline is extended while the command runs. A new group starts with the oldest record.
 
 Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the group was deleted or cannot be joined, or the command \
 cannot be started; 2 if the command line or the configuration is wrong; 130 if a second Ctrl-C killed the jobs.")]
@@ -117,20 +117,21 @@ async fn run_job(
     job: RecordDetails,
     output: Option<String>,
     stop: watch::Sender<Option<Result<(), String>>>,
-) -> Result<Vec<Publish>, JobError> {
+) -> Result<JobResults, JobError> {
     /// Until then, the worker has asked for no further jobs, so it does not get this one back.
     const STOP_TIME: Duration = Duration::from_millis(200);
     match command.run(&job).await {
         Ok(stdout) => {
+            let stdout = Bytes::from(stdout);
             let result = output.map(|topic| {
                 let ends_key = job.ends_key && stdout.is_empty();
                 let result = job
                     .key
                     .into_iter()
-                    .fold(Publish::new(topic, stdout), Publish::key);
+                    .fold(Publish::new(topic, stdout.clone()), Publish::key);
                 if ends_key { result.end_key() } else { result }
             });
-            Ok(result.into_iter().collect())
+            Ok(JobResults::from(Vec::from_iter(result)).value(stdout))
         }
         Err(Failure::OfJob(text)) => Err(JobError::retry(text)),
         // Going on would spend the attempts of every job.

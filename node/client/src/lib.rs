@@ -64,6 +64,7 @@ mod read_all;
 mod reasons;
 mod refusal;
 mod request;
+mod result;
 #[cfg(feature = "tls")]
 mod secure;
 mod sender;
@@ -113,6 +114,7 @@ pub use crate::{
     read_all::ReadAll,
     refusal::Refusal,
     request::{ReplyError, RequestError, ServeError},
+    result::{AwaitedResult, DEFAULT_RESULT_TTL, HEADER_RESULT_TTL, ResultError, result_ttl_of},
     subscribe::{Subscribe, Subscription, SubscriptionEvent},
     topic_change::{TopicChange, TopicError},
 };

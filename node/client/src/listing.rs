@@ -41,7 +41,7 @@ impl Client {
     /// Returns a topic with its counts and settings, or `None` if there is no such topic. Without a majority of the nodes or
     /// the right to read the topic, the newest changes may be missing.
     pub async fn topic(&self, name: &str) -> Result<Option<TopicDetails>, ReadError> {
-        if let Err(reason) = self.inner.has_newest(self.inner.preferred(), name).await {
+        if let Err(reason) = self.inner.has_newest(self.inner.preferred(), name, None).await {
             tracing::debug!("the details of {name} may be out of date: {reason}");
         }
         self.listed_topic(name).await

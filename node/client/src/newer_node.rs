@@ -12,10 +12,12 @@ const MAX_CHECK_KEEPALIVES: u32 = 4;
 impl Inner {
     /// Waits until `node` does not have the newest records while another node does. Returns the reason and that node.
     /// Without a majority, no node is better. Readers on shared connections also share the answers.
+    /// The question names the reader's `key`, because the user may have no right to others.
     pub(crate) async fn await_newer_node(
         &self,
         node: usize,
         pattern: &str,
+        key: Option<&str>,
         is_shared: bool,
     ) -> (Reason, usize) {
         let mut pause = self.options.keepalive;
@@ -27,7 +29,7 @@ impl Inner {
                 continue;
             }
             // The box keeps the question out of the memory of every waiting reader.
-            let check = |node| Box::pin(self.check_newest(node, pattern, is_shared));
+            let check = |node| Box::pin(self.check_newest(node, pattern, key, is_shared));
             let Err(reason) = check(node).await else {
                 continue;
             };
@@ -42,16 +44,22 @@ impl Inner {
         }
     }
 
-    async fn check_newest(&self, at: usize, pattern: &str, is_shared: bool) -> Result<(), Reason> {
+    async fn check_newest(
+        &self,
+        at: usize,
+        pattern: &str,
+        key: Option<&str>,
+        is_shared: bool,
+    ) -> Result<(), Reason> {
         if !is_shared {
-            return self.has_newest(at, pattern).await;
+            return self.has_newest(at, pattern, key).await;
         }
         let node = self.nodes.get(at);
         let mut last = node.has_newest.lock().await;
         match &*last {
             Some((answer, at)) if at.elapsed() < self.options.keepalive / 2 => answer.clone(),
             _ => {
-                let answer = self.has_newest(at, pattern).await;
+                let answer = self.has_newest(at, pattern, key).await;
                 *last = Some((answer.clone(), Instant::now()));
                 answer
             }

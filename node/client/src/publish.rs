@@ -46,7 +46,7 @@ pub struct Publish {
     pub(crate) topic: String,
     body: Bytes,
     pub(crate) id: Option<String>,
-    headers: Vec<(String, String)>,
+    pub(crate) headers: Vec<(String, String)>,
     expect: Option<u64>,
     pub(crate) options: PublishOptions,
     deadline: Duration,
@@ -82,6 +82,13 @@ impl Publish {
     #[must_use]
     pub fn id(mut self, id: impl Into<String>) -> Self {
         self.id = Some(id.into());
+        self
+    }
+
+    /// Replaces the body.
+    #[must_use]
+    pub fn body(mut self, body: impl Into<Bytes>) -> Self {
+        self.body = body.into();
         self
     }
 

@@ -17,7 +17,7 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::{mpsc, watch};
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::{
-    line::{Command, LineError, RecordLine, SubscribeCommand, SubscribeStart},
+    line::{KeySubscribeCommand, Keys, LineError, RecordLine, SubscribeCommand, SubscribeStart},
     pattern::Pattern,
 };
 
@@ -48,6 +48,7 @@ pub struct Subscribe {
     start: SubscribeStart,
     order: Option<Duration>,
     table: bool,
+    keys: Option<Result<Keys, LineError>>,
 }
 
 impl Subscribe {
@@ -60,6 +61,7 @@ impl Subscribe {
             start: SubscribeStart::New,
             order: None,
             table: false,
+            keys: None,
         }
     }
 
@@ -95,15 +97,36 @@ impl Subscribe {
         self
     }
 
-    /// Checks the subscription, and parses its pattern.
-    fn pattern(&self) -> Result<Pattern, LineError> {
-        let command = SubscribeCommand {
+    /// Delivers only the records with this key, including tombstones. Needs a single topic. With [`Self::table`], it begins
+    /// with the key's current value.
+    ///
+    /// Other records cost the subscription nothing. After a lost connection, [`SubscriptionEvent::Skipped`] reports deleted
+    /// records, which may all have had other keys.
+    #[must_use]
+    pub fn key(mut self, key: impl Into<String>) -> Self {
+        self.keys = Some(Ok(Keys::One(key.into())));
+        self
+    }
+
+    /// Like [`Self::key`], for the keys that match a pattern such as `acme.>`. It replaces an earlier key.
+    #[must_use]
+    pub fn keys(mut self, pattern: &str) -> Self {
+        self.keys = Some(Keys::matching(pattern));
+        self
+    }
+
+    /// Checks the subscription, and parses its patterns.
+    fn parse(&self) -> Result<(Pattern, Option<Keys>), LineError> {
+        let subscribe = SubscribeCommand {
             order: self.order,
             table: self.table,
             ..SubscribeCommand::new(&self.pattern, self.start)
         };
-        Command::Subscribe(command).write(&mut Vec::new())?;
-        Pattern::new(&self.pattern).map_err(|_| LineError::Usage("a pattern"))
+        let keys = self.keys.clone().transpose()?;
+        let command = KeySubscribeCommand { subscribe, keys };
+        command.write(&mut Vec::new())?;
+        let pattern = Pattern::new(&self.pattern).map_err(|_| LineError::Usage("a pattern"))?;
+        Ok((pattern, command.keys))
     }
 }
 
@@ -169,7 +192,7 @@ impl Subscription {
         subscribe: &Subscribe,
         meter: Option<Arc<dyn Meter>>,
     ) -> Result<Self, LineError> {
-        let pattern = subscribe.pattern()?;
+        let (pattern, keys) = subscribe.parse()?;
         let (events, receiver) = mpsc::channel(MAX_WAITING_EVENTS);
         let (tell_denial, denial) = watch::channel(None);
         let task = SubscriptionTask {
@@ -181,6 +204,7 @@ impl Subscription {
             pending_restart: None,
             is_table: subscribe.table,
             pattern,
+            keys,
             order: subscribe.order.map(|hold| Order::new(hold, meter.clone())),
             table_end: subscribe.table.then_some(0),
             events,
@@ -239,7 +263,7 @@ impl Client {
     /// Subscribes to a topic or a pattern of topics. Returns at once and connects in the background.
     ///
     /// # Errors
-    /// If the subscription is invalid: a wrong name or pattern, or a pattern with an offset as its start.
+    /// If the subscription is invalid: a wrong name or pattern, or a pattern with keys or with an offset as its start.
     pub fn subscribe_to(&self, subscribe: &Subscribe) -> Result<Subscription, LineError> {
         Subscription::open(&self.inner, subscribe, self.meter.clone())
     }

@@ -104,8 +104,16 @@ impl Wire {
 
     /// Queues a command. [`Self::next`] and [`Self::send`] send the queued commands.
     pub(crate) fn queue(&mut self, command: &Command<'_>) -> Result<(), ConnectionError> {
+        self.queue_with(|line| command.write(line))
+    }
+
+    /// Like [`Self::queue`], for the line that `write` makes.
+    pub(crate) fn queue_with(
+        &mut self,
+        write: impl FnOnce(&mut Vec<u8>) -> Result<(), crate::LineError>,
+    ) -> Result<(), ConnectionError> {
         let mut line = Vec::new();
-        command.write(&mut line)?;
+        write(&mut line)?;
         self.sender.queue(&line);
         Ok(())
     }

@@ -25,10 +25,10 @@ mod topic_details;
 mod work_reply;
 
 pub use command::{
-    Command, CommandError, LineError, Membership, PublishCommand, PublishError, PublishOptions, ReadCommand,
-    ReadSelect, ReadStart, ReceiptCommand, SubscribeCommand, SubscribeStart, TopicCommand, WorkCommand,
-    WorkRequest, check_group, check_headers, check_id, check_key, check_message, check_pattern,
-    check_setting, check_topic, decode_header, parse_seconds,
+    Command, CommandError, KeySubscribeCommand, Keys, LineError, Membership, PublishCommand, PublishError,
+    PublishOptions, ReadCommand, ReadSelect, ReadStart, ReceiptCommand, SubscribeCommand, SubscribeStart,
+    TopicCommand, WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key, check_message,
+    check_pattern, check_setting, check_topic, decode_header, parse_seconds,
 };
 pub use http::looks_like_http;
 pub use listing::{GroupLine, TopicLine};

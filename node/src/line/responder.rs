@@ -17,7 +17,7 @@ use wiber_broker::{
 };
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
-    line::{Command, GroupLine, Reply, TopicDetails, WorkReply},
+    line::{Command, GroupLine, KeySubscribeCommand, Reply, TopicDetails, WorkReply},
     pattern::Pattern,
 };
 
@@ -225,7 +225,11 @@ impl Responder<'_> {
     ) -> Result<(), Disconnected> {
         let session = self.session;
         let parsed = |pattern: Option<&str>| pattern.and_then(|pattern| Pattern::new(pattern).ok());
-        let command = Command::parse(line).expect("the reader has parsed the line");
+        let Ok(command) = Command::parse(line) else {
+            let command = KeySubscribeCommand::parse(line).expect("the reader has parsed the line");
+            self.await_member_changes().await?;
+            return self.subscribe(&command).await;
+        };
         if !matches!(command, Command::Ping | Command::Nack { .. }) {
             self.await_member_changes().await?;
         }
@@ -234,7 +238,10 @@ impl Responder<'_> {
             Command::Sub { topic } => self.sub(topic).await?,
             Command::Subscribe(subscribe) => match subscribe.group {
                 Some(member) => self.subscribe_group(&subscribe, member).await?,
-                None => self.subscribe(&subscribe).await?,
+                None => {
+                    let keys = None;
+                    self.subscribe(&KeySubscribeCommand { subscribe, keys }).await?;
+                }
             },
             Command::Unsub { pattern } => self.unsub(pattern).await?,
             Command::History { topic, count } => self.history(topic, count).await?,

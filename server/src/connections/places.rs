@@ -26,16 +26,18 @@ pub(crate) enum Waiting {
     Download,
     /// The reply to a request.
     Reply,
+    JobResult,
 }
 
 impl Waiting {
-    const ALL: [Self; 6] = [
+    const ALL: [Self; 7] = [
         Self::Stream,
         Self::Socket,
         Self::Pull,
         Self::Dashboard,
         Self::Download,
         Self::Reply,
+        Self::JobResult,
     ];
 
     /// Returns the label in metrics, and the name in errors.
@@ -47,6 +49,7 @@ impl Waiting {
             Self::Dashboard => ("dashboard", "WebSockets of dashboards and logs"),
             Self::Download => ("download", "downloads"),
             Self::Reply => ("reply", "requests that wait for a reply"),
+            Self::JobResult => ("result", "requests that wait for a result"),
         }
     }
 }
@@ -79,7 +82,7 @@ impl Places {
         Self {
             all: Pool::new(limit),
             by_kind: Waiting::ALL.map(|kind| match kind {
-                Waiting::Stream | Waiting::Socket | Waiting::Pull => Pool::new(limit),
+                Waiting::Stream | Waiting::Socket | Waiting::Pull | Waiting::JobResult => Pool::new(limit),
                 Waiting::Dashboard | Waiting::Download | Waiting::Reply => Pool::new(limit.min(MAX_COSTLY)),
             }),
             refused: AtomicU64::new(0),

@@ -23,7 +23,7 @@ use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, listed, liste
 use crate::openapi::Route;
 
 /// The paths to which a POST only publishes, reads, answers a job or logs in.
-const ROUTINE: [&str; 16] = [
+const ROUTINE: [&str; 17] = [
     "/api/batch",
     "/api/events/{pattern}/ticket",
     "/api/fn/history",
@@ -37,6 +37,7 @@ const ROUTINE: [&str; 16] = [
     "/api/topics/{topic}/records",
     "/api/topics/{topic}/republish",
     "/api/topics/{topic}/request",
+    "/api/topics/{topic}/result",
     "/dm/{convo}",
     "/login",
     "/logout",

@@ -11,8 +11,8 @@ use serde::Serialize;
 use serde_json::Value;
 use wiber_api::service::ServiceError;
 use wiber_client::{
-    AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, TopicError, WorkError,
-    WorkRefusal,
+    AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, ResultError, TopicError,
+    WorkError, WorkRefusal,
 };
 
 use super::{ErrorCode, ErrorKind};
@@ -302,6 +302,23 @@ impl From<RequestError> for ApiError {
                 StatusCode::SERVICE_UNAVAILABLE,
                 format!("Not published: {detail}"),
             ),
+        }
+    }
+}
+
+impl From<ResultError> for ApiError {
+    fn from(error: ResultError) -> Self {
+        let detail = format!("Not answered: {error}.");
+        match error {
+            ResultError::TimedOut(_) => Self::new(StatusCode::GATEWAY_TIMEOUT, detail).code("result_timeout"),
+            ResultError::Dead(error) => Self::new(StatusCode::CONFLICT, detail)
+                .code("job_dead")
+                .with("error", error.unwrap_or_default()),
+            ResultError::Cancelled => Self::new(StatusCode::CONFLICT, detail).code("job_cancelled"),
+            ResultError::Lost => Self::new(StatusCode::CONFLICT, detail).code("job_lost"),
+            ResultError::Missing => Self::new(StatusCode::NOT_FOUND, detail).code("no_result"),
+            ResultError::Rejected(reason) => rejected(&reason),
+            _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         }
     }
 }

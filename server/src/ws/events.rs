@@ -17,11 +17,12 @@ use axum::{
 use futures_util::{StreamExt as _, stream};
 use schemars::JsonSchema;
 use tokio::time::sleep;
-use wiber_client::{Consistency, Subscribe, SubscribeStart};
+use wiber_client::{Consistency, SubscribeStart};
+use wiber_protocol::line::check_key;
 
 use super::{
     LiveState, json,
-    records::{Frame, frame, start_of},
+    records::{Frame, check_keys, frame, start_of, subscription},
 };
 use crate::{
     cluster::Cluster,
@@ -45,6 +46,10 @@ pub(super) struct EventsQuery {
     since: Option<i64>,
     /// Delivery starts with the first record after this Lamport time.
     after: Option<u64>,
+    /// Only the records with this key. Needs a single topic.
+    key: Option<String>,
+    /// Only the records whose keys match this pattern, such as `acme.>`. Needs a single topic.
+    keys: Option<String>,
     /// Stands for the token, see `POST /api/events/{pattern}/ticket`.
     #[expect(dead_code, reason = "the access control reads it")]
     ticket: Option<String>,
@@ -55,7 +60,9 @@ from_params!(EventsQuery {
     start: flag(),
     since: seconds(),
     after: number(),
-    ticket: checked(wiber_protocol::line::check_key),
+    key: checked(check_key),
+    keys: checked(check_keys),
+    ticket: checked(check_key),
 });
 
 pub(super) async fn open(
@@ -66,10 +73,11 @@ pub(super) async fn open(
     request: Parts,
 ) -> Result<Response, ApiError> {
     let mut start = start_of(query.from, query.start, query.since, query.after)?;
+    let subscribe = subscription(&pattern, query.key.as_deref(), query.keys.as_deref())?;
     let mut position = Position {
         source: gateway.cluster,
         messages: gateway.messages.clone(),
-        topic: pattern.clone(),
+        topic: pattern,
         log_index: 0,
         cluster: String::new(),
         by_offset: true,
@@ -87,7 +95,7 @@ pub(super) async fn open(
     let messages = gateway.messages.metered(connection);
     let follow = move |start| {
         messages
-            .subscribe(&Subscribe::new(&pattern).start(start))
+            .subscribe(&subscribe.clone().start(start))
             .map(|events| events.map(frame).boxed())
     };
     let mut frames = follow(start)?;

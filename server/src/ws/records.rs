@@ -15,7 +15,7 @@ use wiber_api::role::UserRole;
 use wiber_client::{
     Detailed, GroupOptions, RecordDetails, Restart, Subscribe, SubscribeStart, SubscriptionEvent,
 };
-use wiber_protocol::line::{MAX_ORDER_MS, check_group};
+use wiber_protocol::line::{Keys, LineError, MAX_ORDER_MS, check_group, check_key};
 
 use super::{LiveState, Upgrade, json, member};
 use crate::{
@@ -47,8 +47,12 @@ pub(super) struct RecordsQuery {
     /// earlier ones can still arrive.
     #[schemars(range(min = 1, max = "MAX_ORDER_MS"))]
     order: Option<u64>,
-    /// Begins with the current value of each key of one topic. Can only be combined with `from`, which resumes.
+    /// Begins with the current value of each key of one topic. Its only start is `from`, which resumes.
     table: bool,
+    /// Only the records with this key. Needs a single topic.
+    key: Option<String>,
+    /// Only the records whose keys match this pattern, such as `acme.>`. Needs a single topic.
+    keys: Option<String>,
     /// Subscribes as a member of this consumer group.
     group: Option<String>,
     /// Timeout for a member to acknowledge a record, in milliseconds. After the timeout, the group redelivers the
@@ -69,6 +73,8 @@ from_params!(RecordsQuery {
     after: number(),
     order: number_in(1..=MAX_ORDER_MS.try_into().unwrap_or(u64::MAX)),
     table: flag(),
+    key: checked(check_key),
+    keys: checked(check_keys),
     group: checked(check_group),
     ack_timeout: number(),
     max_deliveries: count(),
@@ -93,6 +99,25 @@ pub(super) fn start_of(
             return Err(ApiError::invalid(reason));
         }
     })
+}
+
+pub(super) fn check_keys(pattern: &str) -> Result<(), LineError> {
+    Keys::matching(pattern).map(drop)
+}
+
+/// Returns a subscription to `pattern`, limited by the parameters `key` and `keys`.
+pub(super) fn subscription(
+    pattern: &str,
+    key: Option<&str>,
+    keys: Option<&str>,
+) -> Result<Subscribe, ApiError> {
+    let all = Subscribe::new(pattern);
+    match (key, keys) {
+        (None, None) => Ok(all),
+        (Some(key), None) => Ok(all.key(key)),
+        (None, Some(keys)) => Ok(all.keys(keys)),
+        (Some(_), Some(_)) => Err(ApiError::invalid("`key` and `keys` exclude each other.")),
+    }
 }
 
 impl RecordsQuery {
@@ -151,6 +176,11 @@ impl RecordsQuery {
         }
         if self.table {
             return Err(ApiError::invalid("`group` and `table` exclude each other."));
+        }
+        if self.key.is_some() || self.keys.is_some() {
+            let reason =
+                "`group` excludes `key` and `keys`: the group's own setting `keys` selects its records.";
+            return Err(ApiError::invalid(reason));
         }
         let mut options = GroupOptions::new().start(self.start()?);
         if let Some(timeout_ms) = self.ack_timeout {
@@ -268,7 +298,7 @@ pub(super) async fn open(
         response.extensions_mut().insert(IsRoutine(is_routine));
         return Ok(response);
     }
-    let mut subscribe = Subscribe::new(pattern).start(start);
+    let mut subscribe = subscription(&pattern, query.key.as_deref(), query.keys.as_deref())?.start(start);
     if let Some(hold_ms) = query.order {
         subscribe = subscribe.order(Duration::from_millis(hold_ms));
     }

@@ -32,6 +32,7 @@ mod records;
 mod refusals;
 mod rendering;
 mod rest;
+mod results;
 mod slow_readers;
 mod socket;
 mod sockets;

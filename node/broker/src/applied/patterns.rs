@@ -17,6 +17,9 @@ pub(crate) enum Scope {
     Subjects(Arc<str>),
     /// The NATS consumers of a stream.
     Consumers(Arc<str>),
+    /// The keys of a topic. Its bells have offsets instead of log indexes. It sorts last, so one lookup tells whether any
+    /// reader follows keys.
+    Keys(Arc<str>),
 }
 
 /// Has the first log index with a match since the reader last asked, or `u64::MAX`.

@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use wiber_protocol::{record::Record, stream_op::StreamOp};
+use wiber_protocol::{record::Record, rpc::PublishOutcome, stream_op::StreamOp};
 use wiber_state::{Command, Key, State};
 
 use super::patterns::{PatternWatch, Patterns, Scope};
@@ -83,6 +83,27 @@ impl Watermarks {
         }
     }
 
+    /// Tells the readers of keys the offsets of the stored `records` that have these keys.
+    pub(crate) fn touch_keys(&self, records: &[Record], outcomes: &[PublishOutcome]) {
+        let roots = &self.patterns.lock().roots;
+        if !matches!(roots.last_key_value(), Some((Scope::Keys(_), _))) {
+            return;
+        }
+        let mut outcomes = outcomes;
+        for run in records.chunk_by(|a, b| a.topic == b.topic) {
+            let of_run = outcomes.split_off(..run.len()).unwrap_or_default();
+            let Some(keys) = roots.get(&Scope::Keys(run[0].topic.clone())) else {
+                continue;
+            };
+            for (record, outcome) in run.iter().zip(of_run) {
+                if let (Some(key), PublishOutcome::Published { offset, .. }) = (&record.extras().key, outcome)
+                {
+                    keys.touch(key, *offset);
+                }
+            }
+        }
+    }
+
     /// Like [`Self::topic`], for patterns.
     pub(crate) fn patterns(&self, patterns: Vec<(Scope, String)>) -> PatternWatch {
         PatternWatch::new(&self.patterns, patterns)
@@ -117,8 +138,12 @@ impl Watermarks {
             sender.send_modify(|_| {});
         }
         let first_skipped = *self.applied.borrow() + 1;
-        for root in self.patterns.lock().roots.values() {
-            root.touch_all(first_skipped);
+        for (scope, root) in &self.patterns.lock().roots {
+            root.touch_all(if matches!(scope, Scope::Keys(_)) {
+                0
+            } else {
+                first_skipped
+            });
         }
         self.applied.send_replace(log_index);
     }
@@ -148,6 +173,8 @@ impl Watermarks {
 
 #[cfg(test)]
 mod tests {
+    use wiber_protocol::record::Extras;
+
     use super::*;
 
     #[test]
@@ -159,6 +186,42 @@ mod tests {
         assert_eq!(*a.borrow_and_update(), 7);
         assert!(!b.has_changed().expect("the sender is not dropped"));
         assert_eq!(*marks.applied().borrow(), 3);
+    }
+
+    #[test]
+    fn a_record_wakes_only_the_readers_of_its_key() {
+        let marks = Watermarks::default();
+        let watch = |key: String| marks.patterns(vec![(Scope::Keys("t".into()), key)]);
+        let watches: Vec<_> = (0..5_000).map(|number| watch(format!("job-{number}"))).collect();
+        let records =
+            [("other", "job-1"), ("t", "job-2"), ("t", "job-3"), ("t", "job-3")].map(|(topic, key)| {
+                let extras = Extras {
+                    key: Some(key.into()),
+                    ..Extras::default()
+                };
+                Record {
+                    topic: topic.into(),
+                    extras: Some(extras.into()),
+                    ..Record::default()
+                }
+            });
+        let stored = |offset| PublishOutcome::Published { offset, lamport: 0 };
+        marks.touch_keys(
+            &records,
+            &[stored(1), PublishOutcome::Conflict, stored(7), stored(8)],
+        );
+        let woken = watches
+            .iter()
+            .enumerate()
+            .filter(|(_, watch)| watch.changed.has_changed().unwrap());
+        assert_eq!(
+            woken
+                .map(|(at, watch)| (at, watch.take_first()))
+                .collect::<Vec<_>>(),
+            [(3, 7)]
+        );
+        marks.reset(100);
+        assert!(watches.iter().all(|watch| watch.take_first() == 0));
     }
 
     #[test]

@@ -151,6 +151,7 @@ impl StateMachine {
             // This comes second, so that a reader misses nothing while it changes from a topic to a pattern.
             self.watermarks
                 .touch_patterns(at.index, &batch.records, touched.into_keys());
+            self.watermarks.touch_keys(&batch.records, &applied.outcomes);
         }
         if matches!(change, Change::Upkeep(Upkeep::Erase)) {
             self.outlines.clear();

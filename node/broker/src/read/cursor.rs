@@ -1,5 +1,6 @@
 //! Follows a topic or a pattern: a position that waits for new records, and reads them page by page.
 
+mod keys;
 mod pattern;
 mod table;
 mod topic;
@@ -77,7 +78,7 @@ impl Cursor {
         }
     }
 
-    /// Returns the number of unread records. For a pattern, it may be an estimate.
+    /// Returns the number of unread records. For a pattern or for keys, it may be an estimate.
     pub fn behind(&self) -> u64 {
         match &self.of {
             Followed::Topic(cursor) => cursor.behind(&self.replica),

@@ -3,7 +3,10 @@
 use std::{sync::Arc, time::Duration};
 
 use tokio::time::timeout;
-use wiber_protocol::{line::SubscribeStart, pattern::Pattern};
+use wiber_protocol::{
+    line::{Keys, SubscribeStart},
+    pattern::Pattern,
+};
 
 use super::{
     cursor::{Cursor, Followed, PatternCursor, TableRest, TopicCursor},
@@ -34,10 +37,11 @@ struct FirstNew {
 
 impl Replica {
     /// Starts to follow one topic, or all topics that match a pattern. With `kept`, a pattern's start may lie before what
-    /// retention has deleted. `own` are the client's earlier writes, which do not count as new.
+    /// retention has deleted. `own` are the client's earlier writes, which do not count as new. `keys` need one topic.
     pub(crate) async fn follow(
         self: &Arc<Self>,
         name: &str,
+        keys: Option<Keys>,
         start: SubscribeStart,
         kept: bool,
         own: &OwnWrites,
@@ -47,8 +51,12 @@ impl Replica {
             return Err(FetchError::Incomplete.into());
         }
         let Some(pattern) = Pattern::new(name).ok().filter(|pattern| !pattern.is_literal()) else {
-            let mut cursor =
-                TopicCursor::new(self, name.to_owned(), self.first_offset(name, start, own).await?);
+            let mut cursor = TopicCursor::new(
+                self,
+                name.to_owned(),
+                keys,
+                self.first_offset(name, start, own).await?,
+            );
             if matches!(start, SubscribeStart::Beginning | SubscribeStart::Since(_)) {
                 cursor.follow_start();
             }
@@ -69,14 +77,15 @@ impl Replica {
     pub(crate) async fn follow_table(
         self: &Arc<Self>,
         topic: &str,
+        keys: Option<Keys>,
         from: Option<u64>,
         own: &OwnWrites,
     ) -> Result<Cursor, StartError> {
         // The table must contain the records that a subscription to new records would leave out, so wait for them, too.
         self.await_caught_up().await;
         self.first_offset(topic, SubscribeStart::New, own).await?;
-        let table = TableRest::select(self, topic, from).await?;
-        let cursor = TopicCursor::new(self, topic.to_owned(), table.first).with_table(table);
+        let table = TableRest::select(self, topic, keys.as_ref(), from).await?;
+        let cursor = TopicCursor::new(self, topic.to_owned(), keys, table.first).with_table(table);
         Ok(self.cursor(Followed::Topic(cursor)))
     }
 
@@ -84,7 +93,12 @@ impl Replica {
     /// older records.
     pub(crate) async fn follow_anyway(self: &Arc<Self>, topic: &str, own: &OwnWrites) -> Cursor {
         let next = self.first_new(topic, own).await.offset;
-        self.cursor(Followed::Topic(TopicCursor::new(self, topic.to_owned(), next)))
+        self.cursor(Followed::Topic(TopicCursor::new(
+            self,
+            topic.to_owned(),
+            None,
+            next,
+        )))
     }
 
     fn cursor(self: &Arc<Self>, of: Followed) -> Cursor {

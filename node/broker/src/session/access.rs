@@ -36,7 +36,7 @@ impl Session {
         Ok(())
     }
 
-    /// Checks the subjects of a read: one key of `topic`, or all records. The caller checks the right for the topic.
+    /// Checks the subjects of a read: a key or a pattern of keys of `topic`, or all records. The caller checks the right for the topic.
     pub(super) fn check_keys(&self, topic: &str, key: Option<&str>) -> Result<(), Forbidden> {
         let used = SubjectUse::read(topic, key);
         if self.rights.depends_on_streams(used)

@@ -2,7 +2,7 @@
 
 use std::{ops::Deref, sync::Arc};
 
-use wiber_protocol::line::{SubscribeCommand, SubscribeStart};
+use wiber_protocol::line::{KeySubscribeCommand, Keys, SubscribeStart};
 use wiber_state::Committed;
 
 use super::{ReadError, Session};
@@ -19,24 +19,31 @@ use crate::{
 pub struct Following {
     session: Session,
     pattern: String,
+    /// The key or the pattern of keys that the subscription is limited to.
+    keys: Option<Box<str>>,
     cursor: Cursor,
 }
 
 impl Session {
     /// Starts a subscription. The session's earlier writes do not count as new records.
-    pub async fn follow(&self, request: &SubscribeCommand<'_>) -> Result<Following, ReadError> {
+    pub async fn follow(&self, command: &KeySubscribeCommand<'_>) -> Result<Following, ReadError> {
+        let (request, keys) = (
+            &command.subscribe,
+            command.keys.clone().filter(|keys| !keys.is_all()),
+        );
         let (pattern, own) = (request.pattern, &self.memory.own_writes);
         self.rights.check_follow(pattern)?;
         let replica = self.local_replica().await?;
-        self.check_keys(pattern, None)?;
+        let subjects: Option<Box<str>> = keys.as_ref().map(Keys::as_str).map(Into::into);
+        self.check_keys(pattern, subjects.as_deref())?;
         let cursor = match request.start {
             SubscribeStart::From(offset) if request.table => {
-                replica.follow_table(pattern, Some(offset), own).await
+                replica.follow_table(pattern, keys, Some(offset), own).await
             }
-            _ if request.table => replica.follow_table(pattern, None, own).await,
-            start => replica.follow(pattern, start, request.kept, own).await,
+            _ if request.table => replica.follow_table(pattern, keys, None, own).await,
+            start => replica.follow(pattern, keys, start, request.kept, own).await,
         };
-        Ok(self.following(pattern, cursor?))
+        Ok(self.following(pattern, subjects, cursor?))
     }
 
     /// Follows the new records of one topic, for clients that expect no refusal. On a node that is behind, they may get
@@ -46,13 +53,18 @@ impl Session {
         self.await_start().await;
         let replica = self.local_replica().await?;
         self.check_keys(topic, None)?;
-        Ok(self.following(topic, replica.follow_anyway(topic, &self.memory.own_writes).await))
+        Ok(self.following(
+            topic,
+            None,
+            replica.follow_anyway(topic, &self.memory.own_writes).await,
+        ))
     }
 
-    fn following(&self, pattern: &str, cursor: Cursor) -> Following {
+    fn following(&self, pattern: &str, keys: Option<Box<str>>, cursor: Cursor) -> Following {
         Following {
             session: self.clone(),
             pattern: pattern.to_owned(),
+            keys,
             cursor,
         }
     }
@@ -79,7 +91,7 @@ impl Following {
         share_thread().await;
         let _room = account.room_for_page().await;
         let page = self.cursor.page(renderer).await?;
-        self.session.check_keys(&self.pattern, None)?;
+        self.session.check_keys(&self.pattern, self.keys.as_deref())?;
         Ok(page)
     }
 
@@ -88,7 +100,7 @@ impl Following {
         share_thread().await;
         let _room = account.room_for_page().await;
         let records = self.cursor.records().await?;
-        self.session.check_keys(&self.pattern, None)?;
+        self.session.check_keys(&self.pattern, self.keys.as_deref())?;
         Ok(records)
     }
 }

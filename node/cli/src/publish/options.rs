@@ -9,13 +9,13 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use wiber_client::Publish;
+use wiber_client::{Client, Publish};
 use wiber_protocol::{
     line::{check_headers, check_message},
     record::MAX_BODY_BYTES,
 };
 
-use super::record_options::RecordOptions;
+use super::{record_options::RecordOptions, result::ResultOptions};
 use crate::{
     exit::{UsageError, usage},
     exit_codes,
@@ -28,8 +28,8 @@ use crate::{
     after_help = concat!(
         "Examples:\n  wiber pub lobby hello there\n  seq 1000 | wiber pub numbers\n  \
          wiber pub pictures --whole --file cat.jpg --header content-type=image/jpeg\n  \
-         wiber pub balance 'add 5' --expect 41\n  wiber pub presence --key ada --ttl 30s online\n\n",
-        exit_codes!("if every message was stored", "if a message failed or its result is unknown")
+         wiber pub balance 'add 5' --expect 41\n  wiber pub presence --key ada --ttl 30s online\n  wiber pub words hello --wait-result\n\n",
+        exit_codes!("if every message was stored", "if a message failed, its outcome is unknown, or --wait-result got no result")
     )
 )]
 pub(crate) struct PubOptions {
@@ -56,6 +56,8 @@ pub(crate) struct PubOptions {
     pub(super) expect: Option<u64>,
     #[command(flatten)]
     pub(super) record: RecordOptions,
+    #[command(flatten)]
+    pub(super) result: ResultOptions,
     /// Give up if no message is acknowledged for this long, such as `10s` or `500ms`
     #[arg(long, value_name = "TIME", default_value = "10s", value_parser = timeout)]
     pub(super) timeout: Duration,
@@ -131,6 +133,12 @@ impl PubOptions {
             return Err(usage(
                 "--end-key and --expect-key need a single message: words, or --whole",
             ));
+        }
+        if self.result.wait_result {
+            if source == Source::Lines {
+                return Err(usage("--wait-result needs a single message: words, or --whole"));
+            }
+            Client::check_result_topic(&self.topic).map_err(usage)?;
         }
         Ok(source)
     }
@@ -240,6 +248,8 @@ mod tests {
             &["t", "--expect", "5"],
             &["t", "--key", "k", "--expect-key", "5"],
             &["t", "--end-key"],
+            &["t", "--wait-result"],
+            &["t", "hi", "--group", "g"],
             &["t", "hi", "--key", ""],
             &["t", "hi", "--ttl", "0s"],
             &["t", "--ttl", "10", "minutes"],

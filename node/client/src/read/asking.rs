@@ -157,8 +157,10 @@ impl Inner {
 
     /// Checks that a node has every committed record, with a strong read that returns no records. `topic` can also be a
     /// pattern. Returns the reason if the node cannot confirm it.
-    pub(crate) async fn has_newest(&self, node: usize, topic: &str) -> Result<(), Reason> {
-        let read = Read::new(topic, ReadFrom::Last).limit(0);
+    pub(crate) async fn has_newest(&self, node: usize, topic: &str, key: Option<&str>) -> Result<(), Reason> {
+        let read = key
+            .into_iter()
+            .fold(Read::new(topic, ReadFrom::Last).limit(0), Read::key);
         let Ok(command) = read.command() else {
             return Ok(());
         };

@@ -8,7 +8,10 @@ use tokio::{
 };
 use wiber_protocol::{
     denial,
-    line::{Command, Ended, OriginLine, RecordDetails, Reply, SubscribeCommand, SubscribeStart},
+    line::{
+        Command, Ended, KeySubscribeCommand, Keys, OriginLine, RecordDetails, Reply, SubscribeCommand,
+        SubscribeStart,
+    },
     pattern::Pattern,
 };
 
@@ -53,6 +56,7 @@ fn kept_after(pattern: &str, after: u64) -> Command<'_> {
 pub(super) struct SubscriptionTask {
     pub(super) client: Arc<Inner>,
     pub(super) pattern: Pattern,
+    pub(super) keys: Option<Keys>,
     /// The position after the last record that a node sent. The application may not have received this record yet.
     pub(super) position: Position,
     pub(super) origin: Origin,
@@ -146,10 +150,14 @@ impl SubscriptionTask {
     /// Subscribes at the current position.
     fn subscribe(&mut self, wire: &mut Wire) -> Result<(), ConnectionError> {
         let topic = self.pattern.as_str();
-        wire.queue(&Command::Subscribe(SubscribeCommand {
-            table: self.table_end.is_some(),
-            ..SubscribeCommand::new(topic, self.position.start())
-        }))?;
+        let command = KeySubscribeCommand {
+            subscribe: SubscribeCommand {
+                table: self.table_end.is_some(),
+                ..SubscribeCommand::new(topic, self.position.start())
+            },
+            keys: self.keys.clone(),
+        };
+        wire.queue_with(|out| command.write(out))?;
         if let Some(unconfirmed) = &mut self.unconfirmed {
             unconfirmed.clone_from(&self.origin);
             wire.queue(&Command::Origin { topic })?;
@@ -201,8 +209,8 @@ impl SubscriptionTask {
     async fn follow(&mut self, at: usize) -> Result<(), Disconnect> {
         let client = Arc::clone(&self.client);
         let pattern = self.pattern.as_str().to_owned();
-        let node = client.nodes.get(at);
-        let spec = &node.spec;
+        let (node, keys) = (client.nodes.get(at), self.keys.clone());
+        let key = keys.as_ref().map(Keys::as_str);
         let mut wire = Box::pin(self.connect(&client, &node)).await?;
         let (mut connected, is_shared) = (false, wire.is_shared);
         // The Lamport times between which retention deleted records of a pattern, until the node has answered `--kept`.
@@ -212,7 +220,7 @@ impl SubscriptionTask {
                 tokio::select! {
                     biased;
                     line = wire.next() => Ok(line?),
-                    (reason, better) = client.await_newer_node(at, &pattern, is_shared) => Err(Disconnect::Behind(reason, better)),
+                    (reason, better) = client.await_newer_node(at, &pattern, key, is_shared) => Err(Disconnect::Behind(reason, better)),
                 }
             };
             let line = self.release_until(next).await??;
@@ -229,7 +237,7 @@ impl SubscriptionTask {
                     connected = true;
                     self.begin(Position::Offset(next_offset)).await?;
                     SubscriptionEvent::Connected {
-                        node: spec.id.clone(),
+                        node: node.spec.id.clone(),
                         next_offset,
                     }
                 }
@@ -237,7 +245,7 @@ impl SubscriptionTask {
                     connected = true;
                     self.end_table_at(end)?;
                     self.begin(Position::Offset(next_offset)).await?;
-                    let node = spec.id.clone();
+                    let node = node.spec.id.clone();
                     SubscriptionEvent::Connected { node, next_offset }
                 }
                 Some(Reply::Live { .. }) if connected && let Some(end) = self.table_end => {
@@ -256,7 +264,7 @@ impl SubscriptionTask {
                     }
                     self.begin(Position::After(logical_time)).await?;
                     SubscriptionEvent::ConnectedAfter {
-                        node: spec.id.clone(),
+                        node: node.spec.id.clone(),
                         logical_time,
                     }
                 }
@@ -291,7 +299,7 @@ impl SubscriptionTask {
                     self.pass(record).await?;
                     continue;
                 }
-                _ if self.table_end.is_some() && is_from_old_node(line) => {
+                _ if (self.table_end.is_some() || key.is_some()) && is_from_old_node(line) => {
                     return Err(ConnectionError::Refused(explained(line)).into());
                 }
                 _ => return Err(ConnectionError::of_answer(line).into()),

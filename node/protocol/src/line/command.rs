@@ -4,6 +4,7 @@
 //! message's start and end. Verbs are upper case, except `PING`, which is accepted in any case.
 
 mod headers;
+mod keys;
 mod listing;
 mod options;
 mod publish;
@@ -19,6 +20,7 @@ use std::fmt;
 
 pub use self::{
     headers::{check_headers, decode_header},
+    keys::{KeySubscribeCommand, Keys},
     options::PublishOptions,
     publish::{PublishCommand, PublishError},
     read::{ReadCommand, ReadSelect, ReadStart},
@@ -56,7 +58,7 @@ const USAGE_READ: LineError = LineError::Usage(
     "READ <topic> [--last <n> | --from <offset> | --since <time>] [--limit <n>] [--bytes <n>] [--strong | --local] [--json] [--key <key> | --table]",
 );
 const USAGE_SUBSCRIBE: LineError = LineError::Usage(
-    "SUBSCRIBE <topic> [--from <offset> | --start | --since <time> | --after <logical_time>] [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]] [--table] [--kept]",
+    "SUBSCRIBE <topic> [--from <offset> | --start | --since <time> | --after <logical_time>] [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]] [--table] [--kept] [--key <key> | --keys <pattern>]",
 );
 const USAGE_UNSUB: LineError = LineError::Usage("UNSUB <topic>");
 const USAGE_ORIGIN: LineError = LineError::Usage("ORIGIN <topic>");

@@ -5,8 +5,8 @@ use wiber_broker::{AccessError, Key, WriteError, rights::Forbidden};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, Line, LineError, LineSplitter, ReceiptCommand, TopicCommand, WorkCommand,
-        WorkRequest, looks_like_http,
+        Command, CommandError, KeySubscribeCommand, Line, LineError, LineSplitter, ReceiptCommand,
+        TopicCommand, WorkCommand, WorkRequest, looks_like_http,
     },
     topic_op::TopicAction,
     work::receipt_offset,
@@ -80,6 +80,11 @@ impl Reader<'_> {
             _ if self.batch.is_some() => self.give_up(LineError::NOT_IN_BATCH).await,
             Err(CommandError::Batch(error)) => self.give_up(error).await,
             Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_receipt(&text)).await),
+            Err(CommandError::Line(_)) if KeySubscribeCommand::parse(&text).is_some() => {
+                let taken = Box::pin(self.ask(&text)).await;
+                self.note_turn(Some(Turn::Any));
+                more(taken)
+            }
             Err(CommandError::Line(error)) => more(self.step(Step::Line(error_line(error))).await),
             Ok(Command::Quit) => finish(self.step(Step::Quit).await),
             Ok(command) => {

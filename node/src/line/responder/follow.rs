@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use wiber_broker::{Following, platform::runtime, read::cursor::Next};
-use wiber_protocol::line::{Reply, SubscribeCommand};
+use wiber_protocol::line::{KeySubscribeCommand, Reply};
 
 use super::{Disconnected, Responder, Subscribed};
 use crate::line::subscription::{Form, Subscription};
@@ -11,12 +11,13 @@ use crate::line::subscription::{Form, Subscription};
 impl Responder<'_> {
     /// Answers `SUBSCRIBE`: delivers records from the requested start on, in `RECORD` lines. The new subscription
     /// replaces an earlier `SUBSCRIBE` of the connection to the same topic or pattern.
-    pub(super) async fn subscribe(&mut self, command: &SubscribeCommand<'_>) -> Result<(), Disconnected> {
+    pub(super) async fn subscribe(&mut self, request: &KeySubscribeCommand<'_>) -> Result<(), Disconnected> {
+        let command = &request.subscribe;
         let (topic, key) = (command.pattern, (command.pattern.to_owned(), Form::Record));
         if !self.can_subscribe(&key) {
             return Ok(());
         }
-        match self.wait(self.session.follow(command)).await? {
+        match self.wait(self.session.follow(request)).await? {
             Ok(following) => {
                 let reply = match following.next() {
                     Next::Offset(next) => Reply::Subscribed {

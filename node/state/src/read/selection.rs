@@ -3,7 +3,9 @@
 
 use std::{collections::VecDeque, ops::Range};
 
-use crate::{ChunkPlace, Filter, Position, Row, State, Topic, filter::Stored};
+use wiber_protocol::line::Keys;
+
+use crate::{ChunkPlace, Filter, Position, Row, Selector, State, Topic, filter::Stored};
 
 /// One selection visits at most this many rows or spans, so that it holds the lock only briefly. Then it ends early.
 pub fn selection_steps() -> u64 {
@@ -35,6 +37,8 @@ pub struct Query<'a> {
     /// Maximum number of records.
     pub limit: u64,
     pub filter: Filter<'a>,
+    /// Limits [`Filter::All`] and [`Filter::Table`] to the records with these keys.
+    pub keys: Option<&'a Keys>,
     /// The topic's [`Topic::created_index`] at an earlier read. If it has changed, the read fails.
     pub created_index: Option<u64>,
 }
@@ -60,6 +64,7 @@ impl<'a> Query<'a> {
             end: u64::MAX,
             limit: u64::MAX,
             filter: Filter::All,
+            keys: None,
             created_index: None,
         }
     }
@@ -157,6 +162,35 @@ impl Selection {
         }
     }
 
+    fn fill_by_keys(&mut self, topic: &Topic, first: u64, keys: &Keys, query: &Query<'_>) {
+        let Some(table) = topic.table() else { return };
+        let end = self.end;
+        let is_wanted = |row: Row<'_>| match query.filter {
+            Filter::Table { tombstones } => (tombstones || !row.ends_key) && table.is_newest_below(row, end),
+            _ => true,
+        };
+        match keys {
+            Keys::One(key) => {
+                let rows = table
+                    .versions_in(key, first..end)
+                    .filter_map(|offset| table.get(offset));
+                self.fill(rows.map(|row| (row.into(), is_wanted(row))), query.limit);
+            }
+            Keys::Matching(pattern) => {
+                let selector = Selector {
+                    needs_key: true,
+                    ..Selector::of(query.topic, std::slice::from_ref(pattern))
+                };
+                let matches = |row: Row<'_>| row.key().is_some_and(|key| pattern.matches(key));
+                let rows = table.starting_at(selector.leap(topic, first));
+                self.fill(
+                    rows.map(|row| (row.into(), matches(row) && is_wanted(row))),
+                    query.limit,
+                );
+            }
+        }
+    }
+
     fn fill_from(&mut self, topic: &Topic, first: u64, query: &Query<'_>) {
         let (end, limit) = (self.end, query.limit);
         match (query.filter, topic.table()) {
@@ -229,7 +263,10 @@ impl State {
             unread: VecDeque::new(),
             end: query.end.min(topic.high_watermark + 1).max(first),
         };
-        selection.fill_from(topic, first, query);
+        match query.keys {
+            Some(keys) => selection.fill_by_keys(topic, first, keys, query),
+            None => selection.fill_from(topic, first, query),
+        }
         Some(selection)
     }
 

@@ -2,6 +2,7 @@
 
 mod batches;
 mod changes;
+mod key_subscriptions;
 mod keys;
 mod times;
 

@@ -1,5 +1,6 @@
 //! The first part of `SUBSCRIBE --table`: the newest record of each key, up to the topic's end at the time of the command.
 
+use wiber_protocol::line::Keys;
 use wiber_state::{Committed, Filter, Query, Selection, Start};
 
 use super::{PAGE_BYTES, TopicCursor};
@@ -23,6 +24,7 @@ impl TableRest {
     pub(in crate::read) async fn select(
         replica: &Replica,
         topic: &str,
+        keys: Option<&Keys>,
         from: Option<u64>,
     ) -> Result<Self, FetchError> {
         let filter = Filter::Table {
@@ -32,6 +34,7 @@ impl TableRest {
         let unread = replica
             .select(&Query {
                 filter,
+                keys,
                 limit: SELECTED_RECORDS,
                 ..Query::new(topic, start)
             })

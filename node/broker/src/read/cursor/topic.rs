@@ -1,9 +1,10 @@
 //! Reads one topic for a subscription: waits for new records and fetches them by offset.
 
 use tokio::sync::watch;
+use wiber_protocol::line::Keys;
 use wiber_state::{Committed, Found, Position, Query, Selection, Start};
 
-use super::{Next, PAGE_BYTES, PAGE_RECORDS, Page, TableRest};
+use super::{Next, PAGE_BYTES, PAGE_RECORDS, Page, TableRest, keys::FollowedKeys};
 use crate::{
     read::{
         fetch::FetchError,
@@ -26,18 +27,25 @@ pub(in crate::read) struct TopicCursor {
     created_index: Option<u64>,
     /// The table to deliver first, for `SUBSCRIBE --table`.
     pub table: Option<TableRest>,
+    /// The box keeps these out of the memory of other subscriptions.
+    pub(super) keys: Option<Box<FollowedKeys>>,
     pub(super) changed: watch::Receiver<u64>,
 }
 
 impl TopicCursor {
-    pub(in crate::read) fn new(replica: &Replica, topic: String, next: u64) -> Self {
-        let changed = replica.watermarks.topic(&topic);
+    pub(in crate::read) fn new(replica: &Replica, topic: String, keys: Option<Keys>, next: u64) -> Self {
+        let keys = keys.map(|keys| Box::new(FollowedKeys::new(replica, &topic, keys)));
+        let changed = match &keys {
+            Some(keys) => keys.watch.changed.clone(),
+            None => replica.watermarks.topic(&topic),
+        };
         let state = replica.state.read();
         let known = state.topics.get(&topic).filter(|_| state.has_all_records());
         Self {
             created_index: known.map(|topic| topic.created_index),
             follows_start: false,
             table: None,
+            keys,
             changed,
             topic,
             next,
@@ -59,6 +67,9 @@ impl TopicCursor {
 
     /// Returns the number of records from the cursor to the end of the topic.
     pub(super) fn behind(&self, replica: &Replica) -> u64 {
+        if self.keys.as_ref().is_some_and(|keys| keys.is_at_end) {
+            return 0;
+        }
         let state = replica.state.read();
         state
             .topics
@@ -72,6 +83,9 @@ impl TopicCursor {
 
     /// Returns the next records and moves the cursor past them. Returns no records at the end of the topic.
     pub(super) async fn records(&mut self, replica: &Replica) -> Result<Vec<Committed>, FetchError> {
+        if self.keys.is_some() {
+            return Box::pin(self.keyed_records(replica)).await;
+        }
         let (records, unread) = replica.query(&self.query(), PAGE_BYTES).await?;
         self.move_to(&unread);
         Ok(records)
@@ -86,6 +100,9 @@ impl TopicCursor {
         if self.table.is_some() {
             // The box keeps this future out of the memory of every subscription.
             return Ok(Page::of(&Box::pin(self.table_records(replica)).await?, renderer));
+        }
+        if self.keys.is_some() {
+            return Ok(Page::of(&Box::pin(self.keyed_records(replica)).await?, renderer));
         }
         let applied = Some(replica.state.read())
             .filter(|state| state.is_complete())
@@ -125,10 +142,18 @@ impl TopicCursor {
         };
         Query {
             limit: PAGE_RECORDS as u64,
+            keys: self.keys.as_ref().map(|followed| &followed.keys),
             // Offset 1 is still the right position after the topic has begun at 1 again.
             created_index: self.created_index.filter(|_| self.next > 1),
             ..Query::new(&self.topic, start(self.next))
         }
+    }
+
+    /// Moves forward to `offset`, because the records before it are not wanted.
+    pub(super) fn skip_to(&mut self, offset: u64) {
+        // See `query`: offset 1 refers to no particular topic.
+        self.created_index = self.created_index.filter(|_| self.next > 1);
+        self.next = self.next.max(offset);
     }
 
     pub(super) fn move_to(&mut self, unread: &Selection) {

@@ -100,6 +100,9 @@ async fn the_client_port_holds_a_user_to_its_subjects() {
         "HISTORY S 1",
         "SUB S",
         "SUBSCRIBE S --table",
+        "SUBSCRIBE S --key s.b",
+        "SUBSCRIBE S --keys s.>",
+        "SUBSCRIBE S --keys >",
         "SUBSCRIBE S --group g",
         "SUBSCRIBE dead.>",
         "ACK S g 1",
@@ -111,6 +114,8 @@ async fn the_client_port_holds_a_user_to_its_subjects() {
     shop.ask("BATCH 2\nPUBLISH S 1 --key s.a.1\nx\nPUBLISH S 1 --key s.b\nx")
         .await;
     assert!(shop.line().await.starts_with("ERR") && shop.line().await.contains(LIMITED));
+    let mut own = Client::of(&cluster, "shop").await;
+    assert!(own.ask("SUBSCRIBE S --keys s.a.*").await.starts_with("OK"));
     shop.ask("PUBLISH S 1 --id own --key s.a.1 --delay 600000\nx\nCANCEL S own")
         .await;
     assert_eq!(shop.line().await, "OK cancelled own\n");
@@ -123,6 +128,7 @@ async fn the_client_port_holds_a_user_to_its_subjects() {
         let answer = shop.ask(command).await;
         assert!(!answer.starts_with("ERR"), "{command}: {answer}");
     }
+    assert!(own.line().await.contains(r#""key":"s.a.1""#));
 }
 
 #[tokio::test]

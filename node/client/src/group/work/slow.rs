@@ -88,7 +88,10 @@ impl Group {
     /// Waits for the answer to a pull. Returns `None` if the node refuses, fails or falls behind.
     async fn wait_long(&self, used: &mut Used, request: WorkRequest) -> Option<Vec<RecordDetails>> {
         let command = self.command(&self.name, request);
-        let behind = self.client.inner.await_newer_node(used.node, &self.topic, true);
+        let behind = self
+            .client
+            .inner
+            .await_newer_node(used.node, &self.topic, None, true);
         let (records, line) = self.exchange(&mut used.wire, &command, behind).await.ok()?;
         WorkReply::parse(&line).map(|_| records)
     }

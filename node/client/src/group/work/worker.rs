@@ -2,6 +2,7 @@
 
 use std::{fmt, pin::pin, sync::Arc, time::Duration};
 
+use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::Semaphore,
@@ -64,9 +65,40 @@ impl<E: std::error::Error> From<E> for JobError {
     }
 }
 
-/// The messages that are stored together with a job's acknowledgement. A handler returns `()`, one message or a list.
+/// What is stored together with a job's acknowledgement. A handler returns `()`, one message, a list of messages, or a value as
+/// `String` or [`Bytes`]. The value is stored only if the job [asks for its result](Publish::ask_result); the default is empty.
 #[derive(Clone, Debug, Default)]
-pub struct JobResults(Vec<Publish>);
+pub struct JobResults {
+    messages: Vec<Publish>,
+    value: Bytes,
+}
+
+impl JobResults {
+    /// Sets the value, beside the messages.
+    #[must_use]
+    pub fn value(mut self, value: impl Into<Bytes>) -> Self {
+        self.value = value.into();
+        self
+    }
+
+    /// Returns the messages of the finish. `result` is the job's result without its value, if the job asks for one.
+    fn with_result(mut self, result: Option<Publish>) -> Vec<Publish> {
+        self.messages.extend(result.map(|result| result.body(self.value)));
+        self.messages
+    }
+}
+
+impl From<String> for JobResults {
+    fn from(value: String) -> Self {
+        Self::default().value(value)
+    }
+}
+
+impl From<Bytes> for JobResults {
+    fn from(value: Bytes) -> Self {
+        Self::default().value(value)
+    }
+}
 
 impl From<()> for JobResults {
     fn from((): ()) -> Self {
@@ -76,13 +108,16 @@ impl From<()> for JobResults {
 
 impl From<Publish> for JobResults {
     fn from(message: Publish) -> Self {
-        Self(vec![message])
+        vec![message].into()
     }
 }
 
 impl From<Vec<Publish>> for JobResults {
     fn from(messages: Vec<Publish>) -> Self {
-        Self(messages)
+        Self {
+            messages,
+            value: Bytes::new(),
+        }
     }
 }
 
@@ -263,14 +298,17 @@ impl Worker {
         R: Into<JobResults> + Send + 'static,
         F: Future<Output = Result<R, JobError>> + Send + 'static,
     {
-        let offset = job.offset;
+        let (offset, asked) = (job.offset, Publish::result_of(&job));
         let own_delay = backoff_after(job.delivery.unwrap_or(1).into(), &DEFAULT_BACKOFF_MS)
             .filter(|_| self.has_own_backoff && job.backoff_ms.is_none())
             .map(Duration::from_millis);
         let running = async {
             let _place = places.acquire().await;
             match timeout(self.max_run, AbortOnDropHandle::new(tokio::spawn(handler(job)))).await {
-                Ok(Ok(Ok(results))) => self.store(&lease, offset, results.into()).await,
+                Ok(Ok(Ok(results))) => {
+                    self.store(&lease, offset, results.into().with_result(asked))
+                        .await
+                }
                 Ok(Ok(Err(error))) => Err(error),
                 Ok(Err(panic)) => Err(JobError::retry(panic)),
                 Err(_) => Err(JobError::retry(format_args!(
@@ -303,7 +341,7 @@ impl Worker {
         &self,
         lease: &Lease,
         offset: u64,
-        JobResults(messages): JobResults,
+        messages: Vec<Publish>,
     ) -> Result<Result<(), WorkError>, JobError> {
         let mut waited = Duration::ZERO;
         loop {

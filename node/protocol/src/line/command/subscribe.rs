@@ -4,10 +4,10 @@
 use std::time::Duration;
 
 use super::{
-    LineError, USAGE_SUBSCRIBE,
+    Keys, LineError, USAGE_SUBSCRIBE,
     words::{
-        check_group, check_pattern, next_word, once, parse_seconds, push_option, push_time, push_words,
-        take_group, take_number, take_word,
+        check_group, check_pattern, decoded, next_word, once, parse_seconds, push_option, push_time,
+        push_words, take_group, take_number, take_word,
     },
 };
 use crate::{
@@ -104,11 +104,18 @@ impl<'a> SubscribeCommand<'a> {
     }
 
     pub(super) fn parse(rest: &'a str) -> Result<Self, LineError> {
+        match Self::parse_with_keys(rest)? {
+            (command, None) => Ok(command),
+            (_, Some(_)) => Err(USAGE_SUBSCRIBE),
+        }
+    }
+
+    pub(super) fn parse_with_keys(rest: &'a str) -> Result<(Self, Option<Keys>), LineError> {
         let usage = USAGE_SUBSCRIBE;
         let (pattern, mut rest) = take_word(rest, usage)?;
         let (mut start, mut group, mut order) = (None, None, None);
         let (mut ack_timeout, mut max_deliveries, mut max_in_flight) = (None, None, None);
-        let (mut limit, mut table, mut kept) = (None, None, None);
+        let (mut limit, mut table, mut kept, mut keys) = (None, None, None, None);
         loop {
             let (option, after) = next_word(rest);
             let mut value = None;
@@ -136,6 +143,16 @@ impl<'a> SubscribeCommand<'a> {
                 "--group" => {
                     let (word, after) = take_group(after, usage)?;
                     once(&mut group, word, usage)?;
+                    after
+                }
+                "--key" => {
+                    let (word, after) = take_word(after, usage)?;
+                    once(&mut keys, Keys::One(decoded(word)?), usage)?;
+                    after
+                }
+                "--keys" => {
+                    let (word, after) = take_word(after, usage)?;
+                    once(&mut keys, Keys::matching(&decoded(word)?)?, usage)?;
                     after
                 }
                 "--table" => once(&mut table, (), usage).map(|()| after)?,
@@ -174,7 +191,11 @@ impl<'a> SubscribeCommand<'a> {
             table: table.is_some(),
             kept: kept.is_some(),
         };
-        command.check().map(|()| command)
+        command.check()?;
+        if let Some(keys) = &keys {
+            keys.check(&command)?;
+        }
+        Ok((command, keys))
     }
 
     /// Checks every argument, and refuses arguments that must not be combined.

@@ -221,7 +221,7 @@ fn an_invalid_subscribe_is_explained() {
         "SUBSCRIBE t --start --from 1",
     ] {
         let usage = "ERR usage: SUBSCRIBE <topic> [--from <offset> | --start | --since <time> | --after <logical_time>] \
-                     [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]] [--table] [--kept]";
+                     [--order <ms>] [--group <group> [--ack-timeout <ms>] [--max-deliveries <n>] [--max-in-flight <n>] [--limit <n>]] [--table] [--kept] [--key <key> | --keys <pattern>]";
         answers(line, usage);
     }
     answers("SUBSCRIBE t --from x", "ERR n_must_be_int");

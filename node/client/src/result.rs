@@ -1,0 +1,124 @@
+//! The results of jobs, built from ordinary messages (`docs/protocol.md`).
+//!
+//! A job asks for its result with a header. The worker's finish stores the result in `results.<topic>`, under the job's id as
+//! its key and with a time to live.
+
+mod error;
+mod wait;
+
+use std::time::Duration;
+
+use bytes::Bytes;
+
+pub use self::{error::ResultError, wait::AwaitedResult};
+use crate::{Client, Publish, RecordDetails, RecordLine};
+
+/// The header by which a job asks for its result. Its value is the result's time to live in milliseconds.
+pub const HEADER_RESULT_TTL: &str = "result-ttl-ms";
+/// How long a result is kept by default: one hour.
+pub const DEFAULT_RESULT_TTL: Duration = Duration::from_hours(1);
+/// The headers of a result. They tell it from that of another group, or of an earlier job with the same id.
+const HEADER_JOB_GROUP: &str = "job-group";
+const HEADER_JOB_OFFSET: &str = "job-offset";
+
+fn results_topic(topic: &str) -> String {
+    format!("results.{topic}")
+}
+
+/// Returns how long the result of `job` is to be kept, or `None` if the job asks for none. A header that is no number from 1 up
+/// stands for [`DEFAULT_RESULT_TTL`]. A dead letter has the header of its job, but nobody waits for its result.
+pub fn result_ttl_of(job: &RecordLine) -> Option<Duration> {
+    let header = job.headers.get(HEADER_RESULT_TTL);
+    let ms = header.filter(|_| !job.topic.starts_with("dead."))?.parse().ok();
+    Some(
+        ms.filter(|ms| *ms > 0)
+            .map_or(DEFAULT_RESULT_TTL, Duration::from_millis),
+    )
+}
+
+impl Publish {
+    /// Asks the worker to store the result of this job, for [`Client::result_of`]. It is kept for [`DEFAULT_RESULT_TTL`], unless
+    /// [`Self::result_ttl`] sets another time.
+    #[must_use]
+    pub fn ask_result(self) -> Self {
+        if self.headers.iter().any(|(key, _)| key == HEADER_RESULT_TTL) {
+            return self;
+        }
+        self.result_ttl(DEFAULT_RESULT_TTL)
+    }
+
+    /// Like [`Self::ask_result`], and keeps the result for this time.
+    #[must_use]
+    pub fn result_ttl(mut self, ttl: Duration) -> Self {
+        self.headers.retain(|(key, _)| key != HEADER_RESULT_TTL);
+        let ms = u64::try_from(ttl.as_millis()).unwrap_or(u64::MAX).max(1);
+        self.header(HEADER_RESULT_TTL, ms.to_string())
+    }
+
+    /// Returns the result of `job` with an empty value, or `None` if the job asks for none. [`crate::Worker`] stores results by
+    /// itself. A worker that pulls adds the message to its [finish](crate::Group::finish), with [`Self::body`].
+    pub fn result_of(job: &RecordDetails) -> Option<Self> {
+        let ttl = result_ttl_of(job)?;
+        let result = Self::new(results_topic(&job.topic), Bytes::new())
+            .key(&job.id)
+            .ttl(ttl)
+            .header(HEADER_JOB_OFFSET, job.offset.to_string());
+        Some(
+            job.group
+                .iter()
+                .fold(result, |result, group| result.header(HEADER_JOB_GROUP, group)),
+        )
+    }
+}
+
+impl Client {
+    /// Publishes a job that [asks for its result](Publish::ask_result), and then waits for that result for up to `timeout`.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ResultError> {
+    /// let job = wiber_client::Publish::new("words", "hello");
+    /// println!("{}", client.send_for_result(job, Duration::from_secs(30)).await?.text);
+    /// # Ok(())
+    /// # }
+    /// ```
+    ///
+    /// To wait again after a timeout, or for a certain group, use [`Self::send`] and [`Self::result_of`].
+    pub async fn send_for_result(
+        &self,
+        job: Publish,
+        timeout: Duration,
+    ) -> Result<RecordDetails, ResultError> {
+        Self::check_result_topic(&job.topic)?;
+        let job = job.ask_result();
+        let published = self.send(&job).await?;
+        self.result_of(&job.topic, &published.id)
+            .offset(published.offset)
+            .wait(timeout)
+            .await
+    }
+
+    /// Fails if no worker could store the results of the jobs of `topic`, because its name is too long.
+    pub fn check_result_topic(topic: &str) -> Result<(), ResultError> {
+        let name = results_topic(topic);
+        wiber_protocol::line::check_topic(&name)
+            .map_err(|error| ResultError::rejected(&format!("{error}, also `{name}` for the results")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn any_value_of_the_header_asks_for_a_result() {
+        let mut job = RecordLine::default();
+        assert_eq!(result_ttl_of(&job), None);
+        for (value, ms) in [("250", 250), ("yes", 3_600_000), ("0", 3_600_000)] {
+            job.headers.insert(HEADER_RESULT_TTL.to_owned(), value.to_owned());
+            assert_eq!(result_ttl_of(&job), Some(Duration::from_millis(ms)));
+        }
+        job.topic = "dead.jobs.workers".to_owned();
+        assert_eq!(result_ttl_of(&job), None);
+    }
+}

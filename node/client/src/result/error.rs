@@ -1,0 +1,38 @@
+//! Why a wait for a job's result failed.
+
+use crate::PublishError;
+
+/// Why there is no result of a job.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[non_exhaustive]
+pub enum ResultError {
+    /// The job was not published, or it is unknown whether it was.
+    #[error(transparent)]
+    Publish(#[from] PublishError),
+    /// The time is over. The job goes on, and its result may still come. The text says what is known of the job.
+    #[error("no result came in time: {0}")]
+    TimedOut(String),
+    /// The job is a dead letter. Its last error is here, if a worker has reported one.
+    #[error("the job is dead{}", .0.as_ref().map(|error| format!(": {error}")).unwrap_or_default())]
+    Dead(Option<String>),
+    /// The job was cancelled or purged, or its dead letter was dropped.
+    #[error("the job was cancelled")]
+    Cancelled,
+    /// A limit, a time to live or the cluster's retention has deleted the job before its end.
+    #[error("the job was deleted before it was done")]
+    Lost,
+    /// The job has ended, and no result is stored.
+    #[error(
+        "the job has ended without a result: it has not asked for one, its worker stores none, or the result has expired"
+    )]
+    Missing,
+    /// The request is invalid, or the right to read the results is missing.
+    #[error("{0}")]
+    Rejected(String),
+}
+
+impl ResultError {
+    pub(super) fn rejected(reason: &str) -> Self {
+        Self::Rejected(reason.strip_prefix("ERR usage: ").unwrap_or(reason).to_owned())
+    }
+}

@@ -1,0 +1,173 @@
+//! Waits for the result of a job: reads what is stored under its id, and then subscribes to that key.
+
+use std::{
+    sync::{Mutex, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use wiber_protocol::line::{check_group, check_id};
+
+use super::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, ResultError, results_topic};
+use crate::{
+    Client, Detailed, Read, ReadError, ReadFrom, RecordDetails, Subscribe, SubscribeStart, SubscriptionEvent,
+};
+
+/// The group of a queue.
+const QUEUE_GROUP: &str = "workers";
+/// So many of the newest results under an id are searched. There is one for each group that has done the job.
+const NEWEST_RESULTS: u64 = 64;
+
+/// The result of one job; made by [`Client::result_of`].
+#[derive(Debug)]
+#[must_use]
+pub struct AwaitedResult {
+    client: Client,
+    topic: String,
+    id: String,
+    offset: Option<u64>,
+    /// The group whose result counts, once it is known.
+    group: OnceLock<String>,
+    /// What the error of a timeout says.
+    known: Mutex<String>,
+}
+
+impl Client {
+    /// Names the result of the job with this id, which must have [asked for it](crate::Publish::ask_result). Any number of
+    /// programs can wait for it, at any time until it expires.
+    ///
+    /// ```no_run
+    /// # use std::time::Duration;
+    /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ResultError> {
+    /// let job = client.send(&wiber_client::Publish::new("words", "hello").ask_result()).await?;
+    /// let awaited = client.result_of("words", &job.id).offset(job.offset);
+    /// println!("{}", awaited.wait(Duration::from_secs(30)).await?.text);
+    /// # Ok(())
+    /// # }
+    /// ```
+    pub fn result_of(&self, topic: &str, id: &str) -> AwaitedResult {
+        AwaitedResult {
+            client: self.clone(),
+            topic: topic.to_owned(),
+            id: id.to_owned(),
+            offset: None,
+            group: OnceLock::new(),
+            known: Mutex::new("no node has answered".to_owned()),
+        }
+    }
+}
+
+impl AwaitedResult {
+    /// Sets the job's [offset](crate::Published::offset). Only then does the wait end early if the job is dead, cancelled or lost,
+    /// and ignore the result of an earlier job with the same id. A delayed job has no offset.
+    pub fn offset(self, offset: Option<u64>) -> Self {
+        Self { offset, ..self }
+    }
+
+    /// Sets the group that does the job. The default is the queue's group `workers`, or else the topic's only group. Among
+    /// several others, the result of any counts.
+    pub fn group(self, group: impl Into<String>) -> Self {
+        Self {
+            group: OnceLock::from(group.into()),
+            ..self
+        }
+    }
+
+    /// Returns the result as soon as it is stored. Its body is the handler's value. A failover delays it, but does not lose it.
+    /// Each wait has a connection of its own, like a subscription.
+    pub async fn wait(&self, timeout: Duration) -> Result<RecordDetails, ResultError> {
+        Client::check_result_topic(&self.topic)?;
+        check_id(&self.id)
+            .and(self.group.get().map_or(Ok(()), |group| check_group(group)))
+            .map_err(|error| ResultError::rejected(&error.to_string()))?;
+        let waited = tokio::time::timeout(timeout, Box::pin(self.receive())).await;
+        waited.unwrap_or_else(|_| {
+            let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+            Err(ResultError::TimedOut(known.clone()))
+        })
+    }
+
+    fn note(&self, known: String) {
+        *self.known.lock().unwrap_or_else(PoisonError::into_inner) = known;
+    }
+
+    async fn receive(&self) -> Result<RecordDetails, ResultError> {
+        let (stored, next_offset) = self.read().await?;
+        if let Some(result) = stored {
+            return Ok(result);
+        }
+        self.note("the job may still be done".to_owned());
+        let later = Subscribe::new(results_topic(&self.topic))
+            .key(&self.id)
+            .start(SubscribeStart::From(next_offset));
+        let subscribed = self.client.subscribe_to(&later);
+        let mut results = subscribed.map_err(|error| ResultError::rejected(&error.to_string()))?;
+        loop {
+            match results.next_detailed().await {
+                Detailed::Record(result) if self.is_own(&result).await => return Ok(*result),
+                // A node that is too old to subscribe by key can still be read. A missing right fails the read, too.
+                Detailed::Other(SubscriptionEvent::Disconnected { .. }) if results.denial().is_some() => {
+                    if let (Some(result), _) = self.read().await? {
+                        return Ok(result);
+                    }
+                }
+                _ => {}
+            }
+        }
+    }
+
+    /// Returns the result if it is stored, and the offset of the next result of any job. Waits for a majority of the nodes.
+    async fn read(&self) -> Result<(Option<RecordDetails>, u64), ResultError> {
+        let read = Read::new(results_topic(&self.topic), ReadFrom::Last)
+            .key(&self.id)
+            .limit(NEWEST_RESULTS);
+        let mut backoff = self.client.inner.backoff();
+        let mut page = loop {
+            match Box::pin(self.client.read_page_detailed(&read)).await {
+                Ok(page) => break page,
+                Err(ReadError::Rejected(reason)) => return Err(ResultError::rejected(&reason)),
+                Err(error) => self.note(error.to_string()),
+            }
+            tokio::time::sleep(backoff.next()).await;
+        };
+        let next_offset = page.high_watermark + 1;
+        while let Some(result) = page.records.pop() {
+            if self.is_own(&result).await {
+                return Ok((Some(result), next_offset));
+            }
+        }
+        Ok((None, next_offset))
+    }
+
+    /// Returns whether a record under the job's id is its result. A worker need not set the headers.
+    async fn is_own(&self, result: &RecordDetails) -> bool {
+        let offsets = result.headers.get(HEADER_JOB_OFFSET).zip(self.offset);
+        if result.ends_key || offsets.is_some_and(|(named, own)| *named != own.to_string()) {
+            return false;
+        }
+        match result.headers.get(HEADER_JOB_GROUP) {
+            None => true,
+            Some(named) if named == QUEUE_GROUP && self.group.get().is_none() => true,
+            Some(named) => self.find_group().await.is_none_or(|own| own == named),
+        }
+    }
+
+    /// Returns the group whose result counts. Returns `None` if the topic has none or several, or if they cannot be listed.
+    async fn find_group(&self) -> Option<&str> {
+        if self.group.get().is_none() {
+            let listed = Box::pin(self.client.groups(Some(&self.topic))).await;
+            let mut names: Vec<String> = listed
+                .inspect_err(|error| tracing::debug!("cannot list the groups of {}: {error}", self.topic))
+                .ok()?
+                .into_iter()
+                .filter(|line| line.topic == self.topic && check_group(&line.group).is_ok())
+                .map(|line| line.group)
+                .collect();
+            if names.len() > 1 {
+                names.retain(|name| name == QUEUE_GROUP);
+            }
+            let name = names.pop()?;
+            self.group.get_or_init(|| name);
+        }
+        self.group.get().map(String::as_str)
+    }
+}

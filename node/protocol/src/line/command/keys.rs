@@ -1,0 +1,90 @@
+//! `SUBSCRIBE` with `--key` or `--keys`, which delivers only some records of a topic. [`SubscribeCommand`] has no field for
+//! this, because programs build it with struct literals.
+
+use super::{
+    LineError, SubscribeCommand,
+    headers::push_encoded_option,
+    words::{check, check_key, next_word},
+};
+use crate::pattern::Pattern;
+
+const BAD_PATTERN: LineError =
+    LineError::Usage("in a pattern of keys, > must be the last part; it matches one or more parts");
+const ONE_TOPIC: LineError = LineError::Usage("--key and --keys need a single topic, not a pattern");
+const IN_GROUP: LineError = LineError::Usage(
+    "--key and --keys cannot be combined with --group; the group's own setting `keys` selects its records",
+);
+
+/// The keys to which a subscription is limited.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Keys {
+    /// This key. A `*` or `>` in it is no wildcard.
+    One(String),
+    /// The keys that match. As for a group, `>` alone stands for all records, also those without a key.
+    Matching(Pattern),
+}
+
+impl Keys {
+    /// Parses a pattern of keys.
+    pub fn matching(pattern: &str) -> Result<Self, LineError> {
+        check_key(pattern)?;
+        Pattern::new(pattern).map(Self::Matching).map_err(|_| BAD_PATTERN)
+    }
+
+    /// Returns the key or the pattern.
+    pub fn as_str(&self) -> &str {
+        match self {
+            Self::One(key) => key,
+            Self::Matching(pattern) => pattern.as_str(),
+        }
+    }
+
+    /// Returns whether no record is left out.
+    pub fn is_all(&self) -> bool {
+        matches!(self, Self::Matching(pattern) if pattern.as_str() == ">")
+    }
+
+    /// Checks that these keys can limit `subscribe`.
+    pub(super) fn check(&self, subscribe: &SubscribeCommand<'_>) -> Result<(), LineError> {
+        check_key(self.as_str())?;
+        check(subscribe.group.is_none(), IN_GROUP)?;
+        check(
+            Pattern::new(subscribe.pattern).is_ok_and(|topics| topics.is_literal()),
+            ONE_TOPIC,
+        )
+    }
+}
+
+/// A `SUBSCRIBE` command that may be limited to keys. [`super::Command::parse`] refuses one that is.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct KeySubscribeCommand<'a> {
+    pub subscribe: SubscribeCommand<'a>,
+    pub keys: Option<Keys>,
+}
+
+impl<'a> KeySubscribeCommand<'a> {
+    /// Parses a line without its end. Returns `None` unless it is a valid `SUBSCRIBE`; [`super::Command::parse`] then has the
+    /// error.
+    pub fn parse(line: &'a [u8]) -> Option<Self> {
+        let ("SUBSCRIBE", rest) = next_word(str::from_utf8(line).ok()?) else {
+            return None;
+        };
+        let (subscribe, keys) = SubscribeCommand::parse_with_keys(rest).ok()?;
+        Some(Self { subscribe, keys })
+    }
+
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+        if let Some(keys) = &self.keys {
+            keys.check(&self.subscribe)?;
+        }
+        self.subscribe.write(out)?;
+        match &self.keys {
+            None => {}
+            Some(Keys::One(key)) => push_encoded_option(out, "key", key),
+            Some(Keys::Matching(pattern)) => push_encoded_option(out, "keys", pattern.as_str()),
+        }
+        out.push(b'\n');
+        Ok(())
+    }
+}
