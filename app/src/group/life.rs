@@ -59,6 +59,9 @@ fn told(step: &LifeStep, group: &GroupReport) -> Markup {
         ),
         Kind::Redriven => markup!("redriven"),
         Kind::Dropped => markup!("its dead letter was dropped"),
+        Kind::Deferred => markup!("deferred, so this delivery does not count"),
+        Kind::Cancelled => markup!("cancelled"),
+        Kind::Lost => failed("deleted before its end"),
     }
 }
 

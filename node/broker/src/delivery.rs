@@ -9,6 +9,7 @@ pub(crate) mod dead_letters;
 mod jobs;
 mod letter;
 mod life;
+mod listing;
 mod load;
 pub(crate) mod members;
 pub(crate) mod prospect;

@@ -10,6 +10,7 @@ mod consumers;
 mod controls;
 mod following;
 mod group;
+mod jobs;
 mod listing;
 mod reading;
 mod report;

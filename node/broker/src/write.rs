@@ -73,7 +73,11 @@ pub fn weight(record: &Record) -> usize {
             WorkAction::Answer { .. } | WorkAction::Drain { .. } | WorkAction::Abandon { .. } => 2,
             WorkAction::Settle { letters, .. } => 4 * letters.len().max(1),
             WorkAction::Pull { max, .. } => usize::try_from(*max).unwrap_or(BATCH_RECORDS).max(16),
-            WorkAction::Define { .. } | WorkAction::Join(_) | WorkAction::Leave { .. } => 16,
+            WorkAction::Run { offsets, .. } | WorkAction::Cancel { offsets } => 4 * offsets.len().max(1),
+            WorkAction::Declare(_)
+            | WorkAction::Define { .. }
+            | WorkAction::Join(_)
+            | WorkAction::Leave { .. } => 16,
         },
         Command::Group(GroupOp {
             action: GroupAction::Ack { offsets },

@@ -64,6 +64,7 @@ fn option(field: &'static Field) -> Arg {
         Kind::Choice(words) => words.join("|").leak(),
         Kind::Text(_) => "TEXT",
         Kind::Keys => "PATTERN",
+        Kind::Share => "SHARE",
     };
     option
         .value_name(value_name)

@@ -16,6 +16,7 @@ pub mod group_events;
 pub mod group_op;
 pub mod group_report;
 pub mod ids;
+pub mod jobs;
 pub mod life;
 pub mod line;
 pub mod lock;

@@ -64,10 +64,14 @@ pub enum LifeStepKind {
     DeadLettered,
     Redriven,
     Dropped,
+    Deferred,
+    Cancelled,
+    Lost,
 }
 
 crate::wire! { crate::codec::Compact:
     enum LifeStepKind [
         Delivered, Acknowledged, Produced, Nacked, Rejected, TimedOut, MemberLeft, Unsent, DeadLettered, Redriven, Dropped,
+        Deferred, Cancelled, Lost,
     ]
 }

@@ -10,7 +10,7 @@
 //!
 //! ```text
 //! /// Whether the group delivers nothing.
-//! paused: bool = false, since 5 => { tag: 6, option: "paused", kind: Kind::Flag, help: "Deliver nothing" },
+//! paused: bool = false, since 4 => { tag: 8, option: "paused", kind: Kind::Flag, help: "Deliver nothing" },
 //! ```
 //!
 //! The first request that names the setting switches the log to its format. It is refused while a member does not read

@@ -36,6 +36,7 @@ const LATER_FORMAT: u8 = 6;
 const POLICY: u8 = 12;
 const SEAL: u8 = 16;
 const CANCEL_ERASE: u8 = 17;
+const FREE_DONE: u8 = 18;
 
 /// The log format of new clusters.
 pub const NEWEST_LOG_FORMAT: u32 = crate::settings::newest_format();
@@ -97,6 +98,8 @@ pub enum Upkeep {
     CancelErase,
     /// Ends an index segment and a file of the log, so that a cut can free everything up to here. Needs format 4.
     Seal,
+    /// Deletes the done jobs that topics keep for `keep_done_ms`, because a disk is nearly full. Needs format 4.
+    FreeDone,
     /// Deletes the log up to this entry, which is the end of an index segment. Later chunks contain all of its live
     /// records.
     Cut {
@@ -167,6 +170,7 @@ impl Upkeep {
             Self::Expire { last_index } => put!(&mut out, EXPIRE, last_index),
             Self::Erase => out.put_u8(ERASE),
             Self::CancelErase => out.put_u8(CANCEL_ERASE),
+            Self::FreeDone => out.put_u8(FREE_DONE),
             Self::Seal => out.put_u8(SEAL),
             Self::Chunk(chunk) => {
                 out.put_u8(CHUNK);
@@ -191,6 +195,7 @@ impl Upkeep {
             ERASE => Self::Erase,
             CANCEL_ERASE => Self::CancelErase,
             SEAL => Self::Seal,
+            FREE_DONE => Self::FreeDone,
             CUT => Self::Cut {
                 last_index: reader.varint("cut index")?,
             },

@@ -47,7 +47,7 @@ pub struct Settled {
     pub rest: Option<Range<u64>>,
 }
 
-/// The last acknowledgement, nack or rejection that has taken effect with a receipt.
+/// The last acknowledgement, nack, rejection or deferral that has taken effect with a receipt.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -60,6 +60,7 @@ pub enum LastAnswer {
     Unanswered,
     /// The node does not know: the delivery is too old, or its group is gone.
     Unknown,
+    Deferred,
 }
 
 /// A message that waits for its time.

@@ -4,7 +4,10 @@
 
 mod form;
 
-use crate::work::GroupChanges;
+use crate::{
+    jobs::{DeferScope, QueueChanges},
+    work::GroupChanges,
+};
 
 /// A change to a consumer group.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -51,6 +54,17 @@ pub enum WorkAction {
         /// The log entry at which the offsets of the dead-letter topic began.
         scope: u64,
         letters: Vec<Letter>,
+    },
+    /// Creates the topic and the group of a queue as far as they are missing, and changes the named settings.
+    Declare(QueueChanges),
+    /// Makes retrying jobs due now. With `resumes`, also ends a `defer` of the whole group.
+    Run {
+        offsets: Vec<u64>,
+        resumes: bool,
+    },
+    /// Ends jobs for this group.
+    Cancel {
+        offsets: Vec<u64>,
     },
 }
 
@@ -105,6 +119,11 @@ pub enum Verdict {
     },
     /// The node could not send the record, so the attempt does not count.
     Unsent,
+    /// Delivers the record again after the delay. The attempt does not count.
+    Defer {
+        delay_ms: u64,
+        scope: DeferScope,
+    },
 }
 
 /// A dead letter and its original.
@@ -118,7 +137,7 @@ pub struct Letter {
 /// The result of a [`WorkOp`]. Only the first four change anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkOutcome {
-    /// The number of pulled records or of marked dead letters, or the acknowledgement timeout of an extension.
+    /// The number of pulled, run or cancelled records or of marked dead letters, or the acknowledgement timeout of an extension.
     Done(u64),
     Created,
     /// So many dead letters were marked before the group reached its limit of pending records.
@@ -131,6 +150,8 @@ pub enum WorkOutcome {
     TooManyMembers,
     /// The marks of the dead letters would take too much memory.
     TooManyMarks,
+    /// The group would have more than [`crate::jobs::MAX_CANCELLED_AHEAD`] cancelled jobs that it has not reached.
+    TooManyCancelled,
 }
 
 /// Why a receipt is not current.
@@ -144,6 +165,9 @@ pub enum Expiry {
     Remade,
     #[error("this is no receipt of this group in this cluster")]
     Foreign,
+    /// Any answer but an extension has also freed the job's key.
+    #[error("the job was cancelled")]
+    Cancelled,
 }
 
 impl WorkOp {
@@ -151,6 +175,13 @@ impl WorkOp {
     pub(crate) fn log_format(&self) -> u32 {
         match &self.action {
             WorkAction::Define { changes, .. } => changes.values().log_format().max(3),
+            WorkAction::Declare(_)
+            | WorkAction::Run { .. }
+            | WorkAction::Cancel { .. }
+            | WorkAction::Answer {
+                verdict: Verdict::Defer { .. },
+                ..
+            } => 4,
             _ => 3,
         }
     }

@@ -29,6 +29,12 @@ pub(crate) fn read(params: &Params, defaults: Values) -> Result<Values, ApiError
             Kind::Number(_, range) => params.number_in(name, range.clone())?.map(Value::from),
             Kind::Limit(_) => params.number_in(name, 1..=u64::MAX)?.map(Value::from),
             Kind::Delays => params.numbers(name)?.map(Value::from),
+            Kind::Share => {
+                let share = |value: &Value| value.as_f64().filter(|share| (0.0..=1.0).contains(share));
+                params
+                    .parsed(name, "a number from 0 to 1", share)?
+                    .map(Value::from)
+            }
             Kind::Flag => params
                 .parsed(name, "`true` or `false`", Value::as_bool)?
                 .map(Value::from),
@@ -52,6 +58,7 @@ pub(crate) fn schema(changes: Schema, fields: &[Field]) -> Schema {
         let range = match &field.kind {
             Kind::Number(_, range) => (Some(*range.start() as f64), Some(*range.end() as f64)),
             Kind::Limit(_) => (Some(1.0), None),
+            Kind::Share => (Some(0.0), Some(1.0)),
             _ => continue,
         };
         if let Some(Schema::Object(property)) = changes.object().properties.get_mut(field.name) {

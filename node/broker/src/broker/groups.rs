@@ -3,6 +3,7 @@
 mod joining;
 mod pulling;
 mod settling;
+mod steering;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 

@@ -108,7 +108,7 @@ pub(super) fn restored(letter: Committed, key: &Key) -> Option<Committed> {
     })
 }
 
-fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
+pub(super) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     let (_, value) = record.headers.iter().find(|(key, _)| key == name)?;
     Some(value)
 }

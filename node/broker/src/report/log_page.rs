@@ -129,6 +129,10 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                 Some("asks cleaning to delete the log up to here".to_owned()),
             ),
             Upkeep::CancelErase => ("cut", Some("cancels `wiber clean`".to_owned())),
+            Upkeep::FreeDone => (
+                "cut",
+                Some("deletes done jobs early, because a disk is nearly full".to_owned()),
+            ),
             Upkeep::Seal => (
                 "cut",
                 Some("ends a step in which the log can be deleted".to_owned()),

@@ -195,7 +195,11 @@ impl Session {
     }
 
     /// A request needs the right `manage` if it can make the group skip, repeat or reorder records.
-    async fn replica_for(&self, key: &Key, needs_manage: bool) -> Result<Arc<Replica>, AccessError> {
+    pub(super) async fn replica_for(
+        &self,
+        key: &Key,
+        needs_manage: bool,
+    ) -> Result<Arc<Replica>, AccessError> {
         let used = if needs_manage {
             SubjectUse::manage
         } else {

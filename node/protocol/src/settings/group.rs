@@ -1,6 +1,8 @@
 //! The table of a group's settings. A NATS consumer has the same settings.
 
-use super::{ACK_TIMEOUT_MS, Field, Kind, MAX_DELIVERIES, OnExhausted, Order, Unit, Values, table::settings};
+use super::{
+    ACK_TIMEOUT_MS, Field, Kind, MAX_DELIVERIES, OnExhausted, Order, Share, Unit, Values, table::settings,
+};
 
 settings! {
     {
@@ -37,6 +39,23 @@ settings! {
             tag: 5, option: "keys", kind: Kind::Keys,
             help: "Deliver only the records whose keys match this pattern; `>` stands for all records",
             error: "the keys of a group are a pattern of 1 to 256 bytes, in which > must be the last part",
+        },
+        /// Each delay of the backoff is longer by up to this share of it, so that jobs that failed together return apart.
+        jitter: Share = Share::ZERO, since 4 => {
+            tag: 6, option: "jitter", kind: Kind::Share, needs_manage: false,
+            help: "Lengthen each delay of the backoff by up to this share of it, such as `0.25`",
+            error: "the jitter is a number from 0 to 1",
+        },
+        /// From this attempt on, a job that timed out or lost its worker waits for the backoff, too.
+        backoff_crashes_from: Option<u64> = None, since 4 => {
+            tag: 7, option: "backoff-crashes-from", kind: Kind::Limit(Unit::Count), needs_manage: false,
+            help: "From this attempt on, a job that timed out or lost its worker waits for the backoff, too; `none` for never",
+            error: "backoff_crashes_from is an attempt from 1 up, or none",
+        },
+        /// A paused group delivers nothing. Its running jobs end as usual.
+        paused: bool = false, since 4 => {
+            tag: 8, option: "paused", kind: Kind::Flag,
+            help: "Deliver nothing; running jobs end as usual",
         },
     }
 

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use bytes::{BufMut, BytesMut};
 use serde_json::Value;
 
-use super::{MAX_BACKOFF_STEPS, MAX_DELAY_MS};
+use super::{MAX_BACKOFF_STEPS, MAX_DELAY_MS, Share};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
     pattern::Pattern,
@@ -41,6 +41,8 @@ pub enum Kind {
     Text(usize),
     /// `Option<String>`, a pattern of keys. A change names `None` as [`ALL_KEYS`]. It is encoded like a text.
     Keys,
+    /// [`Share`]; its thousandths as a varint.
+    Share,
 }
 
 impl Kind {
@@ -54,6 +56,7 @@ impl Kind {
                 list.len() <= MAX_BACKOFF_STEPS && list.iter().all(|ms| is_in(ms, &(0..=MAX_DELAY_MS)))
             }
             (Self::Flag, _) => value.is_boolean(),
+            (Self::Share, _) => value.as_f64().is_some_and(|share| (0.0..=1.0).contains(&share)),
             (Self::Choice(words), Value::String(word)) => words.contains(&word.as_str()),
             (Self::Text(most), Value::String(text)) => text.len() <= *most,
             (Self::Keys, Value::String(keys)) => {
@@ -73,6 +76,11 @@ impl Kind {
             (Self::Flag, _) => ["yes", "no"].contains(&text).then(|| (text == "yes").into()),
             (Self::Choice(words), _) => words.contains(&text).then(|| text.into()),
             (Self::Text(_) | Self::Keys, _) => Some(text.into()),
+            (Self::Share, _) => text
+                .parse::<f64>()
+                .ok()
+                .filter(|share| share.is_finite())
+                .map(Value::from),
         }
     }
 
@@ -89,6 +97,7 @@ impl Kind {
                     .collect::<Vec<_>>()
                     .join(",")
             }
+            (Self::Share, _) if let Some(share) = value.as_f64() => share.to_string(),
             (_, Value::Bool(is_on)) => if *is_on { "yes" } else { "no" }.to_owned(),
             (_, Value::String(text)) => text.clone(),
             _ => "none".to_owned(),
@@ -99,6 +108,7 @@ impl Kind {
     pub(super) fn put(&self, value: &Value, out: &mut BytesMut) {
         match (self, value) {
             (Self::Limit(_), _) => put_option(out, value.as_u64()),
+            (Self::Share, _) => put_varint(out, Share::from(value.as_f64().unwrap_or(0.0)).0.into()),
             (Self::Choice(words), _) => put_varint(
                 out,
                 words.iter().take_while(|word| value != **word).count() as u64,
@@ -120,6 +130,7 @@ impl Kind {
             Self::Number(..) => reader.varint(name)?.into(),
             Self::Limit(_) => reader.option(name)?.into(),
             Self::Delays => reader.list(name, |reader| reader.varint(name))?.into(),
+            Self::Share => (f64::from(reader.varint_u32(name)?.min(1_000)) / 1_000.0).into(),
             Self::Flag => reader.flag(name)?.into(),
             Self::Choice(words) => reader.variant(name, words)?.into(),
             Self::Text(_) | Self::Keys => reader.string(name)?.into(),

@@ -18,6 +18,9 @@ fn value(kind: &'static Kind) -> BoxedStrategy<Value> {
         Kind::Number(_, range) => range.clone().prop_map_into().boxed(),
         Kind::Limit(_) => proptest::option::of(1..=u64::MAX).prop_map_into().boxed(),
         Kind::Delays => vec(0..=MAX_DELAY_MS, 0..4).prop_map_into().boxed(),
+        Kind::Share => (0..=1_000)
+            .prop_map(|parts| Value::from(f64::from(parts) / 1_000.0))
+            .boxed(),
         Kind::Flag => any::<bool>().prop_map_into().boxed(),
         Kind::Choice(words) => select(*words).prop_map_into().boxed(),
         Kind::Text(_) => "none|.{0,9}".prop_map_into().boxed(),

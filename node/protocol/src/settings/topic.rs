@@ -1,6 +1,8 @@
 //! The table of a topic's settings.
 
-use super::{Discard, Field, Kind, MAX_DESCRIPTION_BYTES, Unit, Values, table::settings};
+use super::{
+    Discard, Field, Kind, MAX_DESCRIPTION_BYTES, MAX_KEEP_DONE_MS, Retention, Unit, Values, table::settings,
+};
 
 const ZERO_BOUND: &str = "a bound of a topic is at least 1; use none for no bound";
 
@@ -47,6 +49,18 @@ settings! {
             tag: 6, option: "description", kind: Kind::Text(MAX_DESCRIPTION_BYTES),
             help: "Any text of up to 1,024 bytes",
             error: "a description has at most 1024 bytes",
+        },
+        /// With `done`, a record also goes when a group has ended it and no group needs it.
+        retention: Retention = Retention::Limits, since 4 => {
+            tag: 7, option: "retention", kind: Kind::Choice(&["limits", "done"]),
+            help: "With `done`, delete a record when a group has ended it and no group needs it",
+            label: "delete jobs when they are done", error: "the retention is limits or done",
+        },
+        /// With `retention: done`, a done record stays until it has this age. The default is an hour.
+        keep_done_ms: u64 = 3_600_000, since 4 => {
+            tag: 8, option: "keep-done", kind: Kind::Number(Unit::Ms, 0..=MAX_KEEP_DONE_MS),
+            help: "With `--retention done`, keep a done record until it has this age [default: 1h]",
+            label: "keep done jobs for", placeholder: "1 h", error: "done jobs are kept for 0 milliseconds to 10 years",
         },
     }
 

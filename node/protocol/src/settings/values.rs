@@ -13,6 +13,60 @@ pub const MAX_BACKOFF_STEPS: usize = 32;
 /// Maximum length of a topic's description, in bytes.
 pub const MAX_DESCRIPTION_BYTES: usize = 1_024;
 
+/// The longest time for which a topic keeps its done jobs: ten years.
+pub const MAX_KEEP_DONE_MS: u64 = 3_650 * 86_400_000;
+
+/// A number from 0 to 1, exact to a thousandth.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema), schemars(transparent))]
+#[serde(from = "f64", into = "f64")]
+pub struct Share(#[cfg_attr(feature = "schema", schemars(with = "f64"))] pub(super) u16);
+
+impl Share {
+    pub const ZERO: Self = Self(0);
+    pub const QUARTER: Self = Self(250);
+
+    /// Returns this share of `whole`, rounded down.
+    pub fn of(self, whole: u64) -> u64 {
+        whole.saturating_mul(self.0.into()) / 1_000
+    }
+}
+
+/// Takes the nearest share.
+impl From<f64> for Share {
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the number is clamped"
+    )]
+    fn from(number: f64) -> Self {
+        Self((number.clamp(0.0, 1.0) * 1_000.0).round() as u16)
+    }
+}
+
+impl From<Share> for f64 {
+    fn from(share: Share) -> Self {
+        Self::from(share.0) / 1_000.0
+    }
+}
+
+/// What deletes the records of a topic that has settings.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "TopicRetention")
+)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Retention {
+    /// Only its limits.
+    #[default]
+    Limits,
+    /// A record also goes when a group has ended it, no group needs it, and it is older than `keep_done_ms`.
+    Done,
+}
+
 /// The order in which a group delivers its records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(

@@ -24,11 +24,17 @@ wire! { Compact:
         6 => Settle { redrives, scope, letters },
         7 => Drain { token },
         8 => Define { start, changes },
+        9 => Declare(changes),
+        10 => Run { offsets, resumes },
+        11 => Cancel { offsets },
     }
     struct Joiner { token, max_in_flight, limit, extends, address }
     enum Parting { 0 => Left { sent }, 1 => Dismissed { sent } }
     struct Receipt { consumer, offset, delivery }
-    enum Verdict { 0 => Ack, 1 => Nack { delay_ms, error }, 2 => Extend, 3 => Reject { error }, 4 => Unsent }
+    enum Verdict {
+        0 => Ack, 1 => Nack { delay_ms, error }, 2 => Extend, 3 => Reject { error }, 4 => Unsent,
+        5 => Defer { delay_ms, scope },
+    }
     struct Letter { dead_offset, offset }
 }
 
@@ -86,7 +92,6 @@ fn read_changes(reader: &mut Reader) -> Result<GroupChanges, DecodeError> {
             OnExhausted::Hold
         }
     };
-    #[allow(clippy::needless_update, reason = "the table of settings grows")]
     Ok(GroupChanges {
         ack_timeout_ms: reader.option("ack timeout")?,
         max_deliveries: reader.option("max deliveries")?,
@@ -109,6 +114,7 @@ impl Wire for WorkOutcome {
             Self::HoldNeedsOrder => (5, 0),
             Self::TooManyMembers => (6, 0),
             Self::TooManyMarks => (7, 0),
+            Self::TooManyCancelled => (8, 0),
         };
         out.put_u8(tag);
         put_varint(out, number);
@@ -124,6 +130,8 @@ impl Wire for WorkOutcome {
             (4, 1) => Self::Expired(Expiry::Redelivered),
             (4, 2) => Self::Expired(Expiry::Remade),
             (4, 3) => Self::Expired(Expiry::Foreign),
+            (4, 4) => Self::Expired(Expiry::Cancelled),
+            (8, _) => Self::TooManyCancelled,
             (5, _) => Self::HoldNeedsOrder,
             (6, _) => Self::TooManyMembers,
             (7, _) => Self::TooManyMarks,
@@ -210,7 +218,13 @@ mod tests {
             912_678_333,
             "the bytes of log format 3"
         );
-        let expiries = [Expiry::Done, Expiry::Redelivered, Expiry::Remade, Expiry::Foreign];
+        let expiries = [
+            Expiry::Done,
+            Expiry::Redelivered,
+            Expiry::Remade,
+            Expiry::Foreign,
+            Expiry::Cancelled,
+        ];
         let others = [
             WorkOutcome::Done(300),
             WorkOutcome::Created,
@@ -219,6 +233,7 @@ mod tests {
             WorkOutcome::HoldNeedsOrder,
             WorkOutcome::TooManyMembers,
             WorkOutcome::TooManyMarks,
+            WorkOutcome::TooManyCancelled,
         ];
         for outcome in others.into_iter().chain(expiries.map(WorkOutcome::Expired)) {
             let mut out = BytesMut::new();

@@ -49,6 +49,7 @@ fn form(kind: &Kind) -> String {
         Kind::Flag => "yes|no",
         Kind::Text(_) => "text|none",
         Kind::Keys => "pattern",
+        Kind::Share => "0 to 1",
     }
     .to_owned()
 }

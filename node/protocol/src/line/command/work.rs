@@ -336,7 +336,7 @@ impl<'a> WorkCommand<'a> {
                     Verdict::Nack { delay_ms, error } => ("NACK", *delay_ms, error.as_deref()),
                     Verdict::Extend => ("EXTEND", None, None),
                     Verdict::Reject { error } => ("REJECT", None, error.as_deref()),
-                    Verdict::Unsent => return Err(NOT_FOR_CLIENTS),
+                    Verdict::Unsent | Verdict::Defer { .. } => return Err(NOT_FOR_CLIENTS),
                 };
                 begin(verb);
                 push_encoded_option(out, "receipt", receipt);

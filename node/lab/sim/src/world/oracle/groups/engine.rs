@@ -80,6 +80,7 @@ impl Results {
                 Verdict::Ack => Some(LastAnswer::Acked),
                 Verdict::Nack { .. } => Some(LastAnswer::Nacked),
                 Verdict::Reject { .. } => Some(LastAnswer::Rejected),
+                Verdict::Defer { .. } => Some(LastAnswer::Deferred),
                 Verdict::Extend | Verdict::Unsent => None,
             });
     }

@@ -92,7 +92,7 @@ impl Inner {
                     });
                     self.log.copied = self.log.copied.max(Some(chunk.last_index));
                 }
-                Upkeep::Seal | Upkeep::CancelErase => {}
+                Upkeep::Seal | Upkeep::CancelErase | Upkeep::FreeDone => {}
                 Upkeep::Erase => world.count(Count::Erase),
                 Upkeep::Cut { last_index } => {
                     world.count(Count::Cleaned);

@@ -1,0 +1,150 @@
+//! Declares queues, and runs and cancels jobs. A request for many jobs takes several commits.
+
+use wiber_protocol::{
+    jobs::{JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
+    rpc::PublishOutcome,
+    settings::Retention,
+    work_op::{WorkAction, WorkOutcome},
+};
+use wiber_state::{Key, Kind};
+
+use super::{Broker, GroupRefusal, exists};
+use crate::replica::Replica;
+
+/// Maximum number of jobs of one commit.
+const STEP_JOBS: usize = 4_096;
+const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
+
+impl Replica {
+    /// Returns the queue if a declaration would change nothing.
+    pub(crate) fn declared(&self, name: &str, changes: &QueueChanges) -> Option<Queue> {
+        let queue = self.queue(&self.state.read(), name)?;
+        let keeps_as_long = queue.retention != Retention::Done
+            || changes.keep_done_ms.is_none_or(|ms| ms == queue.keep_done_ms);
+        let has_topic = self.state.read().topics.existing(name).is_some();
+        let is_same = queue.settings.clone().with(&changes.group.values()) == queue.settings;
+        (has_topic && keeps_as_long && is_same).then_some(queue)
+    }
+}
+
+impl Broker {
+    pub(crate) async fn declare(
+        &self,
+        replica: &Replica,
+        name: &str,
+        changes: QueueChanges,
+    ) -> Result<Queue, GroupRefusal> {
+        let key = Key::group(name, QUEUE_GROUP);
+        let outcome = self.change_group(&key, WorkAction::Declare(changes)).await?;
+        replica
+            .await_read_index()
+            .await
+            .map_err(|_| GroupRefusal::Unknown)?;
+        let mut queue = replica.queue(&replica.state.read(), name).ok_or(NO_GROUP)?;
+        queue.created = outcome == WorkOutcome::Created;
+        Ok(queue)
+    }
+
+    /// Returns the key of the group, or else of the NATS consumer with that name, after a strong read.
+    pub(crate) async fn find_consumer(&self, replica: &Replica, mut key: Key) -> Result<Key, GroupRefusal> {
+        replica.await_read_index().await?;
+        if !exists(&replica.state.read(), &key) {
+            key.kind = Kind::Nats;
+        }
+        if !exists(&replica.state.read(), &key) {
+            return Err(NO_GROUP);
+        }
+        if replica.state.read().consumers.get(&key).is_none() {
+            return Err(GroupRefusal::Refused(PublishOutcome::NeedsFormat(3)));
+        }
+        Ok(key)
+    }
+
+    /// Returns the number of retrying jobs that are due now.
+    pub(crate) async fn run_jobs(
+        &self,
+        replica: &Replica,
+        key: Key,
+        jobs: JobsToRun,
+    ) -> Result<u64, GroupRefusal> {
+        let key = self.find_consumer(replica, key).await?;
+        if let JobsToRun::Offsets(offsets) = jobs {
+            let mut count = 0;
+            self.steer(
+                &key,
+                WorkAction::Run {
+                    offsets,
+                    resumes: false,
+                },
+                &mut count,
+            )
+            .await?;
+            return Ok(count);
+        }
+        // A job that fails again meanwhile is behind `next`, and later ones are beyond `end`, so the request ends.
+        let end = replica.state.read().topics.next_offset(&key.topic);
+        let (mut count, mut next) = (0, Some(0));
+        while let Some(first) = next {
+            let offsets;
+            (offsets, next) = {
+                let state = replica.state.read();
+                state
+                    .consumers
+                    .get(&key)
+                    .ok_or(NO_GROUP)?
+                    .retrying_in(first..end, STEP_JOBS)
+            };
+            self.steer(
+                &key,
+                WorkAction::Run {
+                    offsets,
+                    resumes: true,
+                },
+                &mut count,
+            )
+            .await?;
+        }
+        Ok(count)
+    }
+
+    /// Returns the number of jobs that this request has cancelled.
+    pub(crate) async fn cancel_jobs(
+        &self,
+        replica: &Replica,
+        key: Key,
+        jobs: JobsToCancel,
+    ) -> Result<u64, GroupRefusal> {
+        let (key, mut count) = (self.find_consumer(replica, key).await?, 0);
+        let steps = match jobs {
+            JobsToCancel::Key(of_key) => {
+                let state = replica.state.read();
+                let consumer = state.consumers.get(&key).ok_or(NO_GROUP)?;
+                let offsets = consumer.open_of_key(&key, &state.topics, &of_key);
+                let offsets = offsets.ok_or(GroupRefusal::Refused(PublishOutcome::Work(
+                    WorkOutcome::TooManyCancelled,
+                )))?;
+                // The newest go first, so that the key's lock is not passed on to them.
+                offsets.rchunks(STEP_JOBS).map(<[u64]>::to_vec).collect()
+            }
+            JobsToCancel::Offsets(offsets) => vec![offsets],
+            _ => Vec::new(),
+        };
+        for offsets in steps {
+            self.steer(&key, WorkAction::Cancel { offsets }, &mut count)
+                .await?;
+        }
+        Ok(count)
+    }
+
+    /// Commits one step of a request, and adds its jobs to `count`.
+    async fn steer(&self, key: &Key, action: WorkAction, count: &mut u64) -> Result<(), GroupRefusal> {
+        match self.change_group(key, action).await {
+            Ok(WorkOutcome::Done(more)) => *count += more,
+            Ok(_) => {}
+            // Any other refusal would say that nothing was done.
+            Err(_) if *count > 0 => return Err(GroupRefusal::Unknown),
+            Err(refusal) => return Err(refusal),
+        }
+        Ok(())
+    }
+}

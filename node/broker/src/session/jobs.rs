@@ -1,0 +1,93 @@
+//! Queues, and what people do with jobs: list, run and cancel them.
+
+use wiber_protocol::{
+    jobs::{JobCounts, JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
+    rpc::PublishOutcome,
+};
+use wiber_state::Key;
+
+use super::{AccessError, Session, audit};
+use crate::{refusal::GroupRefusal, rights::SubjectUse};
+
+impl Session {
+    /// Creates a queue, or changes the named settings. If that changes nothing, the right to publish or to subscribe is enough.
+    pub async fn declare_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, GroupRefusal> {
+        let key = Key::group(name, QUEUE_GROUP);
+        if self.rights.lists(name) {
+            let replica = self.strong_replica().await?;
+            if let Some(queue) = replica.declared(name, &changes) {
+                return Ok(queue);
+            }
+        }
+        let mut entry = self.audit_group("declare queue", &key);
+        let kept = changes.keep_done_ms.map(|ms| format!(" keep_done_ms={ms}"));
+        let details = audit::listed(&changes.group.values()) + &kept.unwrap_or_default();
+        entry.describe(details.trim_start());
+        let declare = async {
+            let replica = self.replica_for(&key, true).await?;
+            self.broker.declare(&replica, name, changes).await
+        };
+        let result = declare.await;
+        entry.end(audit::of_group(&result, |_| None));
+        result
+    }
+
+    /// Lists up to `limit` queues whose names sort after `after`, with a strong read.
+    pub async fn queues(&self, after: &str, limit: u64) -> Result<Vec<Queue>, AccessError> {
+        let (replica, limit) = (
+            self.strong_replica().await?,
+            limit.try_into().unwrap_or(usize::MAX),
+        );
+        Ok(replica.queues(after, limit, |name| self.rights.lists(name)).await)
+    }
+
+    /// Counts the jobs of a listed group by this node's state. `None` before log format 3.
+    pub fn job_counts(&self, key: &Key) -> Option<JobCounts> {
+        let replica = self.broker.replica().filter(|_| self.rights.lists(&key.topic))?;
+        replica.job_counts(&replica.state.read(), key)
+    }
+
+    /// Counts and lists the jobs of a group, with a strong read. Here and below, `key` means the NATS consumer if no group has
+    /// its name.
+    pub async fn jobs(&self, key: &Key, query: JobQuery) -> Result<JobList, GroupRefusal> {
+        self.authorize(SubjectUse::read(&key.topic, None)).await?;
+        let replica = self.broker.serving().map_err(AccessError::from)?;
+        let key = self.broker.find_consumer(&replica, key.clone()).await?;
+        let list = replica.jobs(&key, query).await?;
+        list.ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))
+    }
+
+    /// Makes retrying jobs due now, and returns their number.
+    pub async fn run_jobs(&self, key: &Key, jobs: JobsToRun) -> Result<u64, GroupRefusal> {
+        let mut entry = self.audit_group("run jobs", key);
+        entry.describe(&match &jobs {
+            JobsToRun::Offsets(offsets) => format!("offsets={offsets:?}"),
+            _ => "all".to_owned(),
+        });
+        let run = async {
+            let replica = self.replica_for(key, true).await?;
+            self.memory.own_writes.expect_change(&replica);
+            self.broker.run_jobs(&replica, key.clone(), jobs).await
+        };
+        let result = run.await;
+        entry.end(audit::of_group(&result, |count| Some(*count)));
+        result
+    }
+
+    /// Ends jobs for this group, and returns their number. It leaves out those that have ended already.
+    pub async fn cancel_jobs(&self, key: &Key, jobs: JobsToCancel) -> Result<u64, GroupRefusal> {
+        let mut entry = self.audit_group("cancel jobs", key);
+        entry.describe(&match &jobs {
+            JobsToCancel::Offsets(offsets) => format!("offsets={offsets:?}"),
+            _ => "key=…".to_owned(),
+        });
+        let cancel = async {
+            let replica = self.replica_for(key, true).await?;
+            self.memory.own_writes.expect_change(&replica);
+            self.broker.cancel_jobs(&replica, key.clone(), jobs).await
+        };
+        let result = cancel.await;
+        entry.end(audit::of_group(&result, |count| Some(*count)));
+        result
+    }
+}

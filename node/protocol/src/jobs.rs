@@ -1,0 +1,226 @@
+//! The documents about queues, and about the fate of a group's jobs (`docs/work.md`).
+
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    codec::Compact,
+    settings::{GroupChanges, GroupPolicy, Retention, Share},
+    wire,
+    work::DEFAULT_BACKOFF_MS,
+};
+
+/// The group of a queue.
+pub const QUEUE_GROUP: &str = "workers";
+/// The default and the maximum number of jobs in a [`JobList`].
+pub const LISTED_JOBS: u64 = 100;
+pub const MAX_LISTED_JOBS: u64 = 1_000;
+/// Maximum number of offsets that one request to run or cancel jobs names.
+pub const MAX_NAMED_JOBS: usize = 10_000;
+/// Maximum number of cancelled jobs that a group has not reached yet.
+pub const MAX_CANCELLED_AHEAD: usize = 65_536;
+
+/// Where a job is. Each record that a group selects is in exactly one state.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum JobState {
+    /// It has had no attempt yet, or was redriven.
+    #[default]
+    Waiting,
+    Running,
+    /// It has failed or was deferred, and waits for its next attempt.
+    Retrying,
+    /// It has a dead letter that is neither redriven nor dropped.
+    Dead,
+    Done,
+    /// It was cancelled, purged, replaced under its key, or dropped as a dead letter.
+    Cancelled,
+    /// A limit, a time to live or the cluster's retention has deleted it before its end.
+    Lost,
+}
+
+impl JobState {
+    pub const ALL: [Self; 7] = [
+        Self::Waiting,
+        Self::Running,
+        Self::Retrying,
+        Self::Dead,
+        Self::Done,
+        Self::Cancelled,
+        Self::Lost,
+    ];
+
+    pub fn word(self) -> &'static str {
+        [
+            "waiting",
+            "running",
+            "retrying",
+            "dead",
+            "done",
+            "cancelled",
+            "lost",
+        ][self as usize]
+    }
+}
+
+/// The number of a group's jobs in each state. The last three outlive the records. They begin again when the group is moved
+/// or its filter changes, and are 0 before log format 4.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct JobCounts {
+    pub waiting: u64,
+    pub running: u64,
+    pub retrying: u64,
+    pub dead: u64,
+    pub done: u64,
+    /// Under a filter, this and `lost` can include records that the filter would have skipped.
+    pub cancelled: u64,
+    pub lost: u64,
+}
+
+impl JobCounts {
+    /// Returns each state with its count.
+    pub fn by_state(self) -> impl Iterator<Item = (JobState, u64)> {
+        let counts = [
+            self.waiting,
+            self.running,
+            self.retrying,
+            self.dead,
+            self.done,
+            self.cancelled,
+            self.lost,
+        ];
+        JobState::ALL.into_iter().zip(counts)
+    }
+}
+
+/// Selects the jobs of a [`JobList`].
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobQuery {
+    /// `None` stands for all states.
+    pub state: Option<JobState>,
+    /// Only jobs with a higher offset.
+    pub after: u64,
+    /// Only the job with this offset.
+    pub offset: Option<u64>,
+    /// Up to [`MAX_LISTED_JOBS`]. The default is [`LISTED_JOBS`]; 0 asks for the counts alone.
+    pub limit: Option<u64>,
+}
+
+/// Some jobs of a group, sorted by offset.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct JobList {
+    /// Of all jobs, not only the listed ones.
+    pub counts: JobCounts,
+    /// Done, cancelled and lost jobs are listed as far as the group remembers them.
+    pub jobs: Vec<ListedJob>,
+    /// If more jobs may follow, the value of `after` for the next request.
+    pub next_after: Option<u64>,
+    /// Whether the group is paused.
+    pub paused: bool,
+    /// Until when a `defer` holds back the whole group, in milliseconds since the Unix epoch.
+    pub deferred_until_ms: Option<i64>,
+}
+
+/// One job of a group.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ListedJob {
+    pub offset: u64,
+    pub state: JobState,
+    /// `null` once the record is deleted, like `key` and `error`.
+    pub id: Option<String>,
+    pub key: Option<String>,
+    /// The number of attempts so far.
+    pub attempt: u64,
+    /// The last error that a worker has reported.
+    pub error: Option<String>,
+    /// When a retrying job is due, in milliseconds since the Unix epoch.
+    pub next_attempt_ms: Option<i64>,
+    /// For a running job, the address or else the node of its member, or `pull`.
+    pub worker: Option<String>,
+    /// For a dead job, the offset of its dead letter.
+    pub dead_offset: Option<u64>,
+}
+
+/// The retrying jobs to make due now.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobsToRun {
+    /// This also ends a `defer` of the whole group.
+    All,
+    Offsets(Vec<u64>),
+}
+
+/// The jobs to cancel.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobsToCancel {
+    Offsets(Vec<u64>),
+    Key(String),
+}
+
+/// What waits with a deferred job.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum DeferScope {
+    /// Nothing else.
+    #[default]
+    Job,
+    /// All jobs of the group that do not run yet.
+    Group,
+}
+
+wire! { Compact: enum DeferScope [Job, Group] }
+
+/// A queue: a topic and its group [`QUEUE_GROUP`].
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Queue {
+    pub name: String,
+    pub counts: JobCounts,
+    /// The number of delayed messages, which become jobs when they are due.
+    pub scheduled: u64,
+    /// The number of members. Recent pulls count as one.
+    pub workers: u64,
+    /// Done jobs leave only with `done`.
+    pub retention: Retention,
+    pub keep_done_ms: u64,
+    #[serde(flatten)]
+    pub settings: GroupPolicy,
+    /// Whether this declaration has created the group.
+    #[serde(default)]
+    pub created: bool,
+    /// Says so if the topic is older than the queue and keeps its done jobs, and how to change that.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub notice: Option<String>,
+}
+
+/// New settings for a queue. `None` keeps a setting, or gives a new queue its default.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct QueueChanges {
+    pub group: GroupChanges,
+    /// It changes only a topic that is new or has `retention: done`.
+    pub keep_done_ms: Option<u64>,
+}
+
+wire! { Compact: struct QueueChanges { group, keep_done_ms } }
+
+/// Returns the settings of a new queue's group. `apply` uses them, so they belong to log format 4.
+pub fn queue_defaults() -> GroupPolicy {
+    GroupPolicy {
+        max_deliveries: 10,
+        backoff_ms: DEFAULT_BACKOFF_MS.to_vec(),
+        jitter: Share::QUARTER,
+        backoff_crashes_from: Some(3),
+        ..GroupPolicy::DEFAULT
+    }
+}
