@@ -152,7 +152,7 @@ impl Submission {
         })
     }
 
-    /// Returns whether every record is a delivery or an acknowledgement, and `is_wanted` is true for its stream.
+    /// Returns whether every record serves a delivery or ends one, and `is_wanted` is true for its topic.
     fn only_consumes(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
         self.records.iter().all(|record| {
             let consumes = matches!(
@@ -162,7 +162,11 @@ impl Submission {
                     ConsumerOp::Deliver(_) | ConsumerOp::Acknowledge(_) | ConsumerOp::Terminate { .. }
                 ))
             );
-            let answers = matches!(Command::of(record), Command::Work(op) if op.answer().is_some());
+            let answers = matches!(Command::of(record), Command::Work(op) if matches!(
+                op.action,
+                WorkAction::Answer { .. } | WorkAction::Join(_) | WorkAction::Pull { .. } | WorkAction::Drain { .. }
+                    | WorkAction::Cancel { .. }
+            ));
             (consumes || answers) && is_wanted(&record.topic)
         })
     }
@@ -173,7 +177,7 @@ impl Submission {
         self.records.iter().all(cancels)
     }
 
-    /// Returns whether members only leave. None can join on a full disk, so these records take little space.
+    /// Returns whether members only leave. Few can join on a full disk, so these records take little space.
     fn only_leaves(&self) -> bool {
         self.records.iter().all(|record| matches!(Command::of(record), Command::Work(op) if matches!(op.action, WorkAction::Leave { .. })))
     }

@@ -4,6 +4,7 @@
 //! This module coordinates the parts of the state. What concerns one part alone is a method of that part.
 
 mod admission;
+mod done;
 mod finish;
 mod stream_changes;
 mod stream_messages;
@@ -15,7 +16,7 @@ use std::sync::Arc;
 use wiber_protocol::{
     record::{Batch, Delay, Origin, Record},
     rpc::PublishOutcome,
-    work_op::WorkOp,
+    work_op::{WorkAction, WorkOp},
 };
 
 pub use self::stream_messages::WILDCARD_KEYS;
@@ -43,7 +44,9 @@ impl State {
             self.streams.observe_time(&batch.records, &mut self.topics, now);
         }
         self.ids.expire_long(self.streams.longest_window_ms, now);
+        self.remove_old_done(batch.records.len());
         self.expire_records(&mut applied.trimmed);
+        self.follow_losses();
         self.forget_deleted_topics(&mut applied.trimmed);
         self.sweep(&mut applied.trimmed);
         self.sweeps.work = work_per_entry();
@@ -88,6 +91,7 @@ impl State {
                 );
             }
         }
+        self.follow_losses();
         // The records may have made a topic overdue, for example by setting its `max_age`.
         self.expire_records(&mut applied.trimmed);
         self.expire_consumers(log_index);
@@ -98,6 +102,7 @@ impl State {
             self.streams
                 .add_advisory(AdvisoryKind::MaxDeliveries, &key, grant, "");
         }
+        self.retire_ended();
         self.consumers
             .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
         applied.woken = self.consumers.end_entry(&mut applied.trimmed);
@@ -105,6 +110,13 @@ impl State {
         applied.news = std::mem::take(&mut self.streams.news);
         self.weigh(entry_bytes, batch);
         applied
+    }
+
+    /// Lets the consumers see deletions before others with another cause follow.
+    fn follow_losses(&mut self) {
+        if self.format.at_least(4) && self.topics.has_losses() {
+            self.review_losses();
+        }
     }
 
     pub(super) fn advance_clock(&mut self, clock_ms: u64) {
@@ -186,6 +198,9 @@ impl State {
             Key::listed(record.topic.clone(), &op.group),
             self.now().with(&self.topics),
         );
+        if let WorkAction::Declare(changes) = &op.action {
+            return self.declare(origin, &key, changes);
+        }
         let by_interest = self.format.at_least(4) && self.streams.keeps_by_interest(&key.topic);
         let covered = op
             .answer()
@@ -238,6 +253,7 @@ impl State {
         if let Command::DeadLetter { topic, group, offset } = Command::of(record) {
             self.groups
                 .dead_lettered(topic, group, offset, self.topics.offsets(topic));
+            self.keep_letters(topic, &record.topic);
         }
         if record.extras().releases.is_some() {
             self.delayed
@@ -264,6 +280,14 @@ impl State {
         };
         self.streams.republish(record, &self.topics);
         self.consumers.wake_idle_groups(record, now.with(&self.topics));
+        let may_displace = record.extras().key.is_some()
+            && self.format.at_least(4)
+            && !self.consumers.is_empty()
+            && (self.topics.get(&record.topic))
+                .is_some_and(|of| of.bounds().keep_per_key.is_some() && of.may_lose());
+        if may_displace {
+            self.consumers.settle(&record.topic, &self.topics);
+        }
         let tracked = self.topics.totals().tracked_records;
         let (is_row, is_first, offset, scope) = self.topics.open(&record.topic, now, |topic| {
             (
@@ -273,6 +297,9 @@ impl State {
                 topic.id_scope(),
             )
         });
+        if may_displace {
+            self.consumers.settle(&record.topic, &self.topics);
+        }
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
         self.sweeps.work.spend(displaced * Work::REMOVAL);
         if let Some(key) = swept_key {

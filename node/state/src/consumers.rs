@@ -20,15 +20,20 @@ mod form;
 mod history;
 mod holders;
 mod idle;
+mod ledger;
 mod letters;
+mod listing;
 mod locks;
 mod losses;
 mod nats;
+mod needs;
 mod plan;
 mod report;
 mod requests;
+mod room;
 mod selector;
 mod setup;
+mod steering;
 #[cfg(test)]
 mod tests;
 mod turns;
@@ -47,6 +52,7 @@ pub(crate) use self::{
     changes::Env,
     consumer::Source,
     form::{put_changes, read_changes, size_bytes},
+    letters::is_pinned,
 };
 pub use self::{
     consumer::{Consumer, Delivery, Grant},
@@ -66,9 +72,6 @@ use crate::{
 
 /// Maximum number of groups and NATS consumers together.
 pub const MAX_CONSUMERS: usize = 100_000;
-/// While all consumers together wait for this many acknowledgements, only those with few pending records deliver
-/// new ones.
-const MAX_PENDING: u64 = 1_000_000;
 
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Kind {
@@ -122,10 +125,24 @@ impl Key {
     }
 }
 
+/// What a consumer no longer needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    /// Jobs that are done or dead.
+    Jobs,
+    Cancelled,
+    /// Messages that were sent without a wait for acknowledgements. That does not end them as jobs.
+    Sent,
+    /// Records of its dead-letter topic.
+    Letters,
+    /// Any records: the consumer is deleted or moved, or has another filter.
+    Interest,
+}
+
 /// What the [`Summary`] knows about one consumer.
 #[derive(Clone, Copy, Default)]
 struct Facts {
-    pending: u64,
+    load: room::Load,
     bytes: u64,
     expiry_ms: Option<u64>,
     wake_ms: Option<u64>,
@@ -142,12 +159,12 @@ const PUSHING: usize = 0;
 const WITH_MEMBERS: usize = 1;
 /// The groups whose members can take more records.
 const WITH_CAPACITY: usize = 2;
-/// The NATS consumers with unacknowledged messages.
+/// The consumers with unacknowledged messages. Before log format 4, only those of NATS.
 const BUSY: usize = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Summary {
-    pending: u64,
+    loads: room::Loads,
     bytes: u64,
     /// The time at which each unused consumer is deleted.
     expiries: BTreeSet<(u64, Key)>,
@@ -174,7 +191,11 @@ pub struct Consumers {
     of_streams: BTreeMap<Arc<str>, usize>,
 
     filters: filters::Filters,
-    idle: idle::IdleGroups,
+    idle: idle::ByFilter,
+    /// The consumers whose ledgers wait for a matching record.
+    quiet: idle::ByFilter,
+    /// The offsets that consumers have ended in the current entry, as far as that can delete records.
+    ended: Vec<(Key, Ended, Vec<u64>)>,
     /// The rest of the current entry, see [`crate::State::begin`].
     erasing: Option<erasing::Erasing>,
     /// The tokens of the members for which the current entry has news.
@@ -186,10 +207,12 @@ pub struct Consumers {
 impl Facts {
     fn of(key: &Key, consumer: &Consumer) -> Self {
         Self {
-            pending: consumer.pending_count(),
+            load: consumer.load(),
             bytes: (key.topic.len() + key.name.len()) as u64 + consumer.encoded_bytes(),
             expiry_ms: consumer.expiry_ms(),
-            wake_ms: consumer.wake_ms.or_else(|| consumer.give_up_ms()),
+            wake_ms: (consumer.wake_ms.or_else(|| consumer.give_up_ms()).into_iter())
+                .chain(consumer.fated.first().map(|(due_ms, _)| *due_ms))
+                .min(),
             letter_due_ms: consumer
                 .out_of_attempts
                 .first()
@@ -204,7 +227,8 @@ impl Facts {
                 consumer.definition.is_push,
                 consumer.holders.member_count() > 0,
                 consumer.has_capacity && !consumer.is_idle,
-                key.kind == Kind::Nats && consumer.pending_count() + consumer.kept_count() > 0,
+                (key.kind == Kind::Nats || consumer.ledger.is_some())
+                    && consumer.pending_count() + consumer.kept_count() > 0,
             ],
             needs_letters: consumer.copies > 0,
         }
@@ -213,7 +237,7 @@ impl Facts {
 
 impl Summary {
     fn update(&mut self, key: &Key, old: Facts, new: Facts) {
-        self.pending = self.pending + new.pending - old.pending;
+        self.loads.update(old.load, new.load);
         self.bytes = self.bytes + new.bytes - old.bytes;
         reindex(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);
         reindex(&mut self.wakes, key, old.wake_ms, new.wake_ms);
@@ -288,10 +312,10 @@ impl Consumers {
         self.summary.sets[PUSHING].iter()
     }
 
-    /// Returns the consumers of a stream that have unacknowledged messages.
+    /// Returns the consumers of a topic that have unacknowledged messages.
     pub(crate) fn busy(&self, stream: &Arc<str>) -> impl Iterator<Item = &Key> {
         self.summary.sets[BUSY]
-            .range(Key::nats(stream.clone(), "")..)
+            .range(Key::group(stream.clone(), "")..)
             .take_while(move |key| key.topic == *stream)
     }
 
@@ -329,9 +353,12 @@ impl Consumers {
         self.summary.expiries.first().map(|(due_ms, _)| *due_ms)
     }
 
-    /// Returns how many more records may wait for an acknowledgement in the cluster.
-    pub(crate) fn pending_room(&self) -> u64 {
-        MAX_PENDING.saturating_sub(self.summary.pending)
+    pub(crate) fn room(&self) -> room::Room {
+        self.summary.loads.room()
+    }
+
+    pub(crate) fn take_ended(&mut self) -> Vec<(Key, Ended, Vec<u64>)> {
+        std::mem::take(&mut self.ended)
     }
 
     pub(crate) fn encoded_bytes(&self) -> u64 {
@@ -379,6 +406,9 @@ impl Consumers {
         self.summary
             .update(key, Facts::of(key, &consumer), Facts::default());
         self.count(key, &consumer, false);
+        if consumer.ledger.is_some() {
+            self.ended.push((key.clone(), Ended::Interest, Vec::new()));
+        }
         self.woken
             .extend(consumer.holders.members().map(|(_, member)| member.token));
         true
@@ -415,7 +445,15 @@ impl Consumers {
             if consumer.is_idle {
                 self.idle.set(key, &definition.filters, false);
             }
+            let was_quiet = consumer.is_quiet();
             let result = change(consumer, &mut self.woken);
+            if was_quiet != consumer.is_quiet()
+                || (was_quiet && !Arc::ptr_eq(&definition, &consumer.definition))
+            {
+                self.quiet.set(key, &definition.filters, false);
+                self.quiet
+                    .set(key, &consumer.definition.filters, consumer.is_quiet());
+            }
             consumer.history.trim(count);
             if consumer.is_idle {
                 self.idle.set(key, &consumer.definition.filters, true);
@@ -435,6 +473,9 @@ impl Consumers {
     fn count(&mut self, key: &Key, consumer: &Consumer, adds: bool) {
         if consumer.is_idle {
             self.idle.set(key, &consumer.definition.filters, adds);
+        }
+        if consumer.is_quiet() {
+            self.quiet.set(key, &consumer.definition.filters, adds);
         }
         if key.kind == Kind::Nats {
             recount(&mut self.of_streams, &key.topic, adds);

@@ -27,6 +27,7 @@ pub mod mutant;
 mod now;
 mod old_groups;
 mod overlaps;
+mod paged;
 mod read;
 mod saved;
 mod saving;
@@ -204,7 +205,12 @@ impl State {
                     let groups = std::mem::take(&mut self.groups);
                     self.consumers.convert(&groups, self.now().with(&self.topics));
                 }
+                let opens_ledgers = *number >= 4 && !self.format.at_least(4);
                 self.format.raise(*number, *limits);
+                if opens_ledgers {
+                    self.topics.notes_causes = true;
+                    self.consumers.open_ledgers(self.now().with(&self.topics));
+                }
             }
             Change::Upkeep(step) => {
                 self.upkeep
@@ -224,9 +230,14 @@ impl State {
 
     /// Does the next part of the current entry.
     pub fn walk_on(&mut self) {
-        self.upkeep.walk_on(&mut self.topics);
+        if self.upkeep.walk_on(&mut self.topics) && self.format.at_least(4) {
+            for name in self.consumers.behind_start(&self.topics) {
+                self.streams.reviews.insert(name, 0);
+            }
+        }
         if self.consumers.is_erasing() {
             self.consumers.erase_on(self.now().with(&self.topics));
+            self.retire_ended();
             self.consumers
                 .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
         }

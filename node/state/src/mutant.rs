@@ -93,6 +93,20 @@ pub enum Mutant {
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.
     DowntimeNotCounted,
+    /// `retention: done` deletes a record that one group has ended, although another one needs it.
+    DoneIgnoresOtherGroups,
+    /// A topic that gets `retention: done` takes the records before a group's start for done.
+    SkippedCountsAsDone,
+    /// A pending job whose record is deleted is not counted as lost.
+    LossNotCounted,
+    /// A paused group goes on delivering.
+    PauseIgnored,
+    /// A deferred job loses an attempt.
+    DeferCostsAttempt,
+    /// Running a job now takes it from its worker.
+    RunTakesRunningJob,
+    /// A job that is cancelled before its first delivery is delivered.
+    CancelledJobDelivered,
     /// Applying an entry omits one step of the bookkeeping that this invariant is about.
     Breaks(Invariant),
 }

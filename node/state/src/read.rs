@@ -33,6 +33,12 @@ impl State {
             .chain(self.streams.reviews.values().copied())
             .chain(self.consumers.expiry_ms())
             .chain((!self.sweeps.is_empty()).then_some(0))
+            .chain(
+                self.topics
+                    .next_done()
+                    .filter(|_| self.is_short_of_keys(0))
+                    .map(|_| 0),
+            )
             .min()
     }
 
@@ -48,6 +54,11 @@ impl State {
         self.index.note(log_index, self.lamport)
     }
 
+    /// Returns whether the records of a topic are deleted when its consumers are done with them.
+    pub fn deletes_consumed(&self, name: &str) -> bool {
+        self.streams.deletes_consumed(name) || self.topics.get(name).is_some_and(Topic::deletes_done)
+    }
+
     /// Returns a stream and its topic.
     pub fn stream(&self, name: &str) -> Option<(&Stream, &Topic)> {
         self.streams.get(name).zip(self.topics.get(name))
@@ -56,7 +67,7 @@ impl State {
     /// Plans for a consumer at the time `now_ms`. The consumer need not be a replicated one.
     pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: Wanted) -> Plan {
         let source = Source::of(&self.topics, key, consumer);
-        consumer.plan(source, now_ms, wanted, self.consumers.pending_room())
+        consumer.plan(source, now_ms, wanted, self.consumers.room())
     }
 
     /// Returns the offset at which a consumer's search for new records stands.

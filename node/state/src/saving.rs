@@ -7,7 +7,7 @@ use wiber_protocol::{codec::DecodeError, ids::LogId};
 
 use crate::{
     Age, Checkpoint, Chunks, Consumers, DedupWindow, Delayed, Delta, Forgotten, Ids, Index, LeaderTasks,
-    Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps, UpkeepState,
+    Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps, Topics, UpkeepState,
     delta::{Purpose, Sum},
     index::GrowingSegment,
     mutant::{self, Mutant},
@@ -54,7 +54,9 @@ impl State {
             .map_or_else(Format::default, |(number, limits)| Format { number, limits });
         // Only a checkpoint in format 2 has consumers.
         sum.consumers.replay(checkpoint.consumers);
-        let topics = std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
+        let mut topics: Topics =
+            std::iter::from_fn(|| sum.next_topic().transpose()).collect::<Result<_, _>>()?;
+        topics.notes_causes = format.at_least(4);
         // The files of the first release lack this. In format 1, the log is cleaned exactly as far as it is expired.
         let uncleaned = if format.at_least(2) {
             checkpoint.uncleaned

@@ -71,7 +71,7 @@ pub struct Streams {
     /// The last log entry that defined or deleted a consumer.
     pub consumers_revision: u64,
     pub(crate) time: cluster_time::ClusterTime,
-    /// When the consumers of a stream next look for deleted messages among their pending ones, see `consumers/losses.rs`.
+    /// When the consumers of a topic next look for deleted messages among their pending ones, see `consumers/losses.rs`.
     pub(crate) reviews: BTreeMap<Arc<str>, u64>,
     /// The serial number of the last leader task or advisory.
     last_serial: u64,
@@ -155,9 +155,9 @@ impl Streams {
 
     /// Deletes a stream, if the topic `name` is one.
     pub(super) fn remove(&mut self, log_index: u64, name: &str) {
+        self.reviews.remove(name);
         if self.by_name.remove(name).is_some() {
             (self.streams_revision, self.consumers_revision) = (log_index, log_index);
-            self.reviews.remove(name);
             self.derive();
         }
     }
@@ -170,11 +170,7 @@ impl Streams {
             .starting_at(Bound::Unbounded)
             .filter(|(key, _)| key.kind == Kind::Nats);
         let of_tasks = self.tasks.by_name.keys().map(|(stream, ..)| stream);
-        for name in nats
-            .map(|(key, _)| &key.topic)
-            .chain(of_tasks)
-            .chain(self.reviews.keys())
-        {
+        for name in nats.map(|(key, _)| &key.topic).chain(of_tasks) {
             Invariant::Streams.require(self.get(name).is_some(), &[name])?;
         }
         let mut rebuilt = self.without_tasks();

@@ -15,7 +15,7 @@ use std::{
 use wiber_protocol::pattern::Pattern;
 
 use crate::{
-    Invariant,
+    Invariant, Key,
     invariant::Checked,
     mutant,
     topic::{Purge, Work},
@@ -68,6 +68,12 @@ pub(super) enum Task {
     /// Makes the stream's consumers stop waiting for deleted messages, from this consumer and offset on. The pattern has
     /// the subjects of the purge, if one was the cause.
     Pending(Arc<str>, u64, Option<Pattern>),
+    /// Makes the topic's groups follow the deletion of their pending records, from this group and offset on. It looks only at
+    /// records below the last offset.
+    Jobs(Arc<str>, u64, u64),
+    /// Finds the records from this offset on that were ended before the topic had `retention: done`. The consumer is the one whose
+    /// dead letters they are.
+    Ended(u64, Option<Key>),
     /// Deletes the messages that no consumer needs, from this offset on. If the flag is set, it then begins again.
     Unwanted(u64, bool),
     /// Ends the schedules below the stream's first message.
@@ -121,6 +127,8 @@ impl Sweeps {
         let found = self.queue.iter_mut().find(is_same).map(|sweep| &mut sweep.task);
         if let Some(Task::Unwanted(_, again)) = found {
             *again = true;
+        } else if let Some(Task::Ended(next, _)) = found {
+            *next = 0;
         }
         found.is_some()
     }

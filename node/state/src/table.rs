@@ -45,6 +45,8 @@ pub struct Table {
     removed: Vec<u64>,
     /// The rows that the current change of the topic has deleted from the middle.
     pub(super) dropped: Vec<u64>,
+    /// How many of them newer records of their keys have replaced.
+    pub(super) displaced: u64,
     /// All rows below this offset have [`Life::Lasting`].
     lasting_below: u64,
     lasting_rows: u64,
@@ -257,6 +259,7 @@ impl Table {
             let oldest = self.versions(key).next().filter(|offset| *offset < before);
             let Some(oldest) = oldest else { return };
             self.remove(oldest);
+            self.displaced += 1;
         }
     }
 

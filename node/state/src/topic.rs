@@ -5,6 +5,7 @@
 //! the record, so cleaning has no influence on any decision.
 
 mod change;
+mod ends;
 mod expiry;
 mod form;
 mod lookup;
@@ -19,6 +20,7 @@ use self::lookup::CopiedRun;
 pub use self::lookup::SegmentRange;
 pub(super) use self::{
     change::Arrival,
+    ends::Cause,
     form::Since,
     purge::{Keys, Purge, Work},
 };
@@ -74,6 +76,7 @@ struct Rare {
     /// `None` for the default.
     settings: Option<Box<TopicPolicy>>,
     table: Option<Box<Table>>,
+    ends: Option<Box<ends::Ends>>,
     /// Where cleaning has put the records of the spans, oldest first.
     copied: Vec<CopiedRun>,
     generation: u64,

@@ -20,7 +20,7 @@ use crate::{
     mutant,
     now::Now,
     sorted::reindex,
-    topic::{Purge, Since, Work},
+    topic::{Cause, Purge, Since, Work},
     weight::weight,
 };
 
@@ -45,6 +45,8 @@ pub struct Totals {
     pub tracked_records: u64,
     /// Those of them that count for the limit. See [`crate::Row::is_light`].
     pub limited_records: u64,
+    /// An estimate of the records that nobody has ended, in the topics with `retention: done`.
+    pub open_jobs: u64,
     pub(super) weight: u64,
     pub(super) encoded_bytes: u64,
 }
@@ -56,6 +58,7 @@ struct Facts {
     due_ms: Option<u64>,
     aged_ms: Option<u64>,
     deleted_ms: Option<u64>,
+    done_ms: Option<u64>,
     /// The last log entry with a record. `None` for a deleted topic.
     written: Option<Reverse<u64>>,
 }
@@ -67,6 +70,8 @@ struct Summary {
     due: BTreeSet<(u64, Arc<str>)>,
     /// The same for topics that age by cluster time. These times include the cluster's whole downtime.
     aged: BTreeSet<(u64, Arc<str>)>,
+    /// The topics that keep done records, by the time at which the next one may go.
+    done: BTreeSet<(u64, Arc<str>)>,
     /// The deleted topics, by the time of the deletion.
     deleted: BTreeSet<(u64, Arc<str>)>,
     /// The topics that were written last. The list has spare rows for those that get deleted.
@@ -81,7 +86,9 @@ pub struct Topics {
     summary: Summary,
     /// The topics that changed in the growing segment.
     changed: Vec<Arc<str>>,
-    /// The topics with settings that have lost records in the current entry, with the offsets above their start.
+    /// Whether the log has format 4, in which topics note why records are deleted.
+    pub(crate) notes_causes: bool,
+    /// The topics that have lost records in the current entry, with the offsets above their start.
     losses: BTreeMap<Arc<str>, Vec<u64>>,
     /// See [`Self::take_garbage`].
     garbage: Vec<Table>,
@@ -95,6 +102,7 @@ impl Facts {
                 records: topic.records(),
                 tracked_records: topic.table().map_or(0, Table::records),
                 limited_records: topic.table().map_or(0, Table::limited_rows),
+                open_jobs: topic.open_jobs(),
                 weight: weight(topic.records(), topic.bytes()),
                 encoded_bytes: name.len() as u64 + topic.encoded_bytes(),
             },
@@ -103,6 +111,7 @@ impl Facts {
                 .zip(uncounted_ms)
                 .map(|(due_ms, ms)| due_ms.saturating_add(ms)),
             deleted_ms: topic.deleted_ms(),
+            done_ms: topic.done_due_ms(),
             written: topic.exists().then_some(Reverse(topic.last_log_index)),
         }
     }
@@ -116,6 +125,7 @@ impl Summary {
             records: sum(|totals| totals.records),
             tracked_records: sum(|totals| totals.tracked_records),
             limited_records: sum(|totals| totals.limited_records),
+            open_jobs: sum(|totals| totals.open_jobs),
             weight: sum(|totals| totals.weight),
             encoded_bytes: sum(|totals| totals.encoded_bytes),
         };
@@ -126,6 +136,7 @@ impl Summary {
             new.due_ms,
         );
         reindex(&mut self.aged, name, old.aged_ms, new.aged_ms);
+        reindex(&mut self.done, name, old.done_ms, new.done_ms);
         reindex(&mut self.deleted, name, old.deleted_ms, new.deleted_ms);
         reindex(&mut self.latest, name, old.written, new.written);
         if self.latest.len() > LATEST {
@@ -217,6 +228,29 @@ impl Topics {
         created_index: u64,
         change: impl FnOnce(&mut Topic) -> T,
     ) -> T {
+        self.edit_for(Cause::Settings, name, created_index, change)
+    }
+
+    /// Changes a known topic to delete records on request.
+    pub(super) fn cancel<T>(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic) -> T) -> T {
+        self.edit_for(Cause::Purge, name, 0, change)
+    }
+
+    /// Changes a known topic to delete records that no consumer waits for. Returns those from the middle.
+    pub(super) fn consume(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic)) -> Vec<u64> {
+        self.edit_for(Cause::Consumption, name, 0, |topic| {
+            change(topic);
+            topic.take_dropped()
+        })
+    }
+
+    fn edit_for<T>(
+        &mut self,
+        cause: Cause,
+        name: &Arc<str>,
+        created_index: u64,
+        change: impl FnOnce(&mut Topic) -> T,
+    ) -> T {
         let topic = self.by_name.entry(name.clone()).or_insert_with(|| {
             let topic = Topic::new(created_index);
             self.summary
@@ -226,10 +260,19 @@ impl Topics {
         if !std::mem::replace(&mut topic.is_changed, true) {
             self.changed.push(name.clone());
         }
-        let start = topic.log_start_offset;
-        let result = self.summary.edit(name, topic, change);
-        let dropped = topic.take_dropped();
-        if (topic.log_start_offset > start || !dropped.is_empty()) && topic.settings().is_some() {
+        let (start, deleted) = (topic.log_start_offset, topic.deleted());
+        let (result, dropped) = self.summary.edit(name, topic, |topic| {
+            let result = change(topic);
+            let (dropped, displaced) = (topic.take_dropped(), topic.take_displaced());
+            let removed = topic.deleted().saturating_sub(deleted);
+            if self.notes_causes && removed > 0 {
+                topic.note_deletion(cause, [removed, displaced], start, !dropped.is_empty());
+            }
+            (result, dropped)
+        });
+        if (topic.log_start_offset > start || !dropped.is_empty())
+            && (self.notes_causes || topic.settings().is_some())
+        {
             self.losses.entry(name.clone()).or_default().extend(dropped);
         }
         result
@@ -257,14 +300,14 @@ impl Topics {
     /// Goes on with a purge like [`Topic::purge_some`]. Returns whether it is complete.
     pub(super) fn purge_some(&mut self, name: &Arc<str>, purge: &mut Purge, work: (&mut Work, u64)) -> bool {
         let mut garbage = Vec::new();
-        let is_complete = self.edit(name, 0, |topic| topic.purge_some(purge, work, &mut garbage));
+        let is_complete = self.cancel(name, |topic| topic.purge_some(purge, work, &mut garbage));
         self.garbage.append(&mut garbage);
         is_complete
     }
 
     pub(super) fn delete(&mut self, name: &Arc<str>, clock_ms: u64) {
         if self.existing(name).is_some() {
-            let table = self.edit(name, 0, |topic| topic.delete(clock_ms));
+            let table = self.cancel(name, |topic| topic.delete(clock_ms));
             self.garbage.extend(table);
         }
     }
@@ -274,8 +317,24 @@ impl Topics {
         std::mem::take(&mut self.garbage)
     }
 
+    pub(super) fn has_losses(&self) -> bool {
+        !self.losses.is_empty()
+    }
+
     pub(super) fn take_losses(&mut self) -> BTreeMap<Arc<str>, Vec<u64>> {
         std::mem::take(&mut self.losses)
+    }
+
+    /// Returns the topic whose next done record may go first, and the time for that.
+    pub fn next_done(&self) -> Option<(u64, &Arc<str>)> {
+        self.summary.done.first().map(|(due_ms, name)| (*due_ms, name))
+    }
+
+    /// Makes all done records due.
+    pub(super) fn hurry(&mut self) {
+        for (_, name) in self.summary.done.clone() {
+            self.edit(&name, 0, Topic::hurry);
+        }
     }
 
     /// Returns a topic with records that will expire by cluster time.
@@ -318,6 +377,7 @@ impl Topics {
         forgotten
             .into_iter()
             .chain(self.next_due(downtime_ms).map(|(ms, _)| ms))
+            .chain(self.next_done().map(|(ms, _)| ms))
             .min()
     }
 
@@ -385,7 +445,8 @@ impl Topics {
             rebuilt.update(name, Facts::default(), Facts::of(name, topic));
         }
         // `latest` depends on which topics it has dropped.
-        let [own, other] = [&self.summary, &rebuilt].map(|of| (of.totals, &of.due, &of.aged, &of.deleted));
+        let [own, other] =
+            [&self.summary, &rebuilt].map(|of| (of.totals, &of.due, &of.aged, &of.done, &of.deleted));
         Invariant::Totals.require(own == other, &[])
     }
 }

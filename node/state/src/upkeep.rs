@@ -63,6 +63,7 @@ impl UpkeepState {
             Upkeep::Policy(policy) => self.policy = *policy,
             Upkeep::Erase => self.erase_index = Some(log_index),
             Upkeep::CancelErase => self.erase_index = None,
+            Upkeep::FreeDone => topics.hurry(),
             Upkeep::Seal => index.growing.is_ended = true,
             Upkeep::Chunk(chunk) => {
                 self.copied_bytes += entry_bytes;
@@ -91,9 +92,12 @@ impl UpkeepState {
         is_step
     }
 
-    /// Changes the next topics of the walk, if there is one.
-    pub(crate) fn walk_on(&mut self, topics: &mut Topics) {
-        let Some(walk) = self.walk.take() else { return };
+    /// Changes the next topics of the walk, if there is one. Returns whether this step has ended one that deletes records.
+    pub(crate) fn walk_on(&mut self, topics: &mut Topics) -> bool {
+        let Some(walk) = self.walk.take() else {
+            return false;
+        };
+        let deletes = walk.expired.is_some();
         let mut work = work_per_entry();
         let change = |topic: &mut Topic| {
             let is_done =
@@ -106,6 +110,7 @@ impl UpkeepState {
         self.walk = topics
             .edit_from(&walk.next, change)
             .map(|next| Walk { next, ..walk });
+        deletes && self.walk.is_none()
     }
 
     fn add_chunk(&mut self, log_index: u64, chunk: &Chunk, topics: &mut Topics) {

@@ -58,8 +58,8 @@ impl Replica {
         let limit = query.limit.unwrap_or(LISTED_JOBS).min(MAX_LISTED_JOBS);
         let limit = usize::try_from(limit).unwrap_or(usize::MAX);
         let first = query.after.saturating_add(1).max(query.offset.unwrap_or(0));
-        let last = query.offset.unwrap_or(u64::MAX - 1);
-        let (mut list, mut next) = (JobList::default(), Some(first).filter(|first| *first <= last));
+        let highest = query.offset.unwrap_or(u64::MAX).min(u64::MAX - 1);
+        let (mut list, mut next) = (JobList::default(), Some(first).filter(|first| *first <= highest));
         while let Some(first) = next.filter(|_| list.jobs.len() < limit) {
             {
                 let state = self.state.read();
@@ -67,7 +67,7 @@ impl Replica {
                     state.consumers.get(key)?,
                     self.deliveries.clock_ms(state.clock_ms),
                 );
-                let wanted = (query.state, first..=last, limit - list.jobs.len());
+                let wanted = (query.state, first..=highest, limit - list.jobs.len());
                 next = consumer.list_jobs(key, &state.topics, now_ms, wanted, &mut list.jobs);
             }
             share_thread().await;

@@ -87,7 +87,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 /// neither the topic nor the consumer has changed.
 async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row> {
     let known = before.row(&key).map(|row| row.backlog).unwrap_or_default();
-    let (mut line, mut backlog, definition, newest_below) = {
+    let (mut line, mut backlog, definition, newest_below, cancelled) = {
         let state = replica.state.read();
         let consumer = state.consumers.get(&key)?;
         (
@@ -95,6 +95,7 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
             uncounted(&state, &key, consumer, known),
             consumer.definition.clone(),
             consumer.newest_below,
+            consumer.cancelled_in_backlog(&key, &state.topics),
         )
     };
     if (backlog.revision, backlog.first, backlog.topic) == (known.revision, known.first, known.topic) {
@@ -113,7 +114,7 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
             yield_now().await;
         }
     }
-    line.lag += backlog.count;
+    line.lag += backlog.count.saturating_sub(cancelled);
     line.next_offset = line.next_offset.min(backlog.first);
     Some(Row { key, line, backlog })
 }

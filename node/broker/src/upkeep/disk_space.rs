@@ -55,7 +55,7 @@ fn consuming_bytes(state: &State) -> u64 {
         let messages = state.topics.get(name).map_or(0, Topic::records);
         readers * messages * (CONSUMING_BYTES + 2 * names as u64)
     });
-    of_queues.sum()
+    of_queues.sum::<u64>() + state.topics.totals().open_jobs * CONSUMING_BYTES
 }
 
 /// Returns the most that a log grows while all of it is copied, one index segment after the other. `segments` has the last

@@ -5,10 +5,13 @@
 
 use std::{sync::Arc, time::Duration};
 
-use wiber_protocol::config::Retention;
+use wiber_protocol::{config::Retention, upkeep::Upkeep};
 use wiber_state::Age;
 
-use crate::replica::{Replica, leader::Leader};
+use crate::{
+    replica::{Replica, leader::Leader},
+    write::disk_space::Purpose,
+};
 
 /// How often the leader checks whether records must be deleted.
 const PERIOD: Duration = Duration::from_secs(1);
@@ -42,6 +45,24 @@ pub(crate) fn decide<'a>(
     cut
 }
 
+/// Deletes the done jobs that topics keep for a while, if the disk is full.
+async fn free_done_jobs(replica: &Replica) {
+    let space = &replica.disk_space;
+    let are_kept = replica
+        .state
+        .read()
+        .topics
+        .next_done()
+        .is_some_and(|(due_ms, _)| due_ms > 0);
+    if are_kept
+        && space.is_full()
+        && space.budget(Purpose::Expiry) > 0
+        && let Err(error) = replica.raft.write(Upkeep::FreeDone.into()).await
+    {
+        tracing::debug!(target: "storage", "cannot commit the early deletion of done jobs; the leader tries again in a second: {error}");
+    }
+}
+
 /// While this node is the leader, appends a retention entry to the log whenever records must be deleted. Runs forever.
 pub(crate) async fn propose(replica: Arc<Replica>) {
     loop {
@@ -53,6 +74,7 @@ pub(crate) async fn propose(replica: Arc<Replica>) {
         if !replica.log_format.has_applied(term) {
             continue;
         }
+        free_done_jobs(&replica).await;
         let policy = replica.agreed().policy;
         let retention = Retention {
             max_age_ms: policy.max_age_ms,

@@ -78,7 +78,7 @@ impl Intake {
 impl Batcher {
     /// Returns whether the submission may use the reserve of a full disk.
     fn helps_full_disk(&self, submission: &Submission) -> bool {
-        let deletes_consumed = |name: &str| self.log_format.state.read().streams.deletes_consumed(name);
+        let deletes_consumed = |name: &str| self.log_format.state.read().deletes_consumed(name);
         submission.may_free_space()
             || (self.disk_space.budget(Purpose::Expiry) > 0 && submission.only_leaves())
             || (self.disk_space.budget(Purpose::Consuming) > 0

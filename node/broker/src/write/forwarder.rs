@@ -62,7 +62,7 @@ impl Forwarder {
             };
             let mut batch = PendingBatch::default();
             // On a full disk, the leader accepts or refuses a forwarded batch as a whole.
-            let deletes_consumed = |name: &str| self.log_format.state.read().streams.deletes_consumed(name);
+            let deletes_consumed = |name: &str| self.log_format.state.read().deletes_consumed(name);
             let kind = |of: &Submission| (of.term, of.may_free_space(), of.only_consumes(deletes_consumed));
             let first_kind = kind(&first.submission);
             batch.add(first.submission);

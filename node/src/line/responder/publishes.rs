@@ -93,7 +93,7 @@ impl Responder<'_> {
         match verdict {
             Verdict::Ack => Reply::Acked { topic, group, offset }.write(out),
             Verdict::Nack { .. } | Verdict::Unsent | Verdict::Defer { .. } => {
-                Reply::Nacked { topic, group, offset }.write(out)
+                Reply::Nacked { topic, group, offset }.write(out);
             }
             Verdict::Extend => WorkReply::Extended(timeout_ms).write(out),
             Verdict::Reject { .. } => WorkReply::Rejected(offset).write(out),

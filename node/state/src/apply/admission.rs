@@ -122,11 +122,11 @@ impl State {
     /// See [`crate::Row::is_light`].
     pub(super) fn is_light(&self, record: &Record) -> bool {
         let extras = record.extras();
-        self.format.at_least(3)
-            && extras.key.is_some()
-            && extras.ttl_ms.is_none()
+        let is_subject =
+            || self.format.at_least(3) && extras.key.is_some() && self.streams.get(&record.topic).is_some();
+        extras.ttl_ms.is_none()
             && !extras.ends_key
-            && self.streams.get(&record.topic).is_some()
+            && (is_subject() || self.topics.get(&record.topic).is_some_and(Topic::deletes_done))
     }
 
     pub(super) fn exceeded_limit<'a>(
@@ -149,7 +149,8 @@ impl State {
         }
         let displaced = topic.and_then(|topic| displaced_bytes(record, topic, claims));
         if topic.map_or(extras.is_tracked(), |topic| {
-            topic.tracks(record, self.streams.time.is_unsure())
+            extras.is_tracked()
+                || (topic.tracks(record, self.streams.time.is_unsure()) && !topic.deletes_done())
         }) && displaced.is_none()
         {
             claims.tracked += 1;

@@ -5,7 +5,7 @@
 use wiber_protocol::{
     record::Record,
     rpc::PublishOutcome,
-    work_op::{Expiry, Receipt, Verdict, WorkOutcome},
+    work_op::{Receipt, Verdict, WorkOutcome},
 };
 
 use crate::{Command, Key, State, ids::content};
@@ -72,10 +72,9 @@ impl State {
             _ if !self.format.at_least(3) => (PublishOutcome::NeedsFormat(3), refused()),
             Ok(()) => (PublishOutcome::BatchRefused, self.batch_refusal(finish.messages)?),
             Err(expiry) => {
-                if expiry == Expiry::Redelivered {
-                    let env = self.now().with(&self.topics);
-                    self.consumers.note_late_answer(&finish.key, finish.receipt, env);
-                }
+                let env = self.now().with(&self.topics);
+                self.consumers
+                    .note_refused(&finish.key, finish.receipt, (expiry, &Verdict::Ack), env);
                 let known = (0..count).map(|at| self.ids.window.known_outcome(&finish.mark(at), FINISHES));
                 match known
                     .map(|known| known.filter(|known| matches!(known, PublishOutcome::Duplicate { .. })))

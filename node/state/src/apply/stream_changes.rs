@@ -84,6 +84,10 @@ impl State {
             self.try_change(log_index, name, &TopicAction::Create { settings, from_one })?;
             self.topics
                 .edit(name, log_index, |topic| topic.begin_at(first_offset));
+            if self.format.at_least(4) && first_offset > 1 {
+                // The skipped offsets were no jobs.
+                self.restart_groups(name);
+            }
             return Ok(());
         };
         // A stream that has the name of a topic by accident must not delete the topic's records.
@@ -123,10 +127,12 @@ impl State {
     fn delete_message(&mut self, name: &Arc<str>, offset: u64) -> Changed {
         let topic = self.topics.deletable(name).ok_or(PublishOutcome::DeleteDenied)?;
         require(topic.size_of(offset).is_some(), StreamRefusal::NoSuchMessage)?;
+        self.consumers.settle(name, &self.topics);
         require(
-            self.topics.edit(name, 0, |topic| topic.remove(offset)),
+            self.topics.cancel(name, |topic| topic.remove(offset)),
             StreamRefusal::MessageHasNoKey,
         )?;
+        self.consumers.settle(name, &self.topics);
         if !self.format.at_least(3) {
             let env = self.now().with(&self.topics);
             for key in self.consumers.busy(name).cloned().collect::<Vec<_>>() {
@@ -149,8 +155,9 @@ impl State {
         let (gone, env) = (PublishOutcome::NoSuchGroup, self.now().with(&self.topics));
         let may_free = match op {
             ConsumerOp::Deliver(request) => {
-                let by_interest = self.streams.keeps_by_interest(&key.topic);
-                let delivery = self.consumers.deliver(&key, record, request, by_interest, env);
+                let is_kept = self.streams.keeps_by_interest(&key.topic)
+                    || self.topics.get(&key.topic).is_some_and(Topic::deletes_done);
+                let delivery = self.consumers.deliver(&key, record, request, is_kept, env);
                 deliveries.push(delivery.ok_or(gone)?);
                 return Ok(());
             }

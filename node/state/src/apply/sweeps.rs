@@ -104,7 +104,9 @@ impl State {
     fn left_to_sweep(&self, name: &str, task: &Task) -> Option<u64> {
         match task {
             Task::Records(purge, _) => self.topics.get(name)?.count_purged(purge),
-            Task::Pending(..) | Task::Unwanted(..) | Task::Schedules => Some(0),
+            Task::Pending(..) | Task::Jobs(..) | Task::Ended(..) | Task::Unwanted(..) | Task::Schedules => {
+                Some(0)
+            }
             Task::Deletion => Some(self.records_of(name)),
         }
     }
@@ -118,7 +120,13 @@ impl State {
                 } else {
                     0
                 };
+                self.consumers.settle(name, &self.topics);
                 let is_complete = self.topics.purge_some(name, purge, (work, filter_work));
+                self.consumers.settle(name, &self.topics);
+                if is_complete && !*has_consumers && purge.keys == Keys::All && self.format.at_least(4) {
+                    *task = Task::Jobs("".into(), 0, self.topics.log_start_offset(name));
+                    return self.sweep_some(name, task, work);
+                }
                 if !is_complete || !*has_consumers {
                     return is_complete;
                 }
@@ -135,6 +143,12 @@ impl State {
                 self.consumers
                     .forget_deleted_pending(name, consumer, offset, purged.as_ref(), work, env)
             }
+            Task::Jobs(group, offset, end) => {
+                let env = self.now().with(&self.topics);
+                self.consumers
+                    .lose_deleted_jobs(name, (group, offset), *end, work, env)
+            }
+            Task::Ended(next, owner) => self.find_ended(name, next, owner.as_ref(), work),
             Task::Unwanted(next, again) => {
                 let is_complete =
                     self.streams
@@ -171,7 +185,7 @@ impl State {
     }
 
     /// Starts a task that no request waits for. Returns false if the stream has one of this kind already.
-    fn start_upkeep(&mut self, name: &Arc<str>, task: Task) -> bool {
+    pub(super) fn start_upkeep(&mut self, name: &Arc<str>, task: Task) -> bool {
         let is_new = !self.sweeps.repeat(name, &task);
         if is_new {
             self.begin_sweep(name, task, u64::MAX);
@@ -186,16 +200,17 @@ impl State {
         }
     }
 
-    /// Makes the schedules and the consumers of streams follow the deletions of the current entry.
+    /// Makes the schedules and the consumers follow the deletions of the current entry.
     pub(super) fn review_losses(&mut self) {
         let (mut work, review_ms) = (work_per_entry(), self.clock_ms + REVIEW_MS);
         for (name, offsets) in self.topics.take_losses() {
-            if !self.format.at_least(3) || self.streams.get(&name).is_none() {
+            if self.format.at_least(3) && self.streams.get(&name).is_some() {
+                self.streams.tasks.end_schedules(&name, &offsets);
+                if !self.sweep_some(&name, &mut Task::Schedules, &mut work) {
+                    self.start_upkeep(&name, Task::Schedules);
+                }
+            } else if !self.format.at_least(4) {
                 continue;
-            }
-            self.streams.tasks.end_schedules(&name, &offsets);
-            if !self.sweep_some(&name, &mut Task::Schedules, &mut work) {
-                self.start_upkeep(&name, Task::Schedules);
             }
             if self.streams.reviews.contains_key(&name) {
                 continue;
@@ -216,7 +231,12 @@ impl State {
             .reviews
             .extract_if(.., |_, due_ms| *due_ms <= self.clock_ms);
         for (name, _) in due.collect::<Vec<_>>() {
-            if !self.start_upkeep(&name, Task::Pending("".into(), 0, None)) {
+            let has_begun = [
+                self.streams.get(&name).is_none()
+                    || self.start_upkeep(&name, Task::Pending("".into(), 0, None)),
+                !self.format.at_least(4) || self.start_upkeep(&name, Task::Jobs("".into(), 0, u64::MAX)),
+            ];
+            if has_begun.contains(&false) {
                 self.streams.reviews.insert(name.clone(), review_ms);
             }
             self.consumers.touch(&name);

@@ -64,9 +64,11 @@ impl State {
             }
             TopicAction::Set(changes) => {
                 let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;
-                let settings = topic.bounds().clone().with(changes);
+                let (settings, deleted_done) = (topic.bounds().clone().with(changes), topic.deletes_done());
+                self.consumers.settle(name, &self.topics);
                 self.topics
                     .edit(name, log_index, |topic| topic.configure(settings));
+                self.follow_settings(name, deleted_done);
             }
             TopicAction::Purge { before, key } => {
                 self.check_purge(name)?;

@@ -101,6 +101,7 @@ impl Consumer {
             Verdict::Ack => LastAnswer::Acked,
             Verdict::Nack { .. } => LastAnswer::Nacked,
             Verdict::Reject { .. } => LastAnswer::Rejected,
+            Verdict::Defer { .. } => LastAnswer::Deferred,
             Verdict::Extend | Verdict::Unsent => return,
         };
         if self.kind == Kind::Group {

@@ -1,12 +1,12 @@
 //! What the answer of a worker does to a pending record.
 
-use std::ops::RangeInclusive;
+use std::ops::{RangeBounds, RangeInclusive};
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event,
+    jobs::JobState,
     life::LifeStepKind as Step,
     stream_op::{Ack, AckPolicy},
-    work::backoff_after,
     work_op::{Expiry, NATS_ID_MODULUS, Receipt, Verdict},
 };
 
@@ -41,6 +41,7 @@ impl Consumer {
         }
         match self.pending.get(&receipt.offset) {
             _ if !(1..=self.delivered.0).contains(&receipt.delivery) => Err(Expiry::Foreign),
+            Some(pending) if pending.is_cancelled() => Err(Expiry::Cancelled),
             Some(pending) if pending.is_open() && pending.delivery == receipt.delivery => Ok(()),
             Some(pending) if pending.is_open() => Err(Expiry::Redelivered),
             _ => Err(Expiry::Done),
@@ -53,15 +54,23 @@ impl Consumer {
         let (ack, error) = match verdict {
             Verdict::Ack => (Ack::Done, &None),
             Verdict::Nack { delay_ms, error } => {
-                let backoff_ms = backoff_after(attempts, &self.definition.settings.backoff_ms);
-                (Ack::Retry(delay_ms.or(backoff_ms).unwrap_or(0)), error)
+                let delay_ms = delay_ms.unwrap_or_else(|| self.backoff_ms(offset, attempts));
+                (Ack::Retry(delay_ms), error)
+            }
+            Verdict::Defer { delay_ms, scope } => {
+                self.defer(offset, *delay_ms, *scope, context);
+                return false;
             }
             Verdict::Extend => (Ack::InProgress, &None),
             Verdict::Reject { error } => (Ack::Terminate, error),
             Verdict::Unsent => (Ack::Unsent(attempts), &None),
         };
         if let Some(error) = error {
-            self.note_error(offset, error);
+            let is_kept = !context.is_format_4
+                || context.room.has_place_for_error(self.load())
+                || ack == Ack::Terminate
+                || self.is_exhausted(&self.pending[&offset]);
+            self.note_error(offset, is_kept.then_some(error));
         }
         let is_done = self.acknowledge(offset, ack, context);
         if let Some(error) = error {
@@ -70,9 +79,9 @@ impl Consumer {
         is_done
     }
 
-    pub(crate) fn note_error(&mut self, offset: u64, error: &str) {
-        if let Some(pending) = self.pending.get_mut(&offset).filter(|pending| pending.is_open()) {
-            pending.error = Some(error.into());
+    pub(crate) fn note_error(&mut self, offset: u64, error: Option<&str>) {
+        if self.pending.get(&offset).is_some_and(Pending::is_open) {
+            self.amend(offset, |pending| pending.error = error.map(Into::into));
         }
     }
 
@@ -88,37 +97,8 @@ impl Consumer {
         if self.covers_earlier(ack) {
             self.finish_below(offset, source);
         }
-        if matches!(ack, Ack::Done | Ack::Terminate) && self.kept.remove(&offset) {
-            let step = if ack == Ack::Done {
-                Step::Acknowledged
-            } else {
-                Step::Rejected
-            };
-            self.remember(step, offset, context);
-            return true;
-        }
-        if let Ack::Unsent(attempt) = ack
-            && self.kept.remove(&offset)
-            && self.definition.ack_policy != AckPolicy::None
-        {
-            // The last attempt has timed out before its node could return it.
-            self.exhausted = self.exhausted.saturating_sub(1);
-            self.remember(Step::Unsent, offset, context);
-            self.requeue(offset, None, source);
-            self.change(offset, |pending| pending.attempts = attempt.saturating_sub(1));
-            return false;
-        }
-        if matches!(ack, Ack::Unsent(_)) && self.definition.ack_policy == AckPolicy::None {
-            // The message is pending until it is sent. Otherwise the consumer would skip it.
-            self.take(offset.max(1));
-            self.put(
-                offset.max(1),
-                Pending {
-                    sequence: self.delivered.0.max(1),
-                    ..Pending::default()
-                },
-            );
-            return false;
+        if let Some(is_done) = self.acknowledge_sent(offset, ack, context) {
+            return is_done;
         }
         let Some(pending) = self.pending.get(&offset).filter(|pending| pending.is_open()) else {
             return false;
@@ -153,7 +133,7 @@ impl Consumer {
         match ack {
             Ack::Terminate if has_dead_letters => self.fail(offset, Failure::Rejected, now_ms),
             Ack::Done | Ack::Terminate => {
-                self.finish(offset, source);
+                self.end(offset, Self::state_after(ack), source);
                 if self.covers_earlier(ack) && delivery > 0 {
                     self.ack_floor = (delivery, offset);
                 }
@@ -189,18 +169,67 @@ impl Consumer {
         false
     }
 
+    /// Like [`Self::acknowledge`], for a message of a NATS consumer that is no longer pending. `None` for any other.
+    fn acknowledge_sent(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> Option<bool> {
+        let source = context.source;
+        if matches!(ack, Ack::Done | Ack::Terminate) && self.kept.remove(&offset) {
+            let step = if ack == Ack::Done {
+                Step::Acknowledged
+            } else {
+                Step::Rejected
+            };
+            self.remember(step, offset, context);
+            self.count_kept_end(offset, Self::state_after(ack));
+            return Some(true);
+        }
+        if let Ack::Unsent(attempt) = ack
+            && self.kept.remove(&offset)
+            && self.definition.ack_policy != AckPolicy::None
+        {
+            // The last attempt has timed out before its node could return it.
+            self.exhausted = self.exhausted.saturating_sub(1);
+            self.remember(Step::Unsent, offset, context);
+            self.requeue(offset, None, source);
+            self.change(offset, |pending| pending.attempts = attempt.saturating_sub(1));
+            return Some(false);
+        }
+        if matches!(ack, Ack::Unsent(_)) && self.definition.ack_policy == AckPolicy::None {
+            // The message is pending until it is sent. Otherwise the consumer would skip it.
+            if self.take(offset.max(1)).is_none() {
+                self.uncount_done();
+            }
+            self.put(
+                offset.max(1),
+                Pending {
+                    sequence: self.delivered.0.max(1),
+                    ..Pending::default()
+                },
+            );
+            return Some(false);
+        }
+        None
+    }
+
+    /// Returns the state of a job after its last answer, if that makes no dead letter.
+    fn state_after(ack: Ack) -> JobState {
+        if ack == Ack::Done {
+            JobState::Done
+        } else {
+            JobState::Cancelled
+        }
+    }
+
     /// Acknowledges the delivered records among `offsets`.
     pub(super) fn acknowledge_range(&mut self, offsets: &RangeInclusive<u64>, context: &Context<'_>) {
         let mut next = *offsets.start();
-        while let Some((&offset, _)) = self
-            .pending
-            .range(next..)
-            .next()
-            .filter(|(offset, _)| *offset <= offsets.end())
-        {
+        while let Some(offset) = self.first_pending(next..=*offsets.end()) {
             self.acknowledge(offset, Ack::Done, context);
             next = offset + 1;
         }
+    }
+
+    fn first_pending(&self, offsets: impl RangeBounds<u64>) -> Option<u64> {
+        self.pending.range(offsets).next().map(|(offset, _)| *offset)
     }
 
     /// Ends a delivery whose worker is alive, so the record is no longer suspected of a crash.
@@ -229,20 +258,24 @@ impl Consumer {
 
     /// Stops waiting for the messages below `offset`. With the policy `all`, a consumer has no rules.
     fn finish_below(&mut self, offset: u64, source: Source<'_>) {
-        self.kept = self.kept.split_off(&offset);
-        let earlier = self.pending.range(..offset);
-        if let Some((&last, _)) = earlier.clone().next_back()
+        let later = self.kept.split_off(&offset);
+        for earlier in std::mem::replace(&mut self.kept, later) {
+            self.count_kept_end(earlier, JobState::Done);
+        }
+        let last = self.pending.range(..offset).next_back().map(|(last, _)| *last);
+        if let Some(last) = last
             && self.copies == 0
             && self.out_of_attempts.is_empty()
-            && earlier.clone().nth(self.pending.len() / 2).is_some()
+            && self.pending.range(..offset).nth(self.pending.len() / 2).is_some()
         {
             // Building the index of the rest is quicker than removing the others from it.
-            self.pending = self.pending.split_off(&last);
-            let rest = self.pending.iter();
-            self.by_due = rest.map(|(offset, pending)| (pending.due_ms, *offset)).collect();
+            for (earlier, _) in self.pending.clone().range(..last) {
+                self.count_end(*earlier, JobState::Done);
+            }
+            self.reindex(last, |_| {});
         }
-        while let Some((&earlier, _)) = self.pending.range(..offset).next() {
-            self.finish(earlier, source);
+        while let Some(earlier) = self.first_pending(..offset) {
+            self.end(earlier, JobState::Done, source);
         }
     }
 }

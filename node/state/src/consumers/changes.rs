@@ -46,8 +46,8 @@ impl Consumers {
         env: Env<'_>,
         change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
     ) -> Option<T> {
-        let room = self.pending_room();
-        self.update(key, |consumer, woken| {
+        let (room, mut ended) = (self.room(), std::mem::take(&mut self.ended));
+        let result = self.update(key, |consumer, woken| {
             let source = Source::of(env.topics, key, consumer);
             consumer.end_idling(source);
             let mut context = Context {
@@ -59,8 +59,15 @@ impl Consumers {
                 room,
                 woken,
             };
-            change(consumer, &mut context)
-        })
+            let result = change(consumer, &mut context);
+            consumer.close_change(&context, |kind, offset| match ended.last_mut() {
+                Some((of, same, offsets)) if *same == kind && of == key => offsets.push(offset),
+                _ => ended.push((key.clone(), kind, vec![offset])),
+            });
+            result
+        });
+        self.ended = ended;
+        result
     }
 
     /// Like [`Self::edit`], for a change after which a group may have something to deliver.
@@ -90,6 +97,14 @@ impl Consumers {
         let outcome = match action {
             WorkAction::Define { start, changes } => {
                 return (self.define_group(origin, key.clone(), *start, changes, env), None);
+            }
+            // The state declares a queue, because that concerns the topic, too.
+            WorkAction::Declare(_) => None,
+            WorkAction::Run { offsets, resumes } => self.edit_and_dispatch(key, env, |group, context| {
+                WorkOutcome::Done(group.run(offsets, *resumes, context.now_ms))
+            }),
+            WorkAction::Cancel { offsets } => {
+                self.edit_and_dispatch(key, env, |group, context| group.cancel(offsets, context))
             }
             WorkAction::Answer { receipt, verdict } => {
                 let (outcome, is_done) = self.answer(key, *receipt, verdict, env);
@@ -134,7 +149,7 @@ impl Consumers {
                     .size_of(*offset, consumer.copy_of(*offset))
                     .is_none();
                 if is_deleted && consumer.needs_dead_letter(*offset, context.now_ms) {
-                    consumer.finish(*offset, context.source);
+                    consumer.abandon(*offset, context.source);
                 }
                 WorkOutcome::Done(is_deleted.into())
             }),
@@ -199,9 +214,33 @@ impl Consumers {
             .collect()
     }
 
+    /// Learns what it can from an answer whose receipt is not current.
+    pub(crate) fn note_refused(
+        &mut self,
+        key: &Key,
+        receipt: Receipt,
+        (expiry, verdict): (Expiry, &Verdict),
+        env: Env<'_>,
+    ) {
+        let is_last = self
+            .get(key)
+            .and_then(|group| group.pending.get(&receipt.offset))
+            .is_some_and(|pending| pending.delivery == receipt.delivery);
+        match (expiry, verdict) {
+            (_, Verdict::Extend) | (Expiry::Redelivered, Verdict::Unsent) => {}
+            (Expiry::Redelivered, _) => self.note_late_answer(key, receipt, env),
+            (Expiry::Cancelled, _) if is_last => {
+                self.edit_and_dispatch(key, env, |group, context| {
+                    group.release_cancelled(receipt.offset, context.now_ms);
+                });
+            }
+            _ => {}
+        }
+    }
+
     /// After a timeout, a member has the new deliveries in its buffer behind the old ones. Its refused answers to the old
     /// ones show that it works. If the new ones timed out meanwhile, it would never catch up.
-    pub(crate) fn note_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
+    fn note_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let late = self.get(key).and_then(|group| {
             let number = group.pending.get(&receipt.offset)?.holder;
             (receipt.delivery <= group.holders.get(number)?.last_timed_out).then_some(number)
@@ -224,14 +263,7 @@ impl Consumers {
         env: Env<'_>,
     ) -> (WorkOutcome, bool) {
         if let Err(expiry) = self.check_receipt(key, receipt) {
-            if expiry == Expiry::Redelivered
-                && matches!(
-                    verdict,
-                    Verdict::Ack | Verdict::Nack { .. } | Verdict::Reject { .. }
-                )
-            {
-                self.note_late_answer(key, receipt, env);
-            }
+            self.note_refused(key, receipt, (expiry, verdict), env);
             return (WorkOutcome::Expired(expiry), false);
         }
         let consumers = self.len();

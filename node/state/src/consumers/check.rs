@@ -14,8 +14,15 @@ impl Consumers {
             Invariant::Holders.require(consumer.holders_agree(), &names)?;
         }
         let rebuilt = Self::new(self.all.clone());
-        let [own, other] =
-            [self, &rebuilt].map(|of| (&of.summary, &of.of_streams, &of.filters, of.idle.groups()));
+        let [own, other] = [self, &rebuilt].map(|of| {
+            (
+                &of.summary,
+                &of.of_streams,
+                &of.filters,
+                of.idle.groups(),
+                of.quiet.groups(),
+            )
+        });
         Invariant::Consumers.require(own == other, &[])
     }
 }
@@ -28,14 +35,16 @@ impl Consumer {
             pending: self.pending.clone(),
             ..Self::default()
         };
-        rebuilt.reindex();
+        rebuilt.reindex(0, |_| {});
         let [own, other] = [self, &rebuilt].map(|of| {
             (
                 &of.by_due,
                 &of.isolated,
                 &of.out_of_attempts,
                 &of.parked,
+                &of.fated,
                 of.copies,
+                of.tally,
             )
         });
         own == other
@@ -44,7 +53,7 @@ impl Consumer {
     /// One pending record has each taken lock, and the other pending records of its key are in its queue.
     fn locks_agree(&self) -> bool {
         let mut expected = BTreeMap::<_, (u64, BTreeSet<u64>)>::new();
-        for (offset, pending) in &self.pending {
+        for (offset, pending) in self.pending.iter() {
             match (&pending.key, pending.place) {
                 (None, Place::Queued | Place::Parked) => return false,
                 (None, _) => {}
@@ -52,13 +61,14 @@ impl Consumer {
                 (Some(key), _) => expected.entry(key).or_default().0 += 1,
             }
         }
-        let (mut ready, locks) = (BTreeSet::new(), &self.locks);
+        let (mut ready, mut passed, locks) = (BTreeSet::new(), BTreeSet::new(), &self.locks);
         let are_expected = locks.iter().all(|(key, lock)| {
             ready.extend((!lock.is_taken).then(|| (lock.from, key.clone())));
+            passed.extend(lock.has_passed.then(|| (lock.from, key.clone())));
             let (owners, queued) = expected.remove(key).unwrap_or_default();
             owners == u64::from(lock.is_taken) && queued == lock.queued
         });
-        are_expected && expected.is_empty() && locks.ready().eq(&ready)
+        are_expected && expected.is_empty() && locks.ready().eq(&ready) && locks.passed().eq(&passed)
     }
 
     fn holders_agree(&self) -> bool {

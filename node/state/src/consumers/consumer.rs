@@ -4,26 +4,30 @@
 //! replicated clock.
 
 use std::{
-    collections::{BTreeMap, BTreeSet, VecDeque},
+    collections::{BTreeSet, VecDeque},
     sync::{Arc, LazyLock},
 };
 
 use wiber_protocol::{
     group_events::Events,
+    jobs::JobState,
     stream_op::{AckPolicy, ConsumerDefinition, ConsumerStart},
 };
 
 use super::{
-    Failure, Key, Kind, Selector, answered::Answered, history::History, holders::Holders, letters::Marks,
-    locks::Locks, turns::Turns,
+    Failure, Key, Kind, Selector, answered::Answered, history::History, holders::Holders, ledger::Ledger,
+    letters::Marks, locks::Locks, turns::Turns,
 };
-use crate::{Invariant, Topic, Topics, mutant};
+use crate::{
+    Invariant, Topic, Topics, mutant,
+    paged::{Paged, PagedSet},
+};
 
 /// A record whose member was lost this often goes alone.
 pub(super) const LOSSES_TO_ISOLATE: u8 = 2;
 
 /// Offsets, each behind the time at which it is due.
-pub(super) type Schedule = BTreeSet<(u64, u64)>;
+pub(super) type Schedule = PagedSet<(u64, u64)>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Consumer {
@@ -60,13 +64,16 @@ pub struct Consumer {
     /// have only the fields that format 2 stores.
     pub(super) has_receipts: bool,
     /// The records that are not done, by offset. Only [`Self::take`] and [`Self::put`] may change the list.
-    pub(super) pending: BTreeMap<u64, Pending>,
+    pub(super) pending: Paged<u64, Pending>,
+    pub(super) tally: Tally,
     /// The waiting records that any holder may get.
     pub(super) by_due: Schedule,
     /// The waiting records that must go alone.
     pub(super) isolated: Schedule,
     /// The waiting records that have had their last attempt.
     pub(super) out_of_attempts: Schedule,
+    /// The waiting records with a [`Pending::fate`].
+    pub(super) fated: Schedule,
     /// The number of pending records with a [`Pending::copy`].
     pub(super) copies: u64,
     pub(super) parked: BTreeSet<u64>,
@@ -87,6 +94,59 @@ pub struct Consumer {
     pub(super) events: Events,
     pub(super) history: History,
     pub(super) answered: Answered,
+    /// `None` before log format 4.
+    pub(super) ledger: Option<Box<Ledger>>,
+}
+
+/// Sums over the pending records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Tally {
+    states: [u64; 7],
+    /// The running jobs that have a holder.
+    pub held: u64,
+    pub error_bytes: u64,
+}
+
+impl Tally {
+    pub(super) fn of(&self, state: JobState) -> u64 {
+        self.states[state as usize]
+    }
+
+    fn count(&mut self, pending: &Pending, adds: bool) {
+        const BYTES_PER_TEXT: u64 = 32;
+        let change = |sum: &mut u64, by: u64| *sum = if adds { *sum + by } else { *sum - by };
+        let state = pending.state();
+        change(&mut self.states[state as usize], 1);
+        change(
+            &mut self.held,
+            (state == JobState::Running && pending.place == Place::Held).into(),
+        );
+        let error = pending.error.as_ref();
+        change(
+            &mut self.error_bytes,
+            error.map_or(0, |text| text.len() as u64 + BYTES_PER_TEXT),
+        );
+    }
+}
+
+/// Why a job that a worker has will not be delivered again.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Fate {
+    /// By a request to the group. No answer changes that.
+    Cancelled,
+    /// Its record is deleted. It can still be done.
+    Purged,
+    Lost,
+}
+
+impl Fate {
+    pub(super) fn state(self) -> JobState {
+        if self == Self::Lost {
+            JobState::Lost
+        } else {
+            JobState::Cancelled
+        }
+    }
 }
 
 /// Where a pending record is.
@@ -125,6 +185,29 @@ pub(super) struct Pending {
     pub error: Option<Arc<str>>,
     /// The offset of the dead letter of a redriven or parked record.
     pub copy: Option<u64>,
+    pub fate: Option<Fate>,
+}
+
+impl Pending {
+    /// Returns whether a worker may be processing the record, also after the loss of its node.
+    pub(super) fn is_at_worker(&self) -> bool {
+        self.place == Place::Held
+            || (self.place == Place::Waiting && self.delivery > 0 && self.failure.is_none())
+    }
+
+    pub(super) fn is_cancelled(&self) -> bool {
+        self.fate == Some(Fate::Cancelled)
+    }
+
+    pub(super) fn state(&self) -> JobState {
+        match (self.place, self.fate) {
+            (Place::Parked, _) => JobState::Dead,
+            (_, Some(fate)) if self.is_cancelled() || !self.is_at_worker() => fate.state(),
+            _ if self.is_at_worker() => JobState::Running,
+            (Place::Waiting, _) if self.attempts > 0 || self.failure.is_some() => JobState::Retrying,
+            _ => JobState::Waiting,
+        }
+    }
 }
 
 /// A counted delivery of one message.
@@ -179,6 +262,19 @@ impl<'a> Source<'a> {
         self.topic.size_of(offset).or_else(|| self.dead?.size_of(copy?))
     }
 
+    /// Returns what the deletion of a record, and of its copy, makes of its job.
+    pub(super) fn fate_of(self, offset: u64, copy: Option<u64>) -> Fate {
+        let state = match copy {
+            Some(copy) => self.dead.map_or(JobState::Cancelled, |dead| dead.fate_of(copy)),
+            None => self.topic.fate_of(offset),
+        };
+        if state == JobState::Lost {
+            Fate::Lost
+        } else {
+            Fate::Purged
+        }
+    }
+
     pub(super) fn key_of(self, offset: u64, copy: Option<u64>) -> Option<&'a Arc<str>> {
         let key = |topic: &'a Topic, offset| topic.table()?.get(offset)?.key;
         key(self.topic, offset).or_else(|| key(self.dead?, copy?))
@@ -229,7 +325,9 @@ impl Consumer {
     /// Returns when the next pending record can be delivered again or times out.
     pub fn due_ms(&self) -> Option<u64> {
         let firsts = [self.by_due.first(), self.isolated.first()];
-        firsts.into_iter().flatten().map(|(due_ms, _)| *due_ms).min()
+        let due_ms = firsts.into_iter().flatten().map(|(due_ms, _)| *due_ms).min();
+        let due_ms = due_ms.filter(|_| !self.definition.settings.paused)?;
+        Some(self.deferred_until_ms(due_ms).unwrap_or(due_ms))
     }
 
     /// Replaces the definition. Before log format 3, a consumer searches the records again that its old filters skipped
@@ -239,17 +337,27 @@ impl Consumer {
             self.next = self.delivered.1 + 1;
         }
         // The definition decides which records are exhausted.
-        let reindexes = definition.max_deliveries() != self.definition.max_deliveries();
+        let limits = [definition.max_deliveries(), self.definition.max_deliveries()];
+        let [new, old] = limits.map(|most| most.unwrap_or(u64::MAX));
+        let all = self.pending.iter().take(if new == old { 0 } else { usize::MAX });
+        let concerned = all.filter(|(_, pending)| (new.min(old)..new.max(old)).contains(&pending.attempts));
+        let offsets: Vec<_> = concerned.map(|(offset, _)| *offset).collect();
+        let unlisted = |offset| Some((offset, self.unlist(offset)?));
+        let concerned: Vec<_> = offsets.into_iter().filter_map(unlisted).collect();
         (self.revision, self.definition) = (revision, definition);
-        if reindexes {
-            self.reindex();
+        for (offset, pending) in concerned {
+            self.put(offset, pending);
         }
     }
 
-    pub(super) fn reindex(&mut self) {
-        (self.by_due, self.isolated, self.out_of_attempts, self.copies) = Default::default();
-        for (offset, pending) in std::mem::take(&mut self.pending) {
-            self.put(offset, pending);
+    /// Builds the lists of the pending records from the offset `first` on again, changing each, and forgets the earlier ones.
+    pub(super) fn reindex(&mut self, first: u64, change: impl Fn(&mut Pending)) {
+        (self.by_due, self.isolated, self.out_of_attempts, self.fated) = Default::default();
+        (self.copies, self.parked, self.tally) = Default::default();
+        for (offset, pending) in std::mem::take(&mut self.pending).range(first..) {
+            let mut pending = pending.clone();
+            change(&mut pending);
+            self.put(*offset, pending);
         }
     }
 
@@ -258,6 +366,7 @@ impl Consumer {
         let (grant, pending) = self.count_delivery(offset);
         if self.definition.ack_policy == AckPolicy::None {
             self.ack_floor = self.delivered;
+            self.count_end(offset, JobState::Done);
         } else {
             let due_ms = self.timeout_ms(grant.attempt, now_ms);
             self.put(offset, Pending { due_ms, ..pending });
@@ -293,24 +402,43 @@ impl Consumer {
 
     /// Removes a pending record from its place. Its key stays locked.
     pub(super) fn take(&mut self, offset: u64) -> Option<Pending> {
-        let mut pending = self.pending.remove(&offset)?;
-        self.copies -= u64::from(pending.copy.is_some());
-        match pending.place {
-            Place::Waiting => _ = self.schedule_of(&pending).remove(&(pending.due_ms, offset)),
-            Place::Held => {
-                pending.due_ms = self.holders.release(pending.holder, pending.delivery);
-                pending.place = Place::Waiting;
-            }
-            Place::Parked => _ = self.parked.remove(&offset),
-            Place::Queued => {}
+        let mut pending = self.unlist(offset)?;
+        if pending.place == Place::Held {
+            pending.due_ms = self.holders.release(pending.holder, pending.delivery);
+            pending.place = Place::Waiting;
         }
         Some(pending)
     }
 
-    /// Adds a pending record to its place. The caller adds a held record to its holder, and a queued one to its lock.
-    pub(super) fn put(&mut self, offset: u64, pending: Pending) {
+    /// The inverse of [`Self::put`].
+    fn unlist(&mut self, offset: u64) -> Option<Pending> {
+        let pending = self.pending.remove(&offset)?;
+        self.copies -= u64::from(pending.copy.is_some());
+        self.tally.count(&pending, false);
         match pending.place {
-            Place::Waiting => _ = self.schedule_of(&pending).insert((pending.due_ms, offset)),
+            Place::Waiting => self.schedule_of(&pending).remove(&(pending.due_ms, offset)),
+            Place::Parked => _ = self.parked.remove(&offset),
+            Place::Held | Place::Queued => {}
+        }
+        Some(pending)
+    }
+
+    /// Changes a pending record, which stays with its holder.
+    pub(super) fn amend(&mut self, offset: u64, change: impl FnOnce(&mut Pending)) {
+        if let Some(mut pending) = self.unlist(offset) {
+            change(&mut pending);
+            self.put(offset, pending);
+        }
+    }
+
+    /// Adds a pending record to its place. The caller adds a held record to its holder, and a queued one to its lock.
+    pub(super) fn put(&mut self, offset: u64, mut pending: Pending) {
+        if pending.fate.is_some() && !pending.is_at_worker() && pending.place == Place::Waiting {
+            pending.due_ms = 0;
+        }
+        self.tally.count(&pending, true);
+        match pending.place {
+            Place::Waiting => self.schedule_of(&pending).insert((pending.due_ms, offset)),
             Place::Parked => _ = self.parked.insert(offset),
             Place::Held | Place::Queued => {}
         }
@@ -331,7 +459,9 @@ impl Consumer {
     }
 
     fn schedule_of(&mut self, pending: &Pending) -> &mut Schedule {
-        if self.has_receipts && self.is_exhausted(pending) {
+        if pending.fate.is_some() {
+            &mut self.fated
+        } else if self.has_receipts && self.is_exhausted(pending) {
             &mut self.out_of_attempts
         } else if pending.losses >= LOSSES_TO_ISOLATE {
             &mut self.isolated
@@ -340,13 +470,13 @@ impl Consumer {
         }
     }
 
-    /// Stops waiting for the record at `offset`, and frees its key.
+    /// Stops waiting for the record at `offset`, and frees its key. The caller has counted its end.
     pub(crate) fn finish(&mut self, offset: u64, source: Source<'_>) {
         let Some(pending) = self.take(offset) else { return };
         if let Some(key) = &pending.key {
             self.unlock(key, offset, source);
         }
-        match self.pending.first_key_value() {
+        match self.pending.first() {
             Some((first, _)) if *first < offset => {}
             Some((first, pending)) => self.ack_floor = (pending.sequence - 1, first - 1),
             None => self.ack_floor = self.delivered,

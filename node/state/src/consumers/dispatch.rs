@@ -12,6 +12,7 @@ use std::collections::VecDeque;
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event,
+    jobs::JobState,
     life::LifeStepKind as Step,
     work_op::{Joiner, Parting},
 };
@@ -21,6 +22,7 @@ use super::{
     consumer::{LOSSES_TO_ISOLATE, Pending, Place},
     holders::Held,
     plan::plan_steps,
+    room::Room,
 };
 use crate::mutant::{self, Mutant};
 
@@ -44,8 +46,7 @@ pub(crate) struct Context<'a> {
     pub date_ms: u64,
     pub log_index: u64,
     pub is_format_4: bool,
-    /// How many more records may be pending in the cluster.
-    pub room: u64,
+    pub room: Room,
     /// The tokens of the members that have news.
     pub woken: &'a mut Vec<u64>,
 }
@@ -115,10 +116,11 @@ impl Consumer {
             if delivery > sent {
                 self.undo_delivery(held.offset);
             } else if mutant::is_broken(Mutant::LeaveLosesRecords) {
-                self.finish(held.offset, context.source);
+                self.end(held.offset, JobState::Done, context.source);
             } else if matches!(parting, Parting::Left { .. }) {
+                let due_ms = now_ms + self.crash_delay_ms(held.offset);
                 self.change(held.offset, |pending| {
-                    (pending.failure, pending.due_ms) = (Some(Failure::MemberLeft), now_ms);
+                    (pending.failure, pending.due_ms) = (Some(Failure::MemberLeft), due_ms);
                     pending.losses = pending.losses.saturating_add(1);
                 });
             } else {
@@ -149,13 +151,16 @@ impl Consumer {
                 holder.silent_since_ms.get_or_insert(now_ms);
                 holder.last_timed_out = delivery;
             });
-            let max = self.definition.max_deliveries();
+            let (max, due_ms) = (
+                self.definition.max_deliveries(),
+                now_ms + self.crash_delay_ms(offset),
+            );
             self.change(offset, |pending| {
                 let is_suspect = is_pull
                     && pending.attempts >= PULL_TIMEOUTS_TO_ISOLATE
                     && Some(pending.attempts + 1) == max;
                 pending.losses = if is_suspect { LOSSES_TO_ISOLATE } else { 0 };
-                (pending.failure, pending.due_ms) = (Some(Failure::Timeout), now_ms);
+                (pending.failure, pending.due_ms) = (Some(Failure::Timeout), due_ms);
             });
             self.note(context.date_ms, Event::TimedOut, [number, 0], offset);
             self.remember(Step::TimedOut, offset, context);
@@ -219,6 +224,7 @@ impl Consumer {
                     .map(|(due_ms, _)| *due_ms)
             };
             wakes.extend(later(&self.by_due).into_iter().chain(later(&self.isolated)));
+            wakes.extend(self.deferred_until_ms(now_ms));
             self.end_silence_if_drained();
         }
         wakes.extend(self.holders.next_deadline().map(|(due_ms, _)| due_ms));
@@ -282,11 +288,11 @@ impl Consumer {
             let &(_, offset) = self
                 .isolated
                 .first()
-                .filter(|(due_ms, _)| *due_ms <= context.now_ms)?;
+                .filter(|(due_ms, _)| *due_ms <= context.now_ms && !self.is_halted(context.now_ms))?;
             if context.source.size_of(offset, self.copy_of(offset)).is_some() {
                 return Some(offset);
             }
-            self.finish(offset, context.source);
+            self.abandon(offset, context.source);
         }
     }
 

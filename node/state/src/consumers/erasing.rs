@@ -5,10 +5,7 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use super::{
-    Consumer, Consumers, Env, Key, Source,
-    consumer::{Pending, Place},
-};
+use super::{Consumer, Consumers, Env, Key, Source, consumer::Place};
 use crate::mutant;
 
 /// How far the walk through all consumers has come.
@@ -62,10 +59,7 @@ impl Consumers {
                 self.update(&key, |consumer, _| {
                     consumer.history.forget_errors(&steps);
                     for offset in &traces.errors {
-                        consumer
-                            .pending
-                            .entry(*offset)
-                            .and_modify(|pending| pending.error = None);
+                        consumer.amend(*offset, |pending| pending.error = None);
                     }
                 });
             }
@@ -84,14 +78,6 @@ impl Consumers {
     }
 }
 
-impl Pending {
-    /// Returns whether a worker may be processing the record, also after the loss of its node.
-    fn is_at_worker(&self) -> bool {
-        self.place == Place::Held
-            || (self.place == Place::Waiting && self.attempts > 0 && self.failure.is_none())
-    }
-}
-
 impl Consumer {
     /// Looks at `most` pending records, and after the last one at the free keys.
     fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> Traces {
@@ -102,7 +88,13 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.of_key(key).is_none())
         };
-        let (mut traces, mut later) = (Traces::default(), self.pending.range(walk.offset..));
+        // Without a copy, a job ends or loses its error as soon as its record is deleted.
+        let end = if walk.with_keys || self.copies > 0 {
+            u64::MAX
+        } else {
+            source.topic.log_start_offset
+        };
+        let (mut traces, mut later) = (Traces::default(), self.pending.range(walk.offset..end));
         for (offset, pending) in later.by_ref().take(most) {
             let is_deleted = || source.size_of(*offset, pending.copy).is_none();
             if pending.error.is_some() && is_deleted() {
@@ -128,7 +120,15 @@ impl Consumer {
             self.note_skip(*first, *last);
         }
         for offset in &traces.jobs {
-            self.finish(*offset, source);
+            if self
+                .pending
+                .get(offset)
+                .is_some_and(|of| of.place == Place::Parked)
+            {
+                self.finish(*offset, source);
+            } else {
+                self.abandon(*offset, source);
+            }
         }
         for key in &traces.keys {
             self.release_key(key, source);

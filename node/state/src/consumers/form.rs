@@ -6,12 +6,12 @@
 //! base    = definition · id · revision · created_us · newest_below · next · delivered (2) · ack_floor (2)
 //!         · redeliveries · exhausted · active_ms · count · { node bytes · missed turns }*
 //!         · delivered_us option · acknowledged_us option · count · { offset · attempts · sequence · due_ms }*
-//! rest    = { place · failure · delivery · holder · losses · key option · error option · copy option } for each pending
+//! rest    = { place · failure + 8 × fate · delivery · holder · losses · key option · error option · copy option } for each pending
 //!         · count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
 //!         · wake_ms option · has_capacity + is_idle + 4 × has_more · count · { skip (3) }* · events · resets · count · { kept offset }*
 //!         · history · [more]
-//! more    = inherited dead letters                                       (log format 4)
+//! more    = inherited dead letters · ledger                              (log format 4)
 //! ```
 
 use std::sync::Arc;
@@ -28,8 +28,9 @@ use wiber_protocol::{
 use super::{
     Consumer, Failure, Holder, Key, Kind,
     answered::Answered,
-    consumer::{Pending, Place},
+    consumer::{Fate, Pending, Place},
     holders::Held,
+    ledger::Ledger,
     locks::Lock,
 };
 use crate::{
@@ -52,13 +53,15 @@ wire! { Compact:
 /// Says that the fields of log format 4 follow.
 const HAS_MORE: u64 = 4;
 
-const FAILURES: [Option<Failure>; 5] = [
+const FAILURES: [Option<Failure>; 6] = [
     None,
     Some(Failure::Timeout),
     Some(Failure::Nacked),
     Some(Failure::MemberLeft),
     Some(Failure::Rejected),
+    Some(Failure::Deferred),
 ];
+const FATES: [Option<Fate>; 4] = [None, Some(Fate::Cancelled), Some(Fate::Purged), Some(Fate::Lost)];
 
 /// Returns the approximate memory use of `changes`.
 pub(crate) fn size_bytes(changes: &Changes<Key, Arc<Consumer>>) -> usize {
@@ -99,7 +102,7 @@ impl Consumer {
     pub(crate) fn read(kind: Kind, reader: &mut Reader) -> Result<Arc<Self>, DecodeError> {
         let mut consumer = Self {
             kind,
-            ..Self::read_base(reader)?
+            ..Self::read_start(reader, true)?
         };
         if let (Kind::Group, [keys]) = (kind, &*consumer.definition.filters) {
             // Log format 3 stores the keys of a group only as its filter.
@@ -110,13 +113,17 @@ impl Consumer {
         Ok(consumer.into())
     }
 
-    /// Returns about the size of the encoding. Errors and long keys make it larger.
+    /// Returns about the size of the encoding. Long keys make it larger.
     pub(crate) fn encoded_bytes(&self) -> u64 {
-        let items =
-            self.pending.len() + self.locks.iter().len() + self.holders.iter().len() + self.events.0.len();
+        let items = self.pending.len() + self.locks.len() + self.holders.iter().len() + self.events.0.len();
         (128 + self.definition.config.len()
             + 64 * (items + self.history.len())
+            + self
+                .ledger
+                .as_ref()
+                .map_or(0, |of| 64 + 8 * (of.cancelled_ahead.len() + of.letters.len()))
             + 8 * (self.marks.ranges.len() + self.kept.len())) as u64
+            + self.tally.error_bytes
     }
 
     pub(crate) fn put_base(&self, out: &mut BytesMut, format: u32) {
@@ -150,12 +157,16 @@ impl Consumer {
             self.acknowledged_us
         );
         put!(out, self.pending_count());
-        for (offset, pending) in &self.pending {
+        for (offset, pending) in self.pending.iter() {
             put!(out, *offset, pending.attempts, pending.sequence, pending.due_ms);
         }
     }
 
     pub(crate) fn read_base(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Self::read_start(reader, false)
+    }
+
+    fn read_start(reader: &mut Reader, has_receipts: bool) -> Result<Self, DecodeError> {
         let definition = reader.get("consumer definition")?;
         let mut number = || reader.varint("consumer position");
         let (id, revision, created_us) = (number()?, number()?, number()?.cast_signed());
@@ -164,7 +175,7 @@ impl Consumer {
             offset: number()?,
         };
         let mut consumer = Self::new(id, created_us, definition, start);
-        consumer.revision = revision;
+        (consumer.revision, consumer.has_receipts) = (revision, has_receipts);
         consumer.delivered = (number()?, number()?);
         consumer.answered = Answered::after(consumer.delivered.0);
         consumer.ack_floor = (number()?, number()?);
@@ -189,7 +200,8 @@ impl Consumer {
 
     fn put_rest(&self, out: &mut BytesMut) {
         for pending in self.pending.values() {
-            let failure = pending.failure.map_or(0, |failure| failure as u64 + 1);
+            let failure = pending.failure.map_or(0, |failure| failure as u64 + 1)
+                + 8 * pending.fate.map_or(0, |fate| fate as u64 + 1);
             put!(out, pending.place, failure, pending.delivery, pending.holder);
             put!(out, pending.losses, pending.key, pending.error, pending.copy);
         }
@@ -198,10 +210,8 @@ impl Consumer {
         } else {
             0
         };
-        let mut locks: Vec<_> = self.locks.iter().skip(left_out).collect();
-        locks.sort_unstable_by_key(|(key, _)| *key);
-        put!(out, locks.len() as u64);
-        for (key, lock) in locks {
+        put!(out, self.locks.len().saturating_sub(left_out) as u64);
+        for (key, lock) in self.locks.iter().skip(left_out) {
             put!(out, *key, *lock);
         }
         let holders = &self.holders;
@@ -211,7 +221,7 @@ impl Consumer {
         for (number, holder) in holders.iter() {
             put!(out, number, *holder);
         }
-        let has_more = self.marks.inherited > 0;
+        let has_more = self.ledger.is_some();
         let waiting = u64::from(self.has_capacity) + u64::from(self.is_idle) + HAS_MORE * u64::from(has_more);
         put!(
             out,
@@ -227,19 +237,33 @@ impl Consumer {
         } else {
             put!(out, self.history);
         }
-        if has_more {
-            put!(out, self.marks.inherited);
+        if let Some(of) = &self.ledger {
+            put!(
+                out,
+                self.marks.inherited,
+                of.jobs,
+                of.cursor,
+                of.is_quiet,
+                of.first,
+                of.seen
+            );
+            put!(out, of.done, of.cancelled, of.lost, of.dead);
+            put!(out, of.cancelled_ahead, of.letters, of.deferred_until_ms);
         }
     }
 
     fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
-        self.has_receipts = true;
-        self.reindex();
         for offset in self.pending.keys().copied().collect::<Vec<_>>() {
             let base = self.take(offset).unwrap_or_default();
+            let (place, both) = (reader.get("place")?, reader.u8("failure")?);
+            let known = FAILURES
+                .get(usize::from(both % 8))
+                .zip(FATES.get(usize::from(both / 8)));
+            let (&failure, &fate) = known.ok_or(DecodeError::unknown("failure", both))?;
             let pending = Pending {
-                place: reader.get("place")?,
-                failure: reader.variant("failure", &FAILURES)?,
+                place,
+                failure,
+                fate,
                 delivery: reader.varint("delivery")?,
                 holder: reader.varint("holder")?,
                 losses: reader.u8("losses")?,
@@ -269,6 +293,21 @@ impl Consumer {
         self.history = reader.get("history")?;
         if waiting >= HAS_MORE {
             self.marks.inherited = reader.varint("inherited dead letters")?;
+            self.ledger = Some(Box::new(Ledger {
+                jobs: reader.get("jobs")?,
+                cursor: reader.get("cursor")?,
+                is_quiet: reader.get("cursor")?,
+                first: reader.get("first job")?,
+                seen: reader.get("deletions")?,
+                done: reader.get("done jobs")?,
+                cancelled: reader.get("cancelled jobs")?,
+                lost: reader.get("lost jobs")?,
+                dead: reader.get("dead jobs")?,
+                cancelled_ahead: reader.get("cancelled jobs")?,
+                letters: reader.get("dead jobs")?,
+                deferred_until_ms: reader.get("deferral")?,
+                ..Ledger::default()
+            }));
         }
         Ok(())
     }

@@ -3,12 +3,13 @@
 //! The steps of messages that have failed are kept apart, so that healthy traffic does not push them out.
 
 use std::{
-    collections::{BTreeSet, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
 use wiber_protocol::{
     codec::Compact,
+    jobs::JobState,
     life::{GroupLife, LifeStep, LifeStepKind as Kind},
 };
 
@@ -28,7 +29,7 @@ pub(super) struct Step {
     pub at_ms: u64,
     offset: u64,
     kind: Kind,
-    attempt: u64,
+    pub attempt: u64,
     pub number: u64,
     pub text: Option<Arc<str>>,
 }
@@ -77,6 +78,25 @@ impl History {
         for step in self.failed.iter_mut().filter(|step| step.is_among(steps)) {
             step.text = None;
         }
+    }
+
+    /// Returns the final state and the attempts of the jobs whose last step, from the entry `first_index` on, has ended them.
+    pub(super) fn ends(&self, first_index: u64) -> BTreeMap<u64, (JobState, u64)> {
+        let mut steps: Vec<_> = self.since(first_index).collect();
+        steps.sort_by_key(|step| (step.log_index, step.kind == Kind::Cancelled));
+        let mut ends = BTreeMap::new();
+        for step in steps {
+            match step.kind {
+                Kind::Acknowledged => ends.insert(step.offset, (JobState::Done, step.attempt)),
+                Kind::Cancelled | Kind::Dropped => {
+                    ends.insert(step.offset, (JobState::Cancelled, step.attempt))
+                }
+                Kind::Lost => ends.insert(step.offset, (JobState::Lost, step.attempt)),
+                Kind::Produced => None,
+                _ => ends.remove(&step.offset),
+            };
+        }
+        ends
     }
 
     /// Returns the steps from the entry `first_index` on. Earlier ones may concern a former topic of the same name.

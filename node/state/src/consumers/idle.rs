@@ -13,11 +13,11 @@ use wiber_protocol::{
 
 use super::{Consumer, Consumers, Env, Key, Source};
 
-/// The idle groups of each topic, by filter.
+/// Some consumers of each topic, by filter.
 #[derive(Clone, Debug, Default)]
-pub(super) struct IdleGroups(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
+pub(super) struct ByFilter(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
 
-impl IdleGroups {
+impl ByFilter {
     pub(super) fn set(&mut self, key: &Key, filters: &[Pattern], is_idle: bool) {
         let of_topic = self.0.entry(key.topic.clone()).or_default();
         for filter in filters {
@@ -33,6 +33,14 @@ impl IdleGroups {
         if of_topic.is_empty() {
             self.0.remove(&key.topic);
         }
+    }
+
+    pub(super) fn matching<'a>(
+        &'a self,
+        topic: &str,
+        key: &'a str,
+    ) -> Option<impl Iterator<Item = &'a Key> + use<'a>> {
+        Some(self.0.get(topic)?.matching(key).flatten())
     }
 
     pub(super) fn groups(&self) -> BTreeSet<(&str, &Key)> {
@@ -70,10 +78,15 @@ impl Consumer {
 impl Consumers {
     /// Wakes the idle groups that want a record. Call it before the record is stored.
     pub(crate) fn wake_idle_groups(&mut self, record: &Record, env: Env<'_>) {
-        if let Some((idle, key)) = self.idle.0.get(&record.topic).zip(record.extras().key.as_ref()) {
-            for group in idle.matching(key).flatten().cloned().collect::<Vec<_>>() {
+        let key = record.extras().key.as_deref();
+        if let Some(groups) = key
+            .and_then(|key| self.idle.matching(&record.topic, key))
+            .map(|of| of.cloned().collect::<Vec<_>>())
+        {
+            for group in groups {
                 self.edit(&group, env, |_, _| ());
             }
         }
+        self.end_quiet(record, env.topics);
     }
 }

@@ -29,6 +29,17 @@ const MAX_MARKED_RANGES: usize = 65_536;
 /// The description of a dead-letter topic that has settings only to be spared by the cluster's retention.
 const PINNED: &str = "kept while redriven or parked records need these dead letters";
 
+fn pinned() -> TopicPolicy {
+    let mut pinned = TopicPolicy::DEFAULT;
+    PINNED.clone_into(&mut pinned.description);
+    pinned
+}
+
+/// Returns whether these are no user's settings, but only spare a dead-letter topic the cluster's retention.
+pub(crate) fn is_pinned(settings: &TopicPolicy) -> bool {
+    settings.description == PINNED && *settings == pinned()
+}
+
 /// Returns the name of a group's dead-letter topic: `dead.<topic>.<group>`. If the name is too long, a hash replaces
 /// the end of `<topic>`, and also of the long name of a NATS consumer.
 pub fn dead_letter_topic(topic: &str, group: &str) -> String {
@@ -60,6 +71,7 @@ pub enum Failure {
     Nacked,
     MemberLeft,
     Rejected,
+    Deferred,
 }
 
 impl Failure {
@@ -70,7 +82,7 @@ impl Failure {
             Some(Self::Nacked) => "nack",
             Some(Self::MemberLeft) => "member_left",
             Some(Self::Rejected) => "reject",
-            None => "not_acknowledged",
+            Some(Self::Deferred) | None => "not_acknowledged",
         }
     }
 }
@@ -194,6 +206,7 @@ impl Consumer {
     pub(super) fn note_dead_letter(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
         self.enter_scope(dead);
         self.exhausted += 1;
+        self.count_letter(offset, dead);
         self.remember_timeout(offset, context);
         if let Some(step) = self.remember(Step::DeadLettered, offset, context) {
             step.number = dead.high_watermark;
@@ -218,8 +231,12 @@ impl Consumer {
         if std::mem::replace(&mut self.marks.scope, dead.created_index) != dead.created_index {
             self.marks.ranges.clear();
             self.marks.inherited = 0;
-            self.pending.values_mut().for_each(|pending| pending.copy = None);
-            self.copies = 0;
+            if self.copies > 0 {
+                self.reindex(0, |pending| pending.copy = None);
+            }
+            if let Some(ledger) = &mut self.ledger {
+                ledger.letters = crate::paged::Paged::default();
+            }
         }
         while let Some(first) = self
             .marks
@@ -259,15 +276,25 @@ impl Consumer {
                 continue;
             }
             let copy = is_stored.then_some(dead_offset);
-            if !redrives {
-                if is_parked && (!is_stored || self.copy_of(offset) == copy) {
+            let is_requeued = redrives && (is_parked || self.needs_redrive(offset, source));
+            if is_requeued && !is_parked && self.load().pending >= self.definition.max_pending {
+                return WorkOutcome::Full(count);
+            }
+            self.count_settled(offset, copy);
+            if is_requeued {
+                self.requeue(offset, copy, source);
+            } else {
+                if !redrives && is_parked && (!is_stored || self.copy_of(offset) == copy) {
                     self.finish(offset, source);
                 }
-            } else if is_parked || self.needs_redrive(offset, source) {
-                if !is_parked && self.pending_count() >= self.definition.max_pending {
-                    return WorkOutcome::Full(count);
+                if let Some(ledger) = &mut self.ledger {
+                    // A redriven job that is on its way anyhow is counted already.
+                    (ledger.cancelled, ledger.jobs) = (
+                        ledger.cancelled + u64::from(!redrives),
+                        ledger.jobs - i64::from(redrives),
+                    );
+                    ledger.news.letters.extend(copy);
                 }
-                self.requeue(offset, copy, source);
             }
             self.remember(
                 if redrives { Step::Redriven } else { Step::Dropped },
@@ -312,15 +339,13 @@ impl Consumers {
     /// Retention has reached the entry `expired`.
     pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
         for name in std::mem::take(&mut self.summary.changed_pins) {
-            let mut pinned = TopicPolicy::DEFAULT;
-            PINNED.clone_into(&mut pinned.description);
             let Some(topic) = topics.existing(&name) else {
                 continue;
             };
             let is_needed = self.summary.pins.contains_key(&name);
             if is_needed && topic.settings().is_none() {
-                topics.edit(&name, 0, |topic| topic.configure(pinned));
-            } else if !is_needed && topic.settings() == Some(&pinned) {
+                topics.edit(&name, 0, |topic| topic.configure(pinned()));
+            } else if !is_needed && topic.settings().is_some_and(is_pinned) {
                 topics.edit(&name, 0, |topic| topic.follow_retention(expired));
             }
         }

@@ -4,15 +4,13 @@
 //! one. So the state grows with the keys that wait, and not with their backlog. Free keys are served before the search
 //! goes on, so there are never more locks than the consumer may have pending records.
 
-use std::{
-    collections::{BTreeSet, HashMap},
-    sync::Arc,
-};
+use std::{collections::BTreeSet, sync::Arc};
 
 use super::{Consumer, Source, consumer::Place};
 use crate::{
     Invariant, Topic, Versions,
     mutant::{self, Mutant},
+    paged::{Paged, PagedSet},
 };
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -29,8 +27,10 @@ pub(super) struct Lock {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Locks {
-    by_key: HashMap<Arc<str>, Lock>,
-    ready: BTreeSet<(u64, Arc<str>)>,
+    by_key: Paged<Arc<str>, Lock>,
+    ready: PagedSet<(u64, Arc<str>)>,
+    /// The keys with [`Lock::has_passed`], each behind its [`Lock::from`].
+    passed: PagedSet<(u64, Arc<str>)>,
 }
 
 impl Locks {
@@ -42,9 +42,32 @@ impl Locks {
         self.by_key.contains_key(key)
     }
 
-    /// Returns the locks in no order, which differs from node to node.
-    pub(super) fn iter(&self) -> impl ExactSizeIterator<Item = (&Arc<str>, &Lock)> {
+    pub(super) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Lock)> {
         self.by_key.iter()
+    }
+
+    /// Returns the keys of which the search has passed records, each behind the first of them.
+    pub(super) fn passed(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
+        self.passed.iter()
+    }
+
+    pub(super) fn passed_count(&self) -> usize {
+        self.passed.len()
+    }
+
+    pub(super) fn first_passed(&self) -> Option<u64> {
+        self.passed.first().map(|(from, _)| *from)
+    }
+
+    pub(super) fn passed_from(&self, key: &str) -> Option<u64> {
+        self.by_key
+            .get(key)
+            .filter(|lock| lock.has_passed)
+            .map(|lock| lock.from)
     }
 
     /// Returns the ready keys, the one with the oldest record first.
@@ -61,10 +84,16 @@ impl Locks {
         if !lock.is_taken {
             self.ready.remove(&(lock.from, key.clone()));
         }
+        if lock.has_passed {
+            self.passed.remove(&(lock.from, key.clone()));
+        }
         Some(lock)
     }
 
     pub(super) fn put(&mut self, key: Arc<str>, lock: Lock) {
+        if lock.has_passed {
+            self.passed.insert((lock.from, key.clone()));
+        }
         if !lock.is_taken {
             self.ready.insert((lock.from, key.clone()));
         }
@@ -73,13 +102,14 @@ impl Locks {
 }
 
 impl Consumer {
-    /// Returns the first record of `key` from the offset `from` on that the search has passed.
+    /// Returns the first record of `key` from the offset `from` on that the search has passed, and that is not cancelled.
     pub(super) fn first_passed(&self, key: &str, from: u64, source: Source<'_>) -> Option<u64> {
         let table = source
             .topic
             .table()
             .filter(|_| from < self.next && self.selector(source.name).matches(key))?;
-        let mut passed = table.versions_in(key, from..self.next);
+        let passed = table.versions_in(key, from..self.next);
+        let mut passed = passed.filter(|offset| !self.is_cancelled_ahead(*offset));
         if mutant::is_broken(Mutant::KeyOvertaken) {
             passed.next_back()
         } else {
@@ -94,9 +124,16 @@ impl Consumer {
             is_taken: true,
             ..Lock::default()
         };
-        let lock = self.locks.by_key.entry(key.clone()).or_insert(taken);
-        if !std::mem::replace(&mut lock.has_passed, true) {
-            lock.from = offset;
+        if self.locks.passed_from(key).is_none() {
+            let lock = self.locks.take(key).unwrap_or(taken);
+            self.locks.put(
+                key.clone(),
+                Lock {
+                    from: offset,
+                    has_passed: true,
+                    ..lock
+                },
+            );
         }
     }
 
@@ -232,15 +269,19 @@ impl Consumer {
         self.locks.by_key.get(key).and_then(count).unwrap_or(0)
     }
 
-    /// Counts the records that the search has passed, and returns the lowest offset among them.
+    /// Counts the records that the search has passed, including cancelled ones. Also returns the lowest offset of the others.
     pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let (mut count, mut lowest) = (0, None);
-        for (key, lock) in self.locks.iter().filter(|(_, lock)| lock.has_passed) {
-            if let Some(first) = self.first_passed(key, lock.from, source)
-                && let Some(versions) = source.topic.table().and_then(|table| table.of_key(key))
+        for (from, key) in self.locks.passed() {
+            if let Some(versions) = source.topic.table().and_then(|table| table.of_key(key))
+                && *from < self.next
+                && self.selector(source.name).matches(key)
             {
-                count += versions.count_from(first) - versions.count_from(self.next);
-                lowest = lowest.into_iter().chain([first]).min();
+                count += versions.count_from(*from) - versions.count_from(self.next);
+                lowest = lowest
+                    .into_iter()
+                    .chain(self.first_passed(key, *from, source))
+                    .min();
             }
         }
         (count, lowest)

@@ -1,13 +1,13 @@
-//! Makes the consumers of a stream follow the deletion of its messages.
+//! Makes the consumers of a topic follow the deletion of its records: NATS consumers, and from log format 4 on groups.
 //!
-//! A deleted message must not count for `max_ack_pending`. So at the end of each entry, the consumers with pending messages
+//! A deleted message must keep neither its key nor its place. So at the end of each entry, the consumers with pending messages
 //! look at the deleted offsets. If that is too much work, a sweep does it a moment later.
 
-use std::{ops::Bound, sync::Arc};
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use wiber_protocol::pattern::Pattern;
 
-use super::{Consumers, Env, Grant, Key, Selector};
+use super::{BUSY, Consumer, Consumers, Env, Grant, Key, Kind, Selector};
 use crate::{Topics, topic::Work};
 
 impl Consumers {
@@ -23,22 +23,85 @@ impl Consumers {
         let (start, mut lost) = (env.topics.log_start_offset(name), Vec::new());
         for key in self.busy(name) {
             work.take(Work::REMOVAL + offsets.len() as u64).then_some(())?;
-            for offset in self
-                .get(key)
-                .into_iter()
-                .flat_map(|consumer| consumer.lost(start, offsets))
-            {
-                work.take(2 * Work::REMOVAL).then_some(())?;
-                lost.push((key.clone(), offset));
+            let mut own = Vec::new();
+            for offset in self.get(key).into_iter().flat_map(|of| of.lost(start, offsets)) {
+                if env.now.format.at_least(4) {
+                    work.take(Work::VISIT).then_some(())?;
+                }
+                if let Some(offset) = offset {
+                    work.take(2 * Work::REMOVAL).then_some(())?;
+                    own.push(offset);
+                }
             }
+            lost.extend((!own.is_empty()).then(|| (key.clone(), own)));
         }
-        let forget = |(key, offset)| {
-            let grant = self.edit(&key, env, |consumer, context| {
-                consumer.forget(offset, context.source)
-            })??;
-            Some((key, grant))
+        let mut grants = Vec::new();
+        for (key, mut offsets) in lost {
+            if key.kind == Kind::Group {
+                offsets.sort_unstable();
+                self.edit_and_dispatch(&key, env, |group, context| group.lose(&offsets, context.source));
+                continue;
+            }
+            self.edit(&key, env, |consumer, context| {
+                let forgotten = offsets
+                    .iter()
+                    .filter_map(|offset| consumer.follow_deletion(*offset, context.source));
+                grants.extend(forgotten.map(|grant| (key.clone(), grant)));
+            });
+        }
+        Some(grants)
+    }
+
+    /// Returns the topics whose first record is behind a pending one.
+    pub(crate) fn behind_start(&self, topics: &Topics) -> BTreeSet<Arc<str>> {
+        let is_behind = |key: &&Key| {
+            let first = self.get(key).and_then(|consumer| consumer.pending.first());
+            first.is_some_and(|(offset, _)| *offset < topics.log_start_offset(&key.topic))
         };
-        Some(lost.into_iter().filter_map(forget).collect())
+        let busy = self.summary.sets[BUSY].iter();
+        busy.filter(is_behind).map(|key| key.topic.clone()).collect()
+    }
+
+    /// Makes the groups of a topic follow the deletion of their pending records below `end`, from the group `next` and its
+    /// `offset` on. Returns false if `work` is used up first. Then the two say where to go on.
+    pub(crate) fn lose_deleted_jobs(
+        &mut self,
+        name: &Arc<str>,
+        (next, offset): (&mut Arc<str>, &mut u64),
+        end: u64,
+        work: &mut Work,
+        env: Env<'_>,
+    ) -> bool {
+        let mut from = Bound::Included(Key::group(name.clone(), next.clone()));
+        while let Some(key) = self.summary.sets[BUSY]
+            .range((from, Bound::Unbounded))
+            .next()
+            .cloned()
+            && (key.kind, &key.topic) == (Kind::Group, name)
+            && let Some((group, topic)) = self.get(&key).zip(env.topics.get(name))
+        {
+            let first = if key.name == *next { *offset } else { 0 };
+            let (mut deleted, mut rest) = (Vec::new(), (!work.take(Work::SEARCH)).then_some(first));
+            for (&offset, pending) in group.pending.range(first..end) {
+                if rest.is_some() || !work.take(2 * Work::SEARCH) {
+                    rest = Some(offset);
+                    break;
+                }
+                if Consumer::minds_deletion(pending) && topic.size_of(offset).is_none() {
+                    deleted.push(offset);
+                    work.spend(Work::REMOVAL);
+                }
+            }
+            if !deleted.is_empty() {
+                self.edit_and_dispatch(&key, env, |group, context| group.lose(&deleted, context.source));
+            }
+            if let Some(rest) = rest {
+                (*next, *offset) = (key.name, rest);
+                return false;
+            }
+            from = Bound::Excluded(key);
+        }
+        true
     }
 
     /// Makes the consumers of a stream stop waiting for deleted messages, from the consumer `next` and its `offset` on.

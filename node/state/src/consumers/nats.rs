@@ -1,16 +1,10 @@
 //! The rules that only NATS consumers have: they give up messages without a dead letter, follow deletions, expire, and can
 //! be reset.
 
-use std::sync::Arc;
-
-use wiber_protocol::{life::LifeStepKind as Step, stream_op::AckPolicy};
+use wiber_protocol::{jobs::JobState, life::LifeStepKind as Step, stream_op::AckPolicy};
 
 use super::{Consumer, Consumers, Env, Grant, Key, Kind, Source, consumer::Pending, dispatch::Context};
-use crate::{
-    Topics,
-    mutant::{self, Mutant},
-    topic::Work,
-};
+use crate::topic::Work;
 
 /// Maximum size of [`Consumer::kept`]. Beyond it, the oldest message counts as acknowledged.
 const MAX_KEPT: usize = 65_536;
@@ -61,8 +55,10 @@ impl Consumer {
 
     pub(crate) fn keep(&mut self, offset: u64) {
         self.kept.insert(offset);
-        if self.kept.len() > MAX_KEPT {
-            self.kept.pop_first();
+        if self.kept.len() > MAX_KEPT
+            && let Some(oldest) = self.kept.pop_first()
+        {
+            self.count_kept_end(oldest, JobState::Cancelled);
         }
     }
 
@@ -151,16 +147,45 @@ impl Consumer {
         pending.copy.is_none() && (pending.key.is_none() || pending.failure.is_some())
     }
 
-    /// Returns the messages to forget when `offsets` and all below `start` are deleted.
-    pub(crate) fn lost(&self, start: u64, offsets: &[u64]) -> impl Iterator<Item = u64> {
+    /// Returns whether the consumer has yet to follow the deletion of the message at `offset`.
+    fn minds(&self, offset: u64) -> bool {
+        self.kept.contains(&offset)
+            || self.pending.get(&offset).is_some_and(|pending| {
+                (self.kind == Kind::Nats && Self::ends_with_message(pending))
+                    || (self.ledger.is_some() && Self::minds_deletion(pending))
+            })
+    }
+
+    /// Returns the messages to forget when `offsets` and all below `start` are deleted, and a `None` for each other visit.
+    pub(crate) fn lost(&self, start: u64, offsets: &[u64]) -> impl Iterator<Item = Option<u64>> {
         let deleted = self.open_below(start).chain(offsets.iter().copied());
-        deleted.filter(|offset| {
-            self.kept.contains(offset) || self.pending.get(offset).is_some_and(Self::ends_with_message)
-        })
+        deleted.map(|offset| self.minds(offset).then_some(offset))
+    }
+
+    /// Follows the deletion of a message. Returns its last delivery if a NATS consumer no longer waits for it.
+    pub(crate) fn follow_deletion(&mut self, offset: u64, source: Source<'_>) -> Option<Grant> {
+        match self.pending.get(&offset) {
+            Some(pending) if !Self::ends_with_message(pending) => {
+                self.lose(&[offset], source);
+                return None;
+            }
+            Some(pending) => {
+                self.count_end(
+                    offset,
+                    pending
+                        .fate
+                        .unwrap_or_else(|| source.fate_of(offset, None))
+                        .state(),
+                );
+            }
+            None if self.kept.contains(&offset) => self.count_kept_end(offset, source.topic.fate_of(offset)),
+            None => {}
+        }
+        self.forget(offset, source)
     }
 
     /// Stops waiting for a message. Returns its last delivery if it was pending.
-    pub(crate) fn forget(&mut self, offset: u64, source: Source<'_>) -> Option<Grant> {
+    fn forget(&mut self, offset: u64, source: Source<'_>) -> Option<Grant> {
         let grant = self.last_grant(offset);
         if let Some(pending) = self
             .pending
@@ -185,10 +210,8 @@ impl Consumer {
             if !work.take(2 * Work::SEARCH) {
                 return Some(offset);
             }
-            if self.pending.get(&offset).is_none_or(Self::ends_with_message)
-                && source.topic.next_stored(offset) != Some(offset)
-            {
-                self.forget(offset, source);
+            if self.minds(offset) && source.topic.next_stored(offset) != Some(offset) {
+                self.follow_deletion(offset, source);
             }
             next = offset + 1;
         }
@@ -197,7 +220,7 @@ impl Consumer {
     /// Notes that a node has found no new message below `offset`. With order by key, only `apply` may pass messages.
     pub fn skip_to(&mut self, offset: u64) {
         if !self.definition.by_key() && self.locks.is_empty() {
-            self.next = self.next.max(offset);
+            self.next = self.next.max(self.before_cancelled(offset));
         }
     }
 
@@ -215,9 +238,10 @@ impl Consumer {
 
     /// Resets a replicated consumer. The messages below `offset` that it has given up stay unacknowledged.
     pub(crate) fn restart(&mut self, offset: u64, context: &Context<'_>) {
+        self.keep_cancelled_from(offset, context.source);
         self.reset(context.log_index, offset);
-        self.seek(self.next, context.source);
         self.kept.split_off(&self.next);
+        self.seek(self.next, context.source);
         self.note_use(context.now_ms);
     }
 
@@ -251,38 +275,5 @@ impl Consumers {
             consumer.note_use(context.now_ms);
         });
         (given_up.len() - before) as u64
-    }
-
-    /// Returns whether a consumer still has to deliver the message at `offset`, or waits for its acknowledgement. The search
-    /// begins behind the consumer `after`, so that it is short when consumers acknowledge in the order of their names.
-    /// Without `after`, the message is new, and a matching filter is enough.
-    pub(crate) fn need(
-        &self,
-        topics: &Topics,
-        stream: &Arc<str>,
-        offset: u64,
-        after: Option<&str>,
-        work: &mut Work,
-    ) -> bool {
-        let row = topics.table(stream).and_then(|table| table.get(offset));
-        let subject = row.and_then(|row| row.key()).unwrap_or(stream);
-        let mut names = self.filters.covering(stream, subject, after.unwrap_or_default());
-        names.any(|name| {
-            work.spend(Work::SEARCH);
-            let key = Key::nats(stream.clone(), name.clone());
-            self.get(&key).is_some_and(|consumer| {
-                let is_open = consumer.kept.contains(&offset)
-                    || consumer
-                        .pending
-                        .get(&offset)
-                        .is_some_and(|pending| pending.copy.is_none());
-                let is_needed = after.is_none()
-                    || offset >= consumer.next
-                    || (is_open && !mutant::is_broken(Mutant::InterestIgnoresPending))
-                    || (!consumer.locks.is_empty()
-                        && consumer.is_passed(offset, Source::of(topics, &key, consumer)));
-                is_needed && consumer.selector(stream).matches(subject)
-            })
-        })
     }
 }

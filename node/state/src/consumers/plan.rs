@@ -8,7 +8,7 @@ use std::{
 
 use wiber_protocol::{life::LifeStepKind as Step, record::Record, stream_op::AckPolicy};
 
-use super::{Consumer, Delivery, Kind, Source, dispatch::Context, locks::Passed};
+use super::{Consumer, Delivery, Kind, Source, dispatch::Context, locks::Passed, room::Room};
 use crate::mutant::{self, Mutant};
 
 /// One plan visits at most this many records, so that it holds the lock of the state only briefly.
@@ -18,8 +18,6 @@ pub(super) fn plan_steps() -> usize {
 
 /// A plan for a request takes no further message once its messages have this size.
 const PLAN_BYTES: u64 = 2 << 20;
-/// A consumer may have this many pending messages even if others have used up the room of the cluster.
-const ASSURED_PENDING: u64 = 1_000;
 
 /// What a plan may contain.
 #[derive(Clone, Copy, Debug)]
@@ -66,6 +64,8 @@ pub struct Plan {
     /// The locked keys of which the search has passed records, each with the first of them.
     passed: BTreeMap<Arc<str>, u64>,
     bytes: u64,
+    /// The number of jobs that the search has come to.
+    selected: u64,
     /// Where the search stands after the plan.
     pub next: u64,
 }
@@ -83,17 +83,21 @@ impl Plan {
 }
 
 impl Consumer {
-    /// At most `room` records may become pending.
-    pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: u64) -> Plan {
+    pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: Room) -> Plan {
         let has_order = self.definition.by_key() || !self.locks.is_empty();
-        let next = self
-            .position(source)
-            .max(if has_order { 0 } else { wanted.skip_to });
+        let next = self.position(source).max(if has_order {
+            0
+        } else {
+            self.before_cancelled(wanted.skip_to)
+        });
         let mut plan = Plan {
             skip_to: next,
             next,
             ..Plan::default()
         };
+        if self.is_halted(now_ms) {
+            return plan;
+        }
         let due = self
             .by_due
             .iter()
@@ -114,10 +118,9 @@ impl Consumer {
         let redeliveries = plan.offsets.len();
         let mut left = wanted.count - redeliveries as u64;
         if self.definition.ack_policy != AckPolicy::None {
-            let pending = self.pending_count() - plan.abandoned.len() as u64;
-            left = left
-                .min(self.definition.max_pending.saturating_sub(pending))
-                .min(room.max(ASSURED_PENDING.saturating_sub(pending)));
+            let mut load = self.load();
+            load.pending = load.pending.saturating_sub(plan.abandoned.len() as u64);
+            left = left.min(room.for_new(load, self.definition.max_pending));
         }
         let is_full = |plan: &Plan| {
             (plan.offsets.len() - redeliveries) as u64 >= left || plan.bytes >= wanted.max_bytes
@@ -163,6 +166,7 @@ impl Consumer {
                 return;
             }
             (steps, plan.next) = (steps + 1, offset + 1);
+            plan.selected += u64::from(size.is_some());
             let is_locked = |key: &&str| self.locks.contains(key) || taken.contains(key);
             if let Some(key) = key
                 .filter(is_locked)
@@ -172,9 +176,10 @@ impl Consumer {
                     plan.passed.insert(key.into(), offset);
                 }
                 if let Some(end) = passed.leap(source.topic, key, plan.next, &mut steps) {
+                    plan.selected += source.topic.count(plan.next..end);
                     (plan.next, records) = (end, selector.scan_keys(source.topic, end));
                 }
-            } else if let Some(size) = size {
+            } else if let Some(size) = size.filter(|_| !self.is_cancelled_ahead(offset)) {
                 plan.add(offset, size);
                 taken.extend(key.filter(|_| by_key));
                 passed = Passed::default();
@@ -195,11 +200,12 @@ impl Consumer {
             .collect();
         self.exhausted += exhausted.len() as u64;
         self.next = plan.next;
+        self.count_jobs(plan.selected.cast_signed());
         for (key, offset) in &plan.passed {
             self.note_passed(key, *offset);
         }
         for offset in &plan.abandoned {
-            self.finish(*offset, source);
+            self.abandon(*offset, source);
         }
         for key in &plan.emptied {
             self.release_key(key, source);

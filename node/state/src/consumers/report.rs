@@ -11,6 +11,7 @@ use crate::Topics;
 
 /// Maximum number of ranges of pending records in a report, and of marks.
 const MAX_RANGES: usize = 1_024;
+const MAX_LISTED_PENDING: usize = 65_536;
 const MAX_PARKED: usize = 100;
 
 impl Consumer {
@@ -67,6 +68,7 @@ impl Consumer {
             .isolated
             .first()
             .copied()
+            .filter(|_| !self.is_halted(now_ms))
             .into_iter()
             .chain(self.holders.next_deadline());
         firsts.min().is_some_and(|(due_ms, _)| due_ms <= now_ms)
@@ -96,6 +98,7 @@ impl Consumer {
             .pending
             .iter()
             .filter(|(_, pending)| pending.place != Place::Parked)
+            .take(MAX_LISTED_PENDING)
         {
             let (is_held, due_ms) = (
                 pending.place == Place::Held,
@@ -157,6 +160,10 @@ impl Consumer {
                 outstanding = open.max(delivered.saturating_sub(passed));
             }
         }
+        let ahead = self
+            .cancelled_ahead(source)
+            .filter(|offset| *offset < self.position(source));
+        lag = lag.saturating_sub(ahead.count() as u64);
         let settings = &self.definition.settings;
         GroupLine {
             topic: key.topic.to_string(),
@@ -176,11 +183,21 @@ impl Consumer {
         }
     }
 
+    /// Counts the cancelled jobs among the stored records ahead of the search.
+    pub fn cancelled_in_backlog(&self, key: &Key, topics: &Topics) -> u64 {
+        let source = Source::of(topics, key, self);
+        self.cancelled_ahead(source)
+            .filter(|offset| *offset >= self.position(source))
+            .count() as u64
+    }
+
     /// Describes the consumer without its members. The lag counts all new records, even if a filter will skip some.
     pub fn line(&self, key: &Key, topics: &Topics) -> GroupLine {
         let (mut line, topic) = (self.searched_line(key, topics), topics.offsets(&key.topic));
         let next = self.position(Source::of(topics, key, self));
-        line.lag += topic.count_from(next);
+        line.lag += topic
+            .count_from(next)
+            .saturating_sub(self.cancelled_in_backlog(key, topics));
         line.next_offset = line.next_offset.min(topic.skip_gap(next));
         line
     }
@@ -215,13 +232,6 @@ impl Consumer {
         let members = self.holders.iter().filter(|(_, holder)| holder.node.is_some());
         let parked = self.parked().take(MAX_PARKED);
         let source = Source::of(topics, key, self);
-        let mut locked: Vec<_> = self
-            .locks
-            .iter()
-            .filter(|(_, lock)| lock.has_passed)
-            .map(|(key, lock)| (lock.from, key))
-            .collect();
-        locked.sort_unstable();
         GroupReport {
             undelivered_from: self.position(source),
             pending: self.pending_ranges(now_ms),
@@ -245,15 +255,14 @@ impl Consumer {
                     dead_offset: letter.dead_offset,
                 })
                 .collect(),
-            locked: locked
-                .iter()
+            locked: (self.locks.passed())
                 .take(MAX_PARKED)
-                .map(|&(from, key)| LockedKey {
+                .map(|(from, key)| LockedKey {
                     key: key.to_string(),
-                    from,
+                    from: *from,
                 })
                 .collect(),
-            locked_count: locked.len() as u64,
+            locked_count: self.locks.passed_count() as u64,
             given_up: self
                 .kept
                 .iter()

@@ -42,17 +42,18 @@ impl Consumers {
                 consumer.start_receipts();
             }
             consumer.inherit_letters(&key, env);
+            consumer.open_ledger(&key, env);
             self.insert(key, consumer);
         }
     }
 
-    /// `by_interest` says whether the stream keeps its messages by interest.
+    /// `is_kept` says whether the stream deletes a message when no consumer needs it.
     pub(crate) fn deliver(
         &mut self,
         key: &Key,
         record: &Record,
         request: &DeliveryRequest,
-        by_interest: bool,
+        is_kept: bool,
         env: Env<'_>,
     ) -> Option<Delivery> {
         self.edit(key, env, |consumer, context| {
@@ -65,7 +66,7 @@ impl Consumers {
                 };
                 delivery = consumer.serve(wanted, record, context);
             }
-            let awaits_sending = by_interest && consumer.definition.ack_policy == AckPolicy::None;
+            let awaits_sending = is_kept && consumer.definition.ack_policy == AckPolicy::None;
             for grant in delivery.grants.iter().filter(|_| awaits_sending) {
                 consumer.keep(grant.offset);
             }
@@ -101,7 +102,7 @@ impl Consumers {
                 };
                 events.extend(kind.and_then(|kind| Some((kind, consumer.last_grant(offset)?))));
                 if !reason.is_empty() {
-                    consumer.note_error(offset, reason);
+                    consumer.note_error(offset, Some(reason));
                 }
                 if by_interest && consumer.covers_earlier(ack) {
                     done.extend(consumer.open_below(offset));

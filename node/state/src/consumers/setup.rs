@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use wiber_protocol::{
     group_op::GroupSettings,
+    jobs::queue_defaults,
     pattern::Pattern,
     record::Origin,
     rpc::PublishOutcome,
@@ -95,15 +96,19 @@ impl Consumer {
     /// Gives a NATS consumer the state of log format 3. The number of a delivery is known only for a first attempt.
     pub(crate) fn start_receipts(&mut self) {
         self.has_receipts = true;
-        self.reindex();
-        for pending in self.pending.values_mut().filter(|pending| pending.attempts == 1) {
-            pending.delivery = pending.sequence;
-        }
+        self.reindex(0, |pending| {
+            if pending.attempts == 1 {
+                pending.delivery = pending.sequence;
+            }
+        });
     }
 
     /// Replaces the definition of a replicated consumer, and applies its rules to the pending records.
     pub(crate) fn configure(&mut self, definition: Arc<ConsumerDefinition>, context: &Context<'_>) {
-        let had_order = self.definition.by_key();
+        let (had_order, has_new_filter) = (
+            self.definition.by_key(),
+            self.definition.filters != definition.filters,
+        );
         self.redefine(context.log_index, definition);
         while let Some(&offset) = self.parked.first().filter(|_| !self.definition.holds()) {
             self.finish(offset, context.source);
@@ -111,23 +116,37 @@ impl Consumer {
         if !had_order {
             self.lock_all(context.source);
         }
+        if has_new_filter {
+            self.restart_counts(context.source);
+        }
     }
 
     /// Moves the group to `next`, and forgets its deliveries. A redriven record stays pending, because its dead letter is
     /// marked, unless the group will reach the original.
     pub(super) fn seek(&mut self, next: u64, source: Source<'_>) {
-        let mut redriven = Vec::new();
-        while let Some(&offset) = self.pending.keys().next()
-            && let Some(pending) = self.take(offset)
-        {
-            let is_ahead = offset >= next && source.topic.size_of(offset).is_some();
-            let is_kept =
-                pending.place != Place::Parked && !is_ahead && offset <= source.topic.high_watermark;
-            redriven.extend(pending.copy.filter(|_| is_kept).map(|copy| (offset, copy)));
+        self.keep_cancelled_from(next, source);
+        let held = self.holders.iter().flat_map(|(_, holder)| holder.held.values());
+        for offset in held.map(|held| held.offset).collect::<Vec<_>>() {
+            self.change(offset, |_| {});
         }
+        let (mut redriven, mut settled) = (Vec::new(), Vec::new());
+        for (&offset, pending) in self.pending.iter().filter(|(_, of)| of.place != Place::Parked) {
+            let Some(copy) = pending.copy else { continue };
+            let is_ahead = offset >= next && source.topic.size_of(offset).is_some();
+            if !is_ahead && offset <= source.topic.high_watermark && !pending.is_cancelled() {
+                redriven.push((offset, copy));
+            } else {
+                settled.push(copy);
+            }
+        }
+        self.reindex(u64::MAX, |_| {});
         (self.next, self.delivered.1, self.locks) = (next, next - 1, Locks::default());
         for (offset, copy) in redriven {
             self.requeue(offset, Some(copy), source);
+        }
+        self.restart_counts(source);
+        if let Some(ledger) = &mut self.ledger {
+            ledger.news.letters.extend(settled);
         }
     }
 }
@@ -149,6 +168,34 @@ impl Consumers {
         }
     }
 
+    /// Returns why a group cannot be created or changed like this.
+    pub(crate) fn declaration_refusal(&self, key: &Key, changes: &GroupChanges) -> Option<PublishOutcome> {
+        let old = self.get(key).map(|group| &*group.definition);
+        let new = changed(old, changes);
+        match old {
+            _ if key.kind == Kind::Nats => Some(PublishOutcome::NoSuchGroup),
+            _ if new.holds() && !new.by_key() => Some(PublishOutcome::Work(WorkOutcome::HoldNeedsOrder)),
+            None if self.len() >= MAX_CONSUMERS => Some(PublishOutcome::TooManyGroups),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::define_group`], with the start and the defaults of a queue.
+    pub(crate) fn declare(
+        &mut self,
+        origin: Origin,
+        key: Key,
+        changes: &GroupChanges,
+        env: Env<'_>,
+    ) -> PublishOutcome {
+        let start = Some(env.topics.log_start_offset(&key.topic));
+        if self.get(&key).is_some() {
+            return self.define_group(origin, key, start, changes, env);
+        }
+        let all = queue_defaults().with(&changes.values()).all();
+        self.define_group(origin, key, start, &(&all).into(), env)
+    }
+
     pub(super) fn define_group(
         &mut self,
         origin: Origin,
@@ -160,14 +207,13 @@ impl Consumers {
         let old = self.get(&key).map(|group| &*group.definition);
         let new = changed(old, changes);
         PublishOutcome::Work(match (old, start) {
-            _ if key.kind == Kind::Nats => return PublishOutcome::NoSuchGroup,
             (None, None) => return PublishOutcome::NoSuchGroup,
-            _ if new.holds() && !new.by_key() => WorkOutcome::HoldNeedsOrder,
-            (None, Some(_)) if self.len() >= MAX_CONSUMERS => return PublishOutcome::TooManyGroups,
+            _ if let Some(refusal) = self.declaration_refusal(&key, changes) => return refusal,
             (None, Some(start)) => {
                 let start = start.clamp(1, env.topics.next_offset(&key.topic));
                 let mut group = Consumer::new_group(origin, new, start);
                 group.inherit_letters(&key, env);
+                group.open_ledger(&key, env);
                 self.insert(key, group);
                 WorkOutcome::Created
             }

@@ -2,6 +2,7 @@
 
 mod deadlines;
 mod erasing;
+mod fates;
 mod history;
 mod letters;
 mod order;

@@ -71,10 +71,7 @@ impl Streams {
     fn delete(&mut self, name: &Arc<str>, offset: u64, topics: &mut Topics, work: &mut Work) {
         work.spend(Work::REMOVAL);
         // No consumer waits for the message, so this is no loss to review.
-        let dropped = topics.edit(name, 0, |topic| {
-            topic.remove(offset);
-            topic.take_dropped()
-        });
+        let dropped = topics.consume(name, |topic| _ = topic.remove(offset));
         self.tasks.end_schedules(name, &dropped);
     }
 }

@@ -91,7 +91,7 @@ impl LeaderTasks {
         }
     }
 
-    pub(super) fn has_schedule(&self, stream: &Arc<str>, offset: u64) -> bool {
+    pub(crate) fn has_schedule(&self, stream: &Arc<str>, offset: u64) -> bool {
         self.by_name
             .contains_key(&(stream.clone(), LeaderTaskKind::Schedule, offset))
     }

@@ -6,6 +6,8 @@
 //!          all, key, filter    [text bytes] · next · before · keep · has_consumers flag
 //!          pending             consumer bytes · offset · subjects option
 //!          unwanted            offset · again flag
+//!          jobs                group bytes · offset · end
+//!          ended               offset · consumer option
 //!          deletion, schedules
 //! ```
 
@@ -22,6 +24,8 @@ const PENDING: u8 = 3;
 const DELETION: u8 = 4;
 const UNWANTED: u8 = 5;
 const SCHEDULES: u8 = 6;
+const JOBS: u8 = 7;
+const ENDED: u8 = 8;
 
 wire! { Compact:
     struct Sweep { topic, log_index, uncounted, task }
@@ -56,6 +60,8 @@ impl Wire for Task {
                 );
             }
             Self::Pending(consumer, offset, purged) => put!(out, PENDING, *consumer, *offset, *purged),
+            Self::Jobs(group, offset, end) => put!(out, JOBS, *group, *offset, *end),
+            Self::Ended(offset, owner) => put!(out, ENDED, *offset, *owner),
             Self::Deletion => put!(out, DELETION),
             Self::Unwanted(offset, again) => put!(out, UNWANTED, *offset, *again),
             Self::Schedules => put!(out, SCHEDULES),
@@ -65,6 +71,8 @@ impl Wire for Task {
     fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
         Ok(match reader.u8(what)? {
             PENDING => Self::Pending(reader.get(what)?, reader.get(what)?, reader.get(what)?),
+            JOBS => Self::Jobs(reader.get(what)?, reader.get(what)?, reader.get(what)?),
+            ENDED => Self::Ended(reader.get(what)?, reader.get(what)?),
             DELETION => Self::Deletion,
             UNWANTED => Self::Unwanted(reader.get(what)?, reader.get(what)?),
             SCHEDULES => Self::Schedules,

@@ -21,8 +21,8 @@ pub struct Row<'a> {
     pub key: Option<&'a Arc<str>>,
     pub ends_key: bool,
     pub life: Life,
-    /// Whether it is a stream's message with a subject and no time to live, from log format 3 on. The limit of tracked records counts
-    /// only the subjects of such rows.
+    /// Whether it is a stream's message with a subject and no time to live, from log format 3 on, or a record of a topic with
+    /// `retention: done` without one. The limit of tracked records counts only the keys of such rows.
     pub is_light: bool,
 }
 

@@ -3,13 +3,15 @@
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp, GroupSettings},
     ids::LogId,
+    jobs::{DeferScope, QueueChanges},
     pattern::Pattern,
     record::{Batch, Delay, Extras, Record},
+    settings::{Retention, TopicChanges},
     stream_op::{
         Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Fulfilment, Life,
         Rollup, StreamDefinition, StreamMessage, StreamOp, StreamRules, Timing, WorkRules,
     },
-    topic_op::{Setting, TopicOp, TopicSettings},
+    topic_op::{Setting, TopicAction, TopicOp, TopicSettings},
     upkeep::{Chunk, ClusterLimits, Upkeep},
     work::{GroupChanges, OnExhausted, Order},
     work_op::{Joiner, Letter, Parting, Receipt, Verdict, WorkAction, WorkOp},
@@ -156,6 +158,9 @@ impl RandomLog {
         let mut records = Vec::new();
         for _ in 0..self.below(6) {
             let topic = self.pick(TOPICS).unwrap();
+            if self.state.log_format() >= 4 && self.one_in(6) {
+                records.extend(self.steering(topic));
+            }
             match self.below(30) {
                 0..10 => records.push(self.message(topic)),
                 10 => records.extend(self.topic_change(topic)),
@@ -213,6 +218,49 @@ impl RandomLog {
             body,
             ..message
         }
+    }
+
+    /// Returns a request that log format 4 has added.
+    fn steering(&mut self, topic: &str) -> Option<Record> {
+        let name = self.pick(NAMES)?;
+        let key = self.pick([Key::group(topic, name), Key::nats(topic, name)])?;
+        let offsets = vec![self.offset(topic), self.offset(topic)];
+        let action = match self.below(8) {
+            0 => WorkAction::Declare(QueueChanges::default()),
+            1 => {
+                let mut changes = TopicChanges::default();
+                changes.retention = self.pick([Retention::Done, Retention::Done, Retention::Limits]);
+                changes.keep_done_ms = self.pick([0, 300]);
+                return Some(record(topic, |extras| {
+                    extras.topic_op = Some(TopicAction::Set(changes.values()))
+                }));
+            }
+            2 => WorkAction::Run {
+                offsets,
+                resumes: self.one_in(2),
+            },
+            3 => {
+                let (start, mut changes) = (None, GroupChanges::default());
+                changes.paused = Some(self.one_in(4));
+                WorkAction::Define { start, changes }
+            }
+            4 | 5 => WorkAction::Cancel { offsets },
+            _ => {
+                let group = self.state.consumers.get(&key)?;
+                let grant = group.last_grant(group.open_records().next()?.0)?;
+                let receipt = Receipt {
+                    consumer: group.receipt_id(),
+                    offset: grant.offset,
+                    delivery: grant.sequence,
+                };
+                let (delay_ms, scope) = (self.below(100), self.pick([DeferScope::Job, DeferScope::Group])?);
+                WorkAction::Answer {
+                    receipt,
+                    verdict: Verdict::Defer { delay_ms, scope },
+                }
+            }
+        };
+        Some(work(&key, action))
     }
 
     fn topic_change(&mut self, topic: &str) -> Option<Record> {

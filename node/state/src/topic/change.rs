@@ -308,6 +308,12 @@ impl Topic {
             .unwrap_or_default()
     }
 
+    /// Returns how many records newer ones of their keys have replaced since the last call.
+    pub(crate) fn take_displaced(&mut self) -> u64 {
+        self.table_mut()
+            .map_or(0, |table| std::mem::take(&mut table.displaced))
+    }
+
     /// Sets the offset of the first record of a new topic.
     pub(crate) fn begin_at(&mut self, offset: u64) {
         self.high_watermark = self.high_watermark.max(offset.saturating_sub(1));
@@ -318,6 +324,7 @@ impl Topic {
     pub(crate) fn delete(&mut self, clock_ms: u64) -> Option<Table> {
         let table = self.purge(u64::MAX);
         self.set_settings(None);
+        self.forget_ended();
         let rare = self.rare_mut();
         rare.generation += 1;
         rare.uncounted_ms = None;

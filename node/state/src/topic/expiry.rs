@@ -33,6 +33,7 @@ impl Topic {
     /// can get another date if theirs `is_unsure`.
     pub(crate) fn tracks(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
+            || self.deletes_done()
             || (is_unsure && self.ages_by_cluster_time())
             || self.table().is_some_and(Table::has_lasting)
     }

@@ -2,7 +2,7 @@
 //!
 //! ```text
 //! topic = created_index · high_watermark · log_start_offset · last_log_index · flags u8
-//!       · [settings] · [generation · deleted_ms option] · [uncounted_ms] · [table] · bytes of the first span
+//!       · [settings] · [generation · deleted_ms option] · [uncounted_ms] · [ends] · [table] · bytes of the first span
 //!       · count · { new span: first · count · bytes · clock_ms · segment }*
 //!       · count · { new range: segment · base_offset · first run · run count }*
 //!       · count · { new copied run: last_offset · log_index }*
@@ -14,7 +14,7 @@ use wiber_protocol::{
     put, wire,
 };
 
-use super::{SegmentRange, Span, Topic, push_tightly};
+use super::{SegmentRange, Span, Topic, ends::Ends, push_tightly};
 use crate::{
     RunRange, SegmentMeta,
     extent::{SegmentTopic, TopicEnd},
@@ -24,6 +24,7 @@ const HAS_SETTINGS: u8 = 1;
 const WAS_DELETED: u8 = 2;
 const HAS_TABLE: u8 = 4;
 const BY_CLUSTER_TIME: u8 = 8;
+const HAS_ENDS: u8 = 16;
 
 wire! { Compact:
     struct Span { first, count, bytes, clock_ms, segment }
@@ -53,7 +54,9 @@ impl Topic {
         let table = self
             .table()
             .map_or(0, |table| table.records() * 16 + table.key_bytes());
-        let lists = self.spans.len() * 24 + self.copied_runs().len() * 10;
+        let lists = self.spans.len() * 24
+            + self.copied_runs().len() * 10
+            + self.ends().map_or(0, Ends::encoded_bytes);
         (48 + self.bounds().description.len() + lists) as u64 + table
     }
 
@@ -65,6 +68,7 @@ impl Topic {
             flag(HAS_SETTINGS, self.has_settings)
                 | flag(WAS_DELETED, self.generation() > 0)
                 | flag(BY_CLUSTER_TIME, self.uncounted_ms().is_some())
+                | flag(HAS_ENDS, self.ends().is_some())
                 | flag(HAS_TABLE, self.table().is_some()),
         );
         if let Some(settings) = self.settings() {
@@ -76,6 +80,9 @@ impl Topic {
         }
         if let Some(ms) = self.uncounted_ms() {
             put_varint(out, ms);
+        }
+        if let Some(ends) = self.ends() {
+            ends.put(out);
         }
         if let Some(table) = self.table() {
             table.put(out, since == Since::START);
@@ -124,6 +131,9 @@ impl Topic {
             self.rare_mut().uncounted_ms = Some(reader.varint("uncounted downtime")?);
         } else if let Some(rare) = &mut self.rare {
             rare.uncounted_ms = None;
+        }
+        if flags & HAS_ENDS != 0 {
+            self.rare_mut().ends = Some(Box::new(reader.get("ends")?));
         }
         if flags & HAS_TABLE != 0 {
             self.rare_mut()

@@ -1,0 +1,249 @@
+//! Queues, and `retention: done`: deletes a record when a group has ended it, no consumer needs it, and it is old.
+//!
+//! The answer that makes all three true deletes the record. If age comes last, the topic's cursor does (`topic/ends.rs`).
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    jobs::QueueChanges,
+    record::Origin,
+    rpc::PublishOutcome,
+    settings::{Retention, TopicPolicy},
+    topic_op::TopicAction,
+};
+
+use crate::{
+    Key, Kind, State, Topic,
+    consumers::{Ended, is_pinned},
+    mutant::{self, Mutant},
+    sweeps::{Task, work_per_entry},
+    topic::Work,
+};
+
+/// The description of the dead-letter topic of a queue. Only a redrive or a drop ends its records.
+const LETTERS: &str = "keeps dead letters until they are redriven or dropped";
+/// So many records are deleted in one change of their topic.
+const STEP: usize = 64;
+
+fn holds_letters(topic: &Topic) -> bool {
+    topic.bounds().description == LETTERS
+}
+
+impl State {
+    pub(super) fn declare(&mut self, origin: Origin, key: &Key, changes: &QueueChanges) -> PublishOutcome {
+        let name = &key.topic;
+        if let Some(refusal) = self.consumers.declaration_refusal(key, &changes.group) {
+            return refusal;
+        }
+        let mut settings = TopicPolicy::DEFAULT;
+        settings.retention = Retention::Done;
+        settings.keep_done_ms = changes.keep_done_ms.unwrap_or(settings.keep_done_ms);
+        let action = match self.topics.existing(name) {
+            _ if self.sweeps.is_deleting(name) => return PublishOutcome::TopicBusy,
+            None => Some(TopicAction::Create {
+                settings,
+                from_one: false,
+            }),
+            Some(topic) if topic.deletes_done() && changes.keep_done_ms.is_some() => {
+                let mut kept = settings.all();
+                kept.0.retain(|(field, _)| field.name == "keep_done_ms");
+                Some(TopicAction::Set(kept))
+            }
+            Some(_) => None,
+        };
+        if let Some(Err(refusal)) = action.map(|action| self.try_change(origin.log_index, name, &action)) {
+            return refusal;
+        }
+        let env = self.now().with(&self.topics);
+        self.consumers.declare(origin, key.clone(), &changes.group, env)
+    }
+
+    /// Follows a change of a topic's settings.
+    pub(super) fn follow_settings(&mut self, name: &Arc<str>, deleted_done: bool) {
+        if !self.topics.get(name).is_some_and(Topic::deletes_done) {
+            if deleted_done {
+                self.topics.edit(name, 0, Topic::forget_ended);
+            }
+            return;
+        }
+        let with_letters = self.consumers.on_topic(name).filter(|(_, of)| of.exhausted > 0);
+        let with_letters: Vec<_> = with_letters.map(|(key, _)| key.clone()).collect();
+        for key in with_letters {
+            let dead: Arc<str> = key.dead_topic().into();
+            if self.topics.existing(&dead).is_some() && self.keep_letters(name, &dead) {
+                self.start_upkeep(&dead, Task::Ended(0, Some(key)));
+            }
+        }
+        if !deleted_done {
+            self.start_upkeep(name, Task::Ended(0, None));
+        }
+    }
+
+    /// Gives the dead-letter topic of a queue its settings, unless it has a user's. Returns whether it had none.
+    pub(super) fn keep_letters(&mut self, queue: &str, dead: &Arc<str>) -> bool {
+        let Some(queue) = self.topics.get(queue).filter(|queue| queue.deletes_done()) else {
+            return false;
+        };
+        let (keep_done_ms, topic) = (queue.bounds().keep_done_ms, self.topics.get(dead));
+        let own = topic.and_then(Topic::settings).filter(|own| !is_pinned(own));
+        if own.is_some_and(|own| own.description != LETTERS || own.keep_done_ms == keep_done_ms) {
+            return false;
+        }
+        let (is_new, mut settings) = (own.is_none(), own.cloned().unwrap_or_default());
+        settings.keep_done_ms = keep_done_ms;
+        if is_new {
+            (settings.retention, settings.description) = (Retention::Done, LETTERS.to_owned());
+        }
+        self.topics
+            .open(dead, self.now(), |topic| topic.configure(settings));
+        is_new
+    }
+
+    /// Acts on the records that consumers have ended in the current entry.
+    pub(crate) fn retire_ended(&mut self) {
+        let mut work = Work(4 * work_per_entry().0);
+        for (key, ended, offsets) in self.consumers.take_ended() {
+            let name = &key.topic;
+            let is_job = self.topics.get(name).is_some_and(|topic| !holds_letters(topic));
+            match ended {
+                Ended::Letters => self.retire(&key.dead_topic().into(), &offsets, (true, None), &mut work),
+                Ended::Sent => self.retire(name, &offsets, (false, Some(&key)), &mut work),
+                Ended::Jobs | Ended::Cancelled => {
+                    self.retire(name, &offsets, (is_job, Some(&key)), &mut work)
+                }
+                Ended::Interest => self.reconsider(name),
+            }
+            if ended == Ended::Cancelled && key.kind == Kind::Nats {
+                self.consumed(&key, &offsets);
+            }
+        }
+    }
+
+    /// Looks at all ended records again, because a consumer is deleted or needs others.
+    fn reconsider(&mut self, name: &Arc<str>) {
+        if self.topics.get(name).is_some_and(Topic::deletes_done) {
+            self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
+        }
+    }
+
+    fn keeps(&self, name: &Arc<str>, offset: u64, after: Option<&Key>, work: &mut Work) -> bool {
+        self.streams.tasks.has_schedule(name, offset)
+            || (self.consumers.any_needs(&self.topics, name, offset, after, work)
+                && !mutant::is_broken(Mutant::DoneIgnoresOtherGroups))
+    }
+
+    /// Deletes those of `offsets` that can go. The consumer `by` no longer needs them, and with `ends` has ended them.
+    fn retire(
+        &mut self,
+        name: &Arc<str>,
+        offsets: &[u64],
+        (ends, by): (bool, Option<&Key>),
+        work: &mut Work,
+    ) {
+        let Some(topic) = self.topics.get(name).filter(|topic| topic.deletes_done()) else {
+            return;
+        };
+        let lead_ms = topic.lead_ms(self.streams.time.downtime_ms);
+        let is_ended =
+            |offset: &u64| topic.next_stored(*offset) == Some(*offset) && (ends || topic.is_ended(*offset));
+        // Each offset gets whether it can go, or `None` if the cursor shall decide later.
+        let verdicts = offsets.iter().copied().filter(is_ended).map(|offset| {
+            let decides = work.0 > 0 && topic.is_old(offset, self.clock_ms, lead_ms);
+            (offset, decides.then(|| !self.keeps(name, offset, by, work)))
+        });
+        let verdicts: Vec<_> = verdicts.collect();
+        if verdicts.is_empty() {
+            return;
+        }
+        self.topics.consume(name, |topic| {
+            let oldest = topic.oldest_of_spans();
+            for (offset, can_go) in verdicts {
+                if can_go == Some(true) {
+                    topic.remove_done(offset);
+                } else {
+                    topic.end(offset);
+                }
+                if can_go.is_none() {
+                    topic.revisit(offset, lead_ms);
+                }
+            }
+            topic.follow_oldest(oldest, lead_ms);
+        });
+    }
+
+    /// Returns whether done records must go early, so that `incoming` records and later ones can have keys.
+    pub(crate) fn is_short_of_keys(&self, incoming: usize) -> bool {
+        let limit = self.cluster_limits().tracked_records;
+        self.topics.totals().limited_records + incoming as u64 >= limit - limit / 10
+    }
+
+    /// Moves the cursors that are due, and deletes what they pass.
+    pub(super) fn remove_old_done(&mut self, incoming: usize) {
+        let mut work = work_per_entry();
+        while let Some((due_ms, name)) = self.topics.next_done().filter(|_| work.0 > 0) {
+            let is_short = self.is_short_of_keys(incoming);
+            let Some(topic) = self
+                .topics
+                .get(name)
+                .filter(|_| is_short || due_ms <= self.clock_ms)
+            else {
+                return;
+            };
+            let (name, lead_ms) = (name.clone(), topic.lead_ms(self.streams.time.downtime_ms));
+            let (mut next, mut unneeded) = (0, Vec::new());
+            work.spend(Work::REMOVAL);
+            while let Some((offset, is_stored)) = topic.next_ended(next).filter(|_| unneeded.len() < STEP) {
+                if is_stored && !is_short && !topic.is_old(offset, self.clock_ms, lead_ms) {
+                    break;
+                }
+                if !is_stored || !self.keeps(&name, offset, None, &mut work) {
+                    unneeded.push(offset);
+                }
+                next = offset + 1;
+                work.spend(Work::REMOVAL);
+                if work.0 == 0 {
+                    break;
+                }
+            }
+            self.topics.consume(&name, |topic| {
+                let oldest = topic.oldest_of_spans();
+                for offset in unneeded {
+                    topic.remove_done(offset);
+                }
+                topic.move_cursor(next, lead_ms);
+                topic.follow_oldest(oldest, lead_ms);
+            });
+        }
+    }
+
+    /// Finds the records from the offset `next` on that were ended before their topic had `retention: done`: by any of its
+    /// consumers, or as the dead letters of `owner`. Returns false if `work` is used up before the end.
+    pub(super) fn find_ended(
+        &mut self,
+        name: &Arc<str>,
+        next: &mut u64,
+        owner: Option<&Key>,
+        work: &mut Work,
+    ) -> bool {
+        let (mut ended, mut is_complete) = (Vec::new(), true);
+        while let Some(topic) = self.topics.get(name).filter(|topic| topic.deletes_done())
+            && let Some(offset) = topic.next_stored(*next)
+        {
+            is_complete = work.take(2 * Work::REMOVAL);
+            if !is_complete {
+                break;
+            }
+            let is_ended = match owner {
+                Some(key) => self
+                    .consumers
+                    .get(key)
+                    .is_some_and(|of| of.has_settled(topic, offset)),
+                None => self.consumers.any_has_ended(&self.topics, name, offset, work),
+            };
+            ended.extend(is_ended.then_some(offset));
+            *next = offset + 1;
+        }
+        self.retire(name, &ended, (true, None), &mut work_per_entry());
+        is_complete
+    }
+}

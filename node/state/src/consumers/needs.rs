@@ -1,0 +1,137 @@
+//! Whether consumers still need a stored record. `retention: done`, NATS's retention by interest and schedules ask this.
+
+use std::{ops::Bound, sync::Arc};
+
+use wiber_protocol::stream_op::AckPolicy;
+
+use super::{Consumer, Consumers, Key, Source, consumer::Place};
+use crate::{
+    Topic, Topics,
+    mutant::{self, Mutant},
+    topic::Work,
+};
+
+impl Consumer {
+    pub(super) fn selects(&self, offset: u64, source: Source<'_>) -> bool {
+        let selector = self.selector(source.name);
+        selector.filters.is_empty()
+            || source
+                .key_of(offset, None)
+                .map_or_else(|| selector.matches_without_key(), |key| selector.matches(key))
+    }
+
+    /// Returns whether the search or the lock of its key has yet to come to a stored record, cancelled or not.
+    pub(super) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
+        offset >= self.position(source) || (!self.locks.is_empty() && self.is_passed(offset, source))
+    }
+
+    /// Returns whether a stored record waits for its first delivery.
+    pub(super) fn awaits(&self, offset: u64, source: Source<'_>) -> bool {
+        self.is_ahead(offset, source) && !self.is_cancelled_ahead(offset) && self.selects(offset, source)
+    }
+
+    /// A message that a NATS consumer has given up is needed, because it has no dead letter.
+    fn needs(&self, offset: u64, source: Source<'_>) -> bool {
+        let is_open = self
+            .pending
+            .get(&offset)
+            .map(|pending| pending.place != Place::Parked);
+        is_open.unwrap_or_else(|| self.kept.contains(&offset) || self.awaits(offset, source))
+    }
+
+    /// Returns whether the letter at `offset` of `dead` was redriven or dropped, and no record needs it.
+    pub(crate) fn has_settled(&self, dead: &Topic, offset: u64) -> bool {
+        self.copies == self.parked.len() as u64
+            && offset > self.marks.inherited
+            && self.next_unsettled(dead, offset) > offset
+    }
+}
+
+impl Consumers {
+    /// Returns the groups and then the NATS consumers of a topic.
+    pub fn on_topic<'a>(&'a self, topic: &'a Arc<str>) -> impl Iterator<Item = (&'a Key, &'a Consumer)> {
+        static NO_NAME: std::sync::LazyLock<Arc<str>> = std::sync::LazyLock::new(|| "".into());
+        self.starting_at(Bound::Included(&Key::group(topic.clone(), NO_NAME.clone())))
+            .take_while(move |(key, _)| key.topic == *topic)
+    }
+
+    /// Returns whether the record at `offset` is stored, and a group or a NATS consumer has not ended it.
+    pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
+        topics.get(topic).is_some_and(|of| of.size_of(offset).is_some())
+            && self.any_needs(topics, topic, offset, None, &mut Work(0))
+    }
+
+    /// The search begins behind the consumer `after`, so that it is short when consumers answer in the order of their names.
+    pub(crate) fn any_needs(
+        &self,
+        topics: &Topics,
+        topic: &Arc<str>,
+        offset: u64,
+        after: Option<&Key>,
+        work: &mut Work,
+    ) -> bool {
+        let later = after
+            .into_iter()
+            .flat_map(|after| self.starting_at(Bound::Excluded(after)));
+        let earlier = self
+            .on_topic(topic)
+            .take_while(|(key, _)| after.is_none_or(|after| *key <= after));
+        let mut all = later.take_while(|(key, _)| key.topic == *topic).chain(earlier);
+        all.any(|(key, consumer)| {
+            work.spend(Work::SEARCH);
+            consumer.needs(offset, Source::of(topics, key, consumer))
+        })
+    }
+
+    /// Returns whether a consumer has ended a stored record since it was created or moved.
+    pub(crate) fn any_has_ended(
+        &self,
+        topics: &Topics,
+        topic: &Arc<str>,
+        offset: u64,
+        work: &mut Work,
+    ) -> bool {
+        self.on_topic(topic).any(|(key, consumer)| {
+            work.spend(Work::SEARCH);
+            let source = Source::of(topics, key, consumer);
+            let first = consumer.ledger.as_ref().map_or(u64::MAX, |ledger| ledger.first);
+            consumer.definition.ack_policy != AckPolicy::None
+                && (offset >= first.max(consumer.newest_below)
+                    || mutant::is_broken(Mutant::SkippedCountsAsDone))
+                && consumer.selects(offset, source)
+                && !consumer.needs(offset, source)
+        })
+    }
+
+    /// The rule of NATS's retention by interest: returns whether a NATS consumer still has to deliver the message at `offset`,
+    /// or waits for its acknowledgement. The search begins behind the consumer `after`. Without `after`, the message is new,
+    /// and a matching filter is enough.
+    pub(crate) fn need(
+        &self,
+        topics: &Topics,
+        stream: &Arc<str>,
+        offset: u64,
+        after: Option<&str>,
+        work: &mut Work,
+    ) -> bool {
+        let row = topics.table(stream).and_then(|table| table.get(offset));
+        let subject = row.and_then(|row| row.key()).unwrap_or(stream);
+        let mut names = self.filters.covering(stream, subject, after.unwrap_or_default());
+        names.any(|name| {
+            work.spend(Work::SEARCH);
+            let key = Key::nats(stream.clone(), name.clone());
+            self.get(&key).is_some_and(|consumer| {
+                let is_open = consumer.kept.contains(&offset)
+                    || consumer
+                        .pending
+                        .get(&offset)
+                        .is_some_and(|pending| pending.copy.is_none());
+                let is_needed = after.is_none()
+                    || (is_open && !mutant::is_broken(Mutant::InterestIgnoresPending))
+                    || (consumer.is_ahead(offset, Source::of(topics, &key, consumer))
+                        && !consumer.is_cancelled_ahead(offset));
+                is_needed && consumer.selector(stream).matches(subject)
+            })
+        })
+    }
+}

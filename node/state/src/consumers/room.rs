@@ -1,0 +1,128 @@
+//! The limits that all consumers share: for jobs that could run, for retrying jobs, and for the errors of workers.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::jobs::JobState;
+
+use super::{Consumer, Kind};
+use crate::sorted::recount;
+
+/// While all consumers together have this many pending records, only those with fewer than [`ASSURED`] deliver new ones.
+/// From log format 4 on, the retrying jobs of groups do not count.
+const MAX_PENDING: u64 = 1_000_000;
+const ASSURED: u64 = 1_000;
+/// While this many jobs retry, the groups with the most of them deliver no new ones. At half as many again, that holds for all
+/// with more than [`ASSURED`].
+const MAX_RETRYING: u64 = 2_000_000;
+/// Groups are compared by their retrying jobs in steps of this size.
+const STEP: u64 = 1_024;
+/// While the errors of pending jobs have this size, a further one is kept only for a dead letter, or in a consumer whose own
+/// are small.
+const MAX_ERROR_BYTES: u64 = 16 << 20;
+const ASSURED_ERROR_BYTES: u64 = 4 << 10;
+
+/// What one consumer takes of the limits.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Load {
+    pub pending: u64,
+    retrying: u64,
+    error_bytes: u64,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Loads {
+    sum: Load,
+    /// The number of groups with each positive number of whole steps of retrying jobs.
+    steps: BTreeMap<u64, usize>,
+}
+
+/// What is left of the limits.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Room {
+    pending: u64,
+    /// A group with this many retrying jobs delivers no new ones.
+    retrying: u64,
+    has_error_bytes: bool,
+}
+
+impl Loads {
+    pub(super) fn update(&mut self, old: Load, new: Load) {
+        let sum = &mut self.sum;
+        sum.pending = sum.pending + new.pending - old.pending;
+        sum.retrying = sum.retrying + new.retrying - old.retrying;
+        sum.error_bytes = sum.error_bytes + new.error_bytes - old.error_bytes;
+        let (old, new) = (old.retrying / STEP, new.retrying / STEP);
+        for (steps, adds) in [(old, false), (new, true)] {
+            if steps > 0 && old != new {
+                recount(&mut self.steps, &steps, adds);
+            }
+        }
+    }
+
+    pub(super) fn room(&self) -> Room {
+        let most = || self.steps.last_key_value().map_or(1, |(steps, _)| steps * STEP);
+        Room {
+            pending: MAX_PENDING.saturating_sub(self.sum.pending),
+            retrying: match self.sum.retrying {
+                ..MAX_RETRYING => u64::MAX,
+                all if all < MAX_RETRYING + MAX_RETRYING / 2 => most(),
+                _ => most().min(ASSURED),
+            },
+            has_error_bytes: self.sum.error_bytes < MAX_ERROR_BYTES,
+        }
+    }
+}
+
+impl Room {
+    /// Returns how many more records may become pending in a consumer with this `load` and limit.
+    pub(super) fn for_new(self, load: Load, max_pending: u64) -> u64 {
+        if load.retrying >= self.retrying {
+            return 0;
+        }
+        let shared = self.pending.max(ASSURED.saturating_sub(load.pending));
+        max_pending.saturating_sub(load.pending).min(shared)
+    }
+
+    pub(super) fn has_place_for_error(self, load: Load) -> bool {
+        self.has_error_bytes || load.error_bytes < ASSURED_ERROR_BYTES
+    }
+}
+
+impl Consumer {
+    pub(super) fn load(&self) -> Load {
+        let retries_apart = self.kind == Kind::Group && self.ledger.is_some();
+        let retrying = if retries_apart {
+            self.tally.of(JobState::Retrying)
+        } else {
+            0
+        };
+        Load {
+            pending: self.pending_count() - retrying,
+            retrying,
+            error_bytes: self.tally.error_bytes,
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn at_the_limit_only_the_group_with_the_most_retries_waits() {
+        let load = |retrying| Load {
+            retrying,
+            ..Load::default()
+        };
+        let takes_new = |all: [u64; 3]| {
+            let mut loads = Loads::default();
+            for retrying in all {
+                loads.update(load(0), load(retrying));
+            }
+            all.map(|retrying| loads.room().for_new(load(retrying), 10) > 0)
+        };
+        assert_eq!(takes_new([1_400_000, 500_000, 9]), [true; 3]);
+        assert_eq!(takes_new([1_400_000, 700_000, 9]), [false, true, true]);
+        assert_eq!(takes_new([1_600_000, 1_500_000, 9]), [false, false, true]);
+    }
+}

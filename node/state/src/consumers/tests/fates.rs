@@ -1,0 +1,506 @@
+//! Queues, the seven states, and what ends a job. All of it needs log format 4.
+
+use std::collections::BTreeMap;
+
+use proptest::{collection::vec, prelude::*};
+use wiber_protocol::{
+    jobs::{DeferScope, JobState, QueueChanges},
+    settings::{Retention, Share, TopicChanges},
+};
+
+use super::*;
+
+const HOUR_MS: u64 = 3_600_000;
+const LATER: Verdict = Verdict::Nack {
+    delay_ms: Some(HOUR_MS),
+    error: None,
+};
+
+fn done(count: u64) -> PublishOutcome {
+    PublishOutcome::Work(WorkOutcome::Done(count))
+}
+
+impl Case {
+    fn in_format_4(keys: &str, set: impl FnOnce(&mut GroupChanges)) -> Self {
+        let mut case = Self::default();
+        case.switch_to_4(ClusterLimits::default());
+        case.fill(keys);
+        case.set(set);
+        case
+    }
+
+    fn queue(keep_done_ms: u64, set: impl FnOnce(&mut GroupChanges)) -> Self {
+        let (mut case, mut changes) = (Self::default(), QueueChanges::default());
+        case.switch_to_4(ClusterLimits::default());
+        (changes.keep_done_ms, changes.group.ack_timeout_ms) = (Some(keep_done_ms), Some(TIMEOUT_MS));
+        set(&mut changes.group);
+        case.act(WorkAction::Declare(changes));
+        case
+    }
+
+    fn switch_to_4(&mut self, limits: ClusterLimits) {
+        self.change(&Change::Upkeep(Upkeep::Format(4, limits)));
+    }
+
+    fn change_topic(&mut self, name: &str, action: TopicAction) {
+        let topic_op = Some(action);
+        self.apply(vec![record(
+            name,
+            Extras {
+                topic_op,
+                ..Extras::default()
+            },
+        )]);
+        self.rest();
+    }
+
+    fn set_topic(&mut self, set: impl FnOnce(&mut TopicChanges)) {
+        let mut changes = TopicChanges::default();
+        set(&mut changes);
+        self.change_topic("t", TopicAction::Set(changes.values()));
+    }
+
+    fn purge_key(&mut self, key: &str) {
+        let (before, key) = (None, Some(key.to_owned()));
+        self.change_topic("t", TopicAction::Purge { before, key });
+    }
+
+    /// Appends entries while something is due, like the leader.
+    fn rest(&mut self) {
+        for ticks in 0.. {
+            if self.state.due_ms().is_none_or(|due_ms| due_ms > self.clock_ms) {
+                return;
+            }
+            assert!(ticks < 200, "something stays due");
+            self.wait(0);
+        }
+    }
+
+    fn pass(&mut self, ms: u64) {
+        self.wait(ms);
+        self.rest();
+    }
+
+    /// Pulls, and returns the offsets.
+    fn take(&mut self, max: u64) -> Vec<u64> {
+        let token = 1_000 + self.state.next_index();
+        self.act(WorkAction::Pull { token, max });
+        self.held(token).into_iter().map(|(offset, _)| offset).collect()
+    }
+
+    fn work_off(&mut self, max: u64, verdict: &Verdict) {
+        for offset in self.take(max) {
+            self.answer(offset, verdict.clone());
+        }
+    }
+
+    fn cancel(&mut self, offsets: &[u64]) -> PublishOutcome {
+        let offsets = offsets.to_vec();
+        self.act(WorkAction::Cancel { offsets })
+    }
+
+    /// Returns the counts that are not 0.
+    fn counts(&self) -> String {
+        let counts = self
+            .group()
+            .counts(&Key::group("t", "g"), &self.state.topics, self.clock_ms, None);
+        let counts = counts.by_state().filter(|(_, count)| *count > 0);
+        let words: Vec<_> = counts
+            .map(|(state, count)| format!("{count} {}", state.word()))
+            .collect();
+        words.join(", ")
+    }
+
+    /// Lists the jobs in pages of two.
+    fn listed(&self, state: Option<JobState>) -> Vec<(u64, JobState)> {
+        let (key, mut jobs, mut next) = (Key::group("t", "g"), Vec::new(), Some(1));
+        while let Some(first) = next {
+            let wanted = (state, first..=u64::MAX - 1, 2);
+            next = self
+                .group()
+                .list_jobs(&key, &self.state.topics, self.clock_ms, wanted, &mut jobs);
+        }
+        jobs.iter().map(|job| (job.offset, job.state)).collect()
+    }
+
+    fn stored(&self, name: &str) -> Vec<u64> {
+        let topic = self.state.topics.get(name).into_iter();
+        topic
+            .flat_map(|topic| topic.records_from(0))
+            .map(|(offset, _)| offset)
+            .collect()
+    }
+
+    fn add_group(&mut self, name: &str, start: u64) {
+        let (start, changes) = (Some(start), GroupChanges::default());
+        self.apply(vec![work(name, WorkAction::Define { start, changes })]);
+    }
+
+    fn delete_group(&mut self, name: &str) {
+        let group_op = Some(GroupOp {
+            group: name.to_owned(),
+            action: GroupAction::Delete,
+        });
+        self.apply(vec![Record {
+            group_op,
+            ..record("t", Extras::default())
+        }]);
+        self.rest();
+    }
+}
+
+#[test]
+fn a_stuck_job_keeps_only_itself_and_done_ones_stay_for_their_time() {
+    let mut case = Case::queue(5_000, |_| {});
+    case.fill("-a-b-");
+    case.work_off(1, &LATER);
+    case.work_off(3, &Verdict::Ack);
+    case.pass(4_999);
+    assert_eq!(case.stored("t"), [1, 2, 3, 4, 5]);
+    case.pass(1);
+    assert_eq!(case.stored("t"), [1, 5]);
+    case.work_off(1, &Verdict::Ack);
+    assert_eq!(
+        (case.stored("t"), case.counts()),
+        (vec![1], "1 retrying, 4 done".into())
+    );
+}
+
+#[test]
+fn a_done_job_waits_for_other_groups_and_deleting_a_group_erases_no_undone_one() {
+    let mut case = Case::queue(0, |_| {});
+    case.add_group("other", 1);
+    case.fill("---");
+    case.work_off(2, &Verdict::Ack);
+    case.delete_group("g");
+    assert_eq!(case.stored("t"), [1, 2, 3]);
+    case.delete_group("other");
+    assert_eq!(case.stored("t"), [3]);
+}
+
+#[test]
+fn done_jobs_go_early_near_a_limit() {
+    let mut case = Case::queue(HOUR_MS, |_| {});
+    case.switch_to_4(ClusterLimits {
+        tracked_records: 10,
+        ..ClusterLimits::default()
+    });
+    for keys in ["abcdef", "ghijkl", "mnopqr"] {
+        case.fill(keys);
+        case.work_off(6, &Verdict::Ack);
+    }
+    assert_eq!(case.counts(), "18 done");
+    case.change(&Change::Upkeep(Upkeep::FreeDone));
+    case.rest();
+    assert_eq!(case.stored("t"), [0; 0]);
+
+    case.set_topic(|topic| topic.max_records = Some(Some(4)));
+    case.fill("-");
+    case.work_off(1, &LATER);
+    for _ in 0..9 {
+        case.fill("-");
+        case.work_off(1, &Verdict::Ack);
+    }
+    assert_eq!(case.counts(), "1 retrying, 27 done");
+}
+
+#[test]
+fn a_converted_topic_lets_go_of_what_a_released_group_has_done_and_of_nothing_else() {
+    let mut case = Case::default();
+    case.switch();
+    case.fill("a-b--c-");
+    case.add_group("g", 1);
+    case.delete_group("g");
+    case.add_group("g", 2);
+    case.set(|_| {});
+    case.work_off(2, &Verdict::Ack);
+    case.work_off(1, &LATER);
+    case.work_off(2, &Verdict::Ack);
+    case.switch_to_4(ClusterLimits::default());
+    assert_eq!(case.counts(), "1 waiting, 1 retrying");
+    case.set_topic(|topic| (topic.retention, topic.keep_done_ms) = (Some(Retention::Done), Some(0)));
+    // The old records without a key can go only from the start.
+    assert_eq!(case.stored("t"), [1, 2, 4, 5, 7]);
+    case.act_as_released(GroupAction::Seek { next_offset: 1 });
+    case.work_off(9, &Verdict::Ack);
+    case.pass(1_000);
+    assert_eq!(case.stored("t"), [0; 0]);
+}
+
+#[test]
+fn a_declaration_leaves_an_existing_topic_alone() {
+    let mut case = Case::in_format_4("-", |_| {});
+    case.delete_group("g");
+    let outcome = case.act(WorkAction::Declare(QueueChanges::default()));
+    assert_eq!(outcome, PublishOutcome::Work(WorkOutcome::Created));
+    assert_eq!(case.state.topics.get("t").unwrap().settings(), None);
+    assert_eq!(
+        (case.group().definition.settings.max_deliveries, case.take(1)),
+        (10, vec![1])
+    );
+}
+
+#[test]
+fn an_open_dead_letter_stays_and_a_settled_one_goes() {
+    let mut case = Case::queue(0, |_| {});
+    case.fill("---");
+    case.work_off(3, &REJECT);
+    case.write_dead_letters();
+    assert_eq!((case.stored("t"), case.counts()), (vec![], "3 dead".into()));
+    assert_eq!(case.listed(None).len(), 3);
+    case.settle(false, 1, 1);
+    case.settle(true, 3, 3);
+    assert_eq!(case.counts(), "1 waiting, 1 dead, 1 cancelled");
+    assert_eq!(case.stored("dead.t.g"), [2, 3]);
+    case.work_off(1, &Verdict::Ack);
+    assert_eq!(case.stored("dead.t.g"), [2]);
+    case.change_topic("dead.t.g", TopicAction::Delete);
+    assert_eq!(case.counts(), "1 done, 2 cancelled");
+}
+
+#[test]
+fn a_purge_cancels_and_a_limit_loses_without_a_visit_to_an_idle_group() {
+    let mut case = Case::in_format_4("--", |_| {});
+    case.work_off(2, &Verdict::Ack);
+    case.set_topic(|topic| topic.max_age_ms = Some(Some(1_000)));
+    case.fill("---");
+    let before = case.group().clone();
+    case.pass(1_000);
+    assert_eq!((case.counts(), case.group()), ("2 done, 3 lost".into(), &before));
+    assert_eq!(case.listed(Some(JobState::Lost)).len(), 3);
+    case.fill("aab-");
+    case.purge_key("a");
+    case.pass(1_000);
+    assert_eq!(case.counts(), "2 done, 2 cancelled, 5 lost");
+    case.act_as_released(GroupAction::Seek { next_offset: 1 });
+    assert_eq!(case.counts(), "");
+}
+
+#[test]
+fn a_group_that_keeps_up_loses_none_of_the_records_that_its_filter_skips() {
+    let mut case = Case::in_format_4("xax", |group| group.keys = Some("a".into()));
+    case.set_topic(|topic| topic.max_records = Some(Some(3)));
+    case.work_off(1, &Verdict::Ack);
+    case.fill("xxxxxxa");
+    assert_eq!(case.listed(Some(JobState::Waiting)), [(10, JobState::Waiting)]);
+    assert!(!case.counts().contains("lost"), "{}", case.counts());
+    case.fill("xxx");
+    assert!(case.counts().ends_with("1 done, 1 lost"), "{}", case.counts());
+}
+
+#[test]
+fn a_deleted_job_frees_its_key_at_once_unless_it_runs() {
+    let mut case = Case::in_format_4("abc", by_key);
+    assert_eq!(case.take(3), [1, 2, 3]);
+    case.answer(1, LATER);
+    case.change_topic(
+        "t",
+        TopicAction::Purge {
+            before: None,
+            key: None,
+        },
+    );
+    case.fill("abc");
+    assert_eq!(case.counts(), "3 waiting, 2 running, 1 cancelled");
+    assert_eq!(case.take(3), [4]);
+    case.answer(2, Verdict::Ack);
+    assert_eq!(case.take(3), [5]);
+    case.pass(TIMEOUT_MS);
+    assert_eq!(case.counts(), "1 waiting, 2 retrying, 1 done, 2 cancelled");
+}
+
+#[test]
+fn a_cancelled_job_that_runs_keeps_its_key_until_its_answer() {
+    let mut case = Case::queue(0, by_key);
+    case.fill("aaab");
+    case.join(1, 1);
+    let receipt = case.receipt(1);
+    assert_eq!(
+        [case.cancel(&[1, 2, 4, 9]), case.cancel(&[1, 2])],
+        [done(3), done(0)]
+    );
+    assert_eq!(
+        (case.counts(), case.stored("t")),
+        ("1 waiting, 3 cancelled".into(), vec![1, 3])
+    );
+    for (verdict, held) in [(Verdict::Extend, 1), (Verdict::Ack, 3)] {
+        let outcome = case.act(WorkAction::Answer { receipt, verdict });
+        assert_eq!(
+            (outcome, case.held(1)),
+            (expired(Expiry::Cancelled), vec![(held, 1)])
+        );
+    }
+    assert_eq!(
+        (case.counts(), case.stored("t")),
+        ("1 running, 3 cancelled".into(), vec![3])
+    );
+}
+
+#[test]
+fn a_deferred_job_keeps_its_attempts_and_can_hold_back_the_group() {
+    let mut case = Case::in_format_4("--", |group| group.max_deliveries = Some(1));
+    case.join(1, 1);
+    let defer = |scope| Verdict::Defer { delay_ms: 500, scope };
+    case.answer(1, defer(DeferScope::Job));
+    case.answer(2, defer(DeferScope::Group));
+    case.fill("-");
+    case.pass(499);
+    assert_eq!(
+        (case.held(1), case.counts()),
+        (vec![], "1 waiting, 2 retrying".into())
+    );
+    case.pass(1);
+    assert_eq!(case.held(1), [(1, 1)]);
+}
+
+#[test]
+fn a_paused_group_delivers_nothing_and_run_makes_a_retry_due() {
+    let mut case = Case::in_format_4("--", |_| {});
+    case.join(1, 1);
+    case.set(|group| group.paused = Some(true));
+    case.answer(1, LATER);
+    let (offsets, resumes) = (vec![1, 1, 2], false);
+    assert_eq!(case.act(WorkAction::Run { offsets, resumes }), done(1));
+    assert_eq!((case.held(1), case.take(1)), (vec![], vec![]));
+    case.set(|group| group.paused = Some(false));
+    assert_eq!(case.held(1), [(1, 2)]);
+}
+
+#[test]
+fn the_jitter_spreads_retries_and_a_third_timeout_waits_for_the_backoff() {
+    let mut case = Case::queue(0, |_| {});
+    let delays: Vec<_> = (1..200)
+        .map(|offset| case.group().backoff_ms(offset, 1))
+        .collect();
+    assert!(delays.iter().all(|ms| (1_000..1_250).contains(ms)));
+    assert!(delays.iter().any(|ms| *ms < 1_020) && delays.iter().any(|ms| *ms > 1_230));
+    case.set(|group| group.jitter = Some(Share::ZERO));
+    case.fill("-");
+    for _ in 0..3 {
+        assert_eq!(case.take(1), [1]);
+        case.pass(TIMEOUT_MS);
+    }
+    case.pass(29_999);
+    assert_eq!(case.take(1), [0; 0]);
+    case.pass(1);
+    assert_eq!(case.take(1), [1]);
+}
+
+/// What happened to the jobs, as far as the requests and the stored records tell.
+#[derive(Default)]
+struct Model {
+    ends: BTreeMap<u64, JobState>,
+    /// The state that a running job gets unless it is acknowledged.
+    fates: BTreeMap<u64, JobState>,
+}
+
+impl Model {
+    /// Notes that the records which `change` deletes get this `fate`. `None` says that only ended ones may go.
+    fn watch(&mut self, case: &mut Case, fate: Option<JobState>, change: impl FnOnce(&mut Case, &mut Self)) {
+        let (mut before, end) = (case.stored("t"), case.state.topics.next_offset("t"));
+        change(case, self);
+        case.rest();
+        before.extend(end..case.state.topics.next_offset("t"));
+        let after = case.stored("t");
+        for offset in before
+            .into_iter()
+            .filter(|of| !after.contains(of) && !self.ends.contains_key(of))
+        {
+            self.fates
+                .entry(offset)
+                .or_insert(fate.expect("a job that has not ended is deleted"));
+        }
+    }
+
+    fn step(&mut self, case: &mut Case, (kind, number): (u8, u64), is_replacing: bool) {
+        let offset = case.state.topics.high_watermark("t").saturating_sub(number);
+        let running = case.listed(Some(JobState::Running));
+        let running = running
+            .iter()
+            .cycle()
+            .nth(number.try_into().unwrap())
+            .map(|(offset, _)| *offset);
+        let key = ["a", "b", "c", "-"][usize::try_from(number % 4).unwrap()];
+        let fate = match kind {
+            0..6 => is_replacing.then_some(JobState::Cancelled),
+            17 | 18 => Some(JobState::Cancelled),
+            19 => Some(JobState::Lost),
+            _ => None,
+        };
+        self.watch(case, fate, |case, model| match (kind, running) {
+            (0..6, _) => case.fill(key),
+            (6..9, _) => _ = case.take(1 + number % 3),
+            (9..11, Some(offset)) => {
+                case.answer(offset, Verdict::Ack);
+                model.fates.remove(&offset);
+                model.ends.insert(offset, JobState::Done);
+            }
+            (11, Some(offset)) => case.answer(offset, NACK),
+            (12, Some(offset)) => case.answer(offset, LATER),
+            (13, Some(offset)) => {
+                let (delay_ms, scope) = (number * 100, DeferScope::Job);
+                case.answer(offset, Verdict::Defer { delay_ms, scope });
+            }
+            (14, _) => case.pass(number * 200),
+            (15, _) => {
+                let (offsets, resumes) = (case.group().retrying_in(0..u64::MAX, 99).0, true);
+                case.act(WorkAction::Run { offsets, resumes });
+            }
+            (16, _) if case.cancel(&[offset]) == done(1) => {
+                model.fates.remove(&offset);
+                assert_eq!(model.ends.insert(offset, JobState::Cancelled), None);
+            }
+            (17, _) => case.purge_key(key),
+            (18, _) => case.change_topic(
+                "t",
+                TopicAction::Purge {
+                    before: Some(offset),
+                    key: None,
+                },
+            ),
+            (19, _) => {
+                case.set_topic(|topic| topic.max_records = Some(Some(number + 1)));
+                case.set_topic(|topic| topic.max_records = Some(None));
+            }
+            _ => {}
+        });
+        // A review that was too much work for its entry follows within a second.
+        if case.state.due_ms().is_some() && fate.is_some() {
+            self.watch(case, None, |case, _| case.pass(1_000));
+        }
+    }
+}
+
+proptest! {
+    #![proptest_config(ProptestConfig::with_cases(128))]
+    #[test]
+    fn the_counts_and_the_list_agree_with_the_fate_of_each_job(
+        steps in vec((0_u8..20, 0_u64..8), 1..90),
+        [is_queue, has_order, is_replacing, keeps] in any::<[bool; 4]>(),
+    ) {
+        let set = |group: &mut GroupChanges| {
+            (group.order, group.max_deliveries) = (has_order.then_some(Order::Key), Some(1_000));
+        };
+        let mut case = if is_queue { Case::queue(u64::from(keeps) * 1_500, set) } else { Case::in_format_4("", set) };
+        case.fill("-");
+        case.set_topic(|topic| topic.keep_per_key = Some(is_replacing.then_some(2)));
+        let mut model = Model::default();
+        for step in steps {
+            model.step(&mut case, step, is_replacing);
+            let counts = case.group().counts(&Key::group("t", "g"), &case.state.topics, case.clock_ms, None);
+            let running = case.listed(Some(JobState::Running));
+            let deleted = model.fates.iter().filter(|(offset, _)| !running.contains(&(**offset, JobState::Running)));
+            for (state, count) in counts.by_state() {
+                let ended = model.ends.iter().chain(deleted.clone()).filter(|(_, of)| **of == state).count();
+                let expected = if state < JobState::Done { case.listed(Some(state)).len() } else { ended };
+                prop_assert_eq!(count, expected as u64, "{:?} of {}", state, case.counts());
+            }
+            let sum: u64 = counts.by_state().map(|(_, count)| count).sum();
+            prop_assert_eq!(sum, case.state.topics.high_watermark("t"));
+        }
+        if is_queue {
+            case.pass(5_000);
+            prop_assert!(case.stored("t").iter().all(|offset| !model.ends.contains_key(offset)));
+        }
+    }
+}

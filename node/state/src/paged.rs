@@ -1,0 +1,325 @@
+//! A sorted map for up to millions of items. Its pages are dense, and a clone shares them until they change.
+//!
+//! A sealed segment has a clone of each consumer that changed. So that must take neither the time nor the memory of a copy.
+
+use std::{
+    borrow::Borrow,
+    collections::VecDeque,
+    fmt,
+    ops::{Bound, Index, RangeBounds},
+    sync::Arc,
+};
+
+use bytes::BytesMut;
+use wiber_protocol::codec::{DecodeError, Reader, Wire, put_varint};
+
+/// The size of a page decides nothing.
+fn page_items() -> usize {
+    if crate::mutant::has_tiny_steps() { 4 } else { 64 }
+}
+
+type Page<K, V> = Arc<VecDeque<(K, V)>>;
+
+#[derive(Clone)]
+pub(crate) struct Paged<K, V> {
+    /// Each page has a key that is above those of earlier pages, and, but for the first page, not above its own. Only a sole
+    /// page can be empty.
+    pages: VecDeque<(K, Page<K, V>)>,
+    len: usize,
+}
+
+impl<K, V> Default for Paged<K, V> {
+    fn default() -> Self {
+        Self {
+            pages: VecDeque::new(),
+            len: 0,
+        }
+    }
+}
+
+impl<K, V> Paged<K, V> {
+    pub(crate) fn len(&self) -> usize {
+        self.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.len == 0
+    }
+
+    pub(crate) fn iter(&self) -> impl DoubleEndedIterator<Item = (&K, &V)> + Clone {
+        let items = self.pages.iter().flat_map(|(_, page)| page.iter());
+        items.map(|(key, value)| (key, value))
+    }
+
+    pub(crate) fn keys(&self) -> impl DoubleEndedIterator<Item = &K> {
+        self.iter().map(|(key, _)| key)
+    }
+
+    pub(crate) fn values(&self) -> impl Iterator<Item = &V> {
+        self.iter().map(|(_, value)| value)
+    }
+
+    pub(crate) fn first(&self) -> Option<(&K, &V)> {
+        self.pages.front()?.1.front().map(|(key, value)| (key, value))
+    }
+
+    pub(crate) fn last(&self) -> Option<(&K, &V)> {
+        self.pages.back()?.1.back().map(|(key, value)| (key, value))
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Paged<K, V> {
+    /// Returns the page for `key`, and the place where it is or would be.
+    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
+    where
+        K: Borrow<Q>,
+    {
+        let behind = self.pages.partition_point(|(first, _)| first.borrow() <= key);
+        let number = behind.saturating_sub(1);
+        let page = self.pages.get(number);
+        let place = page.map(|(_, page)| page.binary_search_by(|(own, _)| own.borrow().cmp(key)));
+        (number, place.unwrap_or(Err(0)))
+    }
+
+    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
+    where
+        K: Borrow<Q>,
+    {
+        let (number, place) = self.find(key);
+        let at = place.ok()?;
+        Some(&self.pages[number].1[at].1)
+    }
+
+    pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
+    where
+        K: Borrow<Q>,
+    {
+        self.find(key).1.is_ok()
+    }
+
+    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+        let (number, place) = self.find(key);
+        let at = place.ok()?;
+        Some(&mut Arc::make_mut(&mut self.pages[number].1)[at].1)
+    }
+
+    pub(crate) fn range<R: RangeBounds<K>>(
+        &self,
+        keys: R,
+    ) -> impl DoubleEndedIterator<Item = (&K, &V)> + Clone + use<'_, K, V, R> {
+        let place = |key, is_behind: bool| match self.find(key) {
+            (number, Ok(at)) => (number, at + usize::from(is_behind)),
+            (number, Err(at)) => (number, at),
+        };
+        let start = match keys.start_bound() {
+            Bound::Included(key) => place(key, false),
+            Bound::Excluded(key) => place(key, true),
+            Bound::Unbounded => (0, 0),
+        };
+        let end = match keys.end_bound() {
+            Bound::Included(key) => place(key, true),
+            Bound::Excluded(key) => place(key, false),
+            Bound::Unbounded => (self.pages.len(), 0),
+        };
+        let numbers = start.0..self.pages.len().min(end.0 + 1);
+        let items = numbers.flat_map(move |number| {
+            let page = &self.pages[number].1;
+            let beyond = if number == end.0 { end.1 } else { page.len() };
+            page.range(if number == start.0 { start.1.min(beyond) } else { 0 }..beyond)
+        });
+        items.map(|(key, value)| (key, value))
+    }
+
+    pub(crate) fn insert(&mut self, key: K, value: V) {
+        let (number, at) = match self.find(&key) {
+            (number, Ok(at)) => return Arc::make_mut(&mut self.pages[number].1)[at].1 = value,
+            (number, Err(at)) => (number, at),
+        };
+        self.len += 1;
+        // Rising keys fill each page before they begin the next one.
+        let is_last = number + 1 >= self.pages.len();
+        let Some((first, page)) = self
+            .pages
+            .get_mut(number)
+            .filter(|_| !is_last || at < page_items())
+        else {
+            self.pages.reserve_exact(usize::from(self.pages.is_empty()));
+            return self
+                .pages
+                .push_back((key.clone(), Arc::new([(key, value)].into())));
+        };
+        if key < *first {
+            *first = key.clone();
+        }
+        let page = Arc::make_mut(page);
+        if page.len() == page.capacity() {
+            page.reserve_exact(page.len().clamp(1, page_items() / 4));
+        }
+        page.insert(at, (key, value));
+        if page.len() > page_items() {
+            let upper = page.split_off(page.len() / 2);
+            page.shrink_to_fit();
+            self.pages
+                .insert(number + 1, (upper[0].0.clone(), Arc::new(upper)));
+        }
+    }
+
+    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
+    where
+        K: Borrow<Q>,
+    {
+        let (number, place) = self.find(key);
+        let at = place.ok()?;
+        let page = Arc::make_mut(&mut self.pages[number].1);
+        let (_, value) = page.remove(at)?;
+        let len = page.len();
+        if page.capacity() > 4 * len.max(2) {
+            page.shrink_to(2 * len);
+        }
+        self.len -= 1;
+        let is_small = |number: usize| self.pages[number].1.len() + len <= page_items() / 2;
+        if self.pages.len() > 1
+            && (len == 0 || (number > 0 && is_small(number - 1)))
+            && let Some((_, rest)) = self.pages.remove(number)
+        {
+            if len > 0 {
+                Arc::make_mut(&mut self.pages[number - 1].1).extend(Arc::unwrap_or_clone(rest));
+            }
+            if self.pages.capacity() > 4 * self.pages.len().max(4) {
+                self.pages.shrink_to(2 * self.pages.len());
+            }
+        }
+        Some(value)
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> Index<&K> for Paged<K, V> {
+    type Output = V;
+
+    fn index(&self, key: &K) -> &V {
+        self.get(key).expect("the key is in the map")
+    }
+}
+
+impl<K: Ord + Clone, V: Clone> FromIterator<(K, V)> for Paged<K, V> {
+    fn from_iter<I: IntoIterator<Item = (K, V)>>(items: I) -> Self {
+        let mut map = Self::default();
+        for (key, value) in items {
+            map.insert(key, value);
+        }
+        map
+    }
+}
+
+impl<K: PartialEq, V: PartialEq> PartialEq for Paged<K, V> {
+    fn eq(&self, other: &Self) -> bool {
+        self.iter().eq(other.iter())
+    }
+}
+
+impl<K: Eq, V: Eq> Eq for Paged<K, V> {}
+
+impl<K: fmt::Debug, V: fmt::Debug> fmt::Debug for Paged<K, V> {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_map().entries(self.iter()).finish()
+    }
+}
+
+impl Wire for Paged<u64, u64> {
+    fn put(&self, out: &mut BytesMut) {
+        put_varint(out, self.len as u64);
+        for (key, value) in self.iter() {
+            wiber_protocol::put!(out, *key, *value);
+        }
+    }
+
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        (0..reader.count(what)?).map(|_| reader.get(what)).collect()
+    }
+}
+
+/// A set with the qualities of [`Paged`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct PagedSet<K>(Paged<K, ()>);
+
+impl<K> Default for PagedSet<K> {
+    fn default() -> Self {
+        Self(Paged::default())
+    }
+}
+
+impl<K: Ord + Clone> PagedSet<K> {
+    pub(crate) fn len(&self) -> usize {
+        self.0.len
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.0.is_empty()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = &K> {
+        self.0.keys()
+    }
+
+    pub(crate) fn range<R: RangeBounds<K>>(&self, keys: R) -> impl Iterator<Item = &K> + use<'_, K, R> {
+        self.0.range(keys).map(|(key, ())| key)
+    }
+
+    pub(crate) fn first(&self) -> Option<&K> {
+        Some(self.0.first()?.0)
+    }
+
+    pub(crate) fn last(&self) -> Option<&K> {
+        Some(self.0.last()?.0)
+    }
+
+    pub(crate) fn contains(&self, key: &K) -> bool {
+        self.0.contains_key(key)
+    }
+
+    pub(crate) fn insert(&mut self, key: K) {
+        self.0.insert(key, ());
+    }
+
+    pub(crate) fn remove(&mut self, key: &K) {
+        self.0.remove(key);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::collections::BTreeMap;
+
+    use proptest::prelude::*;
+
+    use super::*;
+
+    proptest! {
+        #[test]
+        fn a_map_and_its_earlier_clone_behave_like_trees(
+            steps in prop::collection::vec((0_u8..5, 0_u64..60, 0_u64..60), 1..300),
+        ) {
+            let (mut map, mut model) = (Paged::default(), BTreeMap::new());
+            let mut earlier = (map.clone(), model.clone());
+            for (kind, key, other) in steps {
+                match kind {
+                    0 => earlier = (map.clone(), model.clone()),
+                    1 | 2 => prop_assert_eq!(map.remove(&key), model.remove(&key)),
+                    _ => {
+                        map.insert(key, other);
+                        model.insert(key, other);
+                    }
+                }
+                let keys = key.min(other)..=key.max(other);
+                prop_assert!(map.range(keys.clone()).rev().eq(model.range(keys).rev()));
+                prop_assert!(map.range(..key).eq(model.range(..key)) && map.range(key..).eq(model.range(key..)));
+                prop_assert_eq!(map.range(key + other..key).count(), 0);
+                prop_assert_eq!(
+                    (map.len(), map.get(&other), map.first(), map.last()),
+                    (model.len(), model.get(&other), model.first_key_value(), model.last_key_value())
+                );
+            }
+            prop_assert!(earlier.0.iter().eq(&earlier.1));
+        }
+    }
+}
