@@ -84,9 +84,13 @@ pub use wiber_protocol as protocol;
 pub use wiber_protocol::{
     address::AddressError,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
+    jobs::{
+        DeferScope, JobCounts, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, ListedJob, QUEUE_GROUP,
+        Queue, QueueChanges,
+    },
     line::{
-        Consistency, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine, RecordLineError,
-        SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
+        Consistency, GroupDetails, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine,
+        RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
     record::Delay,
     settings::{GroupPolicy, TopicChanges, TopicPolicy},
@@ -101,7 +105,9 @@ pub use crate::{
     batch::BatchError,
     connect::ConnectError,
     detailed::{Detailed, DetailedPage},
-    group::work::{DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobResults, WorkError, Worker, WorkerEvent},
+    group::work::{
+        DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobResults, QueueHandle, WorkError, Worker, WorkerEvent,
+    },
     group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Lease, Member, MemberEvent, MemberHandle},
     listing::TopicPages,
     meter::{Holding, Meter, Need, Room},

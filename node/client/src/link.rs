@@ -27,7 +27,7 @@ use wiber_protocol::{
     config::NodeSpec,
     denial,
     line::{
-        GroupLine, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, MAX_BATCH_RECORDS, MAX_READ_BYTES,
+        GroupDetails, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, MAX_BATCH_RECORDS, MAX_READ_BYTES,
         RecordDetails, RecordLineError, Reply, TopicDetails,
     },
 };
@@ -56,7 +56,7 @@ const READ_CHUNK_BYTES: usize = 64 << 10;
 pub(crate) struct Answer {
     pub(crate) records: Vec<RecordDetails>,
     pub(crate) topics: Vec<TopicDetails>,
-    pub(crate) groups: Vec<GroupLine>,
+    pub(crate) groups: Vec<GroupDetails>,
     /// The answers to the messages of a batch.
     pub(crate) parts: Vec<String>,
     pub(crate) reply: String,
@@ -72,7 +72,7 @@ impl Answer {
             self.records.push(RecordDetails::parse(line)?);
         } else if let Some(topic) = TopicDetails::parse(line) {
             self.topics.push(topic?);
-        } else if let Some(group) = GroupLine::parse(line) {
+        } else if let Some(group) = GroupDetails::parse(line) {
             self.groups.push(group?);
         } else {
             return Ok(false);
@@ -117,13 +117,18 @@ pub(crate) struct Link {
 impl Link {
     /// Starts the task that owns the connection to `node`. The task ends when the link is dropped.
     pub(crate) fn open(node: &NodeSpec, dialer: &Arc<Dialer>) -> Self {
+        Self::open_patient(node, dialer, dialer.options.attempt_timeout * 2)
+    }
+
+    /// Like [`Self::open`], for a node that may be silent for `stall_timeout` before it answers.
+    pub(crate) fn open_patient(node: &NodeSpec, dialer: &Arc<Dialer>, stall_timeout: Duration) -> Self {
         let (requests, queue) = mpsc::channel(MAX_QUEUED);
         let records = Arc::<AtomicUsize>::default();
         let link = LinkTask {
             records: records.clone(),
             dialer: Arc::clone(dialer),
             node: node.clone(),
-            stall_timeout: dialer.options.attempt_timeout * 2,
+            stall_timeout,
             queue,
         };
         tokio::spawn(link.run());

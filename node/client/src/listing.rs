@@ -2,7 +2,8 @@
 
 use bytes::Bytes;
 use wiber_protocol::line::{
-    Command, Consistency, GroupLine, LineError, MAX_LISTED, Reply, TopicDetails, TopicLine, WorkReply,
+    Command, Consistency, GroupDetails, GroupLine, LineError, MAX_LISTED, Reply, TopicDetails, TopicLine,
+    WorkReply,
 };
 
 use crate::{
@@ -158,6 +159,12 @@ impl Client {
     /// # Errors
     /// See [`ReadError`].
     pub async fn groups(&self, pattern: Option<&str>) -> Result<Vec<GroupLine>, ReadError> {
+        let groups = self.groups_detailed(pattern).await?;
+        Ok(groups.into_iter().map(|group| group.line).collect())
+    }
+
+    /// Like [`Self::groups`], with the counts of each group's jobs by state, and whether it is paused.
+    pub async fn groups_detailed(&self, pattern: Option<&str>) -> Result<Vec<GroupDetails>, ReadError> {
         let command = line(&Command::Groups { pattern })?;
         let mut without_members = None;
         let judge = |Answer { groups, reply, .. }| match Reply::parse(&reply) {

@@ -12,6 +12,7 @@ use std::{fmt, io::Write as _};
 use serde::{Deserialize, Serialize};
 
 mod command;
+mod group_details;
 mod http;
 mod listing;
 mod nodes;
@@ -30,6 +31,8 @@ pub use command::{
     TopicCommand, WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key, check_message,
     check_pattern, check_setting, check_topic, decode_header, parse_seconds,
 };
+pub use command::{GroupName, JobsCommand};
+pub use group_details::GroupDetails;
 pub use http::looks_like_http;
 pub use listing::{GroupLine, TopicLine};
 pub use nodes::NodesLine;

@@ -11,6 +11,7 @@ use std::collections::VecDeque;
 
 use tokio::sync::watch;
 use wiber_protocol::{
+    jobs::DeferScope,
     line::{Command, TopicCommand, WorkCommand, WorkRequest},
     topic_op::TopicAction,
     work::receipt_offset,
@@ -116,6 +117,14 @@ impl<'a> Write<'a> {
             Command::Work(WorkCommand {
                 topic, ref request, ..
             }) => match request {
+                WorkRequest::Answer {
+                    verdict:
+                        Verdict::Defer {
+                            scope: DeferScope::Group,
+                            ..
+                        },
+                    ..
+                } => (Some(topic), Kind::Change),
                 WorkRequest::Answer { receipt, .. } => (Some(topic), answer(receipt)),
                 WorkRequest::Finish { receipt, .. } => (None, answer(receipt)),
                 _ => return None,
@@ -244,6 +253,12 @@ mod tests {
             ("NACK t g 2", "ACK t g 1 --through 3", true),
             ("REJECT t g --receipt r", "ACK t g --receipt s", false),
             ("REJECT t g --receipt r", "GROUP t g --delete", true),
+            ("NACK t g 1", "DEFER t g --receipt r --delay 9", false),
+            (
+                "NACK t g 1",
+                "DEFER t g --receipt r --delay 9 --scope group",
+                true,
+            ),
             ("TOPIC t --delete", "PUB u x", false),
             ("TOPIC t --delete", "PUB t x", true),
             ("TOPIC t --purge --key a", "TOPIC t --purge --key b", false),

@@ -13,6 +13,8 @@ const HOLD_NEEDS_ORDER: &str =
     "on_exhausted hold parks a key, so it needs the order key: set both, or neither";
 const TOO_MANY_MARKS: &str =
     "the group has marked 65536 separate ranges of dead letters: purge the oldest from the dead-letter topic";
+const TOO_MANY_CANCELLED: &str = "the group would have more than 65536 cancelled jobs that it has not reached: let its workers catch up, or purge the jobs";
+const TOPIC_BUSY: &str = "the topic is being deleted: try again";
 
 pub(super) fn line(reply: Reply<'_>) -> Vec<u8> {
     written(|out| reply.write(out))
@@ -108,6 +110,17 @@ pub(super) fn group_change(
         }
         PublishOutcome::NeedsFormat(format) => {
             WorkRefusal::NeedsUpgrade.write(session.format_refusal(format), out);
+        }
+        PublishOutcome::TooManyTopics => {
+            let max = session.limits().topics;
+            Reply::TooManyTopics { max }.write(out);
+        }
+        PublishOutcome::TopicBusy => Reply::Unavailable { reason: TOPIC_BUSY }.write(out),
+        PublishOutcome::Work(WorkOutcome::TooManyCancelled) => {
+            WorkRefusal::TooManyCancelled.write(TOO_MANY_CANCELLED, out);
+        }
+        PublishOutcome::Work(WorkOutcome::Expired(expiry @ Expiry::Cancelled)) => {
+            WorkRefusal::Cancelled.write(expiry, out);
         }
         PublishOutcome::Work(WorkOutcome::Expired(expiry)) => WorkRefusal::ReceiptExpired.write(expiry, out),
         PublishOutcome::Work(WorkOutcome::HoldNeedsOrder) => {

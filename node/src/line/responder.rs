@@ -2,6 +2,7 @@
 
 mod follow;
 mod groups;
+mod jobs;
 mod publishes;
 mod reads;
 
@@ -17,7 +18,7 @@ use wiber_broker::{
 };
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
-    line::{Command, GroupLine, KeySubscribeCommand, Reply, TopicDetails, WorkReply},
+    line::{Command, GroupDetails, JobsCommand, KeySubscribeCommand, Reply, TopicDetails, WorkReply},
     pattern::Pattern,
 };
 
@@ -42,6 +43,7 @@ pub(super) enum Step {
     Publish(Submitted),
     /// The line of a valid command that writes nothing through the connection's writer.
     Command(Box<[u8]>),
+    Jobs(Box<JobsCommand>),
     /// The group and the receipt of a `RECEIPT`.
     Receipt(Box<(Key, String)>),
     Quit,
@@ -195,6 +197,7 @@ impl Responder<'_> {
                 Some(Step::Publish(submitted)) => self.publish(submitted, &mut deliveries).await?,
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
                 Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
+                Some(Step::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
                 Some(Step::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
@@ -250,7 +253,7 @@ impl Responder<'_> {
             Command::Work(work) => Box::pin(self.work(work, deliveries)).await?,
             Command::Groups { pattern } => {
                 let (pattern, end) = (parsed(pattern), |count| Reply::GroupsEnd { count });
-                self.list(session.groups(pattern.as_ref()), GroupLine::write, end)
+                self.list(session.groups(pattern.as_ref()), GroupDetails::write, end)
                     .await?;
             }
             Command::Topics {

@@ -135,6 +135,15 @@ impl Broker {
         Ok(config)
     }
 
+    /// Pauses or resumes a group. Unlike [`Self::set_group`], it creates none.
+    pub(crate) async fn pause_group(&self, key: &Key, paused: bool) -> Result<(), GroupRefusal> {
+        let (start, mut changes) = (None, GroupChanges::default());
+        changes.paused = Some(paused);
+        self.change_group(key, WorkAction::Define { start, changes })
+            .await
+            .map(drop)
+    }
+
     /// Moves a group to the first record at or after a cluster time, and returns its offset.
     pub(crate) async fn seek_group(
         &self,

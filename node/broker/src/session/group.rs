@@ -74,6 +74,19 @@ impl Session {
         result
     }
 
+    /// Pauses or resumes an existing group.
+    pub async fn pause_group(&self, key: &Key, paused: bool) -> Result<(), GroupRefusal> {
+        let entry = self.audit_group(if paused { "pause group" } else { "resume group" }, key);
+        let pause = async {
+            let replica = self.replica_for(key, true).await?;
+            self.memory.own_writes.expect_change(&replica);
+            self.broker.pause_group(key, paused).await
+        };
+        let result = pause.await;
+        entry.end(audit::of_group(&result, |()| None));
+        result
+    }
+
     /// Moves a group to the first record at or after a cluster time, and returns its offset.
     pub async fn seek_group(&self, key: &Key, corrected_us: i64) -> Result<u64, GroupRefusal> {
         let mut entry = self.audit_group("move group", key);

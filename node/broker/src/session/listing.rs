@@ -1,13 +1,15 @@
 //! Lists topics, groups, delayed messages and nodes, without what the user may not see.
 
 use wiber_protocol::{
-    line::{GroupLine, NodesLine, OriginLine, TopicDetails},
+    group_op::nats_consumer,
+    line::{GroupDetails, GroupLine, NodesLine, OriginLine, TopicDetails},
     pattern::Pattern,
     work::DelayedRecord,
 };
+use wiber_state::{Key, Kind};
 
 use super::{AccessError, Session};
-use crate::{refusal::Unavailable, rights::SubjectUse};
+use crate::{platform::pauses::share_thread, refusal::Unavailable, replica::Replica, rights::SubjectUse};
 
 impl Session {
     /// Lists up to `limit` topics that match `pattern` and sort after `after`, from this node's state.
@@ -32,7 +34,7 @@ impl Session {
     }
 
     /// Lists the groups and NATS consumers of the matching topics. Only the leader reports the number of members.
-    pub async fn groups(&self, pattern: Option<&Pattern>) -> Result<Vec<GroupLine>, AccessError> {
+    pub async fn groups(&self, pattern: Option<&Pattern>) -> Result<Vec<GroupDetails>, AccessError> {
         self.await_start().await;
         let replica = self.local_replica().await?;
         replica.await_caught_up().await;
@@ -41,9 +43,14 @@ impl Session {
             .own_writes
             .await_messages(&replica, is_requested)
             .await;
-        let mut lines = self.broker.group_lines(&replica, pattern).await;
-        lines.retain(|line| self.rights.lists(&line.topic));
-        Ok(lines)
+        let mut groups = Vec::new();
+        for line in self.broker.group_lines(&replica, pattern).await {
+            if self.rights.lists(&line.topic) {
+                groups.push(detailed(&replica, line));
+                share_thread().await;
+            }
+        }
+        Ok(groups)
     }
 
     /// Lists the delayed messages of a topic by id, behind the id `after`, with a strong read.
@@ -78,4 +85,17 @@ impl Session {
     pub fn nodes(&self) -> Result<NodesLine, Unavailable> {
         self.broker.serving()?.nodes().ok_or(Unavailable::NotLoaded)
     }
+}
+
+/// Adds the counts of a group's jobs to its line.
+fn detailed(replica: &Replica, line: GroupLine) -> GroupDetails {
+    let consumer = nats_consumer(&line.group);
+    let key = Key {
+        kind: consumer.map_or(Kind::Group, |_| Kind::Nats),
+        ..Key::group(line.topic.as_str(), consumer.unwrap_or(&line.group))
+    };
+    let (mut details, state) = (GroupDetails::from(line), replica.state.read());
+    details.counts = replica.job_counts(&state, &key);
+    details.paused = (state.consumers.get(&key)).is_some_and(|group| group.definition.settings.paused);
+    details
 }

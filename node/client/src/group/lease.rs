@@ -2,7 +2,6 @@
 
 use std::{
     collections::BTreeMap,
-    convert::Infallible,
     sync::{Arc, Mutex, MutexGuard, PoisonError},
     time::Duration,
 };
@@ -17,6 +16,9 @@ const EXTENSIONS_PER_TIMEOUT: u32 = 3;
 
 /// After the loss of a node, the cluster waits only a few seconds for an extension.
 const HURRIED_PAUSE: Duration = Duration::from_millis(500);
+
+/// Only the reply to an extension tells of a cancellation. So work that can be cancelled is extended at least this often.
+const WATCHFUL_PAUSE: Duration = Duration::from_secs(3);
 
 /// The receipt and the acknowledgement timeout of a record's newest delivery, and the longest pause between extensions.
 type Terms = (String, Duration, Duration);
@@ -89,10 +91,21 @@ pub struct Lease {
 impl Lease {
     /// Runs `work`, and meanwhile extends the record's deadline.
     pub async fn during<T>(&self, work: impl Future<Output = T>) -> T {
+        let mut work = std::pin::pin!(work);
         tokio::select! {
             biased;
-            done = work => done,
-            never = self.extend() => match never {},
+            done = &mut work => done,
+            () = self.extend(Duration::MAX) => work.await,
+        }
+    }
+
+    /// Like [`Self::during`], but drops `work` and returns `None` within about 3 s after the job was cancelled. Answer the job
+    /// then, in any way: its key stays locked until an answer or the deadline.
+    pub async fn unless_cancelled<T>(&self, work: impl Future<Output = T>) -> Option<T> {
+        tokio::select! {
+            biased;
+            done = work => Some(done),
+            () = self.extend(WATCHFUL_PAUSE) => None,
         }
     }
 
@@ -115,15 +128,17 @@ impl Lease {
         self.terms.borrow().0.clone()
     }
 
-    async fn extend(&self) -> Infallible {
+    /// Extends the deadline at least every `pause`. Returns when the job is cancelled.
+    async fn extend(&self, pause: Duration) {
         let mut terms = self.terms.subscribe();
         loop {
             let (receipt, mut timeout, longest) = terms.borrow_and_update().clone();
             let extending = async {
                 loop {
-                    sleep(longest.min(timeout / EXTENSIONS_PER_TIMEOUT)).await;
+                    sleep(longest.min(pause).min(timeout / EXTENSIONS_PER_TIMEOUT)).await;
                     match self.group.extend(&receipt).await {
                         Ok(current) => timeout = current,
+                        Err(WorkError::Cancelled) => return,
                         Err(WorkError::ReceiptExpired(_)) => return std::future::pending().await,
                         Err(error) => tracing::debug!("cannot extend offset {}: {error}", self.name.0),
                     }
@@ -132,7 +147,7 @@ impl Lease {
             tokio::select! {
                 biased;
                 _ = terms.changed() => {}
-                () = extending => {}
+                () = extending => return,
             }
         }
     }

@@ -3,6 +3,8 @@
 //! All of this needs log format 3. An older cluster switches at the first request, once every node is upgraded.
 
 mod error;
+mod jobs;
+mod queue;
 mod setup;
 mod slow;
 mod worker;
@@ -12,6 +14,7 @@ use std::{sync::Arc, time::Duration};
 use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
+    jobs::DeferScope,
     line::{Command, ReceiptCommand, Reply, WorkCommand, WorkRefusal, WorkReply, WorkRequest},
     work::{GroupConfig, LastAnswer},
     work_op::Verdict,
@@ -19,6 +22,7 @@ use wiber_protocol::{
 
 pub use self::{
     error::WorkError,
+    queue::QueueHandle,
     setup::GroupSetup,
     worker::{DEFAULT_MAX_RUN, JobError, JobResults, Worker, WorkerEvent},
 };
@@ -134,6 +138,14 @@ impl Group {
         self.end_delivery(receipt, verdict, LastAnswer::Nacked).await
     }
 
+    /// Asks for the job again after `delay`, without costing an attempt. With [`DeferScope::Group`], no other job of the group
+    /// starts until then. It needs log format 4.
+    pub async fn defer(&self, receipt: &str, delay: Duration, scope: DeferScope) -> Result<(), WorkError> {
+        let delay_ms = millis(delay);
+        self.end_delivery(receipt, Verdict::Defer { delay_ms, scope }, LastAnswer::Deferred)
+            .await
+    }
+
     /// Makes the record a dead letter now.
     pub async fn reject(&self, receipt: &str, error: Option<&str>) -> Result<(), WorkError> {
         self.end_delivery(
@@ -192,9 +204,10 @@ impl Group {
             WorkRefusal::parse(&answer.reply),
             inner.judge_batch(&ids, answer),
         ) {
-            (Some((WorkRefusal::ReceiptExpired | WorkRefusal::NeedsUpgrade, _)), _) => {
-                self.judge_refusal(&answer.reply, may_be_stored)
-            }
+            (
+                Some((WorkRefusal::ReceiptExpired | WorkRefusal::Cancelled | WorkRefusal::NeedsUpgrade, _)),
+                _,
+            ) => self.judge_refusal(&answer.reply, may_be_stored),
             _ if answer.parts.is_empty() => self.judge_refusal(&answer.reply, may_be_stored),
             // An earlier attempt may still arrive when the cause of the refusal is gone.
             (_, Outcome::Done(Err(error))) if may_be_stored => {
@@ -242,16 +255,17 @@ impl Group {
             .retry_until(command, Repeat::Idempotent, until, judge)
             .await?
         {
-            (Err(expired @ WorkError::ReceiptExpired(_)), true) => expired,
+            (Err(expired), true) if expired.ends_receipt() => expired,
             (result, _) => return result,
         };
         match (Box::pin(self.last_answer(receipt, until)).await, own) {
             (last, own) if last == own => if_own.ok_or_else(|| after_lost_attempt(&expired)),
-            // Only a nack leaves its receipt current, so only a nack can be hidden behind another answer.
-            (LastAnswer::Unanswered | LastAnswer::Nacked, _)
-            | (LastAnswer::Acked | LastAnswer::Rejected, LastAnswer::Acked | LastAnswer::Rejected) => {
-                Err(expired)
-            }
+            // Only a nack and a deferral leave their receipt current, so only they can be hidden behind another answer.
+            (LastAnswer::Unanswered, _)
+            | (
+                LastAnswer::Acked | LastAnswer::Rejected | LastAnswer::Nacked | LastAnswer::Deferred,
+                LastAnswer::Acked | LastAnswer::Rejected,
+            ) => Err(expired),
             _ => Err(after_lost_attempt(&expired)),
         }
     }
@@ -285,14 +299,22 @@ impl Group {
         repeat: Repeat,
         result: impl Fn(&str) -> Option<T>,
     ) -> Result<T, WorkError> {
-        let command = Bytes::from(self.line(request)?);
+        self.ask_line(&self.line(request)?.into(), repeat, result).await
+    }
+
+    async fn ask_line<T>(
+        &self,
+        command: &Bytes,
+        repeat: Repeat,
+        result: impl Fn(&str) -> Option<T>,
+    ) -> Result<T, WorkError> {
         let judge = |answer: &Answer, may_be_done| match result(&answer.reply) {
             Some(result) => Outcome::Done(Ok(result)),
             None => self.judge_refusal(&answer.reply, may_be_done),
         };
         self.client
             .inner
-            .retry_until(&command, repeat, Instant::now() + self.deadline, judge)
+            .retry_until(command, repeat, Instant::now() + self.deadline, judge)
             .await?
     }
 
@@ -310,7 +332,7 @@ impl Group {
     /// A refusal says nothing about an earlier attempt that `may_be_done`. For an expired receipt, the caller finds out.
     fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
         match WorkError::of(line) {
-            Some(error) if may_be_done && !matches!(error, WorkError::ReceiptExpired(_)) => {
+            Some(error) if may_be_done && !error.ends_receipt() => {
                 Outcome::Done(Err(after_lost_attempt(&error)))
             }
             Some(error) => Outcome::Done(Err(error)),

@@ -29,7 +29,7 @@ pub use self::{
     subscribe::{Membership, SubscribeCommand, SubscribeStart},
     topic::TopicCommand,
     words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},
-    work::{WorkCommand, WorkRequest},
+    work::{GroupName, JobsCommand, WorkCommand, WorkRequest},
 };
 use self::{
     listing::{parse_delayed, parse_groups, parse_topics, write_delayed, write_groups, write_topics},

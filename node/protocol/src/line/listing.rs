@@ -63,7 +63,7 @@ pub struct GroupLine {
 }
 
 pub(super) const TOPIC: &str = "TOPIC ";
-const GROUP: &str = "GROUP ";
+pub(super) const GROUP: &str = "GROUP ";
 
 impl TopicLine {
     pub fn write(&self, out: &mut Vec<u8>) {

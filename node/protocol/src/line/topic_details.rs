@@ -35,7 +35,8 @@ pub struct TopicDetails {
     /// A view of `policy`.
     #[serde(skip)]
     pub settings: Option<TopicSettings>,
-    /// `work_queue` or `interest`, if the topic is a NATS stream that deletes acknowledged messages.
+    /// `done` if the topic deletes its done jobs. `work_queue` or `interest` if it is a NATS stream that deletes acknowledged
+    /// messages.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub retention: Option<String>,
 }

@@ -5,7 +5,10 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::{Reply, push_fmt};
-use crate::work::{DelayedRecord, GroupConfig, LastAnswer, Settled};
+use crate::{
+    jobs::{JobList, Queue},
+    work::{DelayedRecord, GroupConfig, LastAnswer, Settled},
+};
 
 /// A line `OK <word> <JSON>`. The word is the name of the variant.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -25,6 +28,17 @@ pub enum WorkReply {
     Dropped(Settled),
     DelayedRecords(Vec<DelayedRecord>),
     Receipt(LastAnswer),
+    /// The offset of the record.
+    Deferred(u64),
+    Queue(Box<Queue>),
+    Queues(Vec<Queue>),
+    /// Whether the group is paused now.
+    Paused(bool),
+    /// The number of retrying jobs that are due now.
+    JobsDue(u64),
+    /// The number of jobs that this request has cancelled.
+    JobsCancelled(u64),
+    Jobs(JobList),
 }
 
 impl WorkReply {
@@ -56,15 +70,21 @@ pub enum WorkRefusal {
     TooManyMarks,
     /// A member of the cluster does not accept the log format that the request needs.
     NeedsUpgrade,
+    /// The job was cancelled. Any answer but an extension has freed its key.
+    Cancelled,
+    /// The group has too many cancelled jobs that it has not reached yet.
+    TooManyCancelled,
 }
 
-const WORDS: [(WorkRefusal, &str); 6] = [
+const WORDS: [(WorkRefusal, &str); 8] = [
     (WorkRefusal::ReceiptExpired, "receipt_expired"),
     (WorkRefusal::AlreadyStored, "already_stored"),
     (WorkRefusal::BadSettings, "bad_settings"),
     (WorkRefusal::NoDeadLetter, "no_dead_letter"),
     (WorkRefusal::TooManyMarks, "too_many_marks"),
     (WorkRefusal::NeedsUpgrade, "needs_upgrade"),
+    (WorkRefusal::Cancelled, "cancelled"),
+    (WorkRefusal::TooManyCancelled, "too_many_cancelled"),
 ];
 
 impl WorkRefusal {

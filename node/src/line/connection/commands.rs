@@ -5,8 +5,8 @@ use wiber_broker::{AccessError, Key, WriteError, rights::Forbidden};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, KeySubscribeCommand, Line, LineError, LineSplitter, ReceiptCommand,
-        TopicCommand, WorkCommand, WorkRequest, looks_like_http,
+        Command, CommandError, JobsCommand, KeySubscribeCommand, Line, LineError, LineSplitter,
+        ReceiptCommand, TopicCommand, WorkCommand, WorkRequest, looks_like_http,
     },
     topic_op::TopicAction,
     work::receipt_offset,
@@ -78,6 +78,9 @@ impl Reader<'_> {
             }
             // The end of the batch is unknown now, and its remaining parts must not be stored one by one.
             _ if self.batch.is_some() => self.give_up(LineError::NOT_IN_BATCH).await,
+            Err(CommandError::Line(_)) if let Some(parsed) = JobsCommand::parse(&text) => {
+                more(Box::pin(self.ask_jobs(parsed, text.len())).await)
+            }
             Err(CommandError::Batch(error)) => self.give_up(error).await,
             Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_receipt(&text)).await),
             Err(CommandError::Line(_)) if KeySubscribeCommand::parse(&text).is_some() => {
@@ -127,6 +130,20 @@ impl Reader<'_> {
             }
             Err(error) => self.step(Step::Line(error_line(error))).await,
         }
+    }
+
+    /// Passes a command about queues or jobs to the responder.
+    async fn ask_jobs(&mut self, parsed: Result<JobsCommand, LineError>, line_bytes: usize) -> Option<()> {
+        let command = match parsed {
+            Ok(command) => Box::new(command),
+            Err(error) => return self.step(Step::Line(error_line(error))).await,
+        };
+        if line_bytes > LONG_COMMAND_BYTES {
+            self.await_answers().await?;
+        }
+        self.step(Step::Jobs(command)).await?;
+        self.note_turn(Some(Turn::Any));
+        Some(())
     }
 
     /// Handles the command of the line `text`. Returns `None` if the connection has ended.

@@ -92,9 +92,8 @@ impl Responder<'_> {
         };
         match verdict {
             Verdict::Ack => Reply::Acked { topic, group, offset }.write(out),
-            Verdict::Nack { .. } | Verdict::Unsent | Verdict::Defer { .. } => {
-                Reply::Nacked { topic, group, offset }.write(out);
-            }
+            Verdict::Nack { .. } | Verdict::Unsent => Reply::Nacked { topic, group, offset }.write(out),
+            Verdict::Defer { .. } => WorkReply::Deferred(offset).write(out),
             Verdict::Extend => WorkReply::Extended(timeout_ms).write(out),
             Verdict::Reject { .. } => WorkReply::Rejected(offset).write(out),
         }

@@ -1,6 +1,9 @@
 //! Describes topics and consumer groups for listings.
 
-use wiber_protocol::line::{GroupLine, TopicDetails, TopicLine};
+use wiber_protocol::{
+    line::{GroupLine, TopicDetails, TopicLine},
+    settings::Retention,
+};
 
 use crate::{GroupState, State, Table, Topic};
 
@@ -25,12 +28,15 @@ impl State {
         details.keys = topic.table().map(Table::key_count).filter(|keys| *keys > 0);
         details.delayed = Some(self.delayed.count_in(name)).filter(|delayed| *delayed > 0);
         details.policy = topic.settings().cloned();
-        let retention = if self.streams.keeps_by_interest(name) {
-            "interest"
-        } else {
-            "work_queue"
+        let retention = match topic.settings() {
+            _ if self.streams.deletes_consumed(name) && self.streams.keeps_by_interest(name) => {
+                Some("interest")
+            }
+            _ if self.streams.deletes_consumed(name) => Some("work_queue"),
+            Some(settings) if settings.retention == Retention::Done => Some("done"),
+            _ => None,
         };
-        details.retention = self.streams.deletes_consumed(name).then(|| retention.to_owned());
+        details.retention = retention.map(str::to_owned);
         details
     }
 

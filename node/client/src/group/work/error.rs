@@ -11,6 +11,9 @@ pub enum WorkError {
     /// The receipt is not current. The text says why.
     #[error("the receipt has expired: {0}")]
     ReceiptExpired(String),
+    /// The job was cancelled, so the answer has no effect on it. Any answer but an extension has freed its key.
+    #[error("the job was cancelled")]
+    Cancelled,
     /// The group does not exist, or was deleted.
     #[error("there is no such group")]
     NoSuchGroup,
@@ -35,6 +38,11 @@ pub enum WorkError {
 }
 
 impl WorkError {
+    /// Whether the delivery of the receipt is over.
+    pub(super) fn ends_receipt(&self) -> bool {
+        matches!(self, Self::ReceiptExpired(_) | Self::Cancelled)
+    }
+
     /// Returns the error for a definite refusal.
     pub(super) fn of(line: &str) -> Option<Self> {
         // The client checks each command before it sends it. So only an older node does not understand one.
@@ -46,9 +54,13 @@ impl WorkError {
         }
         Some(match (WorkRefusal::parse(line), Reply::parse(line)?) {
             (Some((WorkRefusal::ReceiptExpired, cause)), _) => Self::ReceiptExpired(cause.to_owned()),
+            (Some((WorkRefusal::Cancelled, _)), _) => Self::Cancelled,
             (Some((refusal, cause)), _) => Self::Refused(refusal, cause.to_owned()),
             (_, Reply::NoSuchGroup { .. }) => Self::NoSuchGroup,
             (_, Reply::TooManyGroups { max }) => Self::TooManyGroups(max),
+            (_, Reply::TooManyTopics { max }) => Self::Rejected(format!(
+                "too_many_topics: there are {max} already; delete some or raise the limit"
+            )),
             (_, Reply::OffsetOutOfRange { start, .. }) => Self::Rejected(format!(
                 "the group cannot start there: the offsets below {start} are deleted"
             )),

@@ -9,15 +9,23 @@ use tokio::{
     time::{sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use wiber_protocol::work::{DEFAULT_BACKOFF_MS, GroupConfig, backoff_after};
+use wiber_protocol::{
+    jobs::{DeferScope, QueueChanges},
+    line::WorkRefusal,
+    work::{DEFAULT_BACKOFF_MS, MAX_DELAY_MS, backoff_after},
+};
 
 use super::{Group, GroupSetup, WorkError};
-use crate::{Detailed, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, Refusal, SubscribeStart};
+use crate::{
+    Detailed, GroupChanges, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, Refusal, SubscribeStart,
+};
 
 /// How long a job may run by default: one hour.
 pub const DEFAULT_MAX_RUN: Duration = Duration::from_hours(1);
 /// The pause between two attempts to store a result in a full topic.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
+/// The loop waits this long for a handler that it has stopped. Only one that blocks its thread takes longer.
+const STOP_TIME: Duration = Duration::from_secs(1);
 
 /// Why a handler has not done its job. Any error converts to a retry, so a handler can use `?`.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -29,6 +37,7 @@ pub struct JobError {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Then {
     Retry(Option<Duration>),
+    Defer(Duration, DeferScope),
     Reject,
 }
 
@@ -47,6 +56,23 @@ impl JobError {
         Self {
             text: text.to_string(),
             then: Then::Retry(Some(delay)),
+        }
+    }
+
+    /// Runs the job again after `delay`, at most 30 days, without costing an attempt. This is the answer to a `Retry-After`.
+    pub fn defer(delay: Duration) -> Self {
+        Self::deferred(delay, DeferScope::Job)
+    }
+
+    /// Like [`Self::defer`], and no other job of the group starts until then.
+    pub fn defer_group(delay: Duration) -> Self {
+        Self::deferred(delay, DeferScope::Group)
+    }
+
+    fn deferred(delay: Duration, scope: DeferScope) -> Self {
+        Self {
+            text: "deferred".to_owned(),
+            then: Then::Defer(delay.min(Duration::from_millis(MAX_DELAY_MS)), scope),
         }
     }
 
@@ -131,6 +157,8 @@ pub enum WorkerEvent {
     Disconnected(String),
     /// A job failed, its answer was not stored, or records were deleted before their delivery.
     Problem(String),
+    /// The job at this offset was cancelled. Its handler has ended or was stopped.
+    Cancelled(u64),
 }
 
 /// Runs the jobs of a group; made by [`Group::worker`].
@@ -147,6 +175,8 @@ pub enum WorkerEvent {
 pub struct Worker {
     group: Group,
     setup: GroupSetup,
+    /// The declaration, if the group is that of a queue.
+    queue: Option<QueueChanges>,
     parallel: u32,
     max_run: Duration,
     /// Whether the group had no backoff at the start. Its jobs say if it has one by now, unless their node is of a release.
@@ -164,6 +194,7 @@ impl Group {
         Worker {
             group: self.clone(),
             setup: GroupSetup::new(),
+            queue: None,
             parallel: 1,
             max_run: DEFAULT_MAX_RUN,
             has_own_backoff: false,
@@ -173,7 +204,14 @@ impl Group {
 }
 
 impl Worker {
-    /// Creates or changes the group with these settings.
+    pub(super) fn of_queue(self, changes: QueueChanges) -> Self {
+        Self {
+            queue: Some(changes),
+            ..self
+        }
+    }
+
+    /// Creates or changes the group with these settings. A queue always starts at its oldest job.
     pub fn setup(self, setup: GroupSetup) -> Self {
         Self { setup, ..self }
     }
@@ -183,7 +221,7 @@ impl Worker {
         Self { parallel, ..self }
     }
 
-    /// Sets after which time a job is cancelled and has failed. The default is [`DEFAULT_MAX_RUN`].
+    /// Sets after which time a job is stopped and has failed. The default is [`DEFAULT_MAX_RUN`].
     pub fn max_run(self, max_run: Duration) -> Self {
         Self { max_run, ..self }
     }
@@ -197,6 +235,7 @@ impl Worker {
     }
 
     /// Runs `handler` for each job, in a task of its own. `Ok` finishes the job with its results. An error or a panic nacks it.
+    /// Within a few seconds after a job is cancelled, its handler is dropped.
     ///
     /// Returns only if the group is deleted or cannot be joined. Dropping the future cancels the running jobs, which counts as
     /// a crash.
@@ -220,12 +259,12 @@ impl Worker {
     {
         let (drain, mut stop) = (CancellationToken::new(), pin!(stop));
         self.setup.start.get_or_insert(SubscribeStart::Beginning);
-        let config = tokio::select! {
+        let backoff_ms = tokio::select! {
             biased;
             () = &mut stop => return Ok(()),
             set_up = self.set_up() => set_up?,
         };
-        self.has_own_backoff = config.backoff_ms.is_empty();
+        self.has_own_backoff = backoff_ms.is_empty();
         let (
             Group {
                 client, topic, name, ..
@@ -276,16 +315,31 @@ impl Worker {
         }
     }
 
-    /// Sets up the group. A worker may start before its cluster, so this waits for it.
-    async fn set_up(&self) -> Result<GroupConfig, WorkError> {
+    /// Sets up the group, and returns its backoff. A worker may start before its cluster, so this waits for it.
+    async fn set_up(&self) -> Result<Vec<u64>, WorkError> {
         loop {
-            match self.group.set(&self.setup).await {
+            let backoff_ms = match self.queue.clone() {
+                Some(changes) => self.declare(changes).await,
+                None => self.group.set(&self.setup).await.map(|config| config.backoff_ms),
+            };
+            match backoff_ms {
                 Err(WorkError::Unavailable(reason) | WorkError::Unknown(reason)) => {
                     (self.report)(WorkerEvent::Disconnected(reason));
                 }
                 result => return result,
             }
         }
+    }
+
+    async fn declare(&self, mut changes: QueueChanges) -> Result<Vec<u64>, WorkError> {
+        let mut values = changes.group.values();
+        values.0.extend(self.setup.changes.values().0);
+        changes.group = GroupChanges::from(&values);
+        let queue = self.group.declare(changes).await?;
+        if let Some(notice) = queue.notice {
+            self.problem(notice);
+        }
+        Ok(queue.settings.backoff_ms)
     }
 
     async fn run_job<R, F>(
@@ -302,9 +356,11 @@ impl Worker {
         let own_delay = backoff_after(job.delivery.unwrap_or(1).into(), &DEFAULT_BACKOFF_MS)
             .filter(|_| self.has_own_backoff && job.backoff_ms.is_none())
             .map(Duration::from_millis);
+        let mut task = None;
         let running = async {
             let _place = places.acquire().await;
-            match timeout(self.max_run, AbortOnDropHandle::new(tokio::spawn(handler(job)))).await {
+            let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(job))));
+            match timeout(self.max_run, task).await {
                 Ok(Ok(Ok(results))) => {
                     self.store(&lease, offset, results.into().with_result(asked))
                         .await
@@ -317,22 +373,54 @@ impl Worker {
                 ))),
             }
         };
-        let result = lease.during(running).await;
+        let result = lease.unless_cancelled(running).await;
+        // The answer lets the next job of the key start, so the handler must end first.
+        if let Some(task) = task.filter(|task| !task.is_finished()) {
+            task.abort();
+            drop(timeout(STOP_TIME, task).await);
+        }
         let receipt = lease.end();
         let answered = match result {
-            Ok(finished) => finished,
-            Err(JobError { text, then }) => {
-                self.problem(format!("offset {offset} failed: {text}"));
-                match then {
-                    Then::Retry(delay) => self.group.nack(&receipt, delay.or(own_delay), Some(&text)).await,
-                    Then::Reject => self.group.reject(&receipt, Some(&text)).await,
-                }
-            }
+            Some(Ok(finished)) => finished,
+            Some(Err(error)) => self.give_back(&receipt, offset, error, own_delay).await,
+            None => match self.group.nack(&receipt, None, None).await {
+                // The deadline has freed the key already.
+                Ok(()) | Err(WorkError::ReceiptExpired(_)) => Err(WorkError::Cancelled),
+                refused => refused,
+            },
         };
-        if let Err(error) = answered {
-            self.problem(format!(
+        match answered {
+            Ok(()) => {}
+            Err(WorkError::Cancelled) => (self.report)(WorkerEvent::Cancelled(offset)),
+            Err(error) => self.problem(format!(
                 "the answer for offset {offset} may not be stored: {error}"
-            ));
+            )),
+        }
+    }
+
+    /// Answers for a job that its handler has not done.
+    async fn give_back(
+        &self,
+        receipt: &str,
+        offset: u64,
+        JobError { text, then }: JobError,
+        own_delay: Option<Duration>,
+    ) -> Result<(), WorkError> {
+        if !matches!(then, Then::Defer(..)) {
+            self.problem(format!("offset {offset} failed: {text}"));
+        }
+        match then {
+            Then::Retry(delay) => self.group.nack(receipt, delay.or(own_delay), Some(&text)).await,
+            Then::Reject => self.group.reject(receipt, Some(&text)).await,
+            Then::Defer(delay, scope) => match self.group.defer(receipt, delay, scope).await {
+                Err(error @ WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => {
+                    self.problem(format!(
+                        "offset {offset} cannot be deferred, so it loses an attempt: {error}"
+                    ));
+                    self.group.nack(receipt, Some(delay), Some(&text)).await
+                }
+                deferred => deferred,
+            },
         }
     }
 

@@ -16,7 +16,7 @@ const BAD_ID: LineError =
     LineError::Usage("an id has 1 to 256 bytes and no white space or control characters");
 const BAD_GROUP: LineError =
     LineError::Usage("a group has 1 to 64 bytes and no white space or control characters");
-const NATS_CONSUMER: LineError =
+pub(super) const NATS_CONSUMER: LineError =
     LineError::Usage("this is a NATS consumer: use or change it with a NATS client");
 const BAD_KEY: LineError = LineError::Usage("a key has 1 to 256 bytes");
 const BAD_ENCODING: LineError =

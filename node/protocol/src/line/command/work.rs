@@ -1,7 +1,10 @@
 //! The commands of workers: they set up a group, take its records, answer by receipt, and redrive dead letters.
 
+mod jobs;
+
 use std::ops::Range;
 
+pub use self::jobs::{GroupName, JobsCommand};
 use super::{
     LineError, SubscribeStart,
     headers::push_encoded_option,
@@ -13,6 +16,7 @@ use super::{
     },
 };
 use crate::{
+    jobs::DeferScope,
     line::{DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT},
     pattern::Pattern,
     settings::{GroupPolicy, Values},
@@ -28,6 +32,7 @@ const USAGE_WORK: &str = "WORK <topic> <group> [--max-in-flight <n>]";
 const USAGE_PULL: &str = "PULL <topic> <group> [--max <n>] [--wait <ms>]";
 const USAGE_ACK: &str = "ACK <topic> <group> --receipt <receipt>";
 const USAGE_NACK: &str = "NACK <topic> <group> --receipt <receipt> [--delay <ms>] [--error <text>]";
+const USAGE_DEFER: &str = "DEFER <topic> <group> --receipt <receipt> --delay <ms> [--scope job|group]";
 const USAGE_EXTEND: &str = "EXTEND <topic> <group> --receipt <receipt>";
 const USAGE_REJECT: &str = "REJECT <topic> <group> --receipt <receipt> [--error <text>]";
 const USAGE_FINISH: &str = "BATCH <n> --ack <topic> <group> --receipt <receipt>, then n PUBLISH commands";
@@ -39,6 +44,7 @@ const BAD_IN_FLIGHT: LineError = LineError::Usage("a worker holds 1 to 1024 reco
 const BAD_MAX: LineError = LineError::Usage("the max of a pull is 1 to 1024 records");
 const BAD_WAIT: LineError = LineError::Usage("the wait of a pull is 0 to 300000 milliseconds");
 const BAD_DELAY: LineError = LineError::Usage("the delay of a nack is 0 to 2592000000 milliseconds");
+const BAD_DEFERRAL: LineError = LineError::Usage("a job is deferred by 0 to 2592000000 milliseconds");
 const BAD_RECEIPT: LineError =
     LineError::Usage("a receipt is the text of 1 to 256 bytes that came with the record");
 const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of the dead-letter topic");
@@ -164,14 +170,29 @@ impl<'a> Options<'a> {
 
     fn set(&mut self) -> Result<WorkRequest, LineError> {
         self.take("--set");
-        let (start, mut values) = (self.start()?, Values::default());
+        let (start, changes) = (self.start()?, self.changes()?);
+        Ok(WorkRequest::Set { start, changes })
+    }
+
+    fn changes(&mut self) -> Result<GroupChanges, LineError> {
+        let mut values = Values::default();
         for field in GroupPolicy::FIELDS {
             if let Some(word) = self.take(&format!("--{}", field.option)) {
                 values.0.push((field, parse_value(field, word, self.usage)?));
             }
         }
-        let changes = GroupChanges::from(&values);
-        Ok(WorkRequest::Set { start, changes })
+        // The conversion would round a share into its range.
+        values.check().map(|()| GroupChanges::from(&values))
+    }
+
+    fn deferral(&mut self) -> Result<Verdict, LineError> {
+        let scope = match self.take("--scope") {
+            None | Some("job") => DeferScope::Job,
+            Some("group") => DeferScope::Group,
+            Some(_) => return Err(self.usage),
+        };
+        let delay_ms = self.number("--delay")?.ok_or(self.usage)?;
+        Ok(Verdict::Defer { delay_ms, scope })
     }
 
     fn settle(&mut self, redrives: bool) -> Result<WorkRequest, LineError> {
@@ -223,6 +244,10 @@ impl<'a> WorkCommand<'a> {
             "NACK" if by_receipt() => Self::read(rest, USAGE_NACK, |options| {
                 let (delay_ms, error) = (options.number("--delay")?, options.error()?);
                 answer(options, Verdict::Nack { delay_ms, error })
+            }),
+            "DEFER" => Self::read(rest, USAGE_DEFER, |options| {
+                let verdict = options.deferral()?;
+                answer(options, verdict)
             }),
             "EXTEND" => Self::read(rest, USAGE_EXTEND, |options| answer(options, Verdict::Extend)),
             "REJECT" => Self::read(rest, USAGE_REJECT, |options| {
@@ -295,6 +320,7 @@ impl<'a> WorkCommand<'a> {
             }
             WorkRequest::Answer { receipt, verdict } => check_receipt(receipt).and(match verdict {
                 Verdict::Nack { delay_ms, .. } => check(*delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY),
+                Verdict::Defer { delay_ms, .. } => check(*delay_ms <= MAX_DELAY_MS, BAD_DEFERRAL),
                 _ => Ok(()),
             }),
             WorkRequest::Finish { receipt, count } => check_receipt(receipt).and(check_batch(*count)),
@@ -336,12 +362,20 @@ impl<'a> WorkCommand<'a> {
                     Verdict::Nack { delay_ms, error } => ("NACK", *delay_ms, error.as_deref()),
                     Verdict::Extend => ("EXTEND", None, None),
                     Verdict::Reject { error } => ("REJECT", None, error.as_deref()),
-                    Verdict::Unsent | Verdict::Defer { .. } => return Err(NOT_FOR_CLIENTS),
+                    Verdict::Defer { delay_ms, .. } => ("DEFER", Some(*delay_ms), None),
+                    Verdict::Unsent => return Err(NOT_FOR_CLIENTS),
                 };
                 begin(verb);
                 push_encoded_option(out, "receipt", receipt);
                 if let Some(ms) = delay_ms {
                     push_option(out, "delay", ms);
+                }
+                if let Verdict::Defer {
+                    scope: DeferScope::Group,
+                    ..
+                } = verdict
+                {
+                    push_option(out, "scope", "group");
                 }
                 if let Some(error) = error.filter(|error| !error.is_empty()) {
                     push_encoded_option(out, "error", stored_error(error));
@@ -400,6 +434,8 @@ mod tests {
             "DRAIN t g",
             "ACK t g --receipt r",
             "NACK t g --receipt r --delay 0 --error no%0Away",
+            "DEFER t g --receipt r --delay 0",
+            "DEFER t g --receipt r --delay 9 --scope group",
             "EXTEND t g --receipt r",
             "REJECT t g --receipt r --error bad",
             "BATCH 2 --ack t g --receipt r",
@@ -428,6 +464,10 @@ mod tests {
             ("PULL t g --max 0", "1 to 1024"),
             ("NACK t g --receipt r --delay soon", "--delay <ms>"),
             ("NACK t g --receipt r --delay 2592000001", "delay of a nack"),
+            ("GROUP t g --set --jitter 1.5", "0 to 1"),
+            ("DEFER t g --receipt r", "--delay <ms>"),
+            ("DEFER t g --receipt r --delay 1 --scope lane", "job|group"),
+            ("DEFER t g --receipt r --delay 2592000001", "deferred by"),
             ("EXTEND t g", "--receipt"),
             ("REDRIVE t g --all --offsets 1", "REDRIVE|DROP"),
         ] {

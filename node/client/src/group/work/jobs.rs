@@ -1,0 +1,151 @@
+//! What people do with the jobs of a group: list, pause, run and cancel them. All but the list need log format 4.
+
+use bytes::Bytes;
+use tokio::time::{Instant, timeout_at};
+use wiber_protocol::{
+    group_op::nats_consumer,
+    jobs::{JobList, JobQuery, JobsToCancel, JobsToRun},
+    line::{Consistency, GroupName, JobsCommand, WorkRefusal, WorkReply},
+};
+
+use super::{Group, WorkError};
+use crate::{
+    Client, ReadError,
+    attempts::{Outcome, Repeat},
+    link::{Answer, Link},
+    reasons::Reason,
+};
+
+impl Group {
+    /// Counts the jobs by state, and lists one page of them, with a strong read.
+    ///
+    /// Here and for [`Self::run`] and [`Self::cancel`], the name means the NATS consumer if no group has it; so does the name
+    /// `<consumer> (NATS)`.
+    pub async fn jobs(&self, query: JobQuery) -> Result<JobList, WorkError> {
+        let result = |reply| match reply {
+            WorkReply::Jobs(list) => Some(list),
+            _ => None,
+        };
+        self.client
+            .list(&JobsCommand::Jobs(self.full_name(), query), result)
+            .await
+    }
+
+    /// Stops all deliveries until [`Self::resume`]. Running jobs end as usual. The group must exist.
+    pub async fn pause(&self) -> Result<(), WorkError> {
+        self.set_paused(true).await
+    }
+
+    /// Ends a [`Self::pause`].
+    pub async fn resume(&self) -> Result<(), WorkError> {
+        self.set_paused(false).await
+    }
+
+    async fn set_paused(&self, paused: bool) -> Result<(), WorkError> {
+        let group = self.full_name();
+        let command = line_of(&JobsCommand::Pause { group, paused })?;
+        let result = |line: &str| matches!(WorkReply::parse(line)?, WorkReply::Paused(_)).then_some(());
+        self.ask_line(&command, Repeat::Idempotent, result).await
+    }
+
+    /// Makes retrying jobs due now, and returns their number.
+    ///
+    /// It is not repeated if a node may already have done it, because a job that has failed again would lose another attempt.
+    pub async fn run(&self, jobs: JobsToRun) -> Result<u64, WorkError> {
+        let is_all = jobs == JobsToRun::All;
+        let command = &line_of(&JobsCommand::Run(self.full_name(), jobs))?;
+        let result = |line: &str| match WorkReply::parse(line)? {
+            WorkReply::JobsDue(count) => Some(count),
+            _ => None,
+        };
+        if !is_all {
+            return self.ask_line(command, Repeat::NotIdempotent, result).await;
+        }
+        // Many jobs take many commits. On a connection of their own, they do not delay the client's publishes and answers.
+        let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
+        let attempt = |at, _| async move {
+            let link = Link::open_patient(&inner.nodes.get(at).spec, &inner.dialer, self.deadline);
+            match timeout_at(until, link.ask(command.clone(), None)).await {
+                Ok(Ok(Answer { reply, .. })) => match result(&reply) {
+                    Some(count) => Outcome::Done(Ok(count)),
+                    None => self.judge_refusal(&reply, false),
+                },
+                Ok(Err(failure)) => failure.into(),
+                Err(_) => Outcome::Unknown {
+                    reason: Reason::no_answer_in_time(),
+                },
+            }
+        };
+        inner.retry_with(Repeat::NotIdempotent, until, attempt).await?
+    }
+
+    /// Ends jobs for this group, and returns their number. Jobs that have ended already do not count. The worker of a running
+    /// job gets [`WorkError::Cancelled`] for its next answer or extension.
+    ///
+    /// If an attempt gets no reply, the client repeats it. The count of that attempt is lost, so the error is
+    /// [`WorkError::Unknown`], and its text says that the request is complete.
+    pub async fn cancel(&self, jobs: JobsToCancel) -> Result<u64, WorkError> {
+        let named = match &jobs {
+            JobsToCancel::Offsets(offsets) => Some(offsets.len() as u64),
+            _ => None,
+        };
+        let command = line_of(&JobsCommand::Cancel(self.full_name(), jobs))?;
+        let judge = |answer: &Answer, may_be_done: bool| match WorkReply::parse(&answer.reply) {
+            Some(WorkReply::JobsCancelled(count)) if may_be_done && named != Some(count) => {
+                Outcome::Done(Err(WorkError::Unknown(format!(
+                    "the request is complete, but an attempt got no reply, so it may have cancelled more than {count} jobs"
+                ))))
+            }
+            Some(WorkReply::JobsCancelled(count)) => Outcome::Done(Ok(count)),
+            _ => self.judge_refusal(&answer.reply, may_be_done),
+        };
+        let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
+        inner
+            .retry_until(&command, Repeat::Idempotent, until, judge)
+            .await?
+    }
+
+    fn full_name(&self) -> GroupName {
+        let consumer = nats_consumer(&self.name);
+        GroupName {
+            topic: self.topic.to_string(),
+            group: consumer.unwrap_or(&self.name).to_owned(),
+            is_nats: consumer.is_some(),
+        }
+    }
+}
+
+impl Client {
+    /// Asks each node once for a list. `result` returns `None` for another reply.
+    pub(super) async fn list<T>(
+        &self,
+        command: &JobsCommand,
+        result: impl Fn(WorkReply) -> Option<T>,
+    ) -> Result<T, WorkError> {
+        // During an upgrade, another node may know the command.
+        let mut too_old = None;
+        let judge = |Answer { reply, .. }| {
+            if let Some(list) = WorkReply::parse(&reply).and_then(&result) {
+                return Ok(Ok(Ok(list)));
+            }
+            match WorkError::of(&reply) {
+                Some(error @ WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => too_old = Some(error),
+                Some(error) if !reply.starts_with("ERR cannot_read") => return Ok(Ok(Err(error))),
+                _ => {}
+            }
+            Ok(Err(Reason::said(&reply)))
+        };
+        let command = line_of(command)?;
+        let asked = self.inner.ask_in_turn(&command, Consistency::Strong, judge).await;
+        asked.map_err(|error| match error {
+            ReadError::Unavailable(reasons) => too_old.unwrap_or(WorkError::Unavailable(reasons)),
+            other => WorkError::Rejected(other.to_string()),
+        })?
+    }
+}
+
+pub(super) fn line_of(command: &JobsCommand) -> Result<Bytes, WorkError> {
+    let mut line = Vec::new();
+    command.write(&mut line)?;
+    Ok(line.into())
+}

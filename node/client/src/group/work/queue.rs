@@ -1,0 +1,147 @@
+//! Queues: a topic whose done jobs leave, and its group `workers` with safe defaults. They need log format 4.
+
+use std::sync::{
+    Arc,
+    atomic::{AtomicBool, Ordering::Relaxed},
+};
+
+use bytes::Bytes;
+use wiber_protocol::{
+    jobs::{QUEUE_GROUP, Queue, QueueChanges},
+    line::{JobsCommand, MAX_LISTED, WorkReply},
+};
+
+use super::{Group, WorkError, Worker, jobs::line_of};
+use crate::{Client, Publish, PublishError, Published, attempts::Repeat};
+
+/// A handle for a queue; made by [`Client::queue`]. It declares the queue before its first job. Keep it or clone it, because
+/// each new handle declares again.
+///
+/// ```no_run
+/// # async fn example(client: &wiber_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let mails = client.queue("mails");
+/// mails.enqueue("welcome, Ada").await?;
+/// mails.enqueue_with("your invoice", |job| job.key("ada")).await?;
+///
+/// let send = async |job: wiber_client::RecordDetails| Ok(println!("{}", job.text));
+/// mails.worker().parallel(8).run(send).await?;
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct QueueHandle {
+    group: Group,
+    changes: Arc<QueueChanges>,
+    is_declared: Arc<AtomicBool>,
+}
+
+impl Client {
+    /// Returns a handle for a queue. The queue need not exist yet.
+    pub fn queue(&self, name: &str) -> QueueHandle {
+        QueueHandle {
+            group: self.group(name, QUEUE_GROUP),
+            changes: Arc::default(),
+            is_declared: Arc::default(),
+        }
+    }
+
+    /// Creates a queue, or changes the settings that `changes` names. Only a declaration that changes something needs the right
+    /// `manage`. An existing topic keeps its settings, and [`Queue::notice`] says so.
+    pub async fn declare_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, WorkError> {
+        self.group(name, QUEUE_GROUP).declare(changes).await
+    }
+
+    /// Returns all queues with their counts, sorted by name.
+    pub async fn queues(&self) -> Result<Vec<Queue>, WorkError> {
+        let mut all = Vec::<Queue>::new();
+        loop {
+            let command = JobsCommand::Queues {
+                after: all.last().map(|last| last.name.clone()),
+                limit: MAX_LISTED,
+            };
+            let result = |reply| match reply {
+                WorkReply::Queues(page) => Some(page),
+                _ => None,
+            };
+            let page = self.list(&command, result).await?;
+            let is_last = (page.len() as u64) < MAX_LISTED;
+            all.extend(page);
+            if is_last {
+                return Ok(all);
+            }
+        }
+    }
+}
+
+impl Group {
+    /// Declares the queue of this group's topic.
+    pub(super) async fn declare(&self, changes: QueueChanges) -> Result<Queue, WorkError> {
+        let name = self.topic.to_string();
+        let command = line_of(&JobsCommand::Queue { name, changes })?;
+        let result = |line: &str| match WorkReply::parse(line)? {
+            WorkReply::Queue(queue) => Some(*queue),
+            _ => None,
+        };
+        self.ask_line(&command, Repeat::Idempotent, result).await
+    }
+}
+
+impl QueueHandle {
+    /// Declares the queue with these settings.
+    #[must_use]
+    pub fn settings(self, changes: QueueChanges) -> Self {
+        Self {
+            changes: Arc::new(changes),
+            is_declared: Arc::default(),
+            ..self
+        }
+    }
+
+    /// Declares the queue now, like [`Client::declare_queue`].
+    pub async fn declare(&self) -> Result<Queue, WorkError> {
+        let queue = self.group.declare(QueueChanges::clone(&self.changes)).await?;
+        self.is_declared.store(true, Relaxed);
+        Ok(queue)
+    }
+
+    /// Adds a job. The errors are those of [`Client::send`]; if the declaration fails, the job is not sent.
+    pub async fn enqueue(&self, body: impl Into<Bytes>) -> Result<Published, PublishError> {
+        self.enqueue_with(body, |job| job).await
+    }
+
+    /// Like [`Self::enqueue`]. `options` gives the job a key, an id, headers or a delay.
+    pub async fn enqueue_with(
+        &self,
+        body: impl Into<Bytes>,
+        options: impl FnOnce(Publish) -> Publish,
+    ) -> Result<Published, PublishError> {
+        let job = options(Publish::new(&*self.group.topic, body));
+        self.declare_once().await?;
+        self.group.client.send(&job).await
+    }
+
+    /// Without a declaration, the first job would create a topic that keeps its done jobs.
+    async fn declare_once(&self) -> Result<(), PublishError> {
+        if self.is_declared.load(Relaxed) {
+            return Ok(());
+        }
+        let queue = self.declare().await.map_err(|error| match error {
+            WorkError::Unknown(reason) | WorkError::Unavailable(reason) => PublishError::Unavailable(reason),
+            refusal => PublishError::Rejected(format!("cannot declare the queue: {refusal}")),
+        })?;
+        if let Some(notice) = queue.notice {
+            tracing::warn!("{notice}");
+        }
+        Ok(())
+    }
+
+    /// Returns a worker that declares the queue and runs one job at a time.
+    pub fn worker(&self) -> Worker {
+        self.group.worker().of_queue(QueueChanges::clone(&self.changes))
+    }
+
+    /// Returns the queue's group, which lists, pauses, runs, cancels and redrives its jobs.
+    pub fn group(&self) -> &Group {
+        &self.group
+    }
+}

@@ -1,0 +1,315 @@
+//! The commands for queues, and for what people do with jobs. They are no variants of [`crate::line::Command`], because programs
+//! match that type exhaustively.
+
+use super::{
+    super::{
+        headers::push_encoded_option,
+        settings::push_values,
+        words::{
+            NATS_CONSUMER, check, check_group, check_key, check_topic, decoded, next_word, push_option,
+            push_words, take_topic, take_word,
+        },
+    },
+    LineError, Options, list,
+};
+use crate::{
+    jobs::{JobQuery, JobState, JobsToCancel, JobsToRun, MAX_LISTED_JOBS, MAX_NAMED_JOBS, QueueChanges},
+    line::MAX_LISTED,
+    pattern::Pattern,
+    settings::TopicChanges,
+};
+
+const USAGE_QUEUE: LineError = LineError::Usage("QUEUE <name> [<settings of a group>] [--keep-done <ms>]");
+const USAGE_QUEUES: LineError = LineError::Usage("QUEUES [--after <name>] [--limit <n>]");
+const USAGE_PAUSE: LineError = LineError::Usage("PAUSE|RESUME <topic> <group>");
+const USAGE_RUN: LineError =
+    LineError::Usage("RUN <topic> <group> (--all | --offsets <offset>,...) [--nats]");
+const USAGE_CANCEL: LineError =
+    LineError::Usage("CANCEL <topic> <group> (--offsets <offset>,... | --key <key>) [--nats]");
+const USAGE_JOBS: LineError = LineError::Usage(
+    "JOBS <topic> <group> [--state <state>] [--after <offset>] [--offset <offset>] [--limit <n>] [--nats]",
+);
+
+const ONE_TOPIC: LineError = LineError::Usage("the name of a queue is a single topic, not a pattern");
+const NO_QUEUES: LineError = LineError::Usage("--limit is a number of queues from 1 up");
+const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of jobs");
+const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 0 to 1000 jobs");
+const BAD_STATE: LineError =
+    LineError::Usage("the state of a job is waiting, running, retrying, dead, done, cancelled or lost");
+
+/// A command about queues or jobs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobsCommand {
+    /// Declares a queue.
+    Queue {
+        name: String,
+        changes: QueueChanges,
+    },
+    /// Lists the queues whose names sort after `after`. A `limit` above [`MAX_LISTED`] is reduced.
+    Queues {
+        after: Option<String>,
+        limit: u64,
+    },
+    /// Pauses or resumes an existing group.
+    Pause {
+        group: GroupName,
+        paused: bool,
+    },
+    Run(GroupName, JobsToRun),
+    Cancel(GroupName, JobsToCancel),
+    Jobs(GroupName, JobQuery),
+}
+
+/// A group, or else the NATS consumer of this name.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct GroupName {
+    pub topic: String,
+    pub group: String,
+    /// Whether the name means a NATS consumer even if a group has the same name.
+    pub is_nats: bool,
+}
+
+impl GroupName {
+    fn check(&self) -> Result<(), LineError> {
+        check_topic(&self.topic)?;
+        // The name of a NATS consumer may be as long as that of a topic.
+        check_topic(&self.group).or_else(|_| check_group(&self.group))
+    }
+
+    fn write(&self, verb: &str, out: &mut Vec<u8>) {
+        push_words(out, &[verb, &self.topic, &self.group]);
+        if self.is_nats {
+            push_words(out, &["", "--nats"]);
+        }
+    }
+}
+
+impl Options<'_> {
+    fn offsets(&mut self) -> Result<Vec<u64>, LineError> {
+        self.numbers("--offsets")?.ok_or(self.usage)
+    }
+
+    fn query(&mut self) -> Result<JobQuery, LineError> {
+        let state = |word: &str| {
+            let mut states = JobState::ALL.into_iter();
+            states.find(|state| state.word() == word).ok_or(BAD_STATE)
+        };
+        Ok(JobQuery {
+            state: self.read("--state", state)?,
+            after: self.number("--after")?.unwrap_or(0),
+            offset: self.number("--offset")?,
+            limit: self.number("--limit")?,
+        })
+    }
+}
+
+impl JobsCommand {
+    /// Parses a line without its end. Returns `None` if it is no command of this kind.
+    pub fn parse(line: &[u8]) -> Option<Result<Self, LineError>> {
+        let (verb, rest) = next_word(str::from_utf8(line).ok()?);
+        // With a message id and no such option, `CANCEL` deletes a delayed message.
+        let names_jobs = || {
+            let mut options = rest.split_whitespace().skip(2);
+            options.any(|word| matches!(word, "--offsets" | "--key"))
+        };
+        Some(match verb {
+            "QUEUE" => take_topic(rest, USAGE_QUEUE).and_then(|(name, rest)| {
+                Self::read(rest, USAGE_QUEUE, |options| {
+                    let changes = QueueChanges {
+                        group: options.changes()?,
+                        keep_done_ms: options.number("--keep-done")?,
+                    };
+                    let name = name.to_owned();
+                    Ok(Self::Queue { name, changes })
+                })
+            }),
+            "QUEUES" => Self::read(rest, USAGE_QUEUES, |options| {
+                Ok(Self::Queues {
+                    after: options.take("--after").map(str::to_owned),
+                    limit: options.number("--limit")?.unwrap_or(MAX_LISTED).min(MAX_LISTED),
+                })
+            }),
+            "PAUSE" | "RESUME" => Self::of_group(rest, USAGE_PAUSE, |group, _| {
+                let paused = verb == "PAUSE";
+                Ok(Self::Pause { group, paused })
+            }),
+            "RUN" => Self::of_group(rest, USAGE_RUN, |group, options| {
+                let jobs = match options.take("--all") {
+                    Some(_) => JobsToRun::All,
+                    None => JobsToRun::Offsets(options.offsets()?),
+                };
+                Ok(Self::Run(group, jobs))
+            }),
+            "CANCEL" if names_jobs() => Self::of_group(rest, USAGE_CANCEL, |group, options| {
+                let jobs = match options.read("--key", decoded)? {
+                    Some(key) => JobsToCancel::Key(key),
+                    None => JobsToCancel::Offsets(options.offsets()?),
+                };
+                Ok(Self::Cancel(group, jobs))
+            }),
+            "JOBS" => Self::of_group(rest, USAGE_JOBS, |group, options| {
+                Ok(Self::Jobs(group, options.query()?))
+            }),
+            _ => return None,
+        })
+    }
+
+    fn of_group(
+        rest: &str,
+        usage: LineError,
+        command: impl FnOnce(GroupName, &mut Options<'_>) -> Result<Self, LineError>,
+    ) -> Result<Self, LineError> {
+        let (topic, rest) = take_topic(rest, usage)?;
+        let (group, rest) = take_word(rest, usage)?;
+        Self::read(rest, usage, |options| {
+            let group = GroupName {
+                topic: topic.to_owned(),
+                group: group.to_owned(),
+                is_nats: options.take("--nats").is_some(),
+            };
+            command(group, options)
+        })
+    }
+
+    fn read(
+        rest: &str,
+        usage: LineError,
+        command: impl FnOnce(&mut Options<'_>) -> Result<Self, LineError>,
+    ) -> Result<Self, LineError> {
+        let mut options = Options::parse(rest, usage)?;
+        let command = command(&mut options)?;
+        check(options.given.is_empty(), usage)?;
+        command.check().map(|()| command)
+    }
+
+    /// Checks the names and the ranges.
+    pub fn check(&self) -> Result<(), LineError> {
+        match self {
+            Self::Queue { name, changes } => {
+                check_topic(name)?;
+                check(Pattern::new(name).is_ok_and(|name| name.is_literal()), ONE_TOPIC)?;
+                let of_topic = TopicChanges {
+                    keep_done_ms: changes.keep_done_ms,
+                    ..TopicChanges::default()
+                };
+                changes.group.check().and(of_topic.values().check())
+            }
+            Self::Queues { after, limit } => {
+                after.as_deref().map_or(Ok(()), check_topic)?;
+                check(*limit > 0, NO_QUEUES)
+            }
+            Self::Pause { group, .. } => {
+                check(!group.is_nats, NATS_CONSUMER)?;
+                check_topic(&group.topic).and(check_group(&group.group))
+            }
+            Self::Run(group, JobsToRun::All) => group.check(),
+            Self::Run(group, JobsToRun::Offsets(offsets))
+            | Self::Cancel(group, JobsToCancel::Offsets(offsets)) => {
+                group.check()?;
+                check((1..=MAX_NAMED_JOBS).contains(&offsets.len()), BAD_OFFSETS)
+            }
+            Self::Cancel(group, JobsToCancel::Key(key)) => group.check().and(check_key(key)),
+            Self::Jobs(group, query) => {
+                group.check()?;
+                check(query.limit <= Some(MAX_LISTED_JOBS), BAD_LIMIT)
+            }
+        }
+    }
+
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+        self.check()?;
+        match self {
+            Self::Queue { name, changes } => {
+                push_words(out, &["QUEUE", name]);
+                push_values(out, &changes.group.values());
+                push_given(out, "keep-done", changes.keep_done_ms);
+            }
+            Self::Queues { after, limit } => {
+                push_words(out, &["QUEUES"]);
+                push_given(out, "after", after.as_ref());
+                push_option(out, "limit", limit);
+            }
+            Self::Pause { group, paused } => group.write(if *paused { "PAUSE" } else { "RESUME" }, out),
+            Self::Run(group, jobs) => {
+                group.write("RUN", out);
+                match jobs {
+                    JobsToRun::All => push_words(out, &["", "--all"]),
+                    JobsToRun::Offsets(offsets) => push_option(out, "offsets", list(offsets)),
+                }
+            }
+            Self::Cancel(group, jobs) => {
+                group.write("CANCEL", out);
+                match jobs {
+                    JobsToCancel::Offsets(offsets) => push_option(out, "offsets", list(offsets)),
+                    JobsToCancel::Key(key) => push_encoded_option(out, "key", key),
+                }
+            }
+            Self::Jobs(group, query) => {
+                group.write("JOBS", out);
+                push_given(out, "state", query.state.map(JobState::word));
+                push_given(out, "after", Some(query.after).filter(|after| *after > 0));
+                push_given(out, "offset", query.offset);
+                push_given(out, "limit", query.limit);
+            }
+        }
+        out.push(b'\n');
+        Ok(())
+    }
+}
+
+fn push_given(out: &mut Vec<u8>, name: &str, value: Option<impl std::fmt::Display>) {
+    if let Some(value) = value {
+        push_option(out, name, value);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::line::Command;
+
+    #[test]
+    fn each_command_is_written_as_it_was_parsed() {
+        for line in [
+            "QUEUE q",
+            "QUEUE q --order key --jitter 0.5 --backoff-crashes-from none --keep-done 0",
+            "QUEUES --after q --limit 5",
+            "PAUSE t g",
+            "RESUME t g",
+            "RUN t g --all",
+            "RUN t g --nats --offsets 3,1",
+            "CANCEL t g --offsets 3,1",
+            "CANCEL t g --key a%20b",
+            "JOBS t g",
+            "JOBS t g --state lost --after 7 --offset 9 --limit 0",
+        ] {
+            let (command, mut written) = (JobsCommand::parse(line.as_bytes()).unwrap(), Vec::new());
+            command.unwrap().write(&mut written).unwrap();
+            assert_eq!(String::from_utf8(written).unwrap(), format!("{line}\n"));
+            assert!(Command::parse(line.as_bytes()).is_err(), "{line}");
+        }
+        assert_eq!(JobsCommand::parse(b"CANCEL t --key"), None);
+    }
+
+    #[test]
+    fn a_wrong_command_is_refused_with_its_cause() {
+        for (line, cause) in [
+            ("QUEUE a.*", "single topic"),
+            ("QUEUE q --start", "QUEUE <name>"),
+            ("QUEUE q --jitter 2", "0 to 1"),
+            ("QUEUE q --keep-done 999999999999", "10 years"),
+            ("QUEUES --limit 0", "from 1 up"),
+            ("PAUSE t g --nats", "NATS client"),
+            ("RUN t g", "--all"),
+            ("RUN t g --offsets none", "1 to 10000"),
+            ("CANCEL t g --key a --offsets 1", "CANCEL <topic> <group>"),
+            ("JOBS t g --state failed", "retrying"),
+            ("JOBS t g --limit 1001", "0 to 1000"),
+        ] {
+            let error = JobsCommand::parse(line.as_bytes()).unwrap().unwrap_err();
+            assert!(error.to_string().contains(cause), "{line}: {error}");
+        }
+    }
+}

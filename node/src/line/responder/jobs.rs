@@ -1,0 +1,77 @@
+//! Answers the commands for queues, and for what people do with jobs.
+
+use tokio::sync::mpsc;
+use wiber_broker::{Key, Kind, Session};
+use wiber_protocol::{
+    jobs::QUEUE_GROUP,
+    line::{GroupName, JobsCommand, LineError, WorkReply},
+};
+
+use super::{Disconnected, Queued, Responder};
+use crate::line::refusals;
+
+impl Responder<'_> {
+    pub(super) async fn jobs(
+        &mut self,
+        command: JobsCommand,
+        deliveries: &mut mpsc::Receiver<Queued>,
+    ) -> Result<(), Disconnected> {
+        self.await_member_changes().await?;
+        let answer = self
+            .wait_delivering(answer(self.session, command), deliveries)
+            .await?;
+        self.out.extend(answer);
+        Ok(())
+    }
+}
+
+/// Carries out a command, and returns the line that answers it.
+async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
+    let key;
+    let reply = match command {
+        JobsCommand::Queues { after, limit } => {
+            let queues = session.queues(&after.unwrap_or_default(), limit).await;
+            return refusals::written(|out| match queues {
+                Ok(queues) => WorkReply::Queues(queues).write(out),
+                Err(error) => refusals::access(error, out),
+            });
+        }
+        JobsCommand::Queue { name, changes } => {
+            key = Key::group(name, QUEUE_GROUP);
+            let queue = session.declare_queue(&key.topic, changes).await;
+            queue.map(|queue| WorkReply::Queue(Box::new(queue)))
+        }
+        JobsCommand::Pause { group, paused } => {
+            key = key_of(group);
+            let changed = session.pause_group(&key, paused).await;
+            changed.map(|()| WorkReply::Paused(paused))
+        }
+        JobsCommand::Run(group, jobs) => {
+            key = key_of(group);
+            session.run_jobs(&key, jobs).await.map(WorkReply::JobsDue)
+        }
+        JobsCommand::Cancel(group, jobs) => {
+            key = key_of(group);
+            session
+                .cancel_jobs(&key, jobs)
+                .await
+                .map(WorkReply::JobsCancelled)
+        }
+        JobsCommand::Jobs(group, query) => {
+            key = key_of(group);
+            session.jobs(&key, query).await.map(WorkReply::Jobs)
+        }
+        _ => return refusals::written(|out| LineError::Unknown.write(out)),
+    };
+    refusals::written(|out| match reply {
+        Ok(reply) => reply.write(out),
+        Err(refusal) => refusals::group(refusal, &key, session, out),
+    })
+}
+
+fn key_of(name: GroupName) -> Key {
+    Key {
+        kind: if name.is_nats { Kind::Nats } else { Kind::Group },
+        ..Key::group(name.topic, name.group)
+    }
+}
