@@ -19,6 +19,7 @@ use crate::{
     history::HistoryOptions,
     members::MembersOptions,
     publish::{PubOptions, batch::BatchOptions, export::ExportOptions, import::ImportOptions},
+    queues::QueuesOptions,
     reload::ReloadOptions,
     reply::ReplyOptions,
     request::RequestOptions,
@@ -67,9 +68,11 @@ pub(crate) enum Command {
     Status(StatusOptions),
     /// List the topics, or create, show, configure, purge or delete one
     Topics(TopicsOptions),
-    /// Run a command for each job of a topic
+    /// Run a command for each job of a queue or a topic
     Work(WorkOptions),
-    /// List consumer groups; create, change, move or delete one; redrive its dead letters
+    /// List the queues with their jobs by state, or create or change one
+    Queues(QueuesOptions),
+    /// List consumer groups; create, change, move or delete one; list, pause, run, cancel or redrive its jobs
     Groups(GroupsOptions),
     /// List the members of the cluster, or add, remove or replace one
     Members(MembersOptions),
@@ -136,11 +139,16 @@ fn as_listing(mut words: Vec<OsString>, error: &clap::Error) -> Option<Args> {
             && !(command.get_name() == "groups" && (word == "seek" || word == "delete"))
     };
     let name = words.remove(words.iter().position(is_action)?);
-    let hint = format!(
-        "listing the topic `{0}`; to {0} a {1}, add its name",
-        name.display(),
-        command.get_name().trim_end_matches('s')
-    );
+    let hint = if name == "jobs" {
+        "listing the groups of the topic `jobs`; to list jobs, add the name of their queue or topic"
+            .to_owned()
+    } else {
+        format!(
+            "listing the topic `{0}`; to {0} a {1}, add its name",
+            name.display(),
+            command.get_name().trim_end_matches('s')
+        )
+    };
     words.extend(["--".into(), name]);
     Args::try_parse_from(words)
         .ok()

@@ -87,6 +87,10 @@ impl Cell {
         Self::new(exit::one_line(text))
     }
 
+    pub(crate) fn yes_or_no(is_so: bool) -> Self {
+        Self::new(if is_so { "yes" } else { "no" })
+    }
+
     /// Creates a cell with a formatted value, or with `-` for `None`.
     pub(crate) fn known<T>(value: Option<T>, write: impl FnOnce(T) -> String) -> Self {
         value.map_or_else(|| Self::new("-"), |value| Self::new(write(value)))

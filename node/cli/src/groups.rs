@@ -1,10 +1,11 @@
 //! `wiber groups`: lists the consumer groups, or acts on one.
 
 mod change;
+mod jobs;
 pub(crate) mod settings;
 
 use clap::Args;
-use wiber_client::{Client, GroupLine};
+use wiber_client::{Client, GroupDetails};
 
 use self::change::Change;
 use crate::{
@@ -22,6 +23,7 @@ use crate::{
     after_help = concat!(
         "Examples:\n  wiber groups\n  wiber groups 'orders.>' --json\n  wiber groups seek orders billing 1\n  \
          wiber groups set orders billing --order key\n  wiber groups redrive orders billing --all\n  \
+         wiber groups jobs mails --state retrying\n  wiber groups run mails --all\n  wiber groups cancel mails --key ada\n  \
          wiber groups delete orders billing\n\n",
         exit_codes!("if the groups were listed or changed", "if not")
     )
@@ -39,7 +41,7 @@ pub(crate) struct GroupsOptions {
     nodes: NodesOptions,
 }
 
-const GROUPS: Listing<GroupLine> = Listing {
+const GROUPS: Listing<GroupDetails> = Listing {
     noun: "group",
     columns: &[
         Column::text("topic"),
@@ -52,11 +54,13 @@ const GROUPS: Listing<GroupLine> = Listing {
         Column::number("dead"),
         Column::number("ack timeout"),
         Column::number("deliveries"),
+        Column::number("lost"),
+        Column::text("paused"),
     ],
     row,
 };
 
-fn row(group: &GroupLine) -> Vec<Cell> {
+fn row(group: &GroupDetails) -> Vec<Cell> {
     let number = |number: u64| Cell::new(number.to_string());
     vec![
         Cell::words(&group.topic),
@@ -71,6 +75,8 @@ fn row(group: &GroupLine) -> Vec<Cell> {
         Cell::known(Some(group.max_deliveries).filter(|max| *max > 0), |max| {
             max.to_string()
         }),
+        Cell::known(group.counts, |counts| counts.lost.to_string()),
+        Cell::yes_or_no(group.paused),
     ]
 }
 
@@ -87,12 +93,14 @@ pub(crate) fn run(options: &GroupsOptions) -> anyhow::Result<()> {
 }
 
 async fn show(options: &GroupsOptions, client: &Client) -> anyhow::Result<()> {
-    let groups = client.groups(options.pattern.as_deref()).await?;
+    let groups = client.groups_detailed(options.pattern.as_deref()).await?;
     GROUPS.print(&groups, options.json)
 }
 
 #[cfg(test)]
 mod tests {
+    use wiber_client::{GroupLine, JobCounts};
+
     use super::*;
     use crate::grid::Style;
 
@@ -118,11 +126,16 @@ mod tests {
             ..group()
         };
         let expected = "\
-topic   group    members  next  lag  outstanding  redelivered  dead  ack timeout  deliveries
-orders  billing        3    18  103            2            1     0      30.0 s            5
-orders  billing        -    18  103            2            1     0      30.0 s            5
+topic   group    members  next  lag  outstanding  redelivered  dead  ack timeout  deliveries  lost  paused
+orders  billing        3    18  103            2            1     0      30.0 s            5     7  yes
+orders  billing        -    18  103            2            1     0      30.0 s            5     -  no
 ";
-        let groups = [group(), seen_by_a_follower];
+        let mut groups = [group(), seen_by_a_follower].map(GroupDetails::from);
+        groups[0].paused = true;
+        groups[0].counts = Some(JobCounts {
+            lost: 7,
+            ..JobCounts::default()
+        });
         assert_eq!(GROUPS.table(&groups, Style::default()), expected);
         assert_eq!(GROUPS.table(&[], Style::default()), "no groups\n");
     }

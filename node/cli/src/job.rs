@@ -32,6 +32,9 @@ use crate::exit::{UsageError, usage};
 /// A process that the command has left behind may keep its output open. The worker reads for this long after the exit.
 const OUTPUT_GRACE: Duration = Duration::from_millis(250);
 
+/// The exit code `EX_TEMPFAIL` of `sysexits.h`.
+const TRY_LATER: i32 = 75;
+
 pub(crate) struct JobCommand {
     words: Vec<OsString>,
     /// Whether the stdout of every job is kept. Otherwise it is the worker's stdout, unless the job asks for its result.
@@ -42,6 +45,8 @@ pub(crate) struct JobCommand {
 
 pub(crate) enum Failure {
     OfJob(String),
+    /// The command has ended with [`TRY_LATER`].
+    Temporary(String),
     /// Every other job would fail, too.
     OfWorker(String),
 }
@@ -151,6 +156,7 @@ impl JobCommand {
                 Err(Failure::OfWorker("the worker's stdout is closed".to_owned()))
             }
             (_, []) => Err(Failure::OfJob(status.to_string())),
+            (_, end) if status.code() == Some(TRY_LATER) => Err(Failure::Temporary(text_end(end))),
             (_, end) => Err(Failure::OfJob(text_end(end))),
         }
     }

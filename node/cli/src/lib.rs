@@ -29,6 +29,7 @@ mod members;
 mod nodes;
 mod output;
 mod publish;
+mod queues;
 mod reload;
 mod reply;
 mod request;
@@ -68,6 +69,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::History(options) => history::run(&options),
         cli::Command::Status(options) => status::run(&options),
         cli::Command::Topics(options) => topics::run(&options),
+        cli::Command::Queues(options) => queues::run(&options),
         cli::Command::Groups(options) => groups::run(&options),
         cli::Command::Members(options) => members::run(&options),
         cli::Command::SwitchFormat(options) => switch_format::run(&options),

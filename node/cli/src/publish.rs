@@ -18,7 +18,7 @@ mod report;
 mod result;
 
 use anyhow::{Context as _, anyhow, ensure};
-use wiber_client::{Message, OrderedPublisher, Publish, PublishError, Published};
+use wiber_client::{GroupChanges, Message, OrderedPublisher, Publish, PublishError, Published};
 use wiber_protocol::config::NodeSpec;
 
 pub(crate) use self::options::{PubOptions, timeout};
@@ -28,16 +28,24 @@ use self::{
     progress::Progress,
     report::Report,
 };
-use crate::{end::Interrupt, exit::Interrupted, runtime, topic};
+use crate::{end::Interrupt, exit::Interrupted, queues, runtime, topic};
 
 pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
     let options = &mut options.clone();
     options.result.ask(&mut options.headers);
     let (source, nodes) = (options.source()?, options.nodes.resolve()?);
+    let declaration = options
+        .queue
+        .then(|| queues::changes(&options.topic, GroupChanges::default(), None))
+        .transpose()?;
     let is_single = source != Source::Lines;
     let prints_lines = options.verbose || (is_single && !options.result.wait_result);
     let mut report = Report::new(options.json, prints_lines, is_single);
     let published = runtime::block_on(async {
+        if let Some(changes) = declaration {
+            let queue = topic::client(nodes.clone()).queue(&options.topic);
+            queues::declare(&queue.settings(changes).deadline(options.timeout)).await?;
+        }
         match source {
             Source::Lines => publish_lines(options, nodes, &mut report).await,
             single => publish_one(options, single, nodes, &mut report).await,

@@ -159,7 +159,9 @@ async fn answer(
     match command {
         Some(command) => match command.run(request).await {
             Ok(stdout) => Ok(stdout.into()),
-            Err(Failure::OfJob(text) | Failure::OfWorker(text)) => bail!("the command failed: {text}"),
+            Err(Failure::OfJob(text) | Failure::Temporary(text) | Failure::OfWorker(text)) => {
+                bail!("the command failed: {text}")
+            }
         },
         None if options.echo => Ok(request.body()?.into()),
         None => Ok(options.message.join(" ").into()),

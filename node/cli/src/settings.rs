@@ -73,17 +73,30 @@ fn option(field: &'static Field) -> Arg {
 
 fn parse(field: &Field, text: &str) -> Option<Value> {
     let number = |unit, text: &str| match unit {
-        Unit::Ms => when::span_ms(text).ok(),
+        Unit::Ms => span_or_zero(text).ok(),
         Unit::Bytes => text.parse().ok().or_else(|| quantity::size(text)),
         Unit::Count => text.parse().ok(),
     };
     match field.kind {
         Kind::Limit(_) if text.eq_ignore_ascii_case("none") => Some(Value::Null),
         Kind::Limit(_) => field.kind.parse(text, number).filter(|limit| *limit != 0),
-        Kind::Delays => field.kind.parse(text, |unit, text| {
-            (text.trim() == "0").then_some(0).or(number(unit, text))
-        }),
+        Kind::Share => {
+            let (text, whole) = text
+                .strip_suffix('%')
+                .map_or((text, 1.0), |percent| (percent, 100.0));
+            let share = text.trim().parse::<f64>().ok()? / whole;
+            (0.0..=1.0).contains(&share).then(|| share.into())
+        }
         _ => field.kind.parse(text, number),
+    }
+}
+
+/// Parses a time span into milliseconds. Only zero needs no unit.
+pub(crate) fn span_or_zero(text: &str) -> Result<u64, &'static str> {
+    if text.trim() == "0" {
+        Ok(0)
+    } else {
+        when::span_ms(text)
     }
 }
 
@@ -94,6 +107,7 @@ fn expected(field: &Field, text: &str) -> String {
         Kind::Limit(Unit::Ms) => limit("a time span such as 30s, 1h or 7d"),
         Kind::Limit(Unit::Bytes) => limit("a size such as 500KB or 10MiB"),
         Kind::Limit(Unit::Count) => limit("a number from 1 up"),
+        Kind::Share => "expected a share from 0 to 1, such as 0.25 or 25%".to_owned(),
         Kind::Number(Unit::Ms, _) | Kind::Delays => when::NO_SPAN.to_owned(),
         Kind::Number(..) if let Err(error) = text.parse::<u64>() => error.to_string(),
         Kind::Choice(words) if field.error.is_empty() => format!("expected `{}`", words.join("` or `")),

@@ -41,6 +41,9 @@ pub(crate) fn whole_span(ms: u64) -> String {
 
 /// Formats a time span exactly, in a form that the options accept.
 pub(crate) fn exact_span(ms: u64) -> String {
+    if ms == 0 {
+        return "0s".to_owned();
+    }
     in_largest_unit(
         ms,
         "ms",

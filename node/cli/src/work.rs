@@ -1,11 +1,14 @@
-//! `wiber work`: runs a command for each job of a topic, as a worker of a consumer group.
+//! `wiber work`: runs a command for each job of a queue, or as a worker of any consumer group.
 
 use std::{ffi::OsString, sync::Arc, time::Duration};
 
-use anyhow::{Context as _, anyhow, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use tokio::sync::watch;
-use wiber_client::{Bytes, GroupSetup, JobError, JobResults, Publish, RecordDetails, WorkerEvent};
+use wiber_client::{
+    Bytes, GroupSetup, JobError, JobResults, Publish, QueueChanges, RecordDetails, SubscribeStart,
+    WorkerEvent,
+};
 use wiber_protocol::config::NodeSpec;
 
 use crate::{
@@ -15,7 +18,8 @@ use crate::{
     job::{Failure, JobCommand, check_program},
     nodes::NodesOptions,
     output::warn,
-    runtime,
+    queues, runtime,
+    settings::span_or_zero,
     sub::ConnectionReport,
     topic, when,
 };
@@ -23,25 +27,28 @@ use crate::{
 #[derive(Clone, Debug, Args)]
 #[command(after_help = "\
 Examples:
-  wiber work jobs --group g -- ./resize.sh
+  wiber work images -- ./resize.sh
   wiber work words --group shout --parallel 4 --output shouted -- tr a-z A-Z
 
 The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY, WIBER_ENDS_KEY \
 and, if the job has a key, WIBER_KEY. Exit code 0 acknowledges the job. Any other asks for another attempt, with the end of \
-stderr as the error. If the job asks for its result, stdout is that result. The deadline is extended while the command runs. A new group starts with the oldest record.
+stderr as the error. If the job asks for its result, stdout is that result. The deadline is extended while the command runs. A new group starts with the oldest record. \
+A cancelled job is killed.
+
+To run a job later without costing an attempt, end with `echo defer 30s >&2; exit 75`. `defer 30s group` also holds back the other jobs.
 
 Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the group was deleted or cannot be joined, or the command \
 cannot be started; 2 if the command line or the configuration is wrong; 130 if a second Ctrl-C killed the jobs.")]
 pub(crate) struct WorkOptions {
-    /// The topic with the jobs
+    /// The queue, which is created if it is missing. With --group, any topic
     #[arg(value_parser = topic::topic_name)]
     topic: String,
     /// The program and its arguments, behind `--`
     #[arg(required = true, value_name = "COMMAND")]
     command: Vec<OsString>,
-    /// The consumer group that shares the jobs
+    /// Work for this consumer group of the topic, and declare no queue
     #[arg(short, long, value_parser = topic::group)]
-    group: String,
+    group: Option<String>,
     /// Run this many jobs at once
     #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=1_024))]
     parallel: u32,
@@ -53,8 +60,17 @@ pub(crate) struct WorkOptions {
     max_run: Duration,
     #[command(flatten)]
     settings: SettingsOptions,
+    /// Keep a done job of the queue until it has this age [default: 1h]
+    #[arg(long, value_name = "TIME", value_parser = span_or_zero, conflicts_with = "group")]
+    keep_done: Option<u64>,
     #[command(flatten)]
     nodes: NodesOptions,
+}
+
+/// Where the jobs come from.
+enum Source<'a> {
+    Group(&'a str, GroupSetup),
+    Queue(QueueChanges),
 }
 
 pub(crate) fn run(options: &WorkOptions) -> anyhow::Result<()> {
@@ -65,11 +81,21 @@ pub(crate) fn run(options: &WorkOptions) -> anyhow::Result<()> {
     let is_pattern = options.output.as_deref().is_some_and(topic::is_pattern);
     ensure!(!is_pattern, usage("--output needs a single topic, not a pattern"));
     check_program(&options.command[0])?;
-    let setup = options.settings.setup().map_err(usage)?;
-    runtime::block_on(work(options, setup, options.nodes.resolve()?))
+    let settings = &options.settings;
+    let source = match (&options.group, settings.start()) {
+        (Some(group), _) => Source::Group(group, settings.setup().map_err(usage)?),
+        (None, None | Some(SubscribeStart::Beginning)) => {
+            let of_group = settings.changes().map_err(usage)?;
+            Source::Queue(queues::changes(&options.topic, of_group, options.keep_done)?)
+        }
+        (None, Some(_)) => bail!(usage(
+            "a queue starts with its oldest job; --new, --offset and --since need --group"
+        )),
+    };
+    runtime::block_on(work(options, source, options.nodes.resolve()?))
 }
 
-async fn work(options: &WorkOptions, setup: GroupSetup, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
+async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -> anyhow::Result<()> {
     let mut end = End::new().context("cannot wait for signals")?;
     let client = topic::lasting_client(topic::leader_first(nodes).await, &options.nodes);
     let connection = std::sync::Mutex::new(ConnectionReport::default());
@@ -81,6 +107,7 @@ async fn work(options: &WorkOptions, setup: GroupSetup, nodes: Vec<NodeSpec>) ->
             WorkerEvent::Joined(node) => connection.connected(&format!("connected to {node}")),
             WorkerEvent::Disconnected(reason) => connection.disconnected(&reason),
             WorkerEvent::Problem(text) => warn(&text),
+            WorkerEvent::Cancelled(offset) => warn(&format!("offset {offset} was cancelled")),
             _ => {}
         }
     };
@@ -93,9 +120,11 @@ async fn work(options: &WorkOptions, setup: GroupSetup, nodes: Vec<NodeSpec>) ->
     ));
     let handler = |job| run_job(command.clone(), job, options.output.clone(), stop.clone());
     let stopped = async { drop(stop.subscribe().wait_for(Option::is_some).await) };
-    let worker = client.group(&options.topic, &options.group).worker();
+    let worker = match source {
+        Source::Group(name, setup) => client.group(&options.topic, name).worker().setup(setup),
+        Source::Queue(changes) => client.queue(&options.topic).settings(changes).worker(),
+    };
     let worker = worker
-        .setup(setup)
         .parallel(options.parallel)
         // The command ends its job first, and reports the job's stderr.
         .max_run(options.max_run.saturating_add(Duration::from_secs(5)))
@@ -134,11 +163,40 @@ async fn run_job(
             Ok(JobResults::from(Vec::from_iter(result)).value(stdout))
         }
         Err(Failure::OfJob(text)) => Err(JobError::retry(text)),
+        Err(Failure::Temporary(text)) => Err(deferral(&text)),
         // Going on would spend the attempts of every job.
         Err(Failure::OfWorker(text)) => {
             stop.send_replace(Some(Err(text.clone())));
             tokio::time::sleep(STOP_TIME).await;
             Err(JobError::retry(text))
         }
+    }
+}
+
+/// Reads the wish of a command that has ended with 75 from the last line of its stderr. Without a wish, the job has failed.
+fn deferral(stderr: &str) -> JobError {
+    let last = stderr.lines().next_back().unwrap_or_default();
+    let Some(wish) = last.strip_prefix("defer ") else {
+        return JobError::retry(stderr);
+    };
+    let of_group = wish.strip_suffix(" group");
+    match when::time_span(of_group.unwrap_or(wish).trim()) {
+        Ok(delay) if of_group.is_some() => JobError::defer_group(delay),
+        Ok(delay) => JobError::defer(delay),
+        Err(expected) => JobError::retry(format_args!("{stderr}: {expected}")),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_last_line_of_stderr_defers() {
+        let time = Duration::from_secs(90);
+        assert_eq!(deferral("429\ndefer 90"), JobError::defer(time));
+        assert_eq!(deferral("defer 1m30s group"), JobError::defer_group(time));
+        assert_eq!(deferral("defer 90\nbusy"), JobError::retry("defer 90\nbusy"));
+        assert!(format!("{:?}", deferral("defer soon")).contains("expected a time span"));
     }
 }

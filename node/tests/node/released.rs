@@ -65,7 +65,7 @@ fn read_topic(conn: &mut Conn, topic: &str, from: u64) -> Vec<Value> {
     }
 }
 
-/// Returns the consumer groups that the command `GROUPS` lists.
+/// Returns the consumer groups that the command `GROUPS` lists, without the counts, which no release has.
 #[track_caller]
 pub(crate) fn groups(conn: &mut Conn) -> Vec<Value> {
     conn.send("GROUPS\n");
@@ -76,7 +76,9 @@ pub(crate) fn groups(conn: &mut Conn) -> Vec<Value> {
             assert_eq!(line, format!("OK groups_end {}", groups.len()));
             return groups;
         };
-        groups.push(serde_json::from_str(group).expect("JSON"));
+        let mut group: serde_json::Map<_, _> = serde_json::from_str(group).expect("JSON");
+        group.remove("counts");
+        groups.push(group.into());
     }
 }
 

@@ -7,13 +7,20 @@ use wiber_protocol::{
 use wiber_state::Key;
 
 use super::{AccessError, Session, audit};
-use crate::{refusal::GroupRefusal, rights::SubjectUse};
+use crate::{
+    refusal::GroupRefusal,
+    rights::{SubjectUse, TopicRight},
+};
 
 impl Session {
     /// Creates a queue, or changes the named settings. If that changes nothing, the right to publish or to subscribe is enough.
     pub async fn declare_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, GroupRefusal> {
         let key = Key::group(name, QUEUE_GROUP);
-        if self.rights.lists(name) {
+        let rights = [TopicRight::Publish, TopicRight::Subscribe, TopicRight::Manage];
+        if rights
+            .into_iter()
+            .any(|right| self.rights.check_name(right, name).is_ok())
+        {
             let replica = self.strong_replica().await?;
             if let Some(queue) = replica.declared(name, &changes) {
                 return Ok(queue);

@@ -48,6 +48,15 @@ pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec
                 options.push(word);
             }
             Kind::Options(None) => options.push(word),
+            // `--paused` needs no value, so the next option or `--` is none.
+            Kind::Options(Some(option))
+                if option.get_num_args().is_some_and(|count| count.min_values() == 0)
+                    && words
+                        .peek()
+                        .is_none_or(|next| next.as_encoded_bytes().starts_with(b"-")) =>
+            {
+                options.push(word);
+            }
             Kind::Options(Some(option)) => {
                 let mut value = words
                     .next()
@@ -232,6 +241,7 @@ mod tests {
             ("--addr|a:1|--addr=b:1|status", "status|--addr|a:1|--addr=b:1"),
             ("--config|sub|pub|t|hi", "pub|--config|sub|--|t|hi"),
             ("pub|t|a|-Hkind: b", "pub|-Hkind: b|--|t|a"),
+            ("work|t|--paused|--|cat", "work|--paused|--|t|cat"),
             ("pub|t|--file=a b", "pub|--file=a b|--|t"),
             ("pub|t|--|-h|--", "pub|--|t|-h|--"),
             ("pub|t|hi|--help", "pub|--help|--|t|hi"),

@@ -6,16 +6,14 @@ use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
 use wiber_client::{Client, GroupConfig, GroupLine, Letters};
-use wiber_protocol::{
-    group_op::{nats_consumer, nats_group},
-    settings::ALL_KEYS,
-};
 
-use super::settings::SettingsOptions;
+use super::{
+    jobs::{Consumer, JobsAction},
+    settings::{SettingsOptions, described},
+};
 use crate::{
     exit_codes,
     output::{print, warn},
-    settings::shown,
     topic, when,
 };
 
@@ -44,6 +42,8 @@ pub(super) enum Change {
         #[arg(long, value_name = "TIME", conflicts_with = "offset", value_parser = when::since, allow_hyphen_values = true)]
         since: Option<i64>,
     },
+    #[command(flatten)]
+    Jobs(JobsAction),
     /// Deliver dead letters again, to this group only
     #[command(after_help = exit_codes!("if the dead letters were redriven", "if not, or only some"))]
     Redrive(DeadLetters),
@@ -68,20 +68,14 @@ pub(super) struct Names {
 #[derive(Clone, Debug, Args)]
 #[command(group = clap::ArgGroup::new("chosen").required(true))]
 pub(super) struct DeadLetters {
-    /// The group's topic, or the stream of a NATS consumer
-    #[arg(value_parser = topic::topic_name)]
-    topic: String,
-    /// The group, or else the NATS consumer of this name
-    group: String,
+    #[command(flatten)]
+    of: Consumer,
     /// The offsets of the dead letters in their topic, `dead.<topic>.<group>`
     #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
     offsets: Vec<u64>,
     /// All dead letters of the group that are neither redriven nor dropped
     #[arg(long, group = "chosen")]
     all: bool,
-    /// The name means a NATS consumer, even if a group has the same name
-    #[arg(long)]
-    nats: bool,
 }
 
 impl Change {
@@ -105,6 +99,7 @@ impl Change {
             .map(drop)
         };
         match self {
+            Self::Jobs(action) => action.apply(client, is_json).await,
             Self::Set {
                 names: Names { topic, group },
                 settings,
@@ -116,7 +111,7 @@ impl Change {
                 if !config.created && settings.start().is_some() {
                     warn("the group exists, so it keeps its position; `wiber groups seek` moves it");
                 }
-                report(described(&config), json!(config))
+                report(summary(&config), json!(config))
             }
             Self::Seek {
                 names: Names { topic, group },
@@ -143,30 +138,17 @@ impl Change {
                 )
             }
             Self::Redrive(chosen) | Self::Drop(chosen) => {
-                let DeadLetters {
-                    topic,
-                    group,
-                    offsets,
-                    all,
-                    nats,
-                } = chosen;
-                let name = if *nats && nats_consumer(group).is_none() {
-                    nats_group(group)
+                let DeadLetters { of, offsets, all } = chosen;
+                let letters = if *all {
+                    Letters::All
                 } else {
-                    group.clone()
+                    Letters::Offsets(offsets.clone())
                 };
-                let (of, letters) = (
-                    client.group(topic, &name),
-                    if *all {
-                        Letters::All
-                    } else {
-                        Letters::Offsets(offsets.clone())
-                    },
-                );
                 let (verb, settled) = match self {
-                    Self::Redrive(_) => ("redriven", of.redrive(letters).await?),
-                    _ => ("dropped", of.drop_dead_letters(letters).await?),
+                    Self::Redrive(_) => ("redriven", of.handle(client).redrive(letters).await),
+                    _ => ("dropped", of.handle(client).drop_dead_letters(letters).await),
                 };
+                let settled = settled.map_err(|error| of.explain(error))?;
                 report(
                     format!("{verb}: {}", settled.count),
                     json!({ verb: settled.count }),
@@ -186,24 +168,14 @@ impl Change {
     }
 }
 
-fn described(config: &GroupConfig) -> String {
-    let settings = config.settings().all().0.into_iter();
-    let settings = settings.map(|(field, value)| match (field.name, shown(field, &value)) {
-        ("max_deliveries", count) => format!("{count} deliveries"),
-        ("keys", keys) if keys == ALL_KEYS => "keys all".to_owned(),
-        (_, value) => format!(
-            "{} {}",
-            field.option.replace('-', " "),
-            crate::exit::one_line(&value)
-        ),
-    });
+fn summary(config: &GroupConfig) -> String {
     format!(
         "{} {} of {} at offset {}: {}",
         if config.created { "created" } else { "set" },
         config.group,
         config.topic,
         config.next_offset,
-        settings.collect::<Vec<_>>().join(", "),
+        described(&config.settings()),
     )
 }
 

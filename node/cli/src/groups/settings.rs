@@ -1,9 +1,14 @@
 //! The options that set up a group, for `wiber groups set` and `wiber work`.
 
 use clap::Args;
-use wiber_client::{GroupChanges, GroupSetup, SubscribeStart};
+use wiber_client::{GroupChanges, GroupPolicy, GroupSetup, SubscribeStart};
+use wiber_protocol::settings::ALL_KEYS;
 
-use crate::{settings::GroupValues, topic, when};
+use crate::{
+    exit::one_line,
+    settings::{GroupValues, shown},
+    topic, when,
+};
 
 #[derive(Clone, Debug, Args)]
 pub(crate) struct SettingsOptions {
@@ -38,9 +43,28 @@ impl SettingsOptions {
     }
 
     /// Fails with the text for the user if a setting is out of its range.
-    pub(crate) fn setup(&self) -> Result<GroupSetup, String> {
+    pub(crate) fn changes(&self) -> Result<GroupChanges, String> {
         let changes = GroupChanges::from(&self.named.0);
         changes.check().map_err(topic::in_words)?;
-        Ok(self.start().into_iter().fold(changes.into(), GroupSetup::start))
+        Ok(changes)
     }
+
+    /// Fails like [`Self::changes`].
+    pub(crate) fn setup(&self) -> Result<GroupSetup, String> {
+        Ok(self
+            .start()
+            .into_iter()
+            .fold(self.changes()?.into(), GroupSetup::start))
+    }
+}
+
+/// Lists the settings of a group in one line.
+pub(crate) fn described(settings: &GroupPolicy) -> String {
+    let settings = settings.all().0.into_iter();
+    let settings = settings.map(|(field, value)| match (field.name, shown(field, &value)) {
+        ("max_deliveries", count) => format!("{count} deliveries"),
+        ("keys", keys) if keys == ALL_KEYS => "keys all".to_owned(),
+        (_, value) => format!("{} {}", field.option.replace('-', " "), one_line(&value)),
+    });
+    settings.collect::<Vec<_>>().join(", ")
 }

@@ -28,7 +28,8 @@ use crate::{
     after_help = concat!(
         "Examples:\n  wiber pub lobby hello there\n  seq 1000 | wiber pub numbers\n  \
          wiber pub pictures --whole --file cat.jpg --header content-type=image/jpeg\n  \
-         wiber pub balance 'add 5' --expect 41\n  wiber pub presence --key ada --ttl 30s online\n  wiber pub words hello --wait-result\n\n",
+         wiber pub balance 'add 5' --expect 41\n  wiber pub presence --key ada --ttl 30s online\n  wiber pub words hello --wait-result\n  \
+         wiber pub --queue mails 'welcome, Ada'\n\n",
         exit_codes!("if every message was stored", "if a message failed, its outcome is unknown, or --wait-result got no result")
     )
 )]
@@ -45,6 +46,9 @@ pub(crate) struct PubOptions {
     /// Publish the message, the whole file or all of stdin unchanged, as one message with any number of lines
     #[arg(short, long)]
     whole: bool,
+    /// Add the messages as jobs to the queue of this name, and create the queue if it is missing
+    #[arg(long)]
+    pub(super) queue: bool,
     /// The message's id. The cluster stores a message once, however often it is sent with the same id [default: random]
     #[arg(long, value_parser = topic::id)]
     pub(super) id: Option<String>,

@@ -19,6 +19,7 @@ mod members;
 mod messages;
 mod money;
 mod outside;
+mod queues;
 mod results;
 mod retention;
 mod security;

@@ -1,6 +1,8 @@
 //! What a worker is told after an attempt that got no reply, with scripted nodes.
 
-use wiber_client::{Group, Letters, WorkError};
+use std::time::Duration;
+
+use wiber_client::{DeferScope, Group, JobQuery, JobsToCancel, Letters, PublishError, WorkError};
 
 use crate::support::{FakeNode, client, options, soon};
 
@@ -25,6 +27,7 @@ async fn after_a_lost_attempt<T>(
     match soon(async { tokio::join!(request(group), script) }).await.0 {
         Ok(_) => "done",
         Err(WorkError::ReceiptExpired(_)) => "expired",
+        Err(WorkError::Cancelled) => "cancelled",
         Err(WorkError::Unknown(_)) => "unknown",
         Err(other) => panic!("{other}"),
     }
@@ -35,6 +38,7 @@ async fn an_expired_receipt_is_a_success_only_if_its_own_answer_took_effect() {
     for (reply, expected) in [
         (r#"OK receipt "acked""#, ["done", "unknown", "expired"]),
         (r#"OK receipt "nacked""#, ["expired", "done", "expired"]),
+        (r#"OK receipt "deferred""#, ["expired", "unknown", "expired"]),
         (r#"OK receipt "rejected""#, ["expired", "unknown", "done"]),
         (r#"OK receipt "unanswered""#, ["expired"; 3]),
         (r#"OK receipt "unknown""#, ["unknown"; 3]),
@@ -68,4 +72,48 @@ async fn a_repeat_that_is_refused_or_counts_too_few_has_an_unknown_outcome() {
         let replies = [("REDRIVE t g --offsets 4,5", &*reply)];
         assert_eq!(after_a_lost_attempt(redrive, &replies).await, expected);
     }
+}
+
+#[tokio::test]
+async fn a_deferral_and_a_cancel_stay_true_after_a_lost_attempt() {
+    let cancelled = "ERR cancelled the job was cancelled";
+    for (refusal, last, expected) in [
+        (EXPIRED, "deferred", "done"),
+        (EXPIRED, "acked", "unknown"),
+        (cancelled, "deferred", "done"),
+        (cancelled, "unanswered", "cancelled"),
+    ] {
+        let defer = async |group: Group| group.defer("r", Duration::from_secs(1), DeferScope::Job).await;
+        let last = format!(r#"OK receipt "{last}""#);
+        let replies = [
+            ("DEFER t g --receipt r --delay 1000", refusal),
+            ("RECEIPT t g --receipt r", &*last),
+        ];
+        assert_eq!(after_a_lost_attempt(defer, &replies).await, expected, "{last}");
+    }
+    for (reply, expected) in [
+        ("OK jobs_cancelled 1", "unknown"),
+        ("OK jobs_cancelled 2", "done"),
+    ] {
+        let cancel = async |group: Group| group.cancel(JobsToCancel::Offsets(vec![4, 5])).await;
+        let replies = [("CANCEL t g --offsets 4,5", reply)];
+        assert_eq!(after_a_lost_attempt(cancel, &replies).await, expected);
+    }
+}
+
+#[tokio::test]
+async fn an_old_node_refuses_queues_with_the_way_out_and_gets_no_job() {
+    let node = FakeNode::start("n1").await;
+    let queue = client(&[&node.spec], options()).queue("q");
+    let refuse = async |command: &str| {
+        let mut connection = node.accept().await;
+        connection.expect(command).await;
+        connection.send("ERR unknown").await;
+        connection
+    };
+    let (sent, _open) = soon(async { tokio::join!(queue.enqueue("job"), refuse("QUEUE q")) }).await;
+    assert!(matches!(sent, Err(PublishError::Rejected(text)) if text.contains("upgrade all nodes")));
+    let jobs = queue.group().jobs(JobQuery::default());
+    let (listed, _open) = soon(async { tokio::join!(jobs, refuse("JOBS q workers")) }).await;
+    assert!(matches!(listed, Err(WorkError::Refused(_, text)) if text.contains("upgrade all nodes")));
 }

@@ -84,7 +84,9 @@ async fn may_send_line(connector: &Connector, port: u16, command: &str) -> bool 
     };
     let answer = first_line(stream, &format!("{command}\n{body}")).await;
     match answer.split(' ').collect::<Vec<_>>()[..] {
-        ["ERR", "unauthorized:" | "forbidden:", ..] | ["OK", "topics_end" | "groups_end", "0"] => false,
+        ["ERR", "unauthorized:" | "forbidden:", ..]
+        | ["OK", "topics_end" | "groups_end", "0"]
+        | ["OK", "queues", "[]"] => false,
         ["ERR", kind, ..]
             if !matches!(
                 kind,

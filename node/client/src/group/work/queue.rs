@@ -1,8 +1,11 @@
 //! Queues: a topic whose done jobs leave, and its group `workers` with safe defaults. They need log format 4.
 
-use std::sync::{
-    Arc,
-    atomic::{AtomicBool, Ordering::Relaxed},
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
 };
 
 use bytes::Bytes;
@@ -93,6 +96,15 @@ impl QueueHandle {
         Self {
             changes: Arc::new(changes),
             is_declared: Arc::default(),
+            ..self
+        }
+    }
+
+    /// Sets how long a declaration and each request of [`Self::group`] is retried, like [`Group::deadline`].
+    #[must_use]
+    pub fn deadline(self, deadline: Duration) -> Self {
+        Self {
+            group: self.group.deadline(deadline),
             ..self
         }
     }

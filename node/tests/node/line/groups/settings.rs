@@ -42,7 +42,8 @@ fn groups_lists_positions_and_settings() {
         let mut group = listed(&mut conn)?;
         // More records may be delivered during this check, so only their minimum number is known.
         let outstanding = group.as_object_mut()?.remove("outstanding")?;
-        (group == expected && outstanding.as_u64()? >= 3).then_some(())
+        let counts = group.as_object_mut()?.remove("counts")?;
+        (group == expected && outstanding.as_u64()? >= 3 && counts["running"].as_u64()? >= 2).then_some(())
     });
     conn.send("GROUPS other.>\n");
     conn.expect("OK groups_end 0");

@@ -1,0 +1,242 @@
+//! `wiber groups jobs`, `pause`, `resume`, `run` and `cancel`.
+
+use anyhow::anyhow;
+use chrono::{DateTime, Local};
+use clap::{
+    ArgGroup, Args, Subcommand,
+    builder::{PossibleValuesParser, TypedValueParser as _},
+};
+use serde_json::{Value, json};
+use wiber_client::{
+    Client, Group, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, ListedJob, QUEUE_GROUP, WorkError,
+};
+use wiber_protocol::{
+    group_op::{nats_consumer, nats_group},
+    jobs::{LISTED_JOBS, MAX_LISTED_JOBS},
+};
+
+use crate::{
+    exit::one_line,
+    exit_codes,
+    format::escaped,
+    grid::{Cell, Column},
+    listing::Listing,
+    output::{self, print},
+    topic,
+};
+
+/// The table shows this many of the last characters of an error, where a traceback has the cause.
+const SHOWN_ERROR_CHARS: usize = 80;
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum JobsAction {
+    /// Count and list the jobs of a group or a queue
+    #[command(after_help = exit_codes!("if the jobs were listed", "if not"))]
+    Jobs {
+        #[command(flatten)]
+        of: Consumer,
+        /// List only the jobs in this state
+        #[arg(long, value_parser = PossibleValuesParser::new(JobState::ALL.map(JobState::word)).try_map(state))]
+        state: Option<JobState>,
+        /// List only the jobs with a higher offset
+        #[arg(long, value_name = "OFFSET", default_value_t = 0)]
+        after: u64,
+        /// List only the job with this offset
+        #[arg(long, value_name = "N", conflicts_with = "after")]
+        offset: Option<u64>,
+        /// List up to this many jobs; 0 shows only the counts
+        #[arg(short = 'n', long, value_name = "N", default_value_t = LISTED_JOBS, value_parser = clap::value_parser!(u64).range(..=MAX_LISTED_JOBS))]
+        limit: u64,
+    },
+    /// Stop the deliveries of a group or a queue. Running jobs end as usual
+    #[command(after_help = exit_codes!("if the group is paused", "if not"))]
+    Pause(Consumer),
+    /// End a pause
+    #[command(after_help = exit_codes!("if the group is not paused", "if it may be"))]
+    Resume(Consumer),
+    /// Make retrying jobs due now
+    #[command(
+        group = ArgGroup::new("chosen").required(true),
+        after_help = exit_codes!("if those of the jobs that were retrying are due", "if not")
+    )]
+    Run {
+        #[command(flatten)]
+        of: Consumer,
+        /// The offsets of the jobs
+        #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
+        offsets: Vec<u64>,
+        /// All retrying jobs. This also ends a deferral of the whole group
+        #[arg(long, group = "chosen")]
+        all: bool,
+    },
+    /// End jobs for this group, and stop those that run
+    #[command(
+        group = ArgGroup::new("chosen").required(true),
+        after_help = exit_codes!("if the jobs are cancelled or had ended", "if not")
+    )]
+    Cancel {
+        #[command(flatten)]
+        of: Consumer,
+        /// The offsets of the jobs
+        #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
+        offsets: Vec<u64>,
+        /// All jobs with this key
+        #[arg(long, value_parser = topic::key, allow_negative_numbers = true, group = "chosen")]
+        key: Option<String>,
+    },
+}
+
+// A group or a NATS consumer. clap would print a doc comment as the help of the command.
+#[derive(Clone, Debug, Args)]
+pub(super) struct Consumer {
+    /// The queue, the group's topic, or the stream of a NATS consumer
+    #[arg(value_parser = topic::topic_name)]
+    topic: String,
+    /// The group, or else the NATS consumer of this name. A queue's group is the default
+    #[arg(default_value = QUEUE_GROUP)]
+    group: String,
+    /// The name means a NATS consumer, even if a group has the same name
+    #[arg(long)]
+    nats: bool,
+}
+
+impl Consumer {
+    pub(super) fn handle(&self, client: &Client) -> Group {
+        if self.nats && nats_consumer(&self.group).is_none() {
+            client.group(&self.topic, &nats_group(&self.group))
+        } else {
+            client.group(&self.topic, &self.group)
+        }
+    }
+
+    /// Names a missing group, because the user may have left it out.
+    pub(super) fn explain(&self, error: WorkError) -> anyhow::Error {
+        let Self { topic, group, .. } = self;
+        match error {
+            WorkError::NoSuchGroup => anyhow!("{error}: {group} of {topic}; `wiber groups` lists them"),
+            other => other.into(),
+        }
+    }
+}
+
+fn state(word: String) -> serde_json::Result<JobState> {
+    serde_json::from_value(word.into())
+}
+
+impl JobsAction {
+    pub(super) async fn apply(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
+        let (Self::Jobs { of, .. }
+        | Self::Pause(of)
+        | Self::Resume(of)
+        | Self::Run { of, .. }
+        | Self::Cancel { of, .. }) = self;
+        let sent = self.send(of, &of.handle(client)).await;
+        let (text, document) = sent.map_err(|error| of.explain(error))?;
+        let text = if is_json {
+            escaped(&document.to_string())
+        } else {
+            text
+        };
+        print(&(text + "\n")).map(drop)
+    }
+
+    /// Returns the result as text and as JSON.
+    async fn send(&self, of: &Consumer, handle: &Group) -> Result<(String, Value), WorkError> {
+        let Consumer { topic, group, .. } = of;
+        let changed = |action: &str| {
+            let document = json!({"topic": topic, "group": group, "action": action});
+            (format!("{action} {group} of {topic}"), document)
+        };
+        let counted = |word: &str, count: u64| (format!("{word}: {count}"), json!({ word: count }));
+        Ok(match self.clone() {
+            Self::Jobs {
+                state,
+                after,
+                offset,
+                limit,
+                ..
+            } => {
+                let mut query = JobQuery::default();
+                (query.state, query.after, query.offset, query.limit) = (state, after, offset, Some(limit));
+                let list = handle.jobs(query).await?;
+                (report(&list), json!(list))
+            }
+            Self::Pause(_) => handle.pause().await.map(|()| changed("paused"))?,
+            Self::Resume(_) => handle.resume().await.map(|()| changed("resumed"))?,
+            Self::Run { all: true, .. } => counted("due", handle.run(JobsToRun::All).await?),
+            Self::Run { offsets, .. } => counted("due", handle.run(JobsToRun::Offsets(offsets)).await?),
+            Self::Cancel { offsets, key, .. } => {
+                let jobs = key.map_or(JobsToCancel::Offsets(offsets), JobsToCancel::Key);
+                counted("cancelled", handle.cancel(jobs).await?)
+            }
+        })
+    }
+}
+
+const JOBS: Listing<ListedJob> = Listing {
+    noun: "job",
+    columns: &[
+        Column::number("offset"),
+        Column::text("state"),
+        Column::text("id"),
+        Column::text("key"),
+        Column::number("attempt"),
+        Column::text("next attempt"),
+        Column::text("worker"),
+        Column::number("dead letter"),
+        Column::text("error"),
+    ],
+    row,
+};
+
+fn row(job: &ListedJob) -> Vec<Cell> {
+    vec![
+        Cell::new(job.offset.to_string()),
+        Cell::new(job.state.word()),
+        Cell::known(job.id.as_deref(), one_line),
+        Cell::known(job.key.as_deref(), one_line),
+        Cell::new(job.attempt.to_string()),
+        Cell::known(job.next_attempt_ms, local_time),
+        Cell::known(job.worker.as_deref(), one_line),
+        Cell::known(job.dead_offset, |offset| offset.to_string()),
+        Cell::known(job.error.as_deref(), error_end),
+    ]
+}
+
+fn error_end(error: &str) -> String {
+    let error = one_line(error);
+    match error.char_indices().nth_back(SHOWN_ERROR_CHARS - 1) {
+        Some((at @ 1.., _)) => format!("…{}", &error[at..]),
+        _ => error,
+    }
+}
+
+fn local_time(ms: i64) -> String {
+    let time = DateTime::from_timestamp_millis(ms).unwrap_or_default();
+    time.with_timezone(&Local).format("%Y-%m-%d %H:%M:%S").to_string()
+}
+
+/// Returns the counts, what holds the group back, and the table.
+fn report(list: &JobList) -> String {
+    let counts = list.counts.by_state();
+    let counts: Vec<_> = counts
+        .map(|(state, count)| format!("{count} {}", state.word()))
+        .collect();
+    let mut lines = vec![counts.join(", ")];
+    if list.paused {
+        lines.push("the group is paused; `wiber groups resume` ends that".to_owned());
+    }
+    if let Some(until) = list.deferred_until_ms.map(local_time) {
+        lines.push(format!(
+            "a worker has deferred the group until {until}; `wiber groups run --all` ends that"
+        ));
+    }
+    if !list.jobs.is_empty() {
+        lines.push(JOBS.table(&list.jobs, output::style()).trim_end().to_owned());
+    }
+    lines.extend(
+        list.next_after
+            .map(|offset| format!("more jobs may follow: add --after {offset}")),
+    );
+    lines.join("\n")
+}

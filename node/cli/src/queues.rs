@@ -1,0 +1,169 @@
+//! `wiber queues`: lists the queues with their jobs by state, or declares one.
+
+use anyhow::Context as _;
+use clap::{Args, Subcommand};
+use wiber_client::{Client, GroupChanges, Queue, QueueChanges, QueueHandle};
+use wiber_protocol::{line::JobsCommand, pattern::Pattern, settings::Retention};
+
+use crate::{
+    exit::{UsageError, one_line, usage},
+    exit_codes,
+    format::escaped,
+    grid::{Cell, Column},
+    groups::settings::described,
+    listing::Listing,
+    nodes::NodesOptions,
+    output::{print, warn},
+    settings::{GroupValues, span_or_zero},
+    topic, units,
+};
+
+#[derive(Clone, Debug, Args)]
+#[command(
+    disable_help_subcommand = true,
+    after_help = concat!(
+        "Examples:\n  wiber queues\n  wiber queues set mails --order key --keep-done 1d\n\n\
+         `wiber pub --queue` adds a job, and `wiber work` runs the jobs. `wiber groups` lists, pauses, runs and cancels them.\n\n",
+        exit_codes!("if the queues were listed", "if not")
+    )
+)]
+pub(crate) struct QueuesOptions {
+    #[command(subcommand)]
+    action: Option<Action>,
+    /// List only the queues that match this name or pattern, such as `mails.*`
+    #[arg(value_parser = topic::pattern)]
+    pattern: Option<String>,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    nodes: NodesOptions,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Action {
+    /// Create a queue, or change the given settings. A new queue has 10 deliveries, a backoff from 1s to 1h, and a jitter of 0.25
+    #[command(after_help = exit_codes!("if the queue exists", "if not"))]
+    Set {
+        /// The queue
+        #[arg(value_parser = topic::topic_name)]
+        name: String,
+        #[command(flatten)]
+        settings: GroupValues,
+        /// Keep a done job until it has this age [default: 1h]
+        #[arg(long, value_name = "TIME", value_parser = span_or_zero)]
+        keep_done: Option<u64>,
+    },
+}
+
+const QUEUES: Listing<Queue> = Listing {
+    noun: "queue",
+    columns: &[
+        Column::text("queue"),
+        Column::number("workers"),
+        Column::number("scheduled"),
+        Column::number("waiting"),
+        Column::number("running"),
+        Column::number("retrying"),
+        Column::number("dead"),
+        Column::number("done"),
+        Column::number("cancelled"),
+        Column::number("lost"),
+        Column::text("paused"),
+    ],
+    row,
+};
+
+fn row(queue: &Queue) -> Vec<Cell> {
+    let counts = queue.counts.by_state().map(|(_, count)| count);
+    let numbers = [queue.workers, queue.scheduled].into_iter().chain(counts);
+    let mut cells = vec![Cell::words(&queue.name)];
+    cells.extend(numbers.map(|number| Cell::new(number.to_string())));
+    cells.push(Cell::yes_or_no(queue.settings.paused));
+    cells
+}
+
+pub(crate) fn run(options: &QueuesOptions) -> anyhow::Result<()> {
+    let declaration = match (&options.action, &options.pattern) {
+        (Some(_), Some(word)) => {
+            anyhow::bail!(usage(format!(
+                "unexpected `{word}` before the action (see --help)"
+            )))
+        }
+        (
+            Some(Action::Set {
+                name,
+                settings,
+                keep_done,
+            }),
+            None,
+        ) => {
+            settings
+                .0
+                .check()
+                .map_err(|error| usage(topic::in_words(error)))?;
+            Some((name, changes(name, GroupChanges::from(&settings.0), *keep_done)?))
+        }
+        (None, _) => None,
+    };
+    options.nodes.run(async |nodes| {
+        let client = topic::client(topic::leader_first(nodes.to_vec()).await);
+        match declaration {
+            Some((name, changes)) => set(&client.queue(name).settings(changes), options.json).await,
+            None => list(options, &client).await,
+        }
+    })
+}
+
+/// Returns the checked settings of a declaration.
+pub(crate) fn changes(
+    name: &str,
+    group: GroupChanges,
+    keep_done_ms: Option<u64>,
+) -> Result<QueueChanges, UsageError> {
+    let mut changes = QueueChanges::default();
+    (changes.group, changes.keep_done_ms) = (group, keep_done_ms);
+    let command = JobsCommand::Queue {
+        name: name.to_owned(),
+        changes: changes.clone(),
+    };
+    command.check().map_err(|error| usage(topic::in_words(error)))?;
+    Ok(changes)
+}
+
+/// Declares a queue, and prints its notice.
+pub(crate) async fn declare(queue: &QueueHandle) -> anyhow::Result<Queue> {
+    let queue = queue.declare().await.context("cannot declare the queue")?;
+    if let Some(notice) = &queue.notice {
+        warn(notice);
+    }
+    Ok(queue)
+}
+
+async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
+    let queue = declare(queue).await?;
+    let text = if is_json {
+        escaped(&serde_json::to_string(&queue)?)
+    } else {
+        let kept = match queue.retention {
+            Retention::Done => format!(", keep done {}", units::exact_span(queue.keep_done_ms)),
+            _ => String::new(),
+        };
+        let verb = if queue.created { "created" } else { "set" };
+        format!(
+            "{verb} {}: {}{kept}",
+            one_line(&queue.name),
+            described(&queue.settings)
+        )
+    };
+    print(&(text + "\n")).map(drop)
+}
+
+async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
+    let mut queues = client.queues().await?;
+    if let Some(pattern) = &options.pattern {
+        let pattern = Pattern::new(pattern)?;
+        queues.retain(|queue| pattern.matches(&queue.name));
+    }
+    QUEUES.print(&queues, options.json)
+}

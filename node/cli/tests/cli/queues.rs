@@ -1,0 +1,210 @@
+//! Queues and the verbs for jobs, through the command and the library, with real nodes.
+
+use std::{fs, time::Duration};
+
+use serde_json::{Value, json};
+use tokio::{sync::mpsc, time::timeout};
+use wiber_client::{
+    Client, DeferScope, Group, JobCounts, JobError, JobQuery, JobState, JobsToCancel, JobsToRun, Order,
+    Publish, QueueChanges, RecordDetails, WorkError,
+};
+
+use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
+
+const HOUR: Duration = Duration::from_hours(1);
+
+fn document(cluster: &Cluster, line: &str) -> Value {
+    serde_json::from_str(&cluster.ok(&format!("{line} --json"))).unwrap()
+}
+
+fn await_count(cluster: &Cluster, state: &str, count: u64) {
+    wait_for(&format!("{count} {state} jobs"), TIMEOUT, || {
+        (document(cluster, "groups jobs q")["counts"][state] == count).then_some(())
+    });
+}
+
+fn worker(cluster: &Cluster, options: &str, script: &str) -> Process {
+    let mut command = cluster.command(&["work", "q"]);
+    command.args(options.split(' ')).args(["--", "sh", "-c", script]);
+    Process::spawn(command.current_dir(cluster.path("")))
+}
+
+#[test]
+fn a_command_defers_its_job_without_an_attempt_and_a_person_runs_it() {
+    let cluster = Cluster::start(1);
+    cluster.ok("pub --queue q first");
+    assert_eq!(document(&cluster, "topics show q")["retention"], "done");
+    let script = "echo $WIBER_DELIVERY >> attempts; [ -e open ] || { echo defer 1h >&2; exit 75; }";
+    let _worker = worker(&cluster, "--max-deliveries 1 --jitter 50% --keep-done 0", script);
+    await_count(&cluster, "retrying", 1);
+    assert!(
+        cluster
+            .ok("groups jobs q --state retrying")
+            .contains("1  retrying")
+    );
+
+    assert_eq!(cluster.ok("groups pause q"), "paused workers of q\n");
+    assert!(cluster.ok("groups").ends_with("0  yes\n"));
+    fs::write(cluster.path("open"), "").unwrap();
+    assert_eq!(cluster.ok("groups run q --all"), "due: 1\n");
+    cluster.ok("groups resume q");
+    await_count(&cluster, "done", 1);
+    assert_eq!(fs::read_to_string(cluster.path("attempts")).unwrap(), "1\n1\n");
+    let queue = &document(&cluster, "queues")["queues"][0];
+    assert_eq!(
+        json!([queue["jitter"], queue["keep_done_ms"], queue["counts"]["done"]]),
+        json!([0.5, 0, 1])
+    );
+}
+
+#[test]
+fn a_cancelled_job_is_killed_and_frees_its_key_long_before_its_deadline() {
+    let cluster = Cluster::start(1);
+    let script = "[ $WIBER_OFFSET = 2 ] || { mkfifo open; sleep 600 > open; }";
+    let _worker = worker(&cluster, "--order key --ack-timeout 1h --parallel 2", script);
+    for job in ["hangs", "follows"] {
+        cluster.ok(&format!("pub --queue q --key a {job}"));
+    }
+    let pipe = wait_for("the job runs", TIMEOUT, || {
+        fs::File::open(cluster.path("open")).ok()
+    });
+    let reader = std::thread::spawn(|| std::io::read_to_string(pipe));
+    assert_eq!(cluster.ok("groups cancel q --offsets 1"), "cancelled: 1\n");
+    wait_for("the job has ended", TIMEOUT, || {
+        reader.is_finished().then_some(())
+    });
+    await_count(&cluster, "done", 1);
+    await_count(&cluster, "cancelled", 1);
+}
+
+#[test]
+fn an_older_topic_is_converted_by_the_command_in_the_notice_and_mistakes_create_nothing() {
+    let cluster = Cluster::start(1);
+    cluster.ok("pub q early");
+    let (code, _, notice) = cluster.run(&["queues", "set", "q"]);
+    assert_eq!(code, Some(0));
+    let way_out = notice.split('`').nth(1).expect(&notice);
+    cluster.ok(way_out.trim_start_matches("wiber "));
+    let (_, settings, notice) = cluster.run(&["queues", "set", "q", "--keep-done", "1d"]);
+    assert!(
+        settings.ends_with("keep done 1d\n") && notice.is_empty(),
+        "{settings}{notice}"
+    );
+    assert_eq!(
+        document(&cluster, "groups cancel q --key none"),
+        json!({"cancelled": 0})
+    );
+
+    for (line, expected, cause) in [
+        ("groups pause typo", 1, "workers of typo"),
+        ("queues set typo --jitter 25", 2, "25%"),
+        ("pub --queue typo.* job", 2, "single topic"),
+        ("work typo --new -- true", 2, "--group"),
+    ] {
+        let (code, _, error) = cluster.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(code == Some(expected) && error.contains(cause), "{line}: {error}");
+    }
+    assert_eq!(document(&cluster, "groups")["group_count"], 1);
+}
+
+async fn connect(cluster: &Cluster, node: usize) -> Client {
+    Client::connect(&format!("127.0.0.1:{}", cluster.port(node)))
+        .await
+        .unwrap()
+}
+
+async fn pull_one(group: &Group) -> (u64, Option<u32>, String) {
+    let job = group.pull(1, TIMEOUT).await.unwrap().remove(0);
+    (job.offset, job.delivery, job.receipt.unwrap())
+}
+
+#[tokio::test]
+async fn the_library_defers_runs_cancels_and_lists_jobs() {
+    let cluster = Cluster::start(3);
+    let (client, mut changes) = (connect(&cluster, 1).await, QueueChanges::default());
+    changes.group.order = Some(Order::Key);
+    let queue = client.queue("q").settings(changes);
+    for key in ["a", "a", "b", "b"] {
+        queue.enqueue_with("job", |job| job.key(key)).await.unwrap();
+    }
+    let group = queue.group();
+    let (.., receipt) = pull_one(group).await;
+    group.defer(&receipt, HOUR, DeferScope::Group).await.unwrap();
+    assert_eq!(group.pull(9, Duration::ZERO).await.unwrap(), []);
+    let mut query = JobQuery::default();
+    query.state = Some(JobState::Retrying);
+    let list = group.jobs(query).await.unwrap();
+    assert!(
+        list.deferred_until_ms.is_some() && list.jobs[0].key.as_deref() == Some("a"),
+        "{list:?}"
+    );
+
+    assert_eq!(group.cancel(JobsToCancel::Key("b".into())).await, Ok(2));
+    assert_eq!(group.run(JobsToRun::All).await, Ok(1));
+    let (offset, delivery, receipt) = pull_one(group).await;
+    assert_eq!((offset, delivery), (1, Some(1)));
+
+    assert_eq!(group.cancel(JobsToCancel::Offsets(vec![1])).await, Ok(1));
+    assert_eq!(group.extend(&receipt).await, Err(WorkError::Cancelled));
+    assert_eq!(group.pull(9, Duration::ZERO).await.unwrap(), []);
+    let result = [Publish::new("out", "late")];
+    assert_eq!(group.finish(&receipt, &result).await, Err(WorkError::Cancelled));
+    assert_eq!(client.topic("out").await, Ok(None));
+    let (offset, _, receipt) = pull_one(group).await;
+    assert_eq!(offset, 2);
+    group.nack(&receipt, Some(HOUR), None).await.unwrap();
+    assert_eq!(group.run(JobsToRun::Offsets(vec![2, 3])).await, Ok(1));
+    group.ack(&pull_one(group).await.2).await.unwrap();
+
+    group.pause().await.unwrap();
+    let counts = JobCounts {
+        done: 1,
+        cancelled: 3,
+        ..JobCounts::default()
+    };
+    assert_eq!(client.queues().await.unwrap()[0].counts, counts);
+    let listed = &client.groups_detailed(None).await.unwrap()[0];
+    assert_eq!((listed.counts, listed.paused), (Some(counts), true));
+    assert_eq!(
+        client.group("q", "other").resume().await,
+        Err(WorkError::NoSuchGroup)
+    );
+}
+
+#[tokio::test]
+async fn the_loop_drops_a_cancelled_handler_before_the_next_job_of_its_key_starts() {
+    struct Guard(mpsc::Sender<String>, u64);
+    impl Drop for Guard {
+        fn drop(&mut self) {
+            // The second job ends after the test.
+            drop(self.0.try_send(format!("end {}", self.1)));
+        }
+    }
+    let cluster = Cluster::start(1);
+    let (client, mut changes) = (connect(&cluster, 0).await, QueueChanges::default());
+    (changes.group.order, changes.group.ack_timeout_ms) = (Some(Order::Key), Some(3_600_000));
+    assert!(client.declare_queue("q", changes).await.unwrap().created);
+    let (queue, (sender, mut steps)) = (client.queue("q"), mpsc::channel(9));
+    let handler = |job: RecordDetails| {
+        sender.try_send(format!("begin {}", job.offset)).unwrap();
+        let guard = Guard(sender.clone(), job.offset);
+        async move {
+            let _guard = guard;
+            std::future::pending::<Result<(), JobError>>().await
+        }
+    };
+    let person = async {
+        for _ in 0..2 {
+            queue.enqueue_with("job", |job| job.key("a")).await.unwrap();
+        }
+        assert_eq!(steps.recv().await.unwrap(), "begin 1");
+        assert_eq!(queue.group().cancel(JobsToCancel::Offsets(vec![1])).await, Ok(1));
+        for step in ["end 1", "begin 2"] {
+            assert_eq!(steps.recv().await.unwrap(), step);
+        }
+    };
+    tokio::select! {
+        ended = queue.worker().parallel(2).run(handler) => panic!("{ended:?}"),
+        done = timeout(TIMEOUT, person) => done.unwrap(),
+    }
+}
