@@ -170,8 +170,7 @@ impl Replica {
         queue.settings = group.definition.settings.clone();
         queue.notice = (policy.retention != Retention::Done).then(|| {
             format!(
-                "the topic {name} has settings other than a queue's, and keeps its done jobs; to have them deleted, run \
-                 `wiber topics set {name} --retention done`"
+                "the topic {name} keeps its done jobs; to have them deleted, run `wiber topics set {name} --retention done`"
             )
         });
         Some(queue)

@@ -1,7 +1,7 @@
 //! Queues, and what people do with jobs: list, run and cancel them.
 
 use wiber_protocol::{
-    jobs::{JobCounts, JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
+    jobs::{JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
     rpc::PublishOutcome,
 };
 use wiber_state::Key;
@@ -46,12 +46,6 @@ impl Session {
             limit.try_into().unwrap_or(usize::MAX),
         );
         Ok(replica.queues(after, limit, |name| self.rights.lists(name)).await)
-    }
-
-    /// Counts the jobs of a listed group by this node's state. `None` before log format 3.
-    pub fn job_counts(&self, key: &Key) -> Option<JobCounts> {
-        let replica = self.broker.replica().filter(|_| self.rights.lists(&key.topic))?;
-        replica.job_counts(&replica.state.read(), key)
     }
 
     /// Counts and lists the jobs of a group, with a strong read. Here and below, `key` means the NATS consumer if no group has

@@ -33,6 +33,7 @@ use crate::{
         exit_codes!("if every message was stored", "if a message failed, its outcome is unknown, or --wait-result got no result")
     )
 )]
+#[expect(clippy::struct_excessive_bools, reason = "each is a flag of the command line")]
 pub(crate) struct PubOptions {
     /// The topic
     #[arg(value_parser = topic::topic_name)]

@@ -14,7 +14,7 @@ use crate::cluster::{Cluster, Process, TIMEOUT, wait_for};
 const HOUR: Duration = Duration::from_hours(1);
 
 fn document(cluster: &Cluster, line: &str) -> Value {
-    serde_json::from_str(&cluster.ok(&format!("{line} --json"))).unwrap()
+    serde_json::from_str(&cluster.ok(&format!("{line} --json"))).expect("JSON")
 }
 
 fn await_count(cluster: &Cluster, state: &str, count: u64) {
@@ -110,12 +110,12 @@ fn an_older_topic_is_converted_by_the_command_in_the_notice_and_mistakes_create_
 async fn connect(cluster: &Cluster, node: usize) -> Client {
     Client::connect(&format!("127.0.0.1:{}", cluster.port(node)))
         .await
-        .unwrap()
+        .expect("a node")
 }
 
 async fn pull_one(group: &Group) -> (u64, Option<u32>, String) {
-    let job = group.pull(1, TIMEOUT).await.unwrap().remove(0);
-    (job.offset, job.delivery, job.receipt.unwrap())
+    let job = group.pull(1, TIMEOUT).await.expect("a pull").remove(0);
+    (job.offset, job.delivery, job.receipt.expect("a receipt"))
 }
 
 #[tokio::test]
