@@ -16,6 +16,9 @@ use super::{cursor::Page, fetch::FetchError};
 /// first. A thousand subscribers are several hundred entries apart on a busy node.
 const MAX_CACHED: usize = 1_024;
 const MAX_CACHED_BYTES: usize = 16 << 20;
+/// Lines are also dropped when those of an entry this much later arrive. Otherwise a node with few subscribers would take
+/// hours to fill its cache with lines that nobody needs.
+const MAX_ENTRIES_BEHIND: u64 = 16_384;
 
 /// The output lines of one log entry, for a topic or a pattern. They include deleted records, so each subscriber must
 /// choose its lines by the current state.
@@ -52,7 +55,7 @@ impl Lines {
         Some(Self {
             log_id: records.last()?.log_id,
             records: records.iter().map(format).collect(),
-            bytes: out.into(),
+            bytes: out.into_boxed_slice().into(),
         })
     }
 
@@ -137,13 +140,20 @@ impl Renderer {
 
     fn put(&self, topic: &str, lines: Arc<Lines>) {
         let kept = &mut *self.cache.lock();
+        let first_kept = lines.log_id.index.saturating_sub(MAX_ENTRIES_BEHIND);
         kept.count += 1;
         kept.bytes += lines.bytes.len();
         let of_entry = kept.lines.entry((lines.log_id.index, self.form)).or_default();
         if let Some(replaced) = of_entry.insert(topic.to_owned(), lines) {
             kept.forget(&replaced);
         }
-        while (kept.count > MAX_CACHED || kept.bytes > MAX_CACHED_BYTES)
+        while (kept.count > MAX_CACHED
+            || kept.bytes > MAX_CACHED_BYTES
+            || kept
+                .lines
+                .keys()
+                .next()
+                .is_some_and(|(index, _)| *index < first_kept))
             && let Some((_, oldest)) = kept.lines.pop_first()
         {
             for lines in oldest.values() {
@@ -237,5 +247,7 @@ mod tests {
             cache.put("t", cached(index, 10 << 20));
         }
         assert!(cache.get(after, "t").is_none() && cache.get(after + 1, "t").is_some());
+        cache.put("t", cached(after + 2 + MAX_ENTRIES_BEHIND, 10));
+        assert!(cache.get(after + 1, "t").is_none(), "the lines are too old");
     }
 }
