@@ -19,6 +19,7 @@ mod jetstream;
 mod ledger;
 mod machine;
 mod plan;
+mod queue;
 mod readback;
 mod soak;
 mod speed;
@@ -80,6 +81,7 @@ struct SuiteOptions {
 #[derive(Clone, Debug, clap::Subcommand)]
 enum Other {
     Soak(soak::SoakOptions),
+    SoakQueue(queue::QueueOptions),
 }
 
 fn main() -> ExitCode {
@@ -88,8 +90,12 @@ fn main() -> ExitCode {
         Ok(home) => Arc::new(home),
         Err(error) => return exit::refuse(format!("{error:#}")),
     };
-    if let Some(Other::Soak(options)) = &options.other {
-        return match soak::run(options, &home) {
+    if let Some(other) = &options.other {
+        let result = match other {
+            Other::Soak(options) => soak::run(options, &home),
+            Other::SoakQueue(options) => queue::run(options, &home),
+        };
+        return match result {
             Ok(wrong) if wrong.is_empty() => ExitCode::SUCCESS,
             Ok(wrong) => exit::fail(wrong.join("; ")),
             Err(error) => exit::fail(format!("{error:#}")),

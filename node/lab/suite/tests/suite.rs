@@ -106,3 +106,19 @@ fn the_soak_fails_for_leaked_descriptors() {
         assert_ne!(activity.rsplit(' ').next(), failures.split(' ').next(), "{said}");
     }
 }
+
+#[test]
+fn the_soak_of_a_queue_counts_every_job() {
+    let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
+    let output = Command::new(SUITE)
+        .args(["soak-queue", "--jobs", "3000", "--retrying", "2000", "--dir"])
+        .arg(folder.path())
+        .output()
+        .expect("the command runs");
+    let said = String::from_utf8_lossy(&output.stdout);
+    assert!(
+        output.status.success() && said.contains("done: 3000") && said.contains("2000 retrying jobs"),
+        "{said}{}",
+        String::from_utf8_lossy(&output.stderr)
+    );
+}

@@ -1,0 +1,221 @@
+//! `./dev soak-queue`: passes many jobs through a queue while one is stuck, and lets many jobs retry at once. Fails if the
+//! nodes grow with the former, or get large or slow with the latter.
+#![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
+
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicU64, Ordering::Relaxed},
+    },
+    thread,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, ensure};
+use memchr::memmem;
+use wiber_protocol::jobs::{JobCounts, JobList};
+
+use crate::{cluster::Cluster, conn::Conn, guard::Guard, home::Home, say, topics::send_all};
+
+/// The producer sends this many jobs at once, and stays at most twice as many ahead of the worker.
+const ROUND: u64 = 10_000;
+/// The log is cleaned in steps of 64 MiB, so a tenth of a shorter run is not judged.
+const FEWEST_JUDGED: u64 = 10_000_000;
+const MOST_GROWTH: f64 = 1.2;
+const MOST_MB: f64 = 250.0;
+const MOST_START_MS: f64 = 50.0;
+const PROBES: usize = 200;
+const MONTH_MS: u64 = 30 * 86_400_000;
+
+/// Pass jobs through a queue of a private cluster, and fail if it grows or gets slow
+#[derive(Clone, Debug, clap::Args)]
+pub(super) struct QueueOptions {
+    /// The number of jobs, each with a key of its own, that pass one stuck job
+    #[arg(long, default_value_t = 25_000_000)]
+    jobs: u64,
+    /// The number of jobs that retry at once
+    #[arg(long, default_value_t = 1_000_000)]
+    retrying: u64,
+    /// Give each retrying job a key of its own, and keep the order of keys
+    #[arg(long)]
+    retrying_keys: bool,
+}
+
+/// Returns what is wrong; nothing if the run has passed.
+pub(super) fn run(options: &QueueOptions, home: &Arc<Home>) -> anyhow::Result<Vec<String>> {
+    let guard = Arc::new(Guard::start(home.folder(), Duration::from_hours(2))?);
+    let mut wrong = Vec::new();
+    for (count, part) in [
+        (options.retrying, retry as fn(&Cluster, &QueueOptions) -> _),
+        (options.jobs, pass),
+    ] {
+        if count > 0 {
+            let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &[], "")?;
+            wrong.extend(part(&cluster, options).with_context(|| cluster.last_error_line())?);
+            cluster.end()?;
+        }
+    }
+    Ok(wrong)
+}
+
+fn connect(cluster: &Cluster) -> anyhow::Result<Conn> {
+    Conn::open(&cluster.nodes()[cluster.await_settled()?])
+}
+
+fn ask(conn: &mut Conn, command: &str) -> anyhow::Result<String> {
+    conn.ask(&format!("{command}\n"), |_| Ok(()))
+}
+
+fn counts(conn: &mut Conn) -> anyhow::Result<JobCounts> {
+    let answer = ask(conn, "JOBS q workers --limit 0")?;
+    Ok(serde_json::from_str::<JobList>(answer.trim_start_matches("OK jobs "))?.counts)
+}
+
+fn receipt_of(record: &[u8]) -> anyhow::Result<&str> {
+    const KEY: &[u8] = br#""receipt":""#;
+    let rest = memmem::rfind(record, KEY).map(|at| &record[at + KEY.len()..]);
+    let receipt = rest.and_then(|rest| rest.split(|byte| *byte == b'"').next());
+    Ok(str::from_utf8(receipt.context("a job has no receipt")?)?)
+}
+
+/// Publishes jobs, and has a member answer each with `verb` and `options`. Calls `sample` with the number of answered ones.
+fn work(
+    cluster: &Cluster,
+    (jobs, has_keys): (u64, bool),
+    (verb, options): (&str, &str),
+    mut sample: impl FnMut(u64) -> anyhow::Result<()> + Send,
+) -> anyhow::Result<()> {
+    let (mut producer, mut worker, answered) = (connect(cluster)?, connect(cluster)?, &AtomicU64::new(0));
+    ask(&mut worker, "WORK q workers --max-in-flight 1024")?;
+    let mut produce = || {
+        for first in (0..jobs).step_by(usize::try_from(ROUND)?) {
+            while first > answered.load(Relaxed).saturating_add(ROUND) {
+                thread::sleep(Duration::from_millis(1));
+            }
+            send_all(&mut producer, ROUND.min(jobs - first), |at| {
+                let number = first + at;
+                let key = has_keys.then(|| format!(" --key order-{number}"));
+                format!("PUBLISH q 64{}\n{number:064}\n", key.unwrap_or_default())
+            })?;
+            sample(answered.load(Relaxed))?;
+        }
+        anyhow::Ok(())
+    };
+    let mut answer = || {
+        let (mut line, mut answers) = (Vec::new(), Vec::new());
+        while answered.load(Relaxed) < jobs {
+            worker.line(&mut line)?;
+            if line.starts_with(b"RECORD ") {
+                answers.push(format!(
+                    "{verb} q workers --receipt {}{options}\n",
+                    receipt_of(&line)?
+                ));
+            } else {
+                ensure!(line.starts_with(b"OK "), "`{}`", String::from_utf8_lossy(&line));
+                answered.fetch_add(1, Relaxed);
+            }
+            if !worker.has_input() {
+                worker.send(&std::mem::take(&mut answers).concat())?;
+            }
+        }
+        Ok(())
+    };
+    thread::scope(|scope| {
+        let producer = scope.spawn(&mut produce);
+        let worked = answer();
+        // The producer must not wait for a worker that has failed.
+        answered.store(u64::MAX, Relaxed);
+        producer
+            .join()
+            .ok()
+            .context("the producer has panicked")?
+            .and(worked)
+    })
+}
+
+/// Returns the resident memory of the largest node.
+fn memory_mb(cluster: &Cluster) -> f64 {
+    let all = cluster.memory().into_iter().map(|memory| memory.resident);
+    all.max().unwrap_or(0) as f64 / 1e6
+}
+
+/// Publishes a job, and returns the receipt with which a pull gets it.
+fn start_job(conn: &mut Conn) -> anyhow::Result<String> {
+    ask(conn, "PUBLISH q 1 --key alone\nx")?;
+    let mut receipt = String::new();
+    conn.ask("PULL q workers --wait 10000\n", |line| {
+        receipt_of(line).map(|text| text.clone_into(&mut receipt))
+    })?;
+    Ok(receipt)
+}
+
+fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>> {
+    let (mut conn, jobs, began) = (connect(cluster)?, options.jobs, Instant::now());
+    ask(&mut conn, "QUEUE q --order key --keep-done 0")?;
+    let stuck = start_job(&mut conn)?;
+    ask(
+        &mut conn,
+        &format!("NACK q workers --receipt {stuck} --delay {MONTH_MS}"),
+    )?;
+    let mut peaks = [[0.0_f64; 2]; 10];
+    work(cluster, (jobs, true), ("ACK", ""), |done| {
+        // Cleaning can delete a file while it is measured. The next sample follows in a moment.
+        let disk = ["log", "index"].map(|folder| cluster.disk_bytes(folder).unwrap_or(0));
+        let now = [memory_mb(cluster), disk.iter().sum::<u64>() as f64 / 1e6];
+        let tenth = &mut peaks[usize::try_from(done.min(jobs - 1) * 10 / jobs)?];
+        *tenth = [tenth[0].max(now[0]), tenth[1].max(now[1])];
+        Ok(())
+    })?;
+    let (rate, counts) = (jobs as f64 / began.elapsed().as_secs_f64(), counts(&mut conn)?);
+    say(format_args!("{jobs} jobs at {rate:.0} a second: {counts:?}"));
+    ensure!(
+        (counts.done, counts.retrying) == (jobs, 1),
+        "the counts are wrong"
+    );
+    let mut wrong = Vec::new();
+    for (at, name) in ["memory", "disk"].into_iter().enumerate() {
+        let all = peaks.map(|tenth| tenth[at]);
+        say(format_args!("peaks of {name} in each tenth: {all:.0?} MB"));
+        if jobs >= FEWEST_JUDGED && all[9] > MOST_GROWTH * all[1] {
+            wrong.push(format!("the {name} grew from {:.0} to {:.0} MB", all[1], all[9]));
+        }
+    }
+    Ok(wrong)
+}
+
+fn retry(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>> {
+    let (mut conn, jobs, mut peak) = (connect(cluster)?, options.retrying, 0.0_f64);
+    let (before, order) = (
+        memory_mb(cluster),
+        if options.retrying_keys { "key" } else { "none" },
+    );
+    ask(
+        &mut conn,
+        &format!("QUEUE q --order {order} --backoff {MONTH_MS}"),
+    )?;
+    let nack = ("NACK", " --error the%20provider%20is%20down");
+    work(cluster, (jobs, options.retrying_keys), nack, |_| {
+        peak = peak.max(memory_mb(cluster));
+        Ok(())
+    })?;
+    ensure!(counts(&mut conn)?.retrying == jobs, "not all jobs retry");
+    let mut times_ms = Vec::new();
+    for _ in 0..PROBES {
+        let began = Instant::now();
+        let receipt = start_job(&mut conn)?;
+        times_ms.push(began.elapsed().as_secs_f64() * 1e3);
+        ask(&mut conn, &format!("ACK q workers --receipt {receipt}"))?;
+        thread::sleep(Duration::from_millis(25));
+    }
+    times_ms.sort_by(f64::total_cmp);
+    let (after, median, longest) = (memory_mb(cluster), times_ms[PROBES / 2], times_ms[PROBES - 1]);
+    say(format_args!(
+        "{jobs} retrying jobs: a node has {after:.0} MB, {before:.0} MB before, and {peak:.0} MB at the peak; \
+         a new job starts in {median:.1} ms, the slowest of {PROBES} in {longest:.1} ms"
+    ));
+    let large =
+        (after - before > MOST_MB).then(|| format!("the retrying jobs take {:.0} MB", after - before));
+    let slow = (longest > MOST_START_MS && jobs >= 1_000_000)
+        .then(|| format!("a job took {longest:.0} ms to start"));
+    Ok(large.into_iter().chain(slow).collect())
+}
