@@ -11,7 +11,7 @@ mod stream_messages;
 mod sweeps;
 mod topic_changes;
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{
     record::{Batch, Delay, Origin, Record},
@@ -50,6 +50,10 @@ impl State {
         self.forget_deleted_topics(&mut applied.trimmed);
         self.sweep(&mut applied.trimmed);
         self.sweeps.work = work_per_entry();
+        let replacing = self.replacing_topics(batch);
+        for name in &replacing {
+            self.consumers.settle_losses(name, &self.topics);
+        }
         let mut origin = Origin {
             log_index,
             ordinal: 0,
@@ -91,6 +95,11 @@ impl State {
                 );
             }
         }
+        for name in replacing {
+            if self.topics.get(name).is_some_and(Topic::may_lose) {
+                self.consumers.settle(name, &self.topics);
+            }
+        }
         self.follow_losses();
         // The records may have made a topic overdue, for example by setting its `max_age`.
         self.expire_records(&mut applied.trimmed);
@@ -110,6 +119,20 @@ impl State {
         applied.news = std::mem::take(&mut self.streams.news);
         self.weigh(entry_bytes, batch);
         applied
+    }
+
+    /// Returns the topics in which the batch can cancel jobs by newer records of their keys.
+    fn replacing_topics<'a>(&self, batch: &'a Batch) -> BTreeSet<&'a Arc<str>> {
+        let has_jobs = self.format.at_least(4) && !self.consumers.is_empty();
+        let records = &batch.records[..if has_jobs { batch.records.len() } else { 0 }];
+        let runs = records.chunk_by(|a, b| a.topic == b.topic);
+        let keyed = runs.filter(|run| run.iter().any(|record| record.extras().key.is_some()));
+        let replaces = |name: &&Arc<str>| {
+            self.topics
+                .get(name)
+                .is_some_and(|of| of.bounds().keep_per_key.is_some())
+        };
+        keyed.map(|run| &run[0].topic).filter(replaces).collect()
     }
 
     /// Lets the consumers see deletions before others with another cause follow.
@@ -280,14 +303,6 @@ impl State {
         };
         self.streams.republish(record, &self.topics);
         self.consumers.wake_idle_groups(record, now.with(&self.topics));
-        let may_displace = record.extras().key.is_some()
-            && self.format.at_least(4)
-            && !self.consumers.is_empty()
-            && (self.topics.get(&record.topic))
-                .is_some_and(|of| of.bounds().keep_per_key.is_some() && of.may_lose());
-        if may_displace {
-            self.consumers.settle(&record.topic, &self.topics);
-        }
         let tracked = self.topics.totals().tracked_records;
         let (is_row, is_first, offset, scope) = self.topics.open(&record.topic, now, |topic| {
             (
@@ -297,9 +312,6 @@ impl State {
                 topic.id_scope(),
             )
         });
-        if may_displace {
-            self.consumers.settle(&record.topic, &self.topics);
-        }
         let displaced = tracked.saturating_sub(self.topics.totals().tracked_records);
         self.sweeps.work.spend(displaced * Work::REMOVAL);
         if let Some(key) = swept_key {

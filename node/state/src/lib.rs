@@ -188,6 +188,8 @@ impl State {
         if !matches!(change, Change::Records(_)) {
             self.index.growing.retained_bytes += self.format.retained_bytes(entry_bytes, 0);
         }
+        // The rest of the previous entry's work is not saved, so it must decide nothing.
+        self.sweeps.work = sweeps::work_per_entry();
         let mut applied = Applied::default();
         match change {
             Change::Nothing => {}
@@ -240,6 +242,11 @@ impl State {
             self.retire_ended();
             self.consumers
                 .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
+        }
+        if self.format.at_least(4) && self.topics.has_losses() {
+            // Unlike the list of losses, the reviews are saved.
+            let names = self.topics.take_losses().into_keys();
+            self.streams.reviews.extend(names.map(|name| (name, 0)));
         }
         if !self.is_walking() {
             self.debug_check(self.next_index());

@@ -270,9 +270,12 @@ impl Topics {
             }
             (result, dropped)
         });
-        if (topic.log_start_offset > start || !dropped.is_empty())
-            && (self.notes_causes || topic.settings().is_some())
-        {
+        let is_reviewed = if self.notes_causes {
+            cause != Cause::Consumption
+        } else {
+            topic.settings().is_some()
+        };
+        if (topic.log_start_offset > start || !dropped.is_empty()) && is_reviewed {
             self.losses.entry(name.clone()).or_default().extend(dropped);
         }
         result

@@ -11,7 +11,7 @@
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
 //!         · wake_ms option · has_capacity + is_idle + 4 × has_more · count · { skip (3) }* · events · resets · count · { kept offset }*
 //!         · history · [more]
-//! more    = inherited dead letters · ledger                              (log format 4)
+//! more    = inherited dead letters · ledger · count · { key bytes · passed }*   (log format 4)
 //! ```
 
 use std::sync::Arc;
@@ -42,7 +42,6 @@ wire! { Compact:
     struct Key { topic, kind, name }
     enum Kind [Group, Nats]
     enum Place [Waiting, Held, Queued, Parked]
-    struct Lock { from, is_taken, has_passed, queued }
     struct Holder {
         token, joined_ms, max_in_flight, remaining, received, skips_before, last_timed_out,
         node, address, extends, is_alone, silent_since_ms, held,
@@ -212,7 +211,7 @@ impl Consumer {
         };
         put!(out, self.locks.len().saturating_sub(left_out) as u64);
         for (key, lock) in self.locks.iter().skip(left_out) {
-            put!(out, *key, *lock);
+            put!(out, *key, lock.from, lock.is_taken, lock.has_passed, lock.queued);
         }
         let holders = &self.holders;
         put!(out, self.marks.scope, self.marks.count, self.marks.ranges);
@@ -248,7 +247,18 @@ impl Consumer {
                 of.seen
             );
             put!(out, of.done, of.cancelled, of.lost, of.dead);
-            put!(out, of.cancelled_ahead, of.letters, of.deferred_until_ms);
+            put!(
+                out,
+                of.cancelled_ahead,
+                of.letters,
+                of.letters_lost_before,
+                of.deferred_until_ms
+            );
+            let counted = || self.locks.iter().filter(|(_, lock)| lock.passed_count > 0);
+            put!(out, counted().count() as u64);
+            for (key, lock) in counted() {
+                put!(out, *key, lock.passed_count);
+            }
         }
     }
 
@@ -275,7 +285,15 @@ impl Consumer {
             self.put(offset, pending);
         }
         for _ in 0..reader.count("locks")? {
-            self.locks.put(reader.get("locked key")?, reader.get("lock")?);
+            let key = reader.get("locked key")?;
+            let lock = Lock {
+                from: reader.get("lock")?,
+                is_taken: reader.get("lock")?,
+                has_passed: reader.get("lock")?,
+                passed_count: 0,
+                queued: reader.get("lock")?,
+            };
+            self.locks.put(key, lock);
         }
         (self.marks.scope, self.marks.count) = reader.get("marks")?;
         self.marks.ranges = reader.get("marks")?;
@@ -305,9 +323,14 @@ impl Consumer {
                 dead: reader.get("dead jobs")?,
                 cancelled_ahead: reader.get("cancelled jobs")?,
                 letters: reader.get("dead jobs")?,
+                letters_lost_before: reader.get("dead jobs")?,
                 deferred_until_ms: reader.get("deferral")?,
                 ..Ledger::default()
             }));
+            for _ in 0..reader.count("passed keys")? {
+                self.locks
+                    .set_passed_count(&reader.get("passed key")?, reader.get("passed records")?);
+            }
         }
         Ok(())
     }

@@ -51,6 +51,8 @@ pub(super) struct Ledger {
     pub cancelled_ahead: BTreeSet<u64>,
     /// The offsets of the open dead letters, by those of their originals.
     pub letters: Paged<u64, u64>,
+    /// How many records the dead-letter topic had lost before the oldest open letter.
+    pub letters_lost_before: u64,
     /// The consumer delivers nothing before this time.
     pub deferred_until_ms: u64,
     /// What the current change has done, which is nothing between two changes.
@@ -99,10 +101,14 @@ impl Consumer {
         }
         let source = Source::of(env.topics, key, self);
         let reached = self.delivered.0.saturating_sub(self.redeliveries) + self.passed_records(source).0;
-        let (dead, first) = (
-            self.open_letters(key, env.topics),
-            self.next.saturating_sub(reached),
-        );
+        // An older consumer does not know where it began, or whether it was moved. But if it has had as many jobs as there are
+        // offsets behind it, it has skipped none.
+        let first = if reached + 1 == self.next {
+            1
+        } else {
+            self.position(source)
+        };
+        let dead = self.open_letters(key, env.topics);
         self.ledger = Some(Box::new(Ledger {
             dead: if self.definition.rules.has_dead_letters {
                 dead.max(self.parked_count())
@@ -111,6 +117,9 @@ impl Consumer {
             },
             ..Ledger::default()
         }));
+        for (_, key) in self.locks.passed().cloned().collect::<Vec<_>>() {
+            self.count_passed(&key, source);
+        }
         self.restart_counts(source);
         self.look_ahead(source);
         if let Some(ledger) = &mut self.ledger {
@@ -168,6 +177,14 @@ impl Consumer {
         }
     }
 
+    /// Notes that a message is no longer in [`Self::kept`], for lack of room. Nobody has ended it, so that deletes nothing.
+    pub(super) fn count_forgotten(&mut self) {
+        let has_counted = self.definition.ack_policy == AckPolicy::None;
+        if let Some(ledger) = self.ledger.as_mut().filter(|_| !has_counted) {
+            ledger.lost += 1;
+        }
+    }
+
     /// Takes back the end of a message that needs no acknowledgement.
     pub(super) fn uncount_done(&mut self) {
         match &mut self.ledger {
@@ -178,6 +195,9 @@ impl Consumer {
 
     /// Notes the dead letter of the job at `offset`, which is the newest record of `dead`.
     pub(super) fn count_letter(&mut self, offset: u64, dead: &Topic) {
+        if let Some(ledger) = self.ledger.as_mut().filter(|ledger| ledger.dead == 0) {
+            ledger.letters_lost_before = dead.lost_and_cancelled().0;
+        }
         self.count_end(offset, JobState::Dead);
         let Some(letters) = self.ledger.as_mut().map(|ledger| &mut ledger.letters) else {
             return;
@@ -359,7 +379,8 @@ impl Consumer {
             .dead
             .min(dead.map_or(0, |dead| self.marks.unmarked_in(dead)) + without_letter);
         // A dead letter that is deleted while it is open takes its job along.
-        let lost_letters = (ledger.dead - open).min(dead.map_or(0, |dead| dead.lost_and_cancelled().0));
+        let all_lost = dead.map_or(0, |dead| dead.lost_and_cancelled().0);
+        let lost_letters = (ledger.dead - open).min(all_lost.saturating_sub(ledger.letters_lost_before));
         counts.dead = open + self.given_up_count();
         counts.done = ledger.done;
         counts.lost = ledger.lost + lost + lost_letters + tally(JobState::Lost);
@@ -386,13 +407,22 @@ impl Consumers {
     /// Adds the gone jobs of a topic's consumers to their counters, if that is little work. Call it before and after records
     /// are cancelled, so that they are not taken for lost ones.
     pub(crate) fn settle(&mut self, name: &Arc<str>, topics: &Topics) {
+        self.settle_if(name, topics, |seen, sums| seen != sums);
+    }
+
+    /// Like [`Self::settle`], for the consumers that have not seen all of the topic's losses.
+    pub(crate) fn settle_losses(&mut self, name: &Arc<str>, topics: &Topics) {
+        self.settle_if(name, topics, |seen, sums| seen.0 != sums.0);
+    }
+
+    fn settle_if(&mut self, name: &Arc<str>, topics: &Topics, is_behind: fn((u64, u64), (u64, u64)) -> bool) {
         let Some(topic) = topics.get(name).filter(|_| !self.is_empty()) else {
             return;
         };
         let (sums, all) = (topic.lost_and_cancelled(), || self.on_topic(name));
         let is_due = |consumer: &Consumer| {
             consumer.ledger.as_ref().is_some_and(|ledger| {
-                ledger.seen != sums
+                is_behind(ledger.seen, sums)
                     && ledger.cancelled_ahead.len() + consumer.locks.passed_count() <= SETTLED_ITEMS
             })
         };

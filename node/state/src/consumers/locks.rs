@@ -13,6 +13,9 @@ use crate::{
     paged::{Paged, PagedSet},
 };
 
+/// With more keys that have passed records, a deleted one of these counts as waiting until its key goes on.
+const MOST_COUNTED_KEYS: usize = 8_192;
+
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lock {
     /// The key's records from this offset on are not delivered.
@@ -21,6 +24,8 @@ pub(super) struct Lock {
     pub is_taken: bool,
     /// Whether the search has passed a record of the key. If so, `from` is the first such record.
     pub has_passed: bool,
+    /// How many records the search had passed when the lock last changed. It is 0 before log format 4.
+    pub passed_count: u32,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
 }
@@ -31,6 +36,8 @@ pub(super) struct Locks {
     ready: PagedSet<(u64, Arc<str>)>,
     /// The keys with [`Lock::has_passed`], each behind its [`Lock::from`].
     passed: PagedSet<(u64, Arc<str>)>,
+    /// The sum of [`Lock::passed_count`].
+    passed_sum: u64,
 }
 
 impl Locks {
@@ -63,6 +70,13 @@ impl Locks {
         self.passed.first().map(|(from, _)| *from)
     }
 
+    pub(super) fn set_passed_count(&mut self, key: &Arc<str>, count: u32) {
+        if let Some(lock) = self.by_key.get_mut(key) {
+            let old = std::mem::replace(&mut lock.passed_count, count);
+            self.passed_sum = self.passed_sum + u64::from(count) - u64::from(old);
+        }
+    }
+
     pub(super) fn passed_from(&self, key: &str) -> Option<u64> {
         self.by_key
             .get(key)
@@ -84,6 +98,7 @@ impl Locks {
         if !lock.is_taken {
             self.ready.remove(&(lock.from, key.clone()));
         }
+        self.passed_sum -= u64::from(lock.passed_count);
         if lock.has_passed {
             self.passed.remove(&(lock.from, key.clone()));
         }
@@ -91,6 +106,7 @@ impl Locks {
     }
 
     pub(super) fn put(&mut self, key: Arc<str>, lock: Lock) {
+        self.passed_sum += u64::from(lock.passed_count);
         if lock.has_passed {
             self.passed.insert((lock.from, key.clone()));
         }
@@ -184,9 +200,13 @@ impl Consumer {
                     from: next.unwrap_or(offset + 1),
                     has_passed: next.is_some(),
                     is_taken: true,
+                    passed_count: 0,
                     ..old
                 },
             );
+            if next.is_some() {
+                self.count_passed(key, source);
+            }
         }
     }
 
@@ -254,6 +274,7 @@ impl Consumer {
                     ..Lock::default()
                 },
             );
+            self.count_passed(key, source);
         }
     }
 
@@ -269,20 +290,38 @@ impl Consumer {
         self.locks.by_key.get(key).and_then(count).unwrap_or(0)
     }
 
+    fn passed_of(&self, key: &str, from: u64, source: Source<'_>) -> u64 {
+        let table = source
+            .topic
+            .table()
+            .filter(|_| from < self.next && self.selector(source.name).matches(key));
+        let versions = table.and_then(|table| table.of_key(key));
+        versions.map_or(0, |versions| {
+            versions.count_from(from) - versions.count_from(self.next)
+        })
+    }
+
+    /// Brings [`Lock::passed_count`] up to date.
+    pub(super) fn count_passed(&mut self, key: &Arc<str>, source: Source<'_>) {
+        if let Some(from) = self.locks.passed_from(key).filter(|_| self.ledger.is_some()) {
+            let count = self.passed_of(key, from, source);
+            self.locks
+                .set_passed_count(key, count.try_into().unwrap_or(u32::MAX));
+        }
+    }
+
     /// Counts the records that the search has passed, including cancelled ones. Also returns the lowest offset of the others.
     pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
+        if self.ledger.is_some() && self.locks.passed_count() > MOST_COUNTED_KEYS {
+            return (self.locks.passed_sum, self.locks.first_passed());
+        }
         let (mut count, mut lowest) = (0, None);
         for (from, key) in self.locks.passed() {
-            if let Some(versions) = source.topic.table().and_then(|table| table.of_key(key))
-                && *from < self.next
-                && self.selector(source.name).matches(key)
-            {
-                count += versions.count_from(*from) - versions.count_from(self.next);
-                lowest = lowest
-                    .into_iter()
-                    .chain(self.first_passed(key, *from, source))
-                    .min();
-            }
+            count += self.passed_of(key, *from, source);
+            lowest = lowest
+                .into_iter()
+                .chain(self.first_passed(key, *from, source))
+                .min();
         }
         (count, lowest)
     }

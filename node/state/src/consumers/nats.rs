@@ -1,7 +1,7 @@
 //! The rules that only NATS consumers have: they give up messages without a dead letter, follow deletions, expire, and can
 //! be reset.
 
-use wiber_protocol::{jobs::JobState, life::LifeStepKind as Step, stream_op::AckPolicy};
+use wiber_protocol::{life::LifeStepKind as Step, stream_op::AckPolicy};
 
 use super::{Consumer, Consumers, Env, Grant, Key, Kind, Source, consumer::Pending, dispatch::Context};
 use crate::topic::Work;
@@ -55,10 +55,9 @@ impl Consumer {
 
     pub(crate) fn keep(&mut self, offset: u64) {
         self.kept.insert(offset);
-        if self.kept.len() > MAX_KEPT
-            && let Some(oldest) = self.kept.pop_first()
-        {
-            self.count_kept_end(oldest, JobState::Cancelled);
+        if self.kept.len() > MAX_KEPT {
+            self.kept.pop_first();
+            self.count_forgotten();
         }
     }
 

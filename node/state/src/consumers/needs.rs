@@ -22,7 +22,9 @@ impl Consumer {
 
     /// Returns whether the search or the lock of its key has yet to come to a stored record, cancelled or not.
     pub(super) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
-        offset >= self.position(source) || (!self.locks.is_empty() && self.is_passed(offset, source))
+        let passed_from = || self.locks.passed_from(source.key_of(offset, None)?);
+        offset >= self.position(source)
+            || (self.locks.passed_count() > 0 && passed_from().is_some_and(|from| offset >= from))
     }
 
     /// Returns whether a stored record waits for its first delivery.

@@ -57,7 +57,7 @@ pub struct Plan {
     /// Whether the search reached the end of the topic.
     pub is_at_end: bool,
     /// Whether the next plan can continue only after this one is applied: keys may become free meanwhile, so
-    /// [`Self::skip_to`] cannot pass their records.
+    /// [`Self::skip_to`] cannot pass their records. Nor does it pass a cancelled job.
     must_apply: bool,
     /// The free keys whose passed records are deleted.
     emptied: Vec<Arc<str>>,
@@ -142,7 +142,7 @@ impl Consumer {
         self.search(source, &mut plan, most_steps, is_full);
         plan.is_at_end = source.topic.next_stored(plan.next).is_none();
         if has_order {
-            plan.must_apply = plan.is_unfinished || !plan.emptied.is_empty();
+            plan.must_apply |= plan.is_unfinished || !plan.emptied.is_empty();
         } else {
             plan.skip_to = plan.offsets.get(redeliveries).copied().unwrap_or(plan.next);
         }
@@ -179,7 +179,9 @@ impl Consumer {
                     plan.selected += source.topic.count(plan.next..end);
                     (plan.next, records) = (end, selector.scan_keys(source.topic, end));
                 }
-            } else if let Some(size) = size.filter(|_| !self.is_cancelled_ahead(offset)) {
+            } else if self.is_cancelled_ahead(offset) {
+                plan.must_apply = true;
+            } else if let Some(size) = size {
                 plan.add(offset, size);
                 taken.extend(key.filter(|_| by_key));
                 passed = Passed::default();
@@ -203,6 +205,7 @@ impl Consumer {
         self.count_jobs(plan.selected.cast_signed());
         for (key, offset) in &plan.passed {
             self.note_passed(key, *offset);
+            self.count_passed(key, source);
         }
         for offset in &plan.abandoned {
             self.abandon(*offset, source);

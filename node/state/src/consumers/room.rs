@@ -14,7 +14,7 @@ const ASSURED: u64 = 1_000;
 /// While this many jobs retry, the groups with the most of them deliver no new ones. At half as many again, that holds for all
 /// with more than [`ASSURED`].
 const MAX_RETRYING: u64 = 2_000_000;
-/// Groups are compared by their retrying jobs in steps of this size.
+/// Groups are compared by their retrying jobs in steps of this size, and below it by powers of two.
 const STEP: u64 = 1_024;
 /// While the errors of pending jobs have this size, a further one is kept only for a dead letter, or in a consumer whose own
 /// are small.
@@ -32,7 +32,7 @@ pub(super) struct Load {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Loads {
     sum: Load,
-    /// The number of groups with each positive number of whole steps of retrying jobs.
+    /// The number of groups with each positive number of retrying jobs, which is rounded down.
     steps: BTreeMap<u64, usize>,
 }
 
@@ -51,7 +51,10 @@ impl Loads {
         sum.pending = sum.pending + new.pending - old.pending;
         sum.retrying = sum.retrying + new.retrying - old.retrying;
         sum.error_bytes = sum.error_bytes + new.error_bytes - old.error_bytes;
-        let (old, new) = (old.retrying / STEP, new.retrying / STEP);
+        let [old, new] = [old, new].map(|load| match load.retrying {
+            few @ 1..STEP => 1 << few.ilog2(),
+            count => count / STEP * STEP,
+        });
         for (steps, adds) in [(old, false), (new, true)] {
             if steps > 0 && old != new {
                 recount(&mut self.steps, &steps, adds);
@@ -60,7 +63,7 @@ impl Loads {
     }
 
     pub(super) fn room(&self) -> Room {
-        let most = || self.steps.last_key_value().map_or(1, |(steps, _)| steps * STEP);
+        let most = || self.steps.last_key_value().map_or(1, |(count, _)| *count);
         Room {
             pending: MAX_PENDING.saturating_sub(self.sum.pending),
             retrying: match self.sum.retrying {
@@ -124,5 +127,8 @@ mod tests {
         assert_eq!(takes_new([1_400_000, 500_000, 9]), [true; 3]);
         assert_eq!(takes_new([1_400_000, 700_000, 9]), [false, true, true]);
         assert_eq!(takes_new([1_600_000, 1_500_000, 9]), [false, false, true]);
+        let mut loads = Loads::default();
+        (0..100_000).for_each(|_| loads.update(load(0), load(20)));
+        assert_eq!([1, 20].map(|own| loads.room().for_new(load(own), 10)), [10, 0]);
     }
 }

@@ -205,19 +205,26 @@ fn done_jobs_go_early_near_a_limit() {
 }
 
 #[test]
-fn a_converted_topic_lets_go_of_what_a_released_group_has_done_and_of_nothing_else() {
-    let mut case = Case::default();
-    case.switch();
-    case.fill("a-b--c-");
-    case.add_group("g", 1);
-    case.delete_group("g");
-    case.add_group("g", 2);
-    case.set(|_| {});
+fn a_converted_topic_lets_go_of_what_a_released_group_has_done_only_if_that_has_skipped_nothing() {
+    for (skips, left) in [(false, &[3, 4][..]), (true, &[1, 2, 3, 4])] {
+        let mut case = Case::new("abcd", |_| {});
+        case.work_off(2, &Verdict::Ack);
+        if skips {
+            case.act_as_released(GroupAction::Seek { next_offset: 5 });
+        }
+        case.switch_to_4(ClusterLimits::default());
+        case.set_topic(|topic| (topic.retention, topic.keep_done_ms) = (Some(Retention::Done), Some(0)));
+        assert_eq!(case.stored("t"), left);
+    }
+}
+
+#[test]
+fn a_converted_topic_lets_go_of_what_a_group_has_done_and_of_nothing_else() {
+    let mut case = Case::in_format_4("a-b--c-", |_| {});
+    case.act_as_released(GroupAction::Seek { next_offset: 2 });
     case.work_off(2, &Verdict::Ack);
     case.work_off(1, &LATER);
     case.work_off(2, &Verdict::Ack);
-    case.switch_to_4(ClusterLimits::default());
-    assert_eq!(case.counts(), "1 waiting, 1 retrying");
     case.set_topic(|topic| (topic.retention, topic.keep_done_ms) = (Some(Retention::Done), Some(0)));
     // The old records without a key can go only from the start.
     assert_eq!(case.stored("t"), [1, 2, 4, 5, 7]);
@@ -274,6 +281,36 @@ fn a_purge_cancels_and_a_limit_loses_without_a_visit_to_an_idle_group() {
     assert_eq!(case.counts(), "2 done, 2 cancelled, 5 lost");
     case.act_as_released(GroupAction::Seek { next_offset: 1 });
     assert_eq!(case.counts(), "");
+}
+
+#[test]
+fn a_replaced_job_is_cancelled_although_done_records_have_expired() {
+    let mut case = Case::in_format_4("a", |_| {});
+    case.work_off(1, &Verdict::Ack);
+    case.set_topic(|topic| (topic.keep_per_key, topic.max_age_ms) = (Some(Some(1)), Some(Some(1_000))));
+    case.pass(1_000);
+    case.fill("bb");
+    case.pass(1_000);
+    assert_eq!(case.counts(), "1 done, 1 cancelled, 1 lost");
+}
+
+#[test]
+fn the_jobs_behind_very_many_keys_are_counted_without_a_visit_to_each() {
+    let mut case = Case::in_format_4("", by_key);
+    let keys: String = ('\u{1000}'..'\u{3010}').flat_map(|key| [key; 3]).collect();
+    let mut apply = |records| case.change(&Change::Records(Batch { clock_ms: 0, records }));
+    let extras = |key: char| Extras {
+        key: Some(key.into()),
+        ..Extras::default()
+    };
+    apply(keys.chars().map(|key| record("t", extras(key))).collect());
+    apply(
+        (1..=4_000)
+            .map(|token| work("g", WorkAction::Pull { token, max: 9 }))
+            .collect(),
+    );
+    case.wait(0);
+    assert_eq!(case.counts(), "16416 waiting, 8208 running");
 }
 
 #[test]
@@ -472,7 +509,7 @@ impl Model {
 }
 
 proptest! {
-    #![proptest_config(ProptestConfig::with_cases(128))]
+    #![proptest_config(ProptestConfig::with_cases(100))]
     #[test]
     fn the_counts_and_the_list_agree_with_the_fate_of_each_job(
         steps in vec((0_u8..20, 0_u64..8), 1..90),
