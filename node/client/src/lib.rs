@@ -155,6 +155,8 @@ struct Inner {
     discovery_epoch: Mutex<u64>,
     /// The turns of the metered pulls that begin.
     pull_turns: tokio::sync::Semaphore,
+    /// The turn of the wait for a result that asks for its job's state.
+    fate_turn: tokio::sync::Semaphore,
 }
 
 impl Client {
@@ -188,6 +190,7 @@ impl Client {
                 sequence: AtomicU64::new(0),
                 discovery_epoch: Mutex::new(0),
                 pull_turns: tokio::sync::Semaphore::new(MAX_BEGINNING_PULLS),
+                fate_turn: tokio::sync::Semaphore::new(1),
             }),
             inbox: Arc::default(),
             meter: None,

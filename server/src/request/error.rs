@@ -316,7 +316,9 @@ impl From<ResultError> for ApiError {
                 .with("error", error.unwrap_or_default()),
             ResultError::Cancelled => Self::new(StatusCode::CONFLICT, detail).code("job_cancelled"),
             ResultError::Lost => Self::new(StatusCode::CONFLICT, detail).code("job_lost"),
-            ResultError::Missing => Self::new(StatusCode::NOT_FOUND, detail).code("no_result"),
+            ResultError::Missing | ResultError::NoSuchJob => {
+                Self::new(StatusCode::NOT_FOUND, detail).code("no_result")
+            }
             ResultError::Rejected(reason) => rejected(&reason),
             _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         }

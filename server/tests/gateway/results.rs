@@ -70,3 +70,16 @@ fn a_worker_over_http_answers_a_waiting_request() {
     );
     call(&home, &format!("POST {}/result", "t".repeat(249)), "", 422);
 }
+
+#[test]
+fn a_waiting_request_gets_the_error_of_its_dead_job() {
+    let home = real_node("");
+    call(&home, "PUT /api/groups/t/g", r#"{"start":true}"#, 200);
+    std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| call(&home, "POST t/result", "hello", 409));
+        let reject = json!({"receipt": pull(&home)["receipt"], "error": "no luck"});
+        call(&home, "POST /api/groups/t/g/reject", &reject.to_string(), 200);
+        let dead = waiting.join().unwrap();
+        assert_eq!([&dead["code"], &dead["error"]], ["job_dead", "no luck"]);
+    });
+}

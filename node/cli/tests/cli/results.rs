@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use wiber_client::{Publish, RecordDetails, ResultError};
+use wiber_protocol::jobs::JobsToCancel;
 
 use crate::{
     cluster::{Cluster, Process, TIMEOUT},
@@ -119,4 +120,33 @@ async fn the_result_of_another_group_or_of_an_earlier_job_does_not_count() {
         awaited().group("audit").wait(TIMEOUT).await.unwrap().text,
         "audited"
     );
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_wait_fails_when_its_job_ends_without_a_result() {
+    let cluster = Cluster::start(1);
+    let client = client(&cluster);
+    let (queue, mut waits) = (client.queue("jobs"), Vec::new());
+    for _ in 0..4 {
+        let job = queue.enqueue_with("", Publish::ask_result).await.unwrap();
+        let awaited = queue.result_of(&job);
+        waits.push(tokio::spawn(async move { awaited.wait(TIMEOUT).await }));
+    }
+    let group = queue.group();
+    let jobs = group.pull(2, TIMEOUT).await.unwrap();
+    let receipt = |at: usize| jobs[at].receipt.as_deref().unwrap();
+    group.reject(receipt(0), Some("no luck")).await.unwrap();
+    group.ack(receipt(1)).await.unwrap();
+    group.cancel(JobsToCancel::Offsets(vec![3])).await.unwrap();
+    let mut errors = Vec::new();
+    for wait in waits.drain(..3) {
+        errors.push(wait.await.unwrap().unwrap_err());
+    }
+    let dead = ResultError::Dead(Some("no luck".to_owned()));
+    assert_eq!(errors, [dead, ResultError::Missing, ResultError::Cancelled]);
+    assert!(!waits[0].is_finished());
+
+    cluster.ok("topics set jobs --max-records 1");
+    queue.enqueue("newer").await.unwrap();
+    assert_eq!(waits.remove(0).await.unwrap(), Err(ResultError::Lost));
 }

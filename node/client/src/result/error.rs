@@ -21,9 +21,14 @@ pub enum ResultError {
     /// A limit, a time to live or the cluster's retention has deleted the job before its end.
     #[error("the job was deleted before it was done")]
     Lost,
-    /// The job has ended, and no result is stored.
+    /// No result is stored, and the group does not know the job.
     #[error(
-        "the job has ended without a result: it has not asked for one, its worker stores none, or the result has expired"
+        "the job has no result, and its group does not know it: it was deleted or skipped, or has ended long ago"
+    )]
+    NoSuchJob,
+    /// The job is done, and no result is stored.
+    #[error(
+        "the job is done without a result: it has not asked for one, its worker stores none, or the result has expired"
     )]
     Missing,
     /// The request is invalid, or the right to read the results is missing.

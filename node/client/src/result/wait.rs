@@ -1,19 +1,22 @@
 //! Waits for the result of a job: reads what is stored under its id, and then subscribes to that key.
 
+mod fate;
+
 use std::{
     sync::{Mutex, OnceLock, PoisonError},
     time::Duration,
 };
 
-use wiber_protocol::line::{check_group, check_id};
+use wiber_protocol::{
+    jobs::QUEUE_GROUP,
+    line::{check_group, check_id},
+};
 
 use super::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, ResultError, results_topic};
 use crate::{
     Client, Detailed, Read, ReadError, ReadFrom, RecordDetails, Subscribe, SubscribeStart, SubscriptionEvent,
 };
 
-/// The group of a queue.
-const QUEUE_GROUP: &str = "workers";
 /// So many of the newest results under an id are searched. There is one for each group that has done the job.
 const NEWEST_RESULTS: u64 = 64;
 
@@ -96,6 +99,17 @@ impl AwaitedResult {
             return Ok(result);
         }
         self.note("the job may still be done".to_owned());
+        let end = tokio::select! {
+            biased;
+            result = self.follow(next_offset) => return result,
+            end = self.await_end() => end,
+        };
+        // The result is stored together with the job's end, and the subscription may not have delivered it yet.
+        self.read().await?.0.ok_or(end)
+    }
+
+    /// Waits for the result among the records from `next_offset` on.
+    async fn follow(&self, next_offset: u64) -> Result<RecordDetails, ResultError> {
         let later = Subscribe::new(results_topic(&self.topic))
             .key(&self.id)
             .start(SubscribeStart::From(next_offset));

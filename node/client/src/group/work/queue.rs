@@ -15,7 +15,7 @@ use wiber_protocol::{
 };
 
 use super::{Group, WorkError, Worker, jobs::line_of};
-use crate::{Client, Publish, PublishError, Published, attempts::Repeat};
+use crate::{AwaitedResult, Client, Publish, PublishError, Published, attempts::Repeat};
 
 /// A handle for a queue; made by [`Client::queue`]. It declares the queue before its first job. Keep it or clone it, because
 /// each new handle declares again.
@@ -150,6 +150,12 @@ impl QueueHandle {
     /// Returns a worker that declares the queue and runs one job at a time.
     pub fn worker(&self) -> Worker {
         self.group.worker().of_queue(QueueChanges::clone(&self.changes))
+    }
+
+    /// Names the result of a job that was enqueued with [`Publish::ask_result`], like [`Client::result_of`].
+    pub fn result_of(&self, job: &Published) -> AwaitedResult {
+        let awaited = self.group.client.result_of(&self.group.topic, &job.id);
+        awaited.offset(job.offset).group(QUEUE_GROUP)
     }
 
     /// Returns the queue's group, which lists, pauses, runs, cancels and redrives its jobs.
