@@ -143,6 +143,15 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'wiber_schedules_failing{job="wiber-bad"}', values: "1x40" }
+      - { series: 'wiber_schedules_failing{job="wiber-good"}', values: "1x20 0x20" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberScheduleFailing",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
       - { series: 'wiber_clock_synchronised{job="wiber-bad"}', values: "0x40" }
       - { series: 'wiber_clock_synchronised{job="wiber-good"}', values: "1x40" }
     promql_expr_test:

@@ -227,6 +227,15 @@ groups:
           summary: "The group {{ $labels.group }} of {{ $labels.topic }} is more than 10,000 records behind."
           description: "Start more consumers, or find out why they are slow."
 
+      - alert: WiberScheduleFailing
+        expr: max by (job) (wiber_schedules_failing) > 0
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The runs of {{ $value }} schedules are refused or overdue."
+          description: "`wiber schedules` shows which ones, and why."
+
       - alert: WiberDeadLetters
         # The second part is for older nodes. Not `increase`: the count falls and rises again while a restarted node replays its log.
         expr: |

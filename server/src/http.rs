@@ -32,6 +32,7 @@ mod records;
 mod rest;
 mod results;
 mod sample;
+mod schedules;
 mod search;
 mod serve;
 mod site;
@@ -81,6 +82,7 @@ pub(crate) fn router(
         .merge(values::routes())
         .merge(clients::routes())
         .merge(sample::routes())
+        .merge(schedules::routes())
         .merge(listing::routes())
         .merge(groups::routes())
         .merge(jobs::routes())

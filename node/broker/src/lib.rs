@@ -15,6 +15,7 @@ mod broker;
 pub mod budget;
 pub mod clock;
 mod cluster;
+mod cron;
 pub mod delivery;
 mod history;
 mod index;
@@ -41,6 +42,7 @@ pub use self::{
         membership::operator::{ChangeError, Operator},
         new_cluster,
     },
+    cron::CronError,
     refusal::{AccessError, GroupRefusal, Unavailable},
     replica::{Replica, leader::Leader},
     report::backup::BackupError,

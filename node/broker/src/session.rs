@@ -14,6 +14,7 @@ mod jobs;
 mod listing;
 mod reading;
 mod report;
+mod schedules;
 pub mod streams;
 mod writing;
 
@@ -29,6 +30,7 @@ pub use self::{
     group::{FeedError, MemberFeed, MemberNews, Membership, OnSend},
     reading::{ReadEnd, ReadError, Reading},
     report::Report,
+    schedules::ScheduleError,
     writing::{Finish, Message, Named, Request, Submitted, WriteError, Writer},
 };
 use crate::{

@@ -7,4 +7,5 @@ pub(crate) mod leader_tasks;
 pub(crate) mod log_format;
 pub(crate) mod purge;
 pub(crate) mod retention;
+pub(crate) mod schedules;
 pub(crate) mod timers;

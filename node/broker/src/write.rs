@@ -24,6 +24,7 @@ use wiber_protocol::{
     membership::Member,
     record::{Batch, Record},
     rpc::PublishOutcome,
+    schedule::ScheduleAction,
     stream_op::{ConsumerOp, StreamOp},
     topic_op::TopicAction,
     work_op::WorkAction,
@@ -142,12 +143,13 @@ impl Submission {
         self.records.iter().map(Record::size_bytes).sum()
     }
 
-    /// Returns whether all records are changes that may delete records or a group. These are accepted on a full disk.
+    /// Returns whether all records are changes that may delete records, a group or a schedule. These are accepted on a full disk.
     fn may_free_space(&self) -> bool {
         self.records.iter().all(|record| match Command::of(record) {
             Command::Topic(op) => !matches!(op, TopicAction::Create { .. } | TopicAction::Cancel { .. }),
             Command::Stream(op) => op.may_free_space(),
             Command::Group(op) => op.action == GroupAction::Delete,
+            Command::Schedule(op) => op.action == ScheduleAction::Delete,
             _ => false,
         })
     }

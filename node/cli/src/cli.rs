@@ -24,6 +24,7 @@ use crate::{
     reply::ReplyOptions,
     request::RequestOptions,
     restore::RestoreOptions,
+    schedules::SchedulesOptions,
     status::StatusOptions,
     sub::SubOptions,
     switch_format::SwitchFormatOptions,
@@ -74,6 +75,8 @@ pub(crate) enum Command {
     Queues(QueuesOptions),
     /// List consumer groups; create, change, move or delete one; list, pause, run, cancel or redrive its jobs
     Groups(GroupsOptions),
+    /// List the schedules, which publish a message at regular times; declare or delete one
+    Schedules(SchedulesOptions),
     /// List the members of the cluster, or add, remove or replace one
     Members(MembersOptions),
     /// Publish a request and print the reply

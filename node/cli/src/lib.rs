@@ -35,6 +35,7 @@ mod reply;
 mod request;
 mod restore;
 mod runtime;
+mod schedules;
 mod screen;
 mod settings;
 mod status;
@@ -71,6 +72,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::Topics(options) => topics::run(&options),
         cli::Command::Queues(options) => queues::run(&options),
         cli::Command::Groups(options) => groups::run(&options),
+        cli::Command::Schedules(options) => schedules::run(&options),
         cli::Command::Members(options) => members::run(&options),
         cli::Command::SwitchFormat(options) => switch_format::run(&options),
         cli::Command::Request(options) => request::run(&options),

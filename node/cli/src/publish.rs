@@ -10,7 +10,7 @@ pub(crate) mod batch;
 pub(crate) mod export;
 pub(crate) mod import;
 mod lines;
-mod options;
+pub(crate) mod options;
 mod plain_text;
 mod progress;
 mod record_options;

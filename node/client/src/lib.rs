@@ -65,6 +65,7 @@ mod reasons;
 mod refusal;
 mod request;
 mod result;
+mod schedules;
 #[cfg(feature = "tls")]
 mod secure;
 mod sender;
@@ -93,6 +94,7 @@ pub use wiber_protocol::{
         RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
     record::Delay,
+    schedule::{Overlap, RunOutcome, Schedule, ScheduleDetails, SchedulePage, Times},
     settings::{GroupPolicy, TopicChanges, TopicPolicy},
     topic_op::{Discard, Setting, TopicAction, TopicOp, TopicSettings},
     work::{DelayedRecord, GroupChanges, GroupConfig, Letters, OnExhausted, Order, Settled},
@@ -121,6 +123,7 @@ pub use crate::{
     refusal::Refusal,
     request::{ReplyError, RequestError, ServeError},
     result::{AwaitedResult, DEFAULT_RESULT_TTL, HEADER_RESULT_TTL, ResultError, result_ttl_of},
+    schedules::ScheduleError,
     subscribe::{Subscribe, Subscription, SubscriptionEvent},
     topic_change::{TopicChange, TopicError},
 };

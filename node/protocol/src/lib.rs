@@ -30,6 +30,7 @@ pub mod quantity;
 pub mod record;
 pub mod reorder;
 pub mod rpc;
+pub mod schedule;
 pub mod settings;
 pub mod status;
 pub mod stream_op;

@@ -32,6 +32,7 @@ pub use command::{
     check_pattern, check_setting, check_topic, decode_header, parse_seconds,
 };
 pub use command::{GroupName, JobsCommand};
+pub use command::{ScheduleCommand, ScheduleReply, check_schedule_name};
 pub use group_details::GroupDetails;
 pub use http::looks_like_http;
 pub use listing::{GroupLine, TopicLine};

@@ -219,6 +219,8 @@ pub const STATUS_TOPICS: usize = 64;
 pub const STATUS_GROUPS: usize = 64;
 /// The start of the warning of a node whose memory is nearly used up.
 pub const LOW_MEMORY: &str = "memory is low";
+/// The start of the leader's warning about schedules whose runs are refused or overdue.
+pub const FAILING_SCHEDULES: &str = "schedules are failing";
 
 /// An entry in the dashboard's picture of the log.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -50,6 +50,13 @@ pub(super) async fn handle(
         if let Some(expires_s) = admin.gate.certificate_expires_s() {
             page.sample(expiry, &[], expires_s);
         }
+        let help = "The schedules whose last run was refused, or whose next one is overdue. Only the leader counts them.";
+        page.single(
+            Kind::Gauge,
+            "wiber_schedules_failing",
+            help,
+            report.failing_schedules(),
+        );
         let has_failed = report.has_warning(crate::reload::WARNING);
         page.single(
             Kind::Gauge,

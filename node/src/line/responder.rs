@@ -5,6 +5,7 @@ mod groups;
 mod jobs;
 mod publishes;
 mod reads;
+mod schedules;
 
 use std::{collections::BTreeMap, net::SocketAddr, pin::pin, sync::Arc};
 
@@ -18,7 +19,10 @@ use wiber_broker::{
 };
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
-    line::{Command, GroupDetails, JobsCommand, KeySubscribeCommand, Reply, TopicDetails, WorkReply},
+    line::{
+        Command, GroupDetails, JobsCommand, KeySubscribeCommand, Reply, ScheduleCommand, TopicDetails,
+        WorkReply,
+    },
     pattern::Pattern,
 };
 
@@ -46,6 +50,7 @@ pub(super) enum Step {
     Jobs(Box<JobsCommand>),
     /// The group and the receipt of a `RECEIPT`.
     Receipt(Box<(Key, String)>),
+    Schedule(Box<ScheduleCommand>),
     Quit,
     /// The client asks for channels, so the connection carries no further lines.
     Channels(Input),
@@ -199,6 +204,11 @@ impl Responder<'_> {
                 Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
                 Some(Step::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
                 Some(Step::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
+                Some(Step::Schedule(command)) => {
+                    let answer = Box::pin(schedules::answer(self.session, *command));
+                    let line = self.wait(answer).await?;
+                    self.out.extend_from_slice(&line);
+                }
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
                     return self.flush().await.map(|()| None);

@@ -6,6 +6,7 @@
 mod admission;
 mod done;
 mod finish;
+mod schedules;
 mod stream_changes;
 mod stream_messages;
 mod sweeps;
@@ -202,6 +203,10 @@ impl State {
             Command::Stream(op) => self.change_stream(origin.log_index, record, op, deliveries),
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
             Command::Work(op) => self.change_work(origin, record, op),
+            Command::Schedule(op) => self.apply_schedule(origin.log_index, record, op),
+            Command::Publish if let Some(run) = &record.extras().schedule_op => {
+                self.apply_schedule(origin.log_index, record, run)
+            }
             Command::Group(op) if self.format.at_least(3) => {
                 let env = self.now().with(&self.topics);
                 self.consumers.change_group(origin, &record.topic, op, env)

@@ -5,6 +5,7 @@
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::Record,
+    schedule::ScheduleOp,
     stream_op::StreamOp,
     topic_op::TopicAction,
     work_op::WorkOp,
@@ -13,7 +14,7 @@ use wiber_protocol::{
 /// The meaning of a record. The first three kinds are messages: they get an offset, and readers receive them.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Command<'a> {
-    /// A client's message.
+    /// A client's message, or a run of a schedule.
     Publish,
     /// A delayed message that is due. It was acknowledged when it was delayed, so no limit may refuse it.
     Release,
@@ -29,6 +30,8 @@ pub enum Command<'a> {
     /// A change of a stream or of one of its consumers.
     Stream(&'a StreamOp),
     Work(&'a WorkOp),
+    /// A change of a schedule.
+    Schedule(&'a ScheduleOp),
 }
 
 impl<'a> Command<'a> {
@@ -47,6 +50,7 @@ impl<'a> Command<'a> {
                 _ => Self::Group(op),
             },
             _ if let Some(op) = &extras.work_op => Self::Work(op),
+            _ if let Some(op) = extras.schedule_op.as_deref().filter(|op| !op.is_run()) => Self::Schedule(op),
             _ if extras.releases.is_some() => Self::Release,
             _ => Self::Publish,
         }

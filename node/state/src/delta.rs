@@ -2,11 +2,11 @@
 //! since the start of the log. So a checkpoint costs what changed, and the state is the sum of the deltas.
 //!
 //! ```text
-//! delta = [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
+//! delta = [3 · schedules] · [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
 //! topics = { name bytes · is_known flag · [topic] }*      sorted by name
 //! ```
 //!
-//! The part in brackets needs log format 3. The byte 2 announces it, where the flag of `expired` would be.
+//! The parts in brackets need log format 4 and 3. Their first byte stands where the flag of `expired` would be.
 
 use std::{
     cmp::Reverse,
@@ -21,8 +21,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    Age, Ages, ChunkPlace, Consumer, Due, Key, LeaderTask, LeaderTaskName, LeaderTasks, Topic, Waiting,
-    consumers,
+    Age, Ages, ChunkPlace, Consumer, Due, Key, LeaderTask, LeaderTaskName, LeaderTasks, Scheduled, Topic,
+    Waiting, consumers,
     delayed::Name,
     ids::{LongId, LongIds},
     journal::{Changes, Journaled},
@@ -32,6 +32,7 @@ use super::{
 };
 
 const WITH_CONSUMERS: u8 = 2;
+const WITH_SCHEDULES: u8 = 3;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Delta {
@@ -40,6 +41,7 @@ pub struct Delta {
     pub(super) ages: Vec<Age>,
     pub(super) chunks: Changes<u64, ChunkPlace>,
     pub(super) delayed: Changes<Name, Waiting>,
+    pub(super) schedules: Changes<Arc<str>, Scheduled>,
     pub(super) consumers: Changes<Key, Arc<Consumer>>,
     pub(super) leader_tasks: Changes<LeaderTaskName, LeaderTask>,
     pub(super) long_ids: Changes<LongId, u64>,
@@ -54,6 +56,7 @@ impl Delta {
         self.topics.len()
             + size_of_val(&*self.chunks)
             + size_of_val(&*self.delayed)
+            + size_of_val(&*self.schedules)
             + size_of_val(&*self.leader_tasks)
             + size_of_val(&*self.long_ids)
             + consumers::size_bytes(&self.consumers)
@@ -66,6 +69,10 @@ impl Delta {
 
     /// Like [`Self::put`], with `consumers` in place of its own.
     pub(super) fn put_with(&self, out: &mut BytesMut, format: u32, consumers: &Changes<Key, Arc<Consumer>>) {
+        if !self.schedules.is_empty() && !mutant::is_broken(mutant::Mutant::SchedulesNotInCheckpoint) {
+            out.put_u8(WITH_SCHEDULES);
+            self.schedules.put(out);
+        }
         if !(consumers.is_empty() && self.leader_tasks.is_empty() && self.long_ids.is_empty()) {
             out.put_u8(WITH_CONSUMERS);
             consumers::put_changes(out, consumers, format);
@@ -91,7 +98,11 @@ impl Delta {
 
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let (mut consumers, mut leader_tasks, mut long_ids) = Default::default();
-        let expired = match reader.u8("expired index")? {
+        let (mut schedules, mut first) = (Vec::new(), reader.u8("expired index")?);
+        if first == WITH_SCHEDULES {
+            (schedules, first) = (reader.get("schedules")?, reader.u8("expired index")?);
+        }
+        let expired = match first {
             0 => None,
             1 => Some(reader.varint("expired index")?),
             WITH_CONSUMERS => {
@@ -103,6 +114,7 @@ impl Delta {
             other => return Err(DecodeError::unknown("expired index", other)),
         };
         Ok(Self {
+            schedules,
             consumers,
             leader_tasks,
             long_ids,
@@ -174,6 +186,7 @@ pub(super) struct Sum {
     pub ages: Ages,
     pub chunks: Journaled<u64, ChunkPlace>,
     pub delayed: Journaled<Name, Waiting>,
+    pub schedules: Journaled<Arc<str>, Scheduled>,
     pub leader_tasks: Journaled<LeaderTaskName, LeaderTask>,
     pub long_ids: Journaled<LongId, u64>,
     pub consumers: Journaled<Key, Arc<Consumer>>,
@@ -214,6 +227,7 @@ impl Sum {
         }
         self.chunks.replay(delta.chunks);
         self.delayed.replay(delta.delayed);
+        self.schedules.replay(delta.schedules);
         self.consumers.replay(delta.consumers);
         self.leader_tasks.replay(delta.leader_tasks);
         self.long_ids.replay(delta.long_ids);
@@ -289,6 +303,7 @@ impl Sum {
             ages: self.ages.all(),
             chunks: self.chunks.whole(),
             delayed: self.delayed.whole(),
+            schedules: self.schedules.whole(),
             leader_tasks: self.leader_tasks.whole(),
             long_ids: self.long_ids.whole(),
             consumers: self.consumers.whole(),

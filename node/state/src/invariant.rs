@@ -29,6 +29,8 @@ pub enum Invariant {
     Streams,
     #[error("the order or the counts of the leader tasks differ from the tasks")]
     LeaderTasks,
+    #[error("the topics or the size of the schedules differ from the schedules")]
+    ScheduleList,
     #[error("the topics that are being deleted differ from the sweeps")]
     Sweeps,
     #[error("the chunks overlap, or differ from how far the log is cleaned and cut")]

@@ -31,6 +31,7 @@ mod paged;
 mod read;
 mod saved;
 mod saving;
+mod schedules;
 mod snapshot;
 mod sorted;
 mod streams;
@@ -84,6 +85,7 @@ pub use read::{
     survey::{Survey, Usage},
 };
 pub use saved::{Packer, SavedState, SegmentChanges};
+pub use schedules::{Scheduled, Schedules};
 pub use snapshot::Snapshot;
 pub use streams::{
     Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, News, Stream,
@@ -157,6 +159,7 @@ pub struct State {
     /// The consumer groups before log format 3.
     pub groups: Groups,
     pub streams: Streams,
+    pub schedules: Schedules,
     sweeps: Sweeps,
     pub upkeep: UpkeepState,
     pub index: Index,
@@ -271,6 +274,7 @@ impl State {
         self.ids.check()?;
         self.consumers.check()?;
         self.streams.check(&self.topics, &self.consumers)?;
+        self.schedules.check()?;
         self.sweeps.check()?;
         // A restored state knows its cut before it applies the entry that decided the cut.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();

@@ -89,6 +89,12 @@ pub enum Mutant {
     LeaderTasksNotInCheckpoint,
     /// A schedule, marker or advisory stays due after it was published once.
     LeaderTaskRepeated,
+    /// A run of a schedule stays due after it was stored.
+    RunRepeated,
+    /// The leader stores the runs of schedules some milliseconds before their times.
+    RunEarly,
+    /// A checkpoint omits the changes of schedules.
+    SchedulesNotInCheckpoint,
     /// A checkpoint omits the ids of long duplicate windows.
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.

@@ -7,7 +7,8 @@ use wiber_protocol::{codec::DecodeError, ids::LogId};
 
 use crate::{
     Age, Checkpoint, Chunks, Consumers, DedupWindow, Delayed, Delta, Forgotten, Ids, Index, LeaderTasks,
-    Remembered, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps, Topics, UpkeepState,
+    Remembered, Schedules, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps, Topics,
+    UpkeepState,
     delta::{Purpose, Sum},
     index::GrowingSegment,
     mutant::{self, Mutant},
@@ -81,6 +82,7 @@ impl State {
             limits,
             topics,
             delayed: Delayed::new(sum.delayed),
+            schedules: Schedules::new(sum.schedules),
             ids: Ids::new(window, sum.long_ids),
             consumers: Consumers::new(sum.consumers),
             groups: checkpoint.groups,
@@ -115,6 +117,7 @@ impl State {
             topics * 4
                 + (delayed + self.consumers.changed() + self.streams.tasks.by_name.changed()) * 2
                 + self.ids.sealing_cost()
+                + self.schedules.by_name.changed() * 2
                 + self.index.growing.rows / 2
         } else {
             topics + delayed
@@ -158,6 +161,7 @@ impl State {
                 ages: age.into_iter().collect(),
                 chunks: self.upkeep.chunks.by_last_index.take_changes(),
                 delayed: self.delayed.by_name.take_changes(),
+                schedules: self.schedules.by_name.take_changes(),
                 leader_tasks: self.streams.tasks.by_name.take_changes(),
                 long_ids,
                 consumers: Some(self.consumers.take_changes())
@@ -217,6 +221,7 @@ impl State {
         let rows = self.upkeep.chunks.by_last_index.len() + self.upkeep.ages.kept.len();
         self.topics.totals().encoded_bytes
             + self.delayed.encoded_bytes
+            + self.schedules.bytes as u64
             + self.streams.tasks.encoded_bytes
             + self.ids.long.by_age.len() as u64 * 36
             + rows as u64 * 24
@@ -248,6 +253,7 @@ impl State {
             ages: self.upkeep.ages.all(),
             chunks: self.upkeep.chunks.by_last_index.whole(),
             delayed: self.delayed.by_name.whole(),
+            schedules: self.schedules.by_name.whole(),
             leader_tasks: self.streams.tasks.by_name.whole(),
             long_ids: self.ids.long.by_age.whole(),
             consumers: if self.format.at_least(3) {

@@ -3,6 +3,7 @@
 mod check;
 mod random_log;
 mod saved;
+mod schedules;
 mod settings;
 mod sweeps;
 

@@ -12,6 +12,7 @@ mod patterns;
 mod pipelines;
 mod publishes;
 mod reads;
+mod schedules;
 mod subscriptions;
 mod topics;
 mod writes;

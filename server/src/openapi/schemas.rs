@@ -16,6 +16,7 @@ pub(crate) struct Word<const MAX_BYTES: usize>;
 pub(crate) type TopicName = Word<MAX_TOPIC_BYTES>;
 pub(crate) type GroupName = Word<MAX_GROUP_BYTES>;
 pub(crate) type MessageId = Word<MAX_ID_BYTES>;
+pub(crate) type ScheduleName = Word<{ wiber_protocol::schedule::MAX_NAME_BYTES }>;
 
 impl<const MAX_BYTES: usize> JsonSchema for Word<MAX_BYTES> {
     fn is_referenceable() -> bool {
@@ -55,6 +56,7 @@ pub(super) fn path_variable(name: &str, generator: &mut SchemaGenerator) -> Valu
             "tea",
             "The key: any text of 1 to 256 bytes.",
         ),
+        "name" => (topic, "mail", "The name of the queue or the schedule."),
         "message_id" => (MessageId::json_schema(generator), "m-1", "The id of the message."),
         "id" => (
             String::json_schema(generator),

@@ -11,8 +11,8 @@ use serde::Serialize;
 use serde_json::Value;
 use wiber_api::service::ServiceError;
 use wiber_client::{
-    AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, ResultError, TopicError,
-    WorkError, WorkRefusal,
+    AckError, BatchError, LineError, PublishError, ReadError, Refusal, RequestError, ResultError,
+    ScheduleError, TopicError, WorkError, WorkRefusal,
 };
 
 use super::{ErrorCode, ErrorKind};
@@ -284,6 +284,26 @@ impl From<WorkError> for ApiError {
             WorkError::Unknown(reason) => AckError::Unknown(reason).into(),
             _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
         }
+    }
+}
+
+impl From<ScheduleError> for ApiError {
+    fn from(error: ScheduleError) -> Self {
+        let detail = format!("Not done: {error}.");
+        let (status, code) = match error {
+            ScheduleError::Invalid(_) => return Self::invalid(detail),
+            ScheduleError::Rejected(reason) => return rejected(&reason),
+            ScheduleError::Unknown(reason) => {
+                return unknown(format!(
+                    "It is unknown whether the schedule was changed: {reason}. Repeat the request."
+                ));
+            }
+            ScheduleError::NoSuchSchedule => (StatusCode::NOT_FOUND, "no_schedule"),
+            ScheduleError::TooMany(_) => (StatusCode::INSUFFICIENT_STORAGE, "too_many_schedules"),
+            ScheduleError::NeedsUpgrade(_) => (StatusCode::SERVICE_UNAVAILABLE, "needs_upgrade"),
+            _ => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),
+        };
+        Self::new(status, detail).code(code)
     }
 }
 

@@ -33,6 +33,7 @@ mod refusals;
 mod rendering;
 mod rest;
 mod results;
+mod schedules;
 mod slow_readers;
 mod socket;
 mod sockets;

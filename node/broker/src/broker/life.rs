@@ -190,6 +190,10 @@ impl Broker {
         spawn_until(ended, crate::upkeep::log_format::run(replica()));
         spawn_until(ended, crate::upkeep::cleaning::run(replica()));
         spawn_until(ended, crate::upkeep::timers::run(replica(), self.stamper.clone()));
+        spawn_until(
+            ended,
+            crate::upkeep::schedules::run(replica(), self.stamper.clone()),
+        );
         spawn_until(ended, summaries::run(replica()));
         spawn_until(ended, dead_letters::run(replica(), self.stamper.clone()));
         let scheduler = Scheduler {

@@ -1,11 +1,11 @@
 //! Schedules: a stored message with `Nats-Schedule` makes the leader publish a copy to another subject of its stream.
 
-mod cron;
-
-use crate::rights::{Rights, SubjectUse, TopicRight};
+use crate::{
+    cron::{self, Cron, Dialect},
+    rights::{Rights, SubjectUse, TopicRight},
+};
 use wiber_protocol::{record::Record, stream_op::Rollup};
 
-use self::cron::Cron;
 use super::{
     config::pattern,
     error::{ApiError, require},
@@ -41,7 +41,7 @@ impl Schedule {
                 .and_then(|time| time.as_micros().try_into().ok())
                 .filter(|us| *us >= SECOND_US)
                 .map(Self::Every),
-            _ => Cron::parse(&text, zone).map(Self::Cron),
+            _ => Cron::parse(&text, zone, Dialect::Nats).ok().map(Self::Cron),
         };
         schedule.ok_or(ApiError::new(400, 10189, "message schedules pattern is invalid"))
     }

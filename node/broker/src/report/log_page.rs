@@ -84,6 +84,7 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                     Command::Group(op) => Some(format!("updates the group {}", op.group)),
                     Command::Work(op) => Some(format!("updates the group {}", op.group)),
                     Command::Topic(_) | Command::Stream(_) => Some("changes the topic".to_owned()),
+                    Command::Schedule(op) => Some(format!("changes the schedule {}", op.name)),
                     Command::Publish | Command::Release | Command::DeadLetter { .. } => {
                         summary.id = Some(record.id);
                         None

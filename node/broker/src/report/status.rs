@@ -205,6 +205,9 @@ impl StatusBoard {
         }
         if state.is_leader() {
             status.warnings.extend(replica.cleaner.obstacle());
+            status
+                .warnings
+                .extend(replica.failing_schedules().map(|(_, warning)| warning));
         }
     }
 

@@ -65,6 +65,17 @@ impl Report {
         self.0.broker.troubles.lock().clone()
     }
 
+    /// Returns the number of schedules whose runs are refused or overdue. Only the leader counts them.
+    pub fn failing_schedules(&self) -> u64 {
+        let failing = self
+            .0
+            .broker
+            .replica
+            .get()
+            .and_then(|replica| replica.failing_schedules());
+        failing.map_or(0, |(count, _)| count)
+    }
+
     /// Returns the role and the term, faster than [`Self::status`].
     pub fn role_and_term(&self) -> (Role, u64) {
         self.0.broker.source.role_and_term()

@@ -186,7 +186,7 @@ pub(super) fn check_text(text: &str) -> Result<(), &'static str> {
 }
 
 /// Parses a `KEY=VALUE` header, or `KEY: VALUE` as curl takes it.
-fn header(text: &str) -> Result<(String, String), String> {
+pub(crate) fn header(text: &str) -> Result<(String, String), String> {
     let (key, value) = text
         .split_once(['=', ':'])
         .ok_or("a header has the form KEY=VALUE")?;

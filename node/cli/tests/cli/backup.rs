@@ -16,7 +16,7 @@ use rustix::process::Signal;
 use crate::cluster::{Cluster, Process, TIMEOUT, code_and_output, node_binary, wait_for};
 
 /// Runs `wiber restore` for the nodes of `target`.
-fn restore(target: &Cluster, backup: &Path) -> (Option<i32>, String, String) {
+pub(crate) fn restore(target: &Cluster, backup: &Path) -> (Option<i32>, String, String) {
     let mut command = Command::new(env!("CARGO_BIN_EXE_wiber"));
     command
         .arg("restore")

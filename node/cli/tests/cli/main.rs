@@ -22,6 +22,7 @@ mod outside;
 mod queues;
 mod results;
 mod retention;
+mod schedules;
 mod security;
 mod status;
 mod terminal;

@@ -6,6 +6,7 @@ mod clients;
 mod nats;
 mod reload;
 mod reports;
+mod schedules;
 mod subjects;
 mod table;
 

@@ -187,6 +187,7 @@ counts! {
     FullQueueConsumed "nats: work queue on full disks consumed one by one",
     WorkerCrashed "fault: worker crashes",
     WorkerStalled "fault: worker stalls beyond its deadline",
+    ScheduleRun "work: run of a schedule stored once and not early",
     GroupsConverted "work: groups converted to log format 3",
     SwitchedWithConsumers "work: log with groups or consumers switched from format 3 to 4",
     GroupSettings "work: a group has the settings that the log names",

@@ -96,6 +96,12 @@ pub enum Broken {
     LeaderTasksNotInCheckpoint,
     /// A schedule, marker or advisory stays due after it was published once.
     LeaderTaskRepeated,
+    /// A run of a schedule stays due after it was stored.
+    RunRepeated,
+    /// The leader stores the runs of schedules some milliseconds before their times.
+    RunEarly,
+    /// A checkpoint omits the changes of schedules.
+    SchedulesNotInCheckpoint,
     /// A checkpoint omits the ids of long duplicate windows.
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.
@@ -117,9 +123,9 @@ impl Broken {
         )
     }
 
-    /// Chooses settings under which the broken guarantee matters, so that one of the first seeds detects it.
-    pub(crate) fn expose(self, settings: &mut Settings) {
-        let (faults, fault_pause_ms): (&[Fault], _) = match self {
+    /// Returns the faults that expose the mutant, and the longest pause between them. `None` if it has a scenario of its own.
+    fn faults(self) -> Option<(&'static [Fault], u64)> {
+        Some(match self {
             Self::NoFsyncBeforeAck | Self::VoteNotSynced => {
                 (&[Fault::PowerLoss, Fault::PowerLossOfAll], 1_500)
             }
@@ -152,6 +158,9 @@ impl Broken {
             | Self::SettingNotInCheckpoint
             | Self::LeaveLosesRecords
             | Self::BufferCostsAttempts
+            | Self::RunRepeated
+            | Self::RunEarly
+            | Self::SchedulesNotInCheckpoint
             | Self::RetentionOfOwnFile
             | Self::GapsNotInCheckpoint => (&[Fault::Crash], 1_500),
             Self::DedupOff
@@ -164,7 +173,14 @@ impl Broken {
             | Self::LeaderTaskRepeated
             | Self::LongIdsNotInCheckpoint
             | Self::DowntimeNotCounted => (&[Fault::Crash, Fault::PowerLossOfAll], 1_500),
-            Self::HistoriesNotCompared | Self::NoRoomToClean => return,
+            Self::HistoriesNotCompared | Self::NoRoomToClean => return None,
+        })
+    }
+
+    /// Chooses settings under which the broken guarantee matters, so that one of the first seeds detects it.
+    pub(crate) fn expose(self, settings: &mut Settings) {
+        let Some((faults, fault_pause_ms)) = self.faults() else {
+            return;
         };
         let needs_format_2 = self.needs_format_2();
         *settings = Settings {
@@ -192,7 +208,10 @@ impl Broken {
             Self::HeartbeatsWhileBehind => settings.use_nats(Nats::StuckFollower(Cause::FullDisk)),
             Self::NoRoomToConsume => settings.use_nats(Nats::FullWorkQueue),
             Self::ReadWithoutMajority => settings.nodes = 5,
-            Self::SettingNotInCheckpoint => {
+            Self::SettingNotInCheckpoint
+            | Self::RunRepeated
+            | Self::RunEarly
+            | Self::SchedulesNotInCheckpoint => {
                 settings.use_workers(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
             }
@@ -260,6 +279,9 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::InterestIgnoresPending) => Some(Mutant::InterestIgnoresPending),
         Some(Broken::LeaderTasksNotInCheckpoint) => Some(Mutant::LeaderTasksNotInCheckpoint),
         Some(Broken::LeaderTaskRepeated) => Some(Mutant::LeaderTaskRepeated),
+        Some(Broken::RunRepeated) => Some(Mutant::RunRepeated),
+        Some(Broken::RunEarly) => Some(Mutant::RunEarly),
+        Some(Broken::SchedulesNotInCheckpoint) => Some(Mutant::SchedulesNotInCheckpoint),
         Some(Broken::LongIdsNotInCheckpoint) => Some(Mutant::LongIdsNotInCheckpoint),
         Some(Broken::DowntimeNotCounted) => Some(Mutant::DowntimeNotCounted),
         Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),

@@ -25,3 +25,5 @@ pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [TABLE, BOUNDED, AGING, REUSED, B
 pub(crate) const NEVER_MS: u64 = 3_600_000;
 /// The jobs of the workers, whose group has order by key.
 pub(crate) const JOBS: &str = "work.jobs";
+/// The runs of schedules.
+pub(crate) const RUNS: &str = "work.runs";

@@ -10,6 +10,7 @@ mod options;
 mod publish;
 mod read;
 mod receipt;
+mod schedule;
 mod settings;
 mod subscribe;
 mod topic;
@@ -25,6 +26,7 @@ pub use self::{
     publish::{PublishCommand, PublishError},
     read::{ReadCommand, ReadSelect, ReadStart},
     receipt::ReceiptCommand,
+    schedule::{ScheduleCommand, ScheduleReply, check_schedule_name},
     settings::check_setting,
     subscribe::{Membership, SubscribeCommand, SubscribeStart},
     topic::TopicCommand,

@@ -3,13 +3,14 @@
 //! ```text
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
-//!        · [stream_message] · [stream_op] · [work_op]
+//!        · [stream_message] · [stream_op] · [work_op] · [schedule_op]
 //! ```
 
 use bytes::{Bytes, BytesMut};
 
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
+    schedule::{SCHEDULES_FORMAT, ScheduleOp},
     stream_op::{StreamMessage, StreamOp, Timing},
     topic_op::TopicAction,
     work_op::WorkOp,
@@ -30,6 +31,7 @@ const TOPIC_OP: u64 = 1 << 8;
 const STREAM_MESSAGE: u64 = 1 << 9;
 const STREAM_OP: u64 = 1 << 10;
 const WORK_OP: u64 = 1 << 11;
+const SCHEDULE_OP: u64 = 1 << 13;
 
 /// When a delayed record is added to its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -72,6 +74,8 @@ pub struct Extras {
     pub stream_op: Option<Box<StreamOp>>,
     /// If set, the record is no message but a change to a group of its topic. It needs log format 3.
     pub work_op: Option<Box<WorkOp>>,
+    /// If set, the record is a run of a schedule, or no message but a change to a schedule.
+    pub schedule_op: Option<Box<ScheduleOp>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -90,6 +94,7 @@ impl Extras {
         stream_message: None,
         stream_op: None,
         work_op: None,
+        schedule_op: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -106,9 +111,12 @@ impl Extras {
         self.stream_message.as_ref()?.timing.as_deref()
     }
 
-    /// Returns whether the record changes a topic, a stream or a group.
+    /// Returns whether the record changes a topic, a stream, a group or a schedule.
     pub fn is_change(&self) -> bool {
-        self.topic_op.is_some() || self.stream_op.is_some() || self.work_op.is_some()
+        self.topic_op.is_some()
+            || self.stream_op.is_some()
+            || self.work_op.is_some()
+            || self.schedule_op.as_ref().is_some_and(|op| !op.is_run())
     }
 
     /// Returns the approximate size in bytes.
@@ -135,6 +143,7 @@ impl Extras {
             .max(self.topic_op.as_ref().map_or(0, TopicAction::log_format))
             .max(self.stream_op.as_deref().map_or(0, StreamOp::log_format))
             .max(self.work_op.as_deref().map_or(0, WorkOp::log_format))
+            .max(self.schedule_op.as_ref().map_or(0, |_| SCHEDULES_FORMAT))
     }
 
     /// Encodes the fields in their oldest log format, so the bytes are the same before and after a switch.
@@ -158,6 +167,7 @@ impl Extras {
             (STREAM_MESSAGE, self.stream_message.is_some()),
             (STREAM_OP, self.stream_op.is_some()),
             (WORK_OP, self.work_op.is_some()),
+            (SCHEDULE_OP, self.schedule_op.is_some()),
         ];
 
         put_varint(
@@ -189,12 +199,15 @@ impl Extras {
         if let Some(op) = &self.work_op {
             op.put(out, format);
         }
+        if let Some(op) = &self.schedule_op {
+            op.put(out);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= WORK_OP << 1 || (has(DELAY) && has(AT)) {
+        if flags >= SCHEDULE_OP << 1 || (has(DELAY) && has(AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(KEY).then(|| reader.string("record key")).transpose()?;
@@ -220,6 +233,9 @@ impl Extras {
                 .transpose()?,
             work_op: has(WORK_OP)
                 .then(|| WorkOp::read(reader).map(Box::new))
+                .transpose()?,
+            schedule_op: has(SCHEDULE_OP)
+                .then(|| reader.get("schedule action").map(Box::new))
                 .transpose()?,
         })
     }

@@ -201,6 +201,7 @@ pub enum PublishOutcome {
     BatchRefused,
     /// The record needs this log format, and the log has an older one. Nothing was stored.
     NeedsFormat(u32),
+    Schedule(crate::schedule::ScheduleOutcome),
     /// A stream refused the message or the change. Nothing was stored.
     Stream(StreamRefusal),
     Work(crate::work_op::WorkOutcome),

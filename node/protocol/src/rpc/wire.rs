@@ -131,6 +131,7 @@ wire! { Compact:
         25 => NeedsFormat[3],
         26 => Work(outcome),
         27 => NeedsFormat(format),
+        28 => Schedule(outcome),
     }
 }
 

@@ -6,7 +6,7 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
         Command, CommandError, JobsCommand, KeySubscribeCommand, Line, LineError, LineSplitter,
-        ReceiptCommand, TopicCommand, WorkCommand, WorkRequest, looks_like_http,
+        ReceiptCommand, ScheduleCommand, TopicCommand, WorkCommand, WorkRequest, looks_like_http,
     },
     topic_op::TopicAction,
     work::receipt_offset,
@@ -82,6 +82,11 @@ impl Reader<'_> {
                 more(Box::pin(self.ask_jobs(parsed, text.len())).await)
             }
             Err(CommandError::Batch(error)) => self.give_up(error).await,
+            Err(CommandError::Line(LineError::Unknown))
+                if let Some(parsed) = ScheduleCommand::parse(&text) =>
+            {
+                more(Box::pin(self.ask_schedule(parsed, text.len())).await)
+            }
             Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_receipt(&text)).await),
             Err(CommandError::Line(_)) if KeySubscribeCommand::parse(&text).is_some() => {
                 let taken = Box::pin(self.ask(&text)).await;
@@ -142,6 +147,18 @@ impl Reader<'_> {
             self.await_answers().await?;
         }
         self.step(Step::Jobs(command)).await?;
+        self.note_turn(Some(Turn::Any));
+        Some(())
+    }
+
+    async fn ask_schedule(&mut self, parsed: Result<ScheduleCommand, LineError>, bytes: usize) -> Option<()> {
+        if bytes > LONG_COMMAND_BYTES {
+            self.await_answers().await?;
+        }
+        match parsed {
+            Ok(command) => self.step(Step::Schedule(command.into())).await?,
+            Err(error) => return self.step(Step::Line(error_line(error))).await,
+        }
         self.note_turn(Some(Turn::Any));
         Some(())
     }

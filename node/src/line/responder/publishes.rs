@@ -160,6 +160,7 @@ impl Responder<'_> {
             // Only other kinds of records have these outcomes. A sweep that is still going is stuck.
             PublishOutcome::Stream(_)
             | PublishOutcome::Sweeping { .. }
+            | PublishOutcome::Schedule(_)
             | PublishOutcome::TooManyGroups
             | PublishOutcome::Work(_) => Reply::TimeoutWaitingCommit,
         };

@@ -166,6 +166,7 @@ impl State {
             }
             Task::Deletion => {
                 let is_complete = self.delayed.remove_some(name, work)
+                    && self.schedules.remove_some(name, work)
                     && self.consumers.remove_some(name, work)
                     && self.streams.tasks.remove_some(name, None, work);
                 if is_complete {

@@ -57,10 +57,18 @@ impl Consumers {
             .take_while(move |(key, _)| key.topic == *topic)
     }
 
-    /// Returns whether the record at `offset` is stored, and a group or a NATS consumer has not ended it.
+    /// Returns whether a group or a NATS consumer has not ended the record at `offset`. A deleted record counts while it runs. One
+    /// that a NATS consumer has given up does not, because it would hold back a schedule for ever.
     pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
-        topics.get(topic).is_some_and(|of| of.size_of(offset).is_some())
-            && self.any_needs(topics, topic, offset, None, &mut Work(0))
+        let is_stored = topics.get(topic).is_some_and(|of| of.size_of(offset).is_some());
+        self.on_topic(topic).any(|(key, consumer)| {
+            match consumer.pending.get(&offset).map(|pending| pending.place) {
+                Some(Place::Held) => true,
+                Some(Place::Parked) => false,
+                Some(Place::Waiting | Place::Queued) => is_stored,
+                None => is_stored && consumer.awaits(offset, Source::of(topics, key, consumer)),
+            }
+        })
     }
 
     /// The search begins behind the consumer `after`, so that it is short when consumers answer in the order of their names.

@@ -205,7 +205,7 @@ pub fn listed<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> Str
         }
         _ if matches!(
             name,
-            "key" | "message_id" | "subject" | "text" | "token" | "ticket"
+            "headers" | "key" | "message_id" | "subject" | "text" | "token" | "ticket"
         ) =>
         {
             format!("{name}=…")

@@ -10,7 +10,7 @@ use wiber_api::{
 };
 use wiber_protocol::{
     overview::OverviewQuery,
-    status::{Filling, LOW_MEMORY},
+    status::{FAILING_SCHEDULES, Filling, LOW_MEMORY},
 };
 
 use super::{Reports, groups, overview};
@@ -45,6 +45,11 @@ fn of_node(node: &NodeView) -> Vec<String> {
         .iter()
         .any(|warning| warning.starts_with(LOW_MEMORY));
     texts.extend(lacks_memory.then(|| format!("{id} is short of memory")));
+    let of_schedules = status
+        .warnings
+        .iter()
+        .filter(|warning| warning.starts_with(FAILING_SCHEDULES));
+    texts.extend(of_schedules.cloned());
     texts.extend((storage.repairs > 0).then(|| {
         format!(
             "{id} has repaired {}: check its disk",

@@ -37,6 +37,7 @@ impl From<&Record> for Cause {
                 format!("a request to the NATS consumer {name} of the stream")
             }
             (_, Some(_)) => "a change of the stream".to_owned(),
+            _ if let Some(op) = &extras.schedule_op => format!("the schedule {} of the topic", op.name),
             _ if extras.topic_op.is_some() => "a change of the topic".to_owned(),
             _ => "a message to the topic".to_owned(),
         };

@@ -11,6 +11,7 @@ mod outside;
 mod publisher;
 mod reader;
 mod request;
+mod schedules;
 mod subscriber;
 mod workers;
 

@@ -9,6 +9,7 @@ mod groups;
 mod log;
 mod matching;
 mod nats;
+mod schedules;
 pub(crate) mod shop;
 mod short;
 mod shown;
@@ -126,6 +127,7 @@ struct Inner {
     requests: Requests,
     streams: nats::Streams,
     shop: shop::Shop,
+    schedules: schedules::Schedules,
     window: Window,
     /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
     open_expired: Vec<(String, String, String)>,

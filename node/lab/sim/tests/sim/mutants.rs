@@ -124,6 +124,21 @@ fn a_delivery_after_a_confirmed_acknowledgement_is_detected() {
 }
 
 #[test]
+fn a_repeated_run_of_a_schedule_is_detected() {
+    is_detected_as(Broken::RunRepeated, "is stored twice");
+}
+
+#[test]
+fn an_early_run_of_a_schedule_is_detected() {
+    is_detected_as(Broken::RunEarly, "is early");
+}
+
+#[test]
+fn a_checkpoint_without_schedules_is_detected() {
+    is_detected(Broken::SchedulesNotInCheckpoint);
+}
+
+#[test]
 fn a_hung_disk_that_looks_healthy_is_detected() {
     is_detected_as(Broken::HungDiskUnnoticed, "its status does not say so");
 }

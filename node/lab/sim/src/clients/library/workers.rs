@@ -49,6 +49,7 @@ impl Clients {
             tokio::spawn(all.program("wmem", 0).take_jobs());
             tokio::spawn(Arc::new(all.program("wloop", 0)).run_worker());
             tokio::spawn(all.program("wset", 0).change_settings());
+            tokio::spawn(all.program("wcron", 0).keep_schedules());
             operator.settle_letters().await;
         });
         clients

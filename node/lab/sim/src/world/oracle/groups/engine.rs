@@ -482,6 +482,7 @@ impl Inner {
     pub(super) fn compare_consumers(&self, world: &World, who: &str, state: &State) {
         world.count(Count::GroupState);
         crate::world::oracle::shop::compare(world, who, state, &self.reference);
+        crate::world::oracle::schedules::compare(world, who, state, &self.reference);
         let [found, expected] = [state, &self.reference]
             .map(|state| state.consumers.starting_at(Bound::Unbounded).collect::<Vec<_>>());
         if found != expected {

@@ -119,7 +119,11 @@ impl Inner {
         }
         for records in batch.records.split_inclusive(|record| !record.extras().with_next) {
             let own = outcomes.split_off(..records.len()).unwrap_or_default();
-            if self.shop.apply(world, records, own, &mut self.log.lamport) {
+            if self.shop.apply(world, records, own, &mut self.log.lamport)
+                || self
+                    .schedules
+                    .apply(world, &records[0], own[0], &mut self.log.lamport)
+            {
                 continue;
             }
             if records[0].extras().work_op.is_some()

@@ -1,0 +1,61 @@
+"""Generates cron expressions, and prints the runs that the independent library cronsim finds for them.
+
+Each line has an expression, a zone, a start and the following runs, with tabs between them. Most lines start shortly before the
+clocks change. The argument is the number of lines.
+"""
+
+import random
+import sys
+from datetime import datetime, timezone
+from itertools import islice
+from zoneinfo import ZoneInfo
+
+from cronsim import CronSim, CronSimError
+
+# These zones change at 01:00 UTC, at 02:00, at midnight, in the south, by half an hour, and never.
+ZONES = "Europe/Berlin Europe/London America/New_York America/Havana America/Santiago Australia/Sydney Australia/Lord_Howe Asia/Kolkata UTC"
+MONTHS, DAYS = "jan FEB mar Apr may jun jul aug sep oct nov dec".split(), "sun MON tue wed Thu fri sat".split()
+YEAR_2024 = 1_704_067_200
+dice = random.Random(1)
+
+
+def field(first, last, star, names=(), likely=None):
+    def item():
+        low = dice.randint(*likely) if likely and dice.random() < 0.7 else dice.randint(first, last)
+        high, step = dice.randint(low, last), dice.randint(1, last // 2)
+        word = dict(enumerate(names, first)) if dice.random() < 0.3 else {}
+        low, high = word.get(low, low), word.get(high, high)
+        return dice.choice([f"{low}"] * 4 + [f"{low}-{high}", f"{low}-{high}/{step}", f"{low}/{step}", f"*/{step}"])
+
+    return "*" if dice.random() < star else ",".join(item() for _ in range(dice.choice([1, 1, 1, 2, 3])))
+
+
+def changes(zone):
+    hours = range(YEAR_2024, YEAR_2024 + 366 * 86_400, 3_600)
+    offsets = [datetime.fromtimestamp(hour, zone).utcoffset() for hour in hours]
+    return [hour for hour, old, new in zip(hours[1:], offsets, offsets[1:]) if old != new]
+
+
+zones = [(ZoneInfo(name), changes(ZoneInfo(name))) for name in ZONES.split()]
+for _ in range(int(sys.argv[1])):
+    zone, jumps = dice.choice(zones)
+    minute, hour = field(0, 59, 0.1), field(0, 23, 0.2, likely=(0, 3))
+    five = " ".join([minute, hour, field(1, 31, 0.75), field(1, 12, 0.8, MONTHS), field(0, 7, 0.75, DAYS)])
+    ours = theirs = dice.choice([five, five, f"{field(0, 59, 0.05)} {five}"])
+    is_fixed = "*" not in (minute[0], hour[0])
+    if ours != five and jumps and is_fixed:
+        # cronsim follows Debian's rule for the change of the clocks only with five fields.
+        ours, theirs = f"0 {five}", five
+    if zone.key == "Australia/Lord_Howe" and not is_fixed:
+        # cronsim steps over matches when the clocks change by half an hour.
+        continue
+    start = YEAR_2024 + dice.randrange(366 * 86_400)
+    if jumps and dice.random() < 0.8:
+        start = dice.choice(jumps) + dice.randrange(-dice.choice([600, 7_200, 90_000]), 3_600)
+    try:
+        found = islice(CronSim(theirs, datetime.fromtimestamp(start, timezone.utc).astimezone(zone)), 12)
+        # From a start within a repeated hour, cronsim also returns times of the first pass. Zones may change their rules after 2025.
+        runs = [run for run in (int(time.timestamp()) for time in found) if start < run < YEAR_2024 + 2 * 365 * 86_400]
+    except CronSimError:
+        runs = ["never"]
+    print(ours, zone.key, start, *runs, sep="\t")

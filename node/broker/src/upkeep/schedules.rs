@@ -1,0 +1,276 @@
+//! The leader's task that publishes the runs of schedules, and the report of the schedules that fail.
+//!
+//! The next run is the first one after the present. So of the runs that an outage has missed, only the oldest is stored.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::{Instant, sleep};
+use wiber_protocol::{
+    record::{Extras, Record},
+    rpc::PublishOutcome,
+    schedule::{Plan, RunOutcome, ScheduleAction, ScheduleOp, Times},
+    status::FAILING_SCHEDULES,
+    stream_op::StreamRefusal,
+};
+use wiber_state::{
+    Scheduled,
+    mutant::{self, Mutant},
+};
+
+use crate::{
+    clock::Moment,
+    cron::{self, Cron, CronError, Dialect},
+    platform::pauses::share_thread,
+    replica::{Replica, leader::Leader},
+    write::{PublishResult, Stamper},
+};
+
+/// The leader looks at the schedules at least this often. It also pauses this long after a failure.
+const PERIOD: Duration = Duration::from_millis(100);
+/// One commit has at most this many runs, and takes no further one once their messages have this size.
+const RUNS_AT_ONCE: usize = 512;
+const BYTES_AT_ONCE: usize = 256 << 10;
+/// As in Debian's cron, a clock that goes back further than this was corrected, and the schedules follow it. After a smaller
+/// step, cron expressions wait, so that no time runs twice.
+const CORRECTION_MS: i64 = 3 * 3_600_000;
+/// The times of two synchronised nodes differ by less than this.
+const SMALLEST_STEP_MS: i64 = 1_000;
+/// A schedule whose run is this late counts as failing.
+const OVERDUE_MS: i64 = 60_000;
+/// The same cause of a delay is logged at most this often.
+const WARNING_PERIOD: Duration = Duration::from_mins(10);
+
+/// Returns the plan for the first run after `after_ms`. An interval keeps the rhythm of the time `anchor_ms`.
+pub(crate) fn plan(times: &Times, anchor_ms: i64, after_ms: i64) -> Result<Plan, CronError> {
+    let next_ms = match times {
+        Times::EveryMs(ms) => {
+            let ms = ms.cast_signed();
+            after_ms + ms - (after_ms - anchor_ms).rem_euclid(ms)
+        }
+        Times::Cron { expression, zone } => {
+            let zone = cron::zone(zone).ok_or_else(|| CronError::Zone(zone.clone()))?;
+            let cron = Cron::parse(expression.trim(), zone, Dialect::Debian)?;
+            cron.next(after_ms.div_euclid(1_000)).ok_or(CronError::Never)? * 1_000
+        }
+    };
+    Ok(Plan { after_ms, next_ms })
+}
+
+/// Returns what the leader must do for a schedule that [`is_due`].
+fn action(known: &Scheduled, now_ms: i64) -> Result<ScheduleAction, CronError> {
+    let (revision, Plan { after_ms, next_ms }) = (known.revision, known.plan);
+    let after = |ms| plan(&known.schedule.times, next_ms, ms);
+    if is_set_back(known, now_ms) {
+        plan(&known.schedule.times, now_ms, now_ms).map(|plan| ScheduleAction::Move { revision, plan })
+    } else if next_ms <= after_ms {
+        after(after_ms).map(|plan| ScheduleAction::Move { revision, plan })
+    } else {
+        after(now_ms).map(|plan| ScheduleAction::Run { revision, plan })
+    }
+}
+
+/// Returns whether cluster time has gone back so far that the schedule must begin again. An interval names no time that could
+/// run twice, so it waits out no step that is longer than itself.
+fn is_set_back(known: &Scheduled, now_ms: i64) -> bool {
+    let tolerated_ms = match known.schedule.times {
+        Times::EveryMs(ms) => ms.cast_signed().clamp(SMALLEST_STEP_MS, CORRECTION_MS),
+        Times::Cron { .. } => CORRECTION_MS,
+    };
+    known.plan.after_ms - now_ms > tolerated_ms
+}
+
+fn is_due(known: &Scheduled, now_ms: i64) -> bool {
+    known.plan.next_ms <= now_ms || is_set_back(known, now_ms)
+}
+
+/// Returns the earliest time that it can be, so that no run is early.
+fn earliest_ms(moment: &Moment) -> i64 {
+    let early_ms = if mutant::is_broken(Mutant::RunEarly) {
+        20
+    } else {
+        0
+    };
+    let us = moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us);
+    us.div_euclid(1_000) + early_ms
+}
+
+/// Runs forever.
+pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
+    let mut warned: Option<(String, Instant)> = None;
+    loop {
+        let pause = match replica.leader() {
+            Leader::Own { term } => Box::pin(publish_due(&replica, &stamper, term)).await,
+            _ => Ok(PERIOD),
+        };
+        if let Err(cause) = &pause
+            && warned
+                .as_ref()
+                .is_none_or(|(known, at)| known != cause || at.elapsed() > WARNING_PERIOD)
+        {
+            tracing::warn!(target: "publish", "a run of a schedule is delayed: {cause}");
+            warned = Some((cause.clone(), Instant::now()));
+        }
+        sleep(pause.unwrap_or(PERIOD)).await;
+    }
+}
+
+/// Commits some of the runs that are due, the oldest first. Returns the pause before the next round, or why a run must wait.
+async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<Duration, String> {
+    let moment = stamper.moment();
+    if !moment.synchronised {
+        return Ok(PERIOD);
+    }
+    let (now_ms, mut pause, mut due) = (earliest_ms(&moment), PERIOD, Vec::new());
+    for (name, known) in replica.state.read().schedules.iter() {
+        if is_due(known, now_ms) {
+            due.push((name.clone(), known.clone()));
+        } else {
+            pause = pause.min(Duration::from_millis(known.plan.next_ms.abs_diff(now_ms)));
+        }
+    }
+    due.sort_by_key(|(_, known)| known.plan.next_ms);
+    let (mut sent, mut records, mut bytes, mut failure) = (Vec::new(), Vec::new(), 0, None);
+    for (name, known) in &due {
+        if records.len() >= RUNS_AT_ONCE || bytes >= BYTES_AT_ONCE {
+            break;
+        }
+        match action(known, now_ms) {
+            Ok(action) => {
+                let name = name.clone();
+                sent.push((name.clone(), known));
+                records.push(record(stamper, &moment, known, ScheduleOp { name, action }));
+                bytes += known.schedule.size_bytes();
+            }
+            // The node that took the declaration has a newer list of zones.
+            Err(error) => failure = Some(format!("this node cannot plan {name}: {error}")),
+        }
+        share_thread().await;
+    }
+    if records.is_empty() {
+        return failure.map_or(Ok(pause), Err);
+    }
+    let outcomes = match replica.publisher.commit(term, records).await {
+        PublishResult::Committed(outcomes) => outcomes,
+        PublishResult::NoRoom => return Err("the disk is full".to_owned()),
+        // The next leader finds the runs that are not stored.
+        _ => return Ok(PERIOD),
+    };
+    for ((name, before), outcome) in sent.iter().zip(&outcomes) {
+        if let Some(cause) = refusal(*outcome)
+            && before.last_run.and_then(|(_, last)| refusal(last)) != Some(cause)
+        {
+            tracing::warn!(target: "publish", "a run of the schedule {name} is refused: {cause}");
+        }
+    }
+    // The deletion of a topic ends its schedules within a few entries.
+    let is_busy = outcomes.contains(&PublishOutcome::TopicBusy);
+    failure.map_or(Ok(if is_busy { PERIOD } else { Duration::ZERO }), Err)
+}
+
+fn record(stamper: &Stamper, moment: &Moment, known: &Scheduled, op: ScheduleOp) -> Record {
+    let schedule = &known.schedule;
+    let (mut record, mut extras) = (
+        stamper.stamped(moment, schedule.topic.as_str().into()),
+        Extras::default(),
+    );
+    if op.is_run() {
+        record.id = format!("{}@{}", op.name, known.plan.next_ms);
+        (record.headers, record.binary_safe) = (schedule.header_list(), true);
+        record.body = schedule.text.clone().into();
+        extras.key.clone_from(&schedule.key);
+    }
+    extras.schedule_op = Some(Box::new(op));
+    record.extras = extras.boxed();
+    record
+}
+
+/// Returns why a run was refused, and the way out. `None` if it was not.
+pub(crate) fn refusal(outcome: PublishOutcome) -> Option<&'static str> {
+    Some(match outcome {
+        PublishOutcome::Published { .. } | PublishOutcome::Schedule(_) | PublishOutcome::TopicBusy => {
+            return None;
+        }
+        PublishOutcome::TopicFull => "the message does not fit into the topic; raise its bounds, or purge it",
+        PublishOutcome::TooManyTopics => {
+            "the cluster has the maximum number of topics; delete some or raise the limit"
+        }
+        PublishOutcome::TooManyTracked => {
+            "the cluster takes no more records with a key; purge some or raise the limit"
+        }
+        PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys) => {
+            "the topic is a NATS work queue; give the schedule a key with its subject"
+        }
+        _ => "the topic does not take the message; publish one to see why",
+    })
+}
+
+impl Replica {
+    /// Returns the number of schedules whose last run was refused or whose next one is overdue, and a warning about them. Only
+    /// the leader reports them, because a node that is behind sees every run as overdue.
+    pub(crate) fn failing_schedules(&self) -> Option<(u64, String)> {
+        matches!(self.leader(), Leader::Own { .. }).then_some(())?;
+        let (now_ms, state) = (
+            self.cluster_clock.moment().corrected_us / 1_000,
+            self.state.read(),
+        );
+        let mut failing = state.schedules.iter().filter(|(_, known)| {
+            known.last_outcome() == Some(RunOutcome::Refused) || now_ms - known.plan.next_ms > OVERDUE_MS
+        });
+        let (name, first) = failing.next()?;
+        let cause = first.last_run.and_then(|(_, outcome)| refusal(outcome));
+        let cause = cause.unwrap_or("its run is overdue; check the leader's clock, disk and log");
+        let count = 1 + failing.count() as u64;
+        Some((
+            count,
+            format!("{FAILING_SCHEDULES} ({count}), such as {name}: {cause}"),
+        ))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::schedule::Schedule;
+
+    use super::*;
+
+    const HOUR: i64 = 3_600_000;
+    const EACH_SECOND: &Times = &Times::EveryMs(1_000);
+
+    /// Returns whether a schedule runs at `now_ms`, and its next time. `None` if it is not due.
+    fn step(times: &Times, after_ms: i64, next_ms: i64, now_ms: i64) -> Option<(bool, i64)> {
+        let known = Scheduled {
+            schedule: Schedule::new("t", times.clone()).into(),
+            revision: 1,
+            plan: Plan { after_ms, next_ms },
+            last_run: None,
+            last_offset: None,
+            counts: [0; 3],
+        };
+        is_due(&known, now_ms).then(|| match action(&known, now_ms).unwrap() {
+            ScheduleAction::Run { plan, .. } => (true, plan.next_ms),
+            ScheduleAction::Move { plan, .. } => (false, plan.next_ms),
+            other => panic!("{other:?}"),
+        })
+    }
+
+    #[test]
+    fn an_outage_costs_all_runs_but_one_and_keeps_the_rhythm() {
+        assert_eq!(step(EACH_SECOND, 300, 1_300, 1_299), None);
+        assert_eq!(step(EACH_SECOND, 300, 1_300, 1_300), Some((true, 2_300)));
+        assert_eq!(step(EACH_SECOND, 300, 1_300, HOUR), Some((true, HOUR + 300)));
+    }
+
+    #[test]
+    fn a_declaration_that_a_run_has_overtaken_does_not_repeat_that_run() {
+        assert_eq!(step(EACH_SECOND, 1_000, 1_000, 1_020), Some((false, 2_000)));
+    }
+
+    #[test]
+    fn an_interval_follows_a_clock_that_goes_back_and_cron_only_a_large_correction() {
+        let hourly = &Schedule::cron("t", "@hourly", "UTC").times;
+        assert_eq!(step(hourly, 9 * HOUR, 10 * HOUR, 7 * HOUR), None);
+        assert_eq!(step(hourly, 9 * HOUR, 10 * HOUR, HOUR), Some((false, 2 * HOUR)));
+        assert_eq!(step(EACH_SECOND, 9_300, 10_300, 8_500), None);
+        assert_eq!(step(EACH_SECOND, 9_300, 10_300, 5_000), Some((false, 6_000)));
+    }
+}

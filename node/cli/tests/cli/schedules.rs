@@ -1,0 +1,74 @@
+//! `wiber schedules`, with a real node.
+
+use serde_json::Value;
+
+use crate::cluster::{Cluster, TIMEOUT, wait_for};
+
+fn listed(cluster: &Cluster) -> Value {
+    serde_json::from_str::<Value>(&cluster.ok("schedules --json")).expect("JSON")["schedules"].take()
+}
+
+#[test]
+fn schedules_are_declared_listed_and_deleted() {
+    let cluster = Cluster::start(1);
+    let nightly = [
+        "schedules",
+        "set",
+        "nightly",
+        "reports",
+        "--cron",
+        "30 2 * * *",
+        "--zone",
+        "Asia/Kolkata",
+    ];
+    let answer = cluster.stdout_of(&nightly);
+    assert!(answer.starts_with("set nightly: next run at 20"), "{answer}");
+    assert_eq!(
+        listed(&cluster)[0]["next_run_ms"].as_i64().unwrap() % 86_400_000,
+        21 * 3_600_000
+    );
+    cluster.ok("schedules set tick t hello --every 100ms --key k -H a=b --overlap skip");
+    cluster.await_output("history t --key k -n 1 -f %s", "hello");
+    let table = cluster.ok("schedules");
+    assert!(
+        table.contains("30 2 * * * in Asia/Kolkata") && table.contains("every 100ms"),
+        "{table}"
+    );
+    assert_eq!(cluster.ok("schedules delete tick"), "deleted tick\n");
+    for (line, expected, cause) in [
+        ("schedules delete tick", 1, "no such schedule"),
+        ("schedules set s t", 2, "--cron"),
+        (
+            "schedules set s t --cron @daily --zone Mars",
+            2,
+            "the time zone \"Mars\" is unknown",
+        ),
+    ] {
+        let (code, _, stderr) = cluster.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(
+            code == Some(expected) && stderr.contains(cause),
+            "{line}: {code:?} {stderr}"
+        );
+    }
+}
+
+#[test]
+fn a_restored_backup_goes_on_with_its_schedules_also_after_cleaning() {
+    let cluster = Cluster::start(1);
+    cluster.ok("schedules set hourly t --every 1h");
+    cluster.ok("schedules set tick t --every 200ms");
+    // The declarations are then only in the snapshot.
+    cluster.ok("clean");
+    let (before, file) = (listed(&cluster), cluster.path("backup"));
+    cluster.stdout_of(&["backup", file.to_str().unwrap()]);
+
+    let mut restored = Cluster::of(1);
+    let (code, _, stderr) = crate::backup::restore(&restored, &file);
+    assert_eq!(code, Some(0), "{stderr}");
+    restored.start();
+    let after = listed(&restored);
+    assert_eq!(after[0], before[0]);
+    wait_for("a further run", TIMEOUT, || {
+        (listed(&restored)[1]["stored"].as_u64() > after[1]["stored"].as_u64()).then_some(())
+    });
+}

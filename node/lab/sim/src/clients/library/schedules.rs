@@ -1,0 +1,71 @@
+//! A simulated program that declares, changes and deletes schedules.
+
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use tokio::time::sleep;
+use wiber_client::{Schedule, ScheduleError};
+
+use super::Program;
+use crate::{say, topic_names::RUNS};
+
+const NAMES: [&str; 2] = ["first", "second"];
+
+impl Program {
+    /// Begins once the log has the format for schedules, so that the workers also run in older ones. At the end, deletes the
+    /// schedules, so that the log comes to rest.
+    pub(super) async fn keep_schedules(self) {
+        while !self.oracle().has_format_for_schedules() {
+            if self.clients.is_winding_down() {
+                return;
+            }
+            sleep(Duration::from_millis(200)).await;
+        }
+        self.clients.busy.fetch_add(1, Relaxed);
+        while !self.clients.is_winding_down() {
+            let name = self.dice.pick(&NAMES);
+            if self.dice.permille(150) {
+                self.delete_schedule(name).await;
+            } else {
+                let cron = self.dice.pick(&["* * * * * *", "*/1 * * * * *"]);
+                self.declare_schedule(name, self.dice.permille(200).then_some(cron))
+                    .await;
+            }
+            sleep(self.dice.pause(100, 1_500)).await;
+        }
+        let runs = self.oracle().stored_runs();
+        while self.oracle().stored_runs() == runs {
+            // A cron expression may wait for a clock that has gone back.
+            self.declare_schedule(NAMES[0], None).await;
+            sleep(Duration::from_millis(1_100)).await;
+            self.clients.cluster.look();
+        }
+        for name in NAMES {
+            while !self.delete_schedule(name).await {}
+        }
+        self.clients.busy.fetch_sub(1, Relaxed);
+    }
+
+    async fn declare_schedule(&self, name: &str, cron: Option<&str>) {
+        let schedule = match cron {
+            Some(expression) => Schedule::cron(RUNS, expression, "UTC"),
+            None => Schedule::every(RUNS, Duration::from_millis(300)),
+        };
+        let schedule = schedule.text(self.dice.pick(&["a", "a", "b"]));
+        let result = self.client.set_schedule(name, &schedule).await;
+        say!(self.world(), self.name, "{name}: {result:?}");
+        match result {
+            Ok(_) | Err(ScheduleError::Unknown(_) | ScheduleError::Unavailable(_)) => {}
+            Err(error) => self.fail(&error.to_string()),
+        }
+    }
+
+    /// Returns whether the schedule is certainly gone.
+    async fn delete_schedule(&self, name: &str) -> bool {
+        match self.client.delete_schedule(name).await {
+            Ok(()) | Err(ScheduleError::NoSuchSchedule) => return true,
+            Err(ScheduleError::Unknown(_) | ScheduleError::Unavailable(_)) => {}
+            Err(error) => self.fail(&error.to_string()),
+        }
+        false
+    }
+}

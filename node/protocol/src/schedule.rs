@@ -1,0 +1,258 @@
+//! Schedules, which publish a message at regular times (`docs/schedules.md`): their documents, and their records in the log.
+//!
+//! Applying the log knows no calendar and no time zone. The node that writes a record computes the next time, and puts it
+//! into the record. All times are cluster times, in milliseconds since the Unix epoch.
+
+use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+
+use crate::codec::Compact;
+
+/// The first log format with schedules.
+pub const SCHEDULES_FORMAT: u32 = 4;
+/// Maximum number of schedules in a cluster. A further one is refused.
+pub const MAX_SCHEDULES: usize = 10_000;
+/// Maximum size of all schedules together, because every node keeps them in memory. A declaration beyond it is refused.
+pub const MAX_SCHEDULES_BYTES: usize = 16 << 20;
+/// Maximum length of a schedule's name, in bytes.
+pub const MAX_NAME_BYTES: usize = 128;
+/// Maximum size of a schedule's message, in bytes.
+pub const MAX_TEXT_BYTES: usize = 64 << 10;
+/// The shortest and the longest interval.
+pub const EVERY_MS: RangeInclusive<u64> = 100..=366 * 86_400_000;
+/// The zone of a cron expression that names none.
+pub const UTC: &str = "UTC";
+
+/// What a schedule publishes, and when.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+#[must_use]
+pub struct Schedule {
+    pub topic: String,
+    pub times: Times,
+    pub text: String,
+    pub key: Option<String>,
+    pub headers: BTreeMap<String, String>,
+    pub overlap: Overlap,
+}
+
+/// When a schedule runs.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Times {
+    /// By five cron fields, or six with the seconds first, in a time zone such as `Europe/Berlin`.
+    Cron { expression: String, zone: String },
+    /// At this interval in milliseconds, counted from the declaration.
+    EveryMs(u64),
+}
+
+/// What happens to a run while a group has not ended the previous one.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum Overlap {
+    #[default]
+    Allow,
+    Skip,
+}
+
+/// What has become of a run.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum RunOutcome {
+    Stored,
+    Skipped,
+    Refused,
+}
+
+/// A schedule with its last and its next run.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ScheduleDetails {
+    pub name: String,
+    pub topic: String,
+    pub cron: Option<String>,
+    /// The time zone of `cron`.
+    pub zone: Option<String>,
+    pub every_ms: Option<u64>,
+    /// The message. Like its key and its headers, it is hidden from a user who may not read the topic.
+    pub text: Option<String>,
+    pub key: Option<String>,
+    pub headers: BTreeMap<String, String>,
+    pub overlap: Overlap,
+    /// When the next run is due, in milliseconds since the Unix epoch.
+    pub next_run_ms: i64,
+    /// When the last run was due.
+    pub last_run_ms: Option<i64>,
+    pub last_outcome: Option<RunOutcome>,
+    /// Why the last run was refused.
+    pub last_error: Option<String>,
+    /// The offset of the newest run that was stored.
+    pub last_offset: Option<u64>,
+    /// The number of runs that were stored.
+    pub stored: u64,
+    /// The number of runs that were left out, because a group had not ended the previous one.
+    pub skipped: u64,
+    /// The number of runs that the topic did not take.
+    pub refused: u64,
+}
+
+/// A part of the list of schedules.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct SchedulePage {
+    /// Sorted by name.
+    pub schedules: Vec<ScheduleDetails>,
+    /// The value of `after` in the request for the next page. `null` on the last page.
+    pub next_after: Option<String>,
+}
+
+impl Schedule {
+    /// Creates a schedule with an empty message.
+    pub fn new(topic: impl Into<String>, times: Times) -> Self {
+        Self {
+            topic: topic.into(),
+            times,
+            text: String::new(),
+            key: None,
+            headers: BTreeMap::new(),
+            overlap: Overlap::Allow,
+        }
+    }
+
+    /// Creates a schedule such as `0 9 * * mon-fri` in `Europe/Berlin`, or in `UTC`.
+    pub fn cron(topic: impl Into<String>, expression: impl Into<String>, zone: impl Into<String>) -> Self {
+        let (expression, zone) = (expression.into(), zone.into());
+        Self::new(topic, Times::Cron { expression, zone })
+    }
+
+    /// Creates a schedule whose first run is one `interval` after its declaration.
+    pub fn every(topic: impl Into<String>, interval: Duration) -> Self {
+        let ms = interval.as_nanos().div_ceil(1_000_000);
+        Self::new(topic, Times::EveryMs(ms.try_into().unwrap_or(u64::MAX)))
+    }
+
+    /// Sets the message of each run.
+    pub fn text(mut self, text: impl Into<String>) -> Self {
+        self.text = text.into();
+        self
+    }
+
+    /// Sets the key of each run.
+    pub fn key(mut self, key: impl Into<String>) -> Self {
+        self.key = Some(key.into());
+        self
+    }
+
+    /// Adds a header to each run.
+    pub fn header(mut self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.headers.insert(key.into(), value.into());
+        self
+    }
+
+    /// Sets what happens to a run while a group has not ended the previous one.
+    pub fn overlap(mut self, overlap: Overlap) -> Self {
+        self.overlap = overlap;
+        self
+    }
+
+    /// Returns the headers in the form of a record.
+    pub fn header_list(&self) -> Vec<(String, String)> {
+        self.headers.clone().into_iter().collect()
+    }
+
+    /// Returns the size that counts for [`MAX_SCHEDULES_BYTES`]. It is at least the encoded size with a name and counters.
+    pub fn size_bytes(&self) -> usize {
+        const FIXED_BYTES: usize = 256;
+        let of_times = match &self.times {
+            Times::Cron { expression, zone } => expression.len() + zone.len(),
+            Times::EveryMs(_) => 0,
+        };
+        let headers = self.headers.iter().flat_map(|(key, value)| [key, value]);
+        let texts = headers.chain(&self.key).chain([&self.topic, &self.text]);
+        FIXED_BYTES + of_times + texts.map(|text| text.len() + 3).sum::<usize>()
+    }
+}
+
+impl Overlap {
+    /// Each value with its word in commands and documents.
+    pub const WORDS: [(&str, Self); 2] = [("allow", Self::Allow), ("skip", Self::Skip)];
+
+    pub fn word(self) -> &'static str {
+        Self::WORDS[self as usize].0
+    }
+}
+
+/// A change to a schedule. Its record belongs to the schedule's topic.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ScheduleOp {
+    pub name: Arc<str>,
+    pub action: ScheduleAction,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum ScheduleAction {
+    /// Creates or replaces the schedule. If its times stay the same, `plan` is ignored.
+    Set {
+        schedule: Arc<Schedule>,
+        plan: Plan,
+        /// The topic that an existing schedule may have instead of the record's. The user has the rights for both.
+        old_topic: Option<String>,
+    },
+    Delete,
+    /// The record is the message of the run that is due. It is refused unless the schedule still has this revision.
+    Run {
+        revision: u64,
+        plan: Plan,
+    },
+    /// Like `Run`, but only replaces the plan.
+    Move {
+        revision: u64,
+        plan: Plan,
+    },
+}
+
+/// The next run of a schedule.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Plan {
+    /// The runs up to this time are over.
+    pub after_ms: i64,
+    pub next_ms: i64,
+}
+
+/// The result of a [`ScheduleOp`] that has stored no message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum ScheduleOutcome {
+    Changed,
+    /// The run was left out, because a group has not ended the previous one.
+    Skipped,
+    /// The schedule has changed since the record was made. Nothing was done.
+    Outdated,
+    /// The cluster has reached [`MAX_SCHEDULES`] or [`MAX_SCHEDULES_BYTES`].
+    TooMany,
+}
+
+impl ScheduleOp {
+    /// Returns whether the record is a message.
+    pub fn is_run(&self) -> bool {
+        matches!(self.action, ScheduleAction::Run { .. })
+    }
+}
+
+crate::wire! { Compact:
+    struct Schedule { topic, times, text, key, headers, overlap }
+    enum Times { 0 => Cron { expression, zone }, 1 => EveryMs(interval) }
+    enum Overlap [Allow, Skip]
+    struct ScheduleOp { name, action }
+    enum ScheduleAction {
+        0 => Set { schedule, plan, old_topic },
+        1 => Delete,
+        2 => Run { revision, plan },
+        3 => Move { revision, plan },
+    }
+    struct Plan { after_ms, next_ms }
+    enum ScheduleOutcome [Changed, Skipped, Outdated, TooMany]
+}
