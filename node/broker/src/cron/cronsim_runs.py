@@ -53,7 +53,10 @@ for _ in range(int(sys.argv[1])):
     if jumps and dice.random() < 0.8:
         start = dice.choice(jumps) + dice.randrange(-dice.choice([600, 7_200, 90_000]), 3_600)
     try:
-        found = islice(CronSim(theirs, datetime.fromtimestamp(start, timezone.utc).astimezone(zone)), 12)
+        found = list(islice(CronSim(theirs, datetime.fromtimestamp(start, timezone.utc).astimezone(zone)), 12))
+        if any(time.hour != datetime.fromtimestamp(time.timestamp(), zone).hour for time in found):
+            # With `*` in the minute or the hour, cronsim can return a midnight that the clocks skip.
+            continue
         # From a start within a repeated hour, cronsim also returns times of the first pass. Zones may change their rules after 2025.
         runs = [run for run in (int(time.timestamp()) for time in found) if start < run < YEAR_2024 + 2 * 365 * 86_400]
     except CronSimError:
