@@ -27,6 +27,7 @@ mod locks;
 mod losses;
 mod nats;
 mod needs;
+mod pending;
 mod plan;
 mod report;
 mod requests;

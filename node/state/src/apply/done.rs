@@ -109,7 +109,7 @@ impl State {
                 Ended::Letters => self.retire(&key.dead_topic().into(), &offsets, (true, None), &mut work),
                 Ended::Sent => self.retire(name, &offsets, (false, Some(&key)), &mut work),
                 Ended::Jobs | Ended::Cancelled => {
-                    self.retire(name, &offsets, (is_job, Some(&key)), &mut work)
+                    self.retire(name, &offsets, (is_job, Some(&key)), &mut work);
                 }
                 Ended::Interest => self.reconsider(name),
             }

@@ -12,8 +12,8 @@ use wiber_protocol::{
 
 use super::{
     Consumer, Failure, Kind, Source,
-    consumer::{Pending, Place},
     dispatch::Context,
+    pending::{Pending, Place},
 };
 
 impl Pending {

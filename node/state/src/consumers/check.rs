@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::{Consumer, Consumers, consumer::Place};
+use super::{Consumer, Consumers, pending::Place};
 use crate::{Invariant, invariant::Checked};
 
 impl Consumers {

@@ -19,8 +19,9 @@ use wiber_protocol::{
 
 use super::{
     Consumer, Failure, Holder, Source, Wanted,
-    consumer::{LOSSES_TO_ISOLATE, Pending, Place},
+    consumer::LOSSES_TO_ISOLATE,
     holders::Held,
+    pending::{Pending, Place},
     plan::plan_steps,
     room::Room,
 };

@@ -5,7 +5,7 @@
 
 use std::{ops::Bound, sync::Arc};
 
-use super::{Consumer, Consumers, Env, Key, Source, consumer::Place};
+use super::{Consumer, Consumers, Env, Key, Source, pending::Place};
 use crate::mutant;
 
 /// How far the walk through all consumers has come.

@@ -28,10 +28,11 @@ use wiber_protocol::{
 use super::{
     Consumer, Failure, Holder, Key, Kind,
     answered::Answered,
-    consumer::{Fate, Pending, Place},
     holders::Held,
     ledger::Ledger,
     locks::Lock,
+    pending::Rare,
+    pending::{Fate, Pending, Place},
 };
 use crate::{
     journal::Changes,
@@ -92,7 +93,8 @@ pub(crate) fn read_changes(reader: &mut Reader) -> Result<Changes<Key, Arc<Consu
 
 impl Consumer {
     pub(crate) fn encode(&self, format: u32) -> Bytes {
-        let mut out = BytesMut::new();
+        // A large buffer that grows would leave its earlier sizes with the allocator.
+        let mut out = BytesMut::with_capacity(usize::try_from(self.encoded_bytes() / 2).unwrap_or(0));
         self.put_base(&mut out, format);
         self.put_rest(&mut out);
         out.freeze()
@@ -277,9 +279,12 @@ impl Consumer {
                 delivery: reader.varint("delivery")?,
                 holder: reader.varint("holder")?,
                 losses: reader.u8("losses")?,
-                key: reader.get("locked key")?,
-                error: reader.get("worker's error")?,
-                copy: reader.option("dead letter")?,
+                rare: Rare {
+                    key: reader.get("locked key")?,
+                    error: reader.get("worker's error")?,
+                    copy: reader.option("dead letter")?,
+                }
+                .boxed(),
                 ..base
             };
             self.put(offset, pending);

@@ -13,7 +13,7 @@ use wiber_protocol::{
     stream_op::AckPolicy,
 };
 
-use super::{Consumer, Consumers, Ended, Env, Key, Kind, Source, consumer::Place, dispatch::Context};
+use super::{Consumer, Consumers, Ended, Env, Key, Kind, Source, dispatch::Context, pending::Place};
 use crate::{
     Topic, Topics,
     mutant::{self, Mutant},
@@ -148,7 +148,7 @@ impl Consumer {
     pub(super) fn count_end(&mut self, offset: u64, state: JobState) {
         let Some(ledger) = &mut self.ledger else { return };
         let pending = self.pending.get(&offset);
-        let state = if pending.is_some_and(super::consumer::Pending::is_cancelled) {
+        let state = if pending.is_some_and(super::pending::Pending::is_cancelled) {
             JobState::Cancelled
         } else {
             state
@@ -323,7 +323,7 @@ impl Consumer {
         for (at, (offset, state, attempts)) in news.ends.drain(..).enumerate() {
             match state {
                 JobState::Cancelled if deletes_done || self.kind == Kind::Nats => {
-                    report(Ended::Cancelled, offset)
+                    report(Ended::Cancelled, offset);
                 }
                 _ if !deletes_done => {}
                 _ if self.definition.ack_policy == AckPolicy::None => report(Ended::Sent, offset),

@@ -17,8 +17,9 @@ use wiber_protocol::{
 
 use super::{
     Consumer, Consumers, Env, Key, Kind, Source,
-    consumer::{Pending, Place},
     dispatch::Context,
+    pending::Rare,
+    pending::{Pending, Place},
 };
 use crate::{Topic, Topics};
 
@@ -317,13 +318,17 @@ impl Consumer {
 
     /// Makes a record pending from attempt 1.
     pub(super) fn requeue(&mut self, offset: u64, copy: Option<u64>, source: Source<'_>) {
-        let key = self.take(offset).and_then(|parked| parked.key);
+        let key = self.take(offset).and_then(|parked| parked.rare?.key);
         self.put(
             offset,
             Pending {
                 sequence: self.delivered.0 + 1,
-                key,
-                copy,
+                rare: Rare {
+                    key,
+                    error: None,
+                    copy,
+                }
+                .boxed(),
                 ..Pending::default()
             },
         );

@@ -9,7 +9,7 @@ use wiber_protocol::{
 
 use super::{
     Consumer, Key, Source,
-    consumer::{Pending, Place},
+    pending::{Pending, Place},
 };
 use crate::Topics;
 

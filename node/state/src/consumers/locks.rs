@@ -6,7 +6,7 @@
 
 use std::{collections::BTreeSet, sync::Arc};
 
-use super::{Consumer, Source, consumer::Place};
+use super::{Consumer, Source, pending::Place};
 use crate::{
     Invariant, Topic, Versions,
     mutant::{self, Mutant},

@@ -3,7 +3,7 @@
 
 use wiber_protocol::{life::LifeStepKind as Step, stream_op::AckPolicy};
 
-use super::{Consumer, Consumers, Env, Grant, Key, Kind, Source, consumer::Pending, dispatch::Context};
+use super::{Consumer, Consumers, Env, Grant, Key, Kind, Source, dispatch::Context, pending::Pending};
 use crate::topic::Work;
 
 /// Maximum size of [`Consumer::kept`]. Beyond it, the oldest message counts as acknowledged.

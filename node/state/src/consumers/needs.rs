@@ -4,7 +4,7 @@ use std::{ops::Bound, sync::Arc};
 
 use wiber_protocol::stream_op::AckPolicy;
 
-use super::{Consumer, Consumers, Key, Source, consumer::Place};
+use super::{Consumer, Consumers, Key, Source, pending::Place};
 use crate::{
     Topic, Topics,
     mutant::{self, Mutant},

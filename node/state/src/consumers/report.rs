@@ -6,7 +6,7 @@ use wiber_protocol::{
     work::GroupConfig,
 };
 
-use super::{Consumer, Grant, Holder, Key, Kind, Source, consumer::Place};
+use super::{Consumer, Grant, Holder, Key, Kind, Source, pending::Place};
 use crate::Topics;
 
 /// Maximum number of ranges of pending records in a report, and of marks.

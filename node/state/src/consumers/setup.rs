@@ -15,9 +15,9 @@ use wiber_protocol::{
 
 use super::{
     Consumer, Consumers, Env, Key, Kind, MAX_CONSUMERS, Source,
-    consumer::{Pending, Place},
     dispatch::Context,
     locks::Locks,
+    pending::{Pending, Place},
 };
 use crate::{GroupState, Groups, Offsets};
 

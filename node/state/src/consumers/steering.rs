@@ -13,8 +13,8 @@ use wiber_protocol::{
 
 use super::{
     Consumer, Failure, Key, Kind, Source,
-    consumer::{Fate, Pending, Place},
     dispatch::Context,
+    pending::{Fate, Pending, Place},
 };
 use crate::{
     Topics,
@@ -268,7 +268,7 @@ impl Consumer {
                         .fate
                         .unwrap_or_else(|| source.fate_of(offset, pending.copy));
                     self.amend(offset, |pending| {
-                        (pending.fate, pending.error) = (Some(fate), None)
+                        (pending.fate, pending.error) = (Some(fate), None);
                     });
                 }
                 Some(_) => {

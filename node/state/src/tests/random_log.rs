@@ -232,7 +232,7 @@ impl RandomLog {
                 changes.retention = self.pick([Retention::Done, Retention::Done, Retention::Limits]);
                 changes.keep_done_ms = self.pick([0, 300]);
                 return Some(record(topic, |extras| {
-                    extras.topic_op = Some(TopicAction::Set(changes.values()))
+                    extras.topic_op = Some(TopicAction::Set(changes.values()));
                 }));
             }
             2 => WorkAction::Run {
