@@ -277,7 +277,12 @@ impl Gateway {
         }
         closing.cancelled().await;
         player.end().await;
-        tokio::join!(supervisor.shutdown(), sockets.wait(), async {
+        let nodes = async {
+            // The nodes must first learn that the workers on sockets keep their jobs.
+            sockets.wait().await;
+            supervisor.shutdown().await;
+        };
+        tokio::join!(nodes, async {
             if let Err(error) = serving.await {
                 tracing::error!(%error, "the HTTP server task failed");
             }

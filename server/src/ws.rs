@@ -48,6 +48,9 @@ const MAX_INCOMING_BYTES: usize = 16 << 10;
 /// The same for a member of a group, whose acknowledgement can carry results.
 const MAX_MEMBER_BYTES: usize = 256 << 10;
 
+/// How long a shutdown waits for the sockets.
+const SHUTDOWN_TIMEOUT: Duration = Duration::from_secs(3);
+
 /// The state that the WebSocket routes share.
 #[derive(Clone)]
 struct LiveState {
@@ -69,7 +72,8 @@ pub(crate) fn routes<S>(gateway: GatewayState, sockets: Sockets) -> Routes<S> {
         .summary("follow_records", "Follow records")
         .details(
             "Delivers records as they are committed. A member of a group answers with \
-             `{\"ack\":7}`, and likewise with `nack`, `extend` or `reject`. A receipt can stand for the offset.",
+             `{\"ack\":7}`, and likewise with `nack`, `extend` or `reject`. A receipt can stand for the offset. \
+             `{\"drain\":true}` asks for no further records.",
         )
         .frames::<records::Frame>()
         .for_look("GET /live/cluster", cluster::open)
@@ -110,11 +114,11 @@ impl Sockets {
         }
     }
 
-    /// Waits up to one second until every socket has sent its close frame.
+    /// Waits until every socket has sent its close frame, and every member has left its group.
     pub(crate) async fn wait(&self) {
         self.tasks.close();
         // A browser that never reads its close frame must not delay the shutdown.
-        let _ = timeout(Duration::from_secs(1), self.tasks.wait()).await;
+        let _ = timeout(SHUTDOWN_TIMEOUT, self.tasks.wait()).await;
     }
 
     /// Accepts a WebSocket upgrade and sends `frames` until they end. Messages from the browser are ignored.
@@ -127,7 +131,7 @@ impl Sockets {
         self.open(upgrade, kind, frames.map(Message::Text), None)
     }
 
-    /// Accepts a WebSocket upgrade and sends `frames` until they end. Text messages from the browser go to `input`. While
+    /// Accepts a WebSocket upgrade and sends `frames` until they end. Messages from the browser go to `input`. While
     /// its channel is full, the gateway reads nothing from the browser.
     fn open(
         &self,

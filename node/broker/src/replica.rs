@@ -6,6 +6,7 @@ pub(crate) mod disk_state;
 #[cfg(feature = "lab")]
 mod inspection;
 pub(crate) mod leader;
+pub(crate) mod read_failures;
 
 use std::{
     sync::{Arc, atomic::AtomicBool},
@@ -44,6 +45,7 @@ pub struct Replica {
     pub(crate) watermarks: Arc<Watermarks>,
     pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) local_members: Arc<LocalMembers>,
+    pub(crate) read_failures: read_failures::ReadFailures,
     pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) outlines: Arc<Outlines>,
     pub(crate) rates: Arc<Rates>,

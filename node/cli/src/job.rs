@@ -11,6 +11,7 @@ use std::{
     time::Duration,
 };
 
+use futures_util::future::{join, join3, maybe_done};
 use rustix::{
     event::{PollFd, PollFlags, Timespec, poll},
     fs::{Access, access},
@@ -27,10 +28,15 @@ use wiber_protocol::{
 };
 
 use self::reaper::Reaper;
-use crate::exit::{UsageError, usage};
+use crate::{
+    exit::{UsageError, usage},
+    output::warn,
+};
 
 /// A process that the command has left behind may keep its output open. The worker reads for this long after the exit.
 const OUTPUT_GRACE: Duration = Duration::from_millis(250);
+/// The same while a result is still open, for example because a filter writes it.
+const RESULT_GRACE: Duration = Duration::from_secs(5);
 
 /// The exit code `EX_TEMPFAIL` of `sysexits.h`.
 const TRY_LATER: i32 = 75;
@@ -47,6 +53,8 @@ pub(crate) enum Failure {
     OfJob(String),
     /// The command has ended with [`TRY_LATER`].
     Temporary(String),
+    /// No cluster can store the result, so another attempt would only repeat the job's effects.
+    TooLarge(String),
     /// Every other job would fail, too.
     OfWorker(String),
 }
@@ -130,17 +138,22 @@ impl JobCommand {
                 error.extend_from_slice(bytes);
                 error.drain(..error.len().saturating_sub(MAX_ERROR_BYTES));
             });
-            let mut reading = std::pin::pin!(futures_util::future::maybe_done(futures_util::future::join(
-                read_result,
-                read_error
-            )));
+            let mut read_result = std::pin::pin!(maybe_done(read_result));
+            let mut read_error = std::pin::pin!(maybe_done(read_error));
             let status = tokio::select! {
                 status = timeout(self.max_run, child.wait()) => status.ok(),
-                _ = futures_util::future::join(&mut reading, write) => unreachable!("writing never ends"),
+                _ = join3(&mut read_result, &mut read_error, write) => unreachable!("writing never ends"),
             };
             running.has_ended = status.is_some();
             drop(running);
-            drop(timeout(OUTPUT_GRACE, reading).await);
+            let result_ends = timeout(RESULT_GRACE, read_result);
+            let (result_ends, _) = join(result_ends, timeout(OUTPUT_GRACE, read_error)).await;
+            if result_ends.is_err() {
+                warn(&format!(
+                    "the command of offset {} has left a process with its stdout open; what that writes is not in the result",
+                    job.offset
+                ));
+            }
             status.transpose().map_err(unstartable)?
         };
         let Some(status) = status else {
@@ -148,7 +161,7 @@ impl JobCommand {
             return Err(Failure::OfJob(text_end(error.trim_ascii())));
         };
         match (status.success(), error.trim_ascii()) {
-            _ if result.len() > MAX_BODY_BYTES => Err(Failure::OfJob(format!(
+            _ if result.len() > MAX_BODY_BYTES => Err(Failure::TooLarge(format!(
                 "the command wrote more than {MAX_BODY_BYTES} bytes"
             ))),
             (true, _) => Ok(result),
@@ -202,7 +215,13 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8]))
 
 /// Returns the end of `bytes` as a text that the cluster stores whole.
 fn text_end(bytes: &[u8]) -> String {
-    let text = String::from_utf8_lossy(bytes);
+    // The start may have been cut off inside a character.
+    let rest_of_character = bytes
+        .iter()
+        .take(3)
+        .take_while(|byte| **byte & 0xc0 == 0x80)
+        .count();
+    let text = String::from_utf8_lossy(&bytes[rest_of_character..]);
     stored_error(&text).to_owned()
 }
 

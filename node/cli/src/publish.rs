@@ -28,7 +28,7 @@ use self::{
     progress::Progress,
     report::Report,
 };
-use crate::{end::Interrupt, exit::Interrupted, queues, runtime, topic};
+use crate::{end::Interrupt, exit::Interrupted, output::warn, queues, runtime, topic};
 
 pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
     let options = &mut options.clone();
@@ -70,6 +70,9 @@ async fn publish_one(
         .unwrap_or_else(|| format!("{:016x}-1", rand::random::<u64>()));
     let client = topic::client(topic::leader_first(nodes).await);
     let is_plain = options.headers.is_empty() && options.expect.is_none() && !options.record.is_given();
+    if matches!(&source, Source::Text(text) if is_padded(text)) {
+        warn("white space at the ends of the message is removed; --whole keeps it");
+    }
     let result = match source {
         // Text with a backslash or a CR is sent with `PUB`, because the old `HISTORY` command would change it after
         // `PUBLISH`. But `PUB` cannot send headers or an expected offset. All other messages use `PUBLISH`, whose reply
@@ -124,7 +127,7 @@ async fn publish_lines(
     if is_file {
         publisher = publisher.keep_white_space();
     }
-    let id_prefix = format!("{:016x}", rand::random::<u64>());
+    let (id_prefix, mut warns_of_trimming) = (format!("{:016x}", rand::random::<u64>()), !is_file);
     loop {
         let Some(batch) = interrupt.unless(lines.next()).await else {
             report.stopped_after(lines.number());
@@ -133,6 +136,17 @@ async fn publish_lines(
         let Some(batch) = batch.context("cannot read the messages")? else {
             break;
         };
+        if warns_of_trimming
+            && let Some(NumberedLine { number, .. }) = batch
+                .iter()
+                .find(|line| line.text.as_deref().is_ok_and(is_padded))
+        {
+            progress.clear();
+            warn(&format!(
+                "white space at the ends of lines is removed, first in line {number}; --file - keeps it"
+            ));
+            warns_of_trimming = false;
+        }
         let id = |number: u64| format!("{id_prefix}-{number}");
         let results = publish_batch(batch, id, options, &mut publisher, &mut interrupt).await;
         if results.iter().any(|line| line.result.is_err()) {
@@ -158,6 +172,11 @@ async fn publish_lines(
     // Messages that were in flight may be stored.
     ensure!(!interrupt.has_come(), Interrupted(report.summary()));
     Ok(())
+}
+
+/// Returns whether trimming changes a text. It may lose an empty field between tabs, for example.
+fn is_padded(text: &str) -> bool {
+    text.trim().len() < text.len()
 }
 
 /// The result of publishing one message: a line of the input, or the command's single message.

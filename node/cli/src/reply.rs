@@ -159,7 +159,12 @@ async fn answer(
     match command {
         Some(command) => match command.run(request).await {
             Ok(stdout) => Ok(stdout.into()),
-            Err(Failure::OfJob(text) | Failure::Temporary(text) | Failure::OfWorker(text)) => {
+            Err(
+                Failure::OfJob(text)
+                | Failure::Temporary(text)
+                | Failure::TooLarge(text)
+                | Failure::OfWorker(text),
+            ) => {
                 bail!("the command failed: {text}")
             }
         },

@@ -164,11 +164,12 @@ async fn run_job(
         }
         Err(Failure::OfJob(text)) => Err(JobError::retry(text)),
         Err(Failure::Temporary(text)) => Err(deferral(&text)),
+        Err(Failure::TooLarge(text)) => Err(JobError::reject(text)),
         // Going on would spend the attempts of every job.
         Err(Failure::OfWorker(text)) => {
-            stop.send_replace(Some(Err(text.clone())));
+            stop.send_replace(Some(Err(text)));
             tokio::time::sleep(STOP_TIME).await;
-            Err(JobError::retry(text))
+            Err(JobError::defer(Duration::ZERO))
         }
     }
 }

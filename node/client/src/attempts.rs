@@ -185,6 +185,7 @@ impl Inner {
         match Reply::parse(line) {
             Some(Reply::Redirect { host, port }) => not_done(self.nodes.position_of(host, port)),
             Some(Reply::NotLeader | Reply::Unavailable { .. }) => not_done(None),
+            Some(Reply::Refused { text }) if text.starts_with("cannot_read") => not_done(None),
             Some(Reply::TimeoutWaitingCommit) => Outcome::Unknown {
                 reason: Reason::said(line),
             },

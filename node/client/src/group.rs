@@ -26,7 +26,7 @@ pub use self::{
 use self::{
     deliveries::Deliveries,
     lease::Leases,
-    member::{MemberTask, Nack, Waiter},
+    member::{MemberTask, Nack, Returned, Waiter},
 };
 use crate::{Client, Detailed, Restart, detailed::Queued, origin::Origin};
 
@@ -266,6 +266,23 @@ impl MemberHandle {
         self.drain.cancel();
     }
 
+    /// Like [`Self::drain`], and gives back the records after the one with the receipt `after`, or else all. They lose no attempt,
+    /// and the program must ignore those that still arrive. With `detaches`, the member leaves, and the earlier records stay
+    /// with their worker until their deadlines.
+    ///
+    /// Another task must take the member's events meanwhile. Returns `false` if the node or the log's format is too old for it.
+    #[doc(hidden)]
+    pub async fn stop(&self, after: Option<String>, detaches: bool) -> bool {
+        self.drain();
+        let (waiter, answered) = oneshot::channel();
+        // If this fails or no answer comes, the membership has ended, and the member does not join again.
+        let _ = self
+            .nacks
+            .send((Returned::Untaken { after, detaches }, Some(waiter)))
+            .await;
+        answered.await.unwrap_or(true)
+    }
+
     /// Notes that the program works on `record`, so that it can extend the deadline. Returns `None` if the record has no
     /// receipt, because the cluster is not in log format 3 yet.
     pub fn lease(&self, record: &RecordDetails) -> Option<Lease> {
@@ -313,7 +330,8 @@ impl MemberHandle {
     pub async fn nack_offset_and_wait(&self, offset: u64) {
         let (waiter, answered) = oneshot::channel();
         self.give_back(offset, None, Some(waiter)).await;
-        let Err(_) = answered.await;
+        // Without an answer, the connection has ended.
+        let _ = answered.await;
     }
 
     async fn give_back(&self, offset: u64, id: Option<&str>, waiter: Waiter) {
@@ -322,7 +340,7 @@ impl MemberHandle {
         }
         // Sending fails only after the member's task has ended. Then the group delivers the record again anyway, unless
         // the group was deleted.
-        let _ = self.nacks.send((offset, waiter)).await;
+        let _ = self.nacks.send((Returned::Failed(offset), waiter)).await;
     }
 }
 

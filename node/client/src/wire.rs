@@ -118,6 +118,11 @@ impl Wire {
         Ok(())
     }
 
+    /// Like [`Self::queue`], for a line with its end.
+    pub(crate) fn queue_line(&mut self, line: &[u8]) {
+        self.sender.queue(line);
+    }
+
     /// Sends the queued commands, and then waits forever. Returns only if sending fails, with the reason. Cancel safe.
     pub(crate) async fn send(&mut self) -> ConnectionError {
         while !self.sender.is_flushed() {

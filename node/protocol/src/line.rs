@@ -27,9 +27,9 @@ mod work_reply;
 
 pub use command::{
     Command, CommandError, KeySubscribeCommand, Keys, LineError, Membership, PublishCommand, PublishError,
-    PublishOptions, ReadCommand, ReadSelect, ReadStart, ReceiptCommand, SubscribeCommand, SubscribeStart,
-    TopicCommand, WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key, check_message,
-    check_pattern, check_setting, check_topic, decode_header, parse_seconds,
+    PublishOptions, ReadCommand, ReadSelect, ReadStart, ReceiptCommand, StopCommand, SubscribeCommand,
+    SubscribeStart, TopicCommand, WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key,
+    check_message, check_pattern, check_setting, check_topic, decode_header, parse_seconds,
 };
 pub use command::{GroupName, JobsCommand};
 pub use command::{ScheduleCommand, ScheduleReply, check_schedule_name};

@@ -39,6 +39,27 @@ pub fn time_span_or_seconds(text: &str) -> Option<Duration> {
     }
 }
 
+/// Parses a count of small units of time as programs print it, such as `1500`, `12.5` or `1e3`. Rounds up, so that nothing
+/// happens early. A number above `u64::MAX` becomes `u64::MAX`.
+#[expect(
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "the number has no sign, and the cast saturates"
+)]
+pub fn rounded_up(text: &str) -> Option<u64> {
+    let text = text.strip_prefix('+').unwrap_or(text);
+    let is_number = text.starts_with(|c: char| c.is_ascii_digit() || c == '.');
+    let fraction = || Some(text.parse::<f64>().ok()?.ceil() as u64);
+    text.parse().ok().or_else(fraction).filter(|_| is_number)
+}
+
+/// Like [`rounded_up`], for a number in JSON.
+pub fn json_rounded_up(value: &serde_json::Value) -> Option<u64> {
+    value
+        .as_u64()
+        .or_else(|| rounded_up(&value.as_number()?.to_string()))
+}
+
 /// Parses a size such as `64KiB` or `1.5 gb`. Returns bytes.
 pub fn size(text: &str) -> Option<u64> {
     let (number, unit, "") = next_term(text)? else {
@@ -128,6 +149,21 @@ mod tests {
         }
         assert_eq!(time_span("7"), None);
         assert_eq!(time_span_or_seconds("0.5"), Some(Duration::from_millis(500)));
+    }
+
+    #[test]
+    fn a_count_of_time_is_rounded_up() {
+        for (text, count) in [
+            ("12.5", 13),
+            ("1e3", 1_000),
+            ("1500.0", 1_500),
+            ("1e999", u64::MAX),
+        ] {
+            assert_eq!(rounded_up(text), Some(count), "{text}");
+        }
+        for text in ["", ".", "-1", "-0.5", "++1", "NaN", "inf", "1,5", "1s"] {
+            assert_eq!(rounded_up(text), None, "{text}");
+        }
     }
 
     #[test]

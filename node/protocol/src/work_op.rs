@@ -88,6 +88,10 @@ pub enum Parting {
     Left { sent: u64 },
     /// Like `Left`, but the node has ended the membership, or is lost. So no job is to blame.
     Dismissed { sent: u64 },
+    /// The connection ends, but the worker runs on. It keeps the deliveries up to the number `sent`, like a pull.
+    Detached { sent: u64 },
+    /// A full disk keeps the worker from answering. Its records get their attempts back, and its receipts stay current.
+    Excused,
 }
 
 /// Names one delivery.
@@ -178,6 +182,10 @@ impl WorkOp {
             WorkAction::Declare(_)
             | WorkAction::Run { .. }
             | WorkAction::Cancel { .. }
+            | WorkAction::Leave {
+                parting: Parting::Detached { .. } | Parting::Excused,
+                ..
+            }
             | WorkAction::Answer {
                 verdict: Verdict::Defer { .. },
                 ..

@@ -51,6 +51,8 @@ pub(super) enum Step {
     /// The group and the receipt of a `RECEIPT`.
     Receipt(Box<(Key, String)>),
     Schedule(Box<ScheduleCommand>),
+    /// The group of a `STOP`, its receipt, and whether it detaches.
+    Stop(Box<(Key, Option<String>, bool)>),
     Quit,
     /// The client asks for channels, so the connection carries no further lines.
     Channels(Input),
@@ -209,6 +211,7 @@ impl Responder<'_> {
                     let line = self.wait(answer).await?;
                     self.out.extend_from_slice(&line);
                 }
+                Some(Step::Stop(asked)) => Box::pin(self.stop(&asked.0, asked.1.as_deref(), asked.2)).await?,
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
                     return self.flush().await.map(|()| None);

@@ -337,6 +337,17 @@ impl Consumers {
         self.summary.wakes.first().map(|(wake_ms, _)| *wake_ms)
     }
 
+    /// Returns the group and the token of each holder that has a deadline up to this time.
+    pub fn holders_due_by(&self, until_ms: u64) -> impl Iterator<Item = (&Key, u64)> {
+        let waking = self
+            .summary
+            .wakes
+            .iter()
+            .take_while(move |(wake_ms, _)| *wake_ms <= until_ms);
+        let groups = waking.filter_map(|(_, key)| Some((key, self.get(key)?)));
+        groups.flat_map(move |(key, group)| group.holders.due_by(until_ms).map(move |token| (key, token)))
+    }
+
     /// Returns an early time after `clock_ms` at which a consumer can deliver a record again, if there is any such time. `apply`
     /// does nothing then.
     pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {

@@ -29,6 +29,7 @@ mod pressure;
 mod quorum;
 mod restored;
 mod retention;
+mod unreadable_jobs;
 mod upgrade;
 
 use std::{collections::BTreeMap, net::SocketAddr};

@@ -1,6 +1,8 @@
 //! Reads the parameters of a request from its query or from a JSON object. If a value is invalid, the error names the
 //! parameter and the accepted values.
 
+mod broken_text;
+
 use std::{collections::BTreeMap, fmt, ops::RangeInclusive};
 
 use base64::prelude::{BASE64_STANDARD, Engine as _};
@@ -10,7 +12,10 @@ use serde::{
     de::{Deserializer, MapAccess, Visitor},
 };
 use serde_json::Value;
-use wiber_protocol::line::{Consistency, LineError, parse_seconds};
+use wiber_protocol::{
+    line::{Consistency, LineError, parse_seconds},
+    quantity::{json_rounded_up, rounded_up},
+};
 
 use super::error::{self, ApiError};
 
@@ -102,14 +107,20 @@ impl Params {
     /// Parses a JSON object, which may have a byte order mark. An error lists the expected `names`.
     pub(crate) fn of_json(json: &[u8], names: &[&str]) -> Result<Self, ApiError> {
         let json = json.strip_prefix("\u{feff}".as_bytes()).unwrap_or(json);
-        let Pairs(values) = serde_json::from_slice(json).map_err(|error| {
+        let read = serde_json::from_slice(json).map(|Pairs(values)| values);
+        let values = read.or_else(|error| {
+            if let Some(mended) = broken_text::read(json) {
+                return mended;
+            }
             let reason = match error.classify() {
                 // The text is valid JSON, but not an object.
                 serde_json::error::Category::Data => String::new(),
                 _ => format!(" ({error})"),
             };
             let known = listed(names, "and");
-            ApiError::invalid(format!("Expected a JSON object with {known}{reason}."))
+            Err(ApiError::invalid(format!(
+                "Expected a JSON object with {known}{reason}."
+            )))
         })?;
         Ok(Self { values, noun: "key" })
     }
@@ -143,7 +154,11 @@ impl Params {
     /// Returns a parameter that must be an array of whole numbers.
     pub(crate) fn numbers(&self, name: &str) -> Result<Option<Vec<u64>>, ApiError> {
         self.parsed(name, "an array of whole numbers of at least 0", |value| {
-            value.as_array()?.iter().map(Value::as_u64).collect()
+            value
+                .as_array()?
+                .iter()
+                .map(|item| self.number_of(name, item))
+                .collect()
         })
     }
 
@@ -274,13 +289,20 @@ impl Params {
             (first, &u64::MAX) => format!("a whole number of at least {first}"),
             (first, last) => format!("a whole number from {first} to {last}"),
         };
-        let read = |value: &Value| match value {
-            Value::String(text) if self.noun == "parameter" => whole(text),
-            other => other.as_u64(),
-        };
         self.parsed(name, &accepted, |value| {
-            read(value).filter(|number| range.contains(number))
+            self.number_of(name, value)
+                .filter(|number| range.contains(number))
         })
+    }
+
+    /// Programs compute durations as floats, so a parameter in milliseconds may have a fraction. It is rounded up.
+    fn number_of(&self, name: &str, value: &Value) -> Option<u64> {
+        match (value, name.ends_with("_ms")) {
+            (Value::String(text), true) if self.noun == "parameter" => rounded_up(text),
+            (Value::String(text), false) if self.noun == "parameter" => whole(text),
+            (_, true) => json_rounded_up(value),
+            (_, false) => value.as_u64(),
+        }
     }
 
     /// Returns a parameter that must be `true` or `false`. If it is absent, returns `false`.

@@ -29,16 +29,18 @@ pub(super) fn write(opcode: OpCode, payload: &[u8], out: &mut Vec<u8>) {
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Received {
     Text(String),
+    Binary(Vec<u8>),
     Ping(Vec<u8>),
     /// Has the code for the answer.
     Close(CloseCode),
-    /// A pong, a binary message, or a part of a message.
+    /// A pong, or a part of a message.
     Other,
 }
 
 #[derive(Debug, PartialEq, Eq)]
 pub(super) enum Violation {
     TooLarge,
+    NotUtf8,
     Malformed,
 }
 
@@ -131,9 +133,9 @@ impl Decoder {
             (Data::Text, text) => {
                 return String::from_utf8(text)
                     .map(Received::Text)
-                    .map_err(|_| Violation::Malformed);
+                    .map_err(|_| Violation::NotUtf8);
             }
-            _ => {}
+            (_, bytes) => return Ok(Received::Binary(bytes)),
         }
         Ok(Received::Other)
     }
@@ -174,11 +176,11 @@ mod tests {
             b"\xc1\x80\0\0\0\0",
             b"\x80\x80\0\0\0\0",
             b"\x09\x80\0\0\0\0",
-            b"\x81\x81\0\0\0\0\xff",
             b"\x01\x80\0\0\0\0\x81\x80\0\0\0\0",
         ] {
             assert_eq!(decoded(malformed), Err(Violation::Malformed), "{malformed:?}");
         }
+        assert_eq!(decoded(b"\x81\x81\0\0\0\0\xff"), Err(Violation::NotUtf8));
         assert_eq!(
             decoded(b"\x01\x83\0\0\0\0abc\x80\x83\0\0\0\0"),
             Err(Violation::TooLarge)
@@ -191,7 +193,7 @@ mod tests {
         decoder
             .buffer()
             .extend([&b"\x82\xfe\xea\x60\0\0\0\0"[..], &vec![0; 60_000]].concat());
-        assert_eq!(decoder.take(), Ok(Some(Received::Other)));
+        assert_eq!(decoder.take(), Ok(Some(Received::Binary(vec![0; 60_000]))));
         assert_eq!(decoder.buffer().capacity(), READ_BYTES);
     }
 }

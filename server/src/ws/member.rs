@@ -3,11 +3,13 @@
 //!
 //! The gateway confirms each answer. The confirmations may be sent in any order, so each contains the record's offset.
 //!
-//! When the socket closes, the commands that it has sent still run. Then the group redelivers all unacknowledged records.
+//! When the socket closes, the commands that it has sent still run. Then the group redelivers all unacknowledged records,
+//! unless the gateway shuts down ([`seat`]).
 
 mod command;
 mod in_flight;
 mod running;
+mod seat;
 
 use std::sync::Arc;
 
@@ -17,15 +19,18 @@ use futures_util::{FutureExt as _, Stream};
 use parking_lot::Mutex;
 use tokio::{sync::mpsc, time::Instant};
 use wiber_api::service::ServiceError;
-use wiber_client::{Detailed, Group, GroupOptions, LineError, MemberEvent, MemberHandle, Restart, WorkError};
-use wiber_protocol::work::receipt_offset;
+use wiber_client::{
+    Detailed, Group, GroupOptions, LineError, MemberEvent, MemberHandle, Refusal, Restart, WorkError,
+};
+use wiber_protocol::{line::WorkRefusal, work::receipt_offset};
 
 use self::{
     command::{Answer, MemberCommand, Target},
     in_flight::InFlight,
     running::{About, Running},
+    seat::Seat,
 };
-use super::{json, pump::Input, records::Frame};
+use super::{Sockets, json, pump::Input, records::Frame};
 use crate::{
     connections::Connection,
     messages::{CHANGE_TIMEOUT, Messages},
@@ -39,13 +44,13 @@ const MAX_QUEUED_MESSAGES: usize = 16;
 /// the group is deleted or cannot be joined, when the cluster is recreated, or after the last command of a dropped input.
 pub(super) fn frames(
     messages: &Messages,
-    topic: &str,
-    group: &str,
+    (topic, group): (&str, &str),
     options: GroupOptions,
+    sockets: Sockets,
     connection: Arc<Connection>,
 ) -> Result<(Input, impl Stream<Item = Utf8Bytes> + Send + use<>), LineError> {
-    let (commands, mut received) = mpsc::channel::<Utf8Bytes>(MAX_QUEUED_MESSAGES);
-    let (mut member, recreated) = messages.join(topic, group, options)?;
+    let (commands, mut received) = mpsc::channel::<Vec<u8>>(MAX_QUEUED_MESSAGES);
+    let (member, recreated) = messages.join(topic, group, options)?;
     let shared = Arc::new(Shared {
         messages: messages.clone(),
         topic: topic.to_owned(),
@@ -54,6 +59,8 @@ pub(super) fn frames(
     });
     let mut socket = Socket {
         handle: member.handle(),
+        seat: Seat::new(member, sockets),
+        is_draining: false,
         connection,
         shared: shared.clone(),
         running: Running::new(),
@@ -73,8 +80,10 @@ pub(super) fn frames(
             }
             let frame = tokio::select! {
                 () = &mut recreated => break,
-                event = member.next_detailed() => match event {
-                    Some(_) if matches!(member.restart(), Some(Restart::Cluster { .. })) => break,
+                event = socket.seat.member().next_detailed() => match event {
+                    Some(_) if matches!(socket.seat.member().restart(), Some(Restart::Cluster { .. })) => break,
+                    // The node takes back what the worker has not taken. Records of older log formats cannot be given back.
+                    Some(Detailed::Record(job)) if job.receipt.is_some() && (socket.is_draining || received.is_closed()) => continue,
                     Some(event) => socket.on_event(event),
                     None => return,
                 },
@@ -141,6 +150,8 @@ impl Shared {
 
 struct Socket {
     handle: MemberHandle,
+    seat: Seat,
+    is_draining: bool,
     connection: Arc<Connection>,
     shared: Arc<Shared>,
     /// The running commands of the client. A result is `None` if its command was confirmed at the start.
@@ -169,7 +180,7 @@ fn not_in_flight(offset: u64) -> Frame {
 }
 
 impl Socket {
-    fn on_event(&self, event: Detailed<MemberEvent>) -> Frame {
+    fn on_event(&mut self, event: Detailed<MemberEvent>) -> Frame {
         let event = match event {
             Detailed::Record(payload) => {
                 // A member whose machine has vanished would use up the attempts of its jobs.
@@ -180,6 +191,7 @@ impl Socket {
                     .in_flight
                     .lock()
                     .delivered(payload.offset, payload.receipt.clone());
+                self.seat.last_receipt.clone_from(&payload.receipt);
                 return Frame::Record { payload };
             }
             Detailed::Live => return Frame::Live,
@@ -230,6 +242,19 @@ impl Socket {
                 return Ok(Some(Frame::Nacked { offset }));
             }
             MemberCommand::Nack { offset } => return Err(not_in_flight(offset)),
+            MemberCommand::Drain => {
+                self.is_draining = true;
+                let after = self.seat.last_receipt.clone();
+                self.start(about, false, None, async move {
+                    if handle.stop(after, false).await {
+                        return Ok(Frame::Draining);
+                    }
+                    Err(
+                        WorkError::Refused(WorkRefusal::NeedsUpgrade, Refusal::Unsupported.to_string())
+                            .into(),
+                    )
+                });
+            }
             MemberCommand::Answer(target, answer) => {
                 let receipt = match target {
                     Target::Offset(offset) => self

@@ -5,7 +5,7 @@
 
 use std::{pin::pin, sync::Arc, time::Duration};
 
-use axum::extract::ws::{Message, Utf8Bytes};
+use axum::extract::ws::Message;
 use futures_util::{
     FutureExt as _, StreamExt as _,
     future::BoxFuture,
@@ -27,12 +27,14 @@ use crate::{connections::Connection, messages::CHANGE_TIMEOUT};
 /// If the browser gives no sign of life for this many intervals between pings (45 s), the connection is closed.
 const IDLE_PINGS: u32 = 3;
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
+/// At a shutdown, the commands that a worker has sent get this long.
+const LAST_COMMANDS_TIMEOUT: Duration = Duration::from_secs(1);
 /// Frames that are ready are written to the socket together, up to this size.
 const BATCH_BYTES: usize = 32 << 10;
 
-/// The side of a socket that takes the client's text messages.
+/// The side of a socket that takes the client's messages.
 pub(super) struct Input {
-    pub commands: mpsc::Sender<Utf8Bytes>,
+    pub commands: mpsc::Sender<Vec<u8>>,
     /// Returns whether the client may still work on a record that it got up to this time. A busy worker does not read,
     /// so no timeout applies to it.
     pub is_busy: Box<dyn Fn(Instant) -> BoxFuture<'static, bool> + Send + Sync>,
@@ -57,14 +59,19 @@ impl Pump {
         let mut frames = frames.fuse();
         let closed = self.exchange(&mut frames).await;
         // A worker may close its socket right after its last commands. The frames end when those are done.
-        if self.input.take().is_some() && !self.closing.is_cancelled() && !self.revoked.is_cancelled() {
-            let _ = timeout(CHANGE_TIMEOUT, frames.by_ref().count()).await;
+        let mut out = Vec::new();
+        if self.input.take().is_some() && !self.revoked.is_cancelled() {
+            if self.closing.is_cancelled() {
+                let confirmed = frames.by_ref().map(|frame| write(frame, &mut out));
+                let _ = timeout(LAST_COMMANDS_TIMEOUT, confirmed.count()).await;
+            } else {
+                let _ = timeout(CHANGE_TIMEOUT, frames.by_ref().count()).await;
+            }
         }
         drop(frames);
         let Some((code, reason)) = closed else {
             return;
         };
-        let mut out = Vec::new();
         if code == CloseCode::Size {
             let max_bytes = self.decoder.max_bytes;
             let detail = format!(
@@ -102,10 +109,12 @@ impl Pump {
                     self.last_received = Instant::now();
                     match received? {
                         Ok(Received::Text(text)) => pending = Some(text.into()),
+                        Ok(Received::Binary(bytes)) => pending = Some(bytes),
                         Ok(Received::Ping(data)) => framing::write(OpCode::Control(Control::Pong), &data, &mut out),
                         Ok(Received::Close(code)) => return Some((code, "")),
                         Ok(Received::Other) => {}
                         Err(Violation::TooLarge) => return Some((CloseCode::Size, "the message is too large")),
+                        Err(Violation::NotUtf8) => return Some((CloseCode::Invalid, "a text message must be UTF-8")),
                         Err(Violation::Malformed) => return None,
                     }
                 }
@@ -145,10 +154,13 @@ impl Pump {
         self.connection.set_excused(self.input.is_some());
         let mut sending = pin!(send(&mut self.socket, out));
         loop {
-            if let Ok(sent) = timeout(self.connection.all.send_timeout / 2, &mut sending).await {
-                return sent;
+            tokio::select! {
+                biased;
+                sent = &mut sending => return sent,
+                () = self.closing.cancelled() => return None,
+                () = sleep(self.connection.all.send_timeout / 2) => {}
             }
-            if self.closing.is_cancelled() || self.revoked.is_cancelled() {
+            if self.revoked.is_cancelled() {
                 return None;
             }
             self.connection
@@ -196,7 +208,7 @@ async fn is_busy(input: Option<&Input>, until: Instant) -> bool {
 }
 
 /// Waits for free space in `input`, and moves the `pending` message there. Drops it if nothing takes messages.
-async fn pass_on(input: Option<&Input>, pending: &mut Option<Utf8Bytes>) {
+async fn pass_on(input: Option<&Input>, pending: &mut Option<Vec<u8>>) {
     let permit = match input {
         Some(input) => input.commands.reserve().await.ok(),
         None => None,

@@ -257,6 +257,8 @@ pub(super) enum Frame {
     Nacked {
         offset: u64,
     },
+    /// The member gets no further records, and keeps those that it has.
+    Draining,
     /// A command from the browser is invalid or has failed.
     Error {
         detail: String,
@@ -292,8 +294,13 @@ pub(super) async fn open(
             options
         };
         let is_routine = role < UserRole::Operate || query.keeps_group(&gateway.messages, &pattern).await;
-        let (input, frames) =
-            member::frames(&messages, &pattern, group, options, upgrade.connection.clone())?;
+        let (input, frames) = member::frames(
+            &messages,
+            (&pattern, group),
+            options,
+            sockets.clone(),
+            upgrade.connection.clone(),
+        )?;
         let mut response = sockets.open(upgrade, Waiting::Socket, frames.map(Message::Text), Some(input))?;
         response.extensions_mut().insert(IsRoutine(is_routine));
         return Ok(response);

@@ -2,6 +2,7 @@
 
 use std::{path::Path, process::Command};
 
+use rustix::process::Signal;
 use serde_json::{Value, json};
 use wiber_testkit::{Process, TIMEOUT, wait_for};
 
@@ -189,6 +190,69 @@ fn a_busy_socket_outlives_the_idle_timeout_and_answers_by_receipt() {
         assert_eq!(socket.json()["event"], event, "{command}");
     }
     assert_eq!(records(&home, "out")[0]["text"], "done");
+}
+
+#[test]
+fn a_socket_that_drains_keeps_its_job_and_gets_no_other() {
+    let home = with_jobs(2);
+    let mut socket = Socket::open(home.port, "/live/records/t?group=g&max_in_flight=1");
+    let job = socket.json_where(|frame| frame["event"] == "record")["payload"].take();
+    socket.send(r#"{"drain":true}"#);
+    socket.send(&json!({"ack": job["receipt"]}).to_string());
+    for event in ["draining", "acked"] {
+        assert_eq!(socket.json()["event"], event);
+    }
+    let next = pull(&home);
+    assert_eq!((&next["offset"], &next["delivery"]), (&json!(2), &json!(1)));
+}
+
+#[test]
+fn a_worker_on_a_socket_keeps_its_job_while_the_gateway_and_its_nodes_restart() {
+    let mut home = with_jobs(2);
+    let mut socket = Socket::open(home.port, "/live/records/t?group=g&max_in_flight=1");
+    let job = socket.json_where(|frame| frame["event"] == "record")["payload"].take();
+    assert!(home.end_gateway(Signal::TERM).success());
+    assert_eq!(socket.close_code(), 1001);
+    home.start_real_nodes(&[]);
+    assert_eq!(pull(&home)["offset"], 2);
+    post(&home, "ack", &json!({"receipt": job["receipt"]}), 200);
+}
+
+#[test]
+fn a_delay_may_have_a_fraction_and_only_an_error_may_have_half_a_character() {
+    let home = with_jobs(1);
+    call(
+        &home,
+        "PATCH /api/groups/t/g",
+        r#"{"max_deliveries":2,"backoff_ms":[1e3,0.5]}"#,
+        200,
+    );
+    post(
+        &home,
+        "nack",
+        &json!({"receipt": pull(&home)["receipt"], "delay_ms": 12.5}),
+        200,
+    );
+    let job = pull(&home);
+    assert_eq!(job["backoff_ms"], 1);
+    let body = |rest| format!(r#"{{"receipt":{},{rest}}}"#, job["receipt"]);
+    let finish = body(r#""messages":[{"topic":"out","text":"a\ud83d"}]"#);
+    let refusal = call(&home, "POST /api/groups/t/g/ack", &finish, 422).to_string();
+    assert!(refusal.contains("`messages` has invalid UTF-8"), "{refusal}");
+    call(
+        &home,
+        "POST /api/groups/t/g/reject",
+        &body(r#""error":"a\ud83d""#),
+        200,
+    );
+    let error = wait_for("the dead letter", TIMEOUT, || {
+        Some(
+            records(&home, "dead.t.g")[0]["headers"]["dead-error"]
+                .as_str()?
+                .to_owned(),
+        )
+    });
+    assert_eq!(error, "a\u{fffd}");
 }
 
 #[test]

@@ -25,6 +25,8 @@ pub(crate) struct LocalMember {
     pub sent: AtomicU64,
     /// Whether this node has ended the membership.
     pub is_dismissed: AtomicBool,
+    /// Whether the client takes no further records.
+    pub has_stopped: AtomicBool,
 }
 
 #[derive(Default)]
@@ -71,10 +73,14 @@ impl LocalMembers {
 
     /// Queues a change that no client waits for. Changes are committed in the order of the calls.
     pub(crate) fn post(&self, key: &Key, action: WorkAction) {
+        self.post_all(key, [action]);
+    }
+
+    /// Like [`Self::post`], for changes that should share a commit.
+    pub(crate) fn post_all(&self, key: &Key, actions: impl IntoIterator<Item = WorkAction>) {
         let mut posted = self.posted.lock();
-        if posted.len() < MAX_POSTED {
-            posted.push_back((key.clone(), action));
-        }
+        let room = MAX_POSTED.saturating_sub(posted.len());
+        posted.extend(actions.into_iter().take(room).map(|action| (key.clone(), action)));
         self.has_posts.notify_one();
     }
 

@@ -236,6 +236,7 @@ impl Broker {
             watermarks,
             deliveries,
             local_members,
+            read_failures: crate::replica::read_failures::ReadFailures::default(),
             summary: Mutex::default(),
             outlines,
             cleaner: crate::replica::cleaner::Cleaner::default(),

@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::{record::Record, rpc::PublishOutcome, work_op::WorkAction};
 use wiber_state::{DueLetter, Key};
 
-use super::letter::{dead_letter, keep_header_block};
+use super::letter::{dead_letter, keep_original};
 use crate::{
     read::fetch::FetchError,
     replica::{Replica, leader::Leader},
@@ -78,8 +78,8 @@ async fn write_dead_letters(
 ) -> Vec<Key> {
     let (mut records, mut keys, mut failed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
     for (key, due_letter) in due {
-        if bytes >= BYTES_AT_ONCE || failed.contains(&key) {
-            continue;
+        if bytes >= BYTES_AT_ONCE {
+            break;
         }
         match record_for(replica, stamper, &key, &due_letter).await {
             Ok(record) => {
@@ -87,9 +87,12 @@ async fn write_dead_letters(
                 records.push(record);
                 keys.push(key);
             }
+            // The read has logged its failure. The other dead letters go ahead.
+            Err(FetchError::Io(_)) => failed.push(key),
             Err(error) => {
                 tracing::error!(target: "storage", "cannot move offset {} of {} to the dead-letter topic: {error}", due_letter.offset, key.topic);
                 failed.push(key);
+                break;
             }
         }
     }
@@ -120,12 +123,17 @@ async fn record_for(
     key: &Key,
     due_letter: &DueLetter,
 ) -> Result<Record, FetchError> {
-    let original = replica.load(key, &[due_letter.offset], 1).await?.pop().flatten();
+    let original = replica
+        .load_each(key, &[due_letter.offset], 1)
+        .await?
+        .pop()
+        .transpose()?
+        .flatten();
     Ok(match original {
         Some(original) => {
             let mut letter = dead_letter(stamper, key, &original.record, due_letter);
             if replica.log_format.current() >= 4 {
-                keep_header_block(&mut letter, &original.record);
+                keep_original(&mut letter, &original);
             }
             letter
         }

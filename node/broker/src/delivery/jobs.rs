@@ -1,8 +1,9 @@
 //! Reads the records that a holder has received.
 
-use std::sync::Arc;
+use std::{io, sync::Arc};
 
 use wiber_protocol::{
+    jobs::DeferScope,
     line::HandedOut,
     work::backoff_after,
     work_op::{Receipt, Verdict, WorkAction},
@@ -66,43 +67,53 @@ impl JobReader {
             .filter(|group| group.id == self.consumer)
     }
 
-    /// Reads the first of `grants`, up to about `max_bytes`, and removes them from the list. Gives back the deleted ones.
+    /// Reads the first of `grants`, up to about `max_bytes`, and removes them from the list. Gives back the deleted ones,
+    /// and puts off those that this node cannot read. Also returns the reason for that.
     pub(super) async fn read(
         &self,
         grants: &mut &[Grant],
         ack_timeout_ms: u64,
         max_bytes: usize,
-    ) -> Result<Vec<Job>, FetchError> {
+    ) -> Result<(Vec<Job>, Option<io::Error>), FetchError> {
         let offsets: Vec<_> = grants.iter().map(|grant| grant.offset).collect();
-        let loaded = self.replica.load(&self.key, &offsets, max_bytes).await?;
+        let loaded = self.replica.load_each(&self.key, &offsets, max_bytes).await?;
         let (read, unread) = grants.split_at(loaded.len());
         *grants = unread;
         let definition = self
             .group(&self.replica.state.read())
             .map(|group| group.definition.clone());
         let backoff_ms = definition.as_ref().map_or(&[][..], |of| &of.settings.backoff_ms);
-        let mut jobs = Vec::with_capacity(read.len());
+        let (mut jobs, mut unreadable) = (Vec::with_capacity(read.len()), None);
         for (grant, found) in read.iter().zip(loaded) {
             match found {
-                Some(committed) => jobs.push(Job {
+                Ok(Some(committed)) => jobs.push(Job {
                     committed,
                     attempt: grant.attempt.try_into().unwrap_or(u32::MAX),
                     receipt: self.receipts.text(self.receipt(grant)),
                     ack_timeout_ms,
                     backoff_ms: backoff_after(grant.attempt, backoff_ms),
                 }),
-                None => self.give_back(grant),
+                Ok(None) => self.give_back(grant),
+                Err(error) => {
+                    self.replica.put_off(&self.key, self.receipt(grant));
+                    unreadable = Some(error);
+                }
             }
         }
-        Ok(jobs)
+        Ok((jobs, unreadable))
     }
 
     pub(super) fn give_back(&self, grant: &Grant) {
-        let action = WorkAction::Answer {
+        self.replica
+            .local_members
+            .post(&self.key, self.answer(grant, Verdict::Unsent));
+    }
+
+    pub(super) fn answer(&self, grant: &Grant, verdict: Verdict) -> WorkAction {
+        WorkAction::Answer {
             receipt: self.receipt(grant),
-            verdict: Verdict::Unsent,
-        };
-        self.replica.local_members.post(&self.key, action);
+            verdict,
+        }
     }
 
     fn receipt(&self, grant: &Grant) -> Receipt {
@@ -111,5 +122,31 @@ impl JobReader {
             offset: grant.offset,
             delivery: grant.sequence,
         }
+    }
+}
+
+impl Replica {
+    /// Returns whether [`Self::put_off`] lets the later jobs go first. In older log formats, the job is due again at once.
+    pub(crate) fn can_put_off(&self) -> bool {
+        self.log_format.current() >= 4
+    }
+
+    /// Gives back a job that this node cannot read. It loses no attempt.
+    pub(crate) fn put_off(&self, key: &Key, receipt: Receipt) {
+        let verdict = if self.can_put_off() {
+            Verdict::Defer {
+                delay_ms: self
+                    .read_failures
+                    .delay()
+                    .as_millis()
+                    .try_into()
+                    .unwrap_or(u64::MAX),
+                scope: DeferScope::Job,
+            }
+        } else {
+            Verdict::Unsent
+        };
+        self.local_members
+            .post(key, WorkAction::Answer { receipt, verdict });
     }
 }

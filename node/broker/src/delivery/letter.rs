@@ -1,8 +1,11 @@
 //! The form of a dead letter: a copy of a record, with headers that say where it comes from.
 
+use bytes::{BufMut as _, Bytes, BytesMut};
 use wiber_protocol::{
+    codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
-    record::{Extras, Record},
+    ids::LogId,
+    record::{Batch, Extras, Record},
     stream_op::StreamMessage,
 };
 use wiber_state::{Committed, DueLetter, Failure, Key};
@@ -40,7 +43,8 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
         Some(key.topic.to_string()),
         Some(key.listed_name()),
         Some(due_letter.offset.to_string()),
-        Some(due_letter.attempts.to_string()),
+        // A worker can reject a record whose attempt a full disk has returned.
+        Some(due_letter.attempts.max(1).to_string()),
         Some(Failure::reason(due_letter.failure).to_owned()),
         Some(original.id.clone()),
         due_letter.error.as_deref().map(str::to_owned),
@@ -73,15 +77,72 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
     }
 }
 
-/// Gives a dead letter the block of NATS headers that its original has beside its own headers. That needs log format 4.
-pub(super) fn keep_header_block(letter: &mut Record, original: &Record) {
-    let message = original.extras().stream_message.as_ref();
-    if let Some(block) = message.and_then(|message| message.header_block.clone()) {
-        letter.extras.get_or_insert_default().stream_message = Some(StreamMessage {
+/// Gives a dead letter all that [`restored`] needs to return exactly the original. That needs log format 4.
+///
+/// ```text
+/// original = lamport: varint · term: varint · log_index: varint · has_headers: flag · batch: bytes
+/// ```
+/// The batch has the original without what the letter has: the body, the block of NATS headers, and usually the headers.
+pub(super) fn keep_original(letter: &mut Record, original: &Committed) {
+    let mut rest = Record {
+        body: Bytes::new(),
+        ..original.record.clone()
+    };
+    let has_headers = rest.headers != own_headers(letter);
+    if !has_headers {
+        rest.headers.clear();
+    }
+    let extras = letter.extras.get_or_insert_default();
+    extras.stream_message = header_block(&mut rest)
+        .and_then(Option::take)
+        .map(|block| StreamMessage {
             header_block: Some(block),
             ..StreamMessage::default()
         });
+    let mut out = BytesMut::new();
+    for number in [original.lamport, original.log_id.term, original.log_id.index] {
+        put_varint(&mut out, number);
     }
+    out.put_u8(has_headers.into());
+    let batch = Batch {
+        clock_ms: 0,
+        records: vec![rest],
+    };
+    put_bytes(&mut out, &batch.encode());
+    extras.original = Some(out.freeze());
+}
+
+fn header_block(record: &mut Record) -> Option<&mut Option<Bytes>> {
+    Some(&mut record.extras.as_mut()?.stream_message.as_mut()?.header_block)
+}
+
+/// The inverse of [`keep_original`].
+fn read_original(bytes: Bytes, mut letter: Record, offset: u64) -> Result<Committed, DecodeError> {
+    let mut reader = Reader::new(bytes);
+    let lamport = reader.varint("original's Lamport time")?;
+    let log_id = LogId {
+        term: reader.varint("original's term")?,
+        index: reader.varint("original's entry")?,
+    };
+    let has_headers = reader.flag("original's headers")?;
+    let mut batch = Batch::decode(reader.bytes("original")?)?;
+    let mut record = batch
+        .records
+        .pop()
+        .ok_or(DecodeError::unknown("number of originals", 0_u8))?;
+    if !has_headers {
+        record.headers = own_headers(&letter);
+    }
+    if let Some(block) = header_block(&mut record) {
+        *block = header_block(&mut letter).and_then(Option::take);
+    }
+    record.body = letter.body;
+    Ok(Committed {
+        record,
+        offset,
+        lamport,
+        log_id,
+    })
 }
 
 /// Returns the offset of the original, if `letter` is a dead letter of this consumer.
@@ -90,9 +151,14 @@ pub(super) fn original_offset(letter: &Record, key: &Key) -> Option<u64> {
     header(letter, OFFSET).filter(|_| is_own)?.parse().ok()
 }
 
-/// Turns a dead letter back into its original, which keeps the times of the dead letter.
-pub(super) fn restored(letter: Committed, key: &Key) -> Option<Committed> {
-    let offset = original_offset(&letter.record, key)?;
+/// Turns a dead letter of this consumer back into its original. One from before log format 4 keeps its own times and node.
+pub(super) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>, DecodeError> {
+    let Some(offset) = original_offset(&letter.record, key) else {
+        return Ok(None);
+    };
+    if let Some(original) = letter.record.extras().original.clone() {
+        return read_original(original, letter.record, offset).map(Some);
+    }
     let record = Record {
         topic: key.topic.clone(),
         // The dead letters of the releases do not name the id.
@@ -101,11 +167,11 @@ pub(super) fn restored(letter: Committed, key: &Key) -> Option<Committed> {
         group_op: None,
         ..letter.record
     };
-    Some(Committed {
+    Ok(Some(Committed {
         record,
         offset,
         ..letter
-    })
+    }))
 }
 
 pub(super) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {

@@ -114,10 +114,12 @@ impl Replica {
         let offsets: Vec<_> = jobs.iter().map(|job| job.offset).collect();
         let (mut at, mut bytes) = (0, 0);
         while at < jobs.len() && bytes < READ_BYTES {
-            for original in self.load(key, &offsets[at..], PAGE_BYTES).await? {
+            for original in self.load_each(key, &offsets[at..], PAGE_BYTES).await? {
                 if bytes >= READ_BYTES {
                     break;
                 }
+                // A job that cannot be read is listed without its id and key.
+                let original = original.ok().flatten();
                 let (job, mut record) = (&mut jobs[at], original.map(|original| original.record));
                 if let Some(offset) = job.dead_offset.filter(|_| job.state == JobState::Dead) {
                     record = self.describe_dead(key, offset, job).await?.or(record);
@@ -153,7 +155,9 @@ impl Replica {
         job.attempt = header("dead-deliveries")
             .and_then(|count| count.parse().ok())
             .unwrap_or(0);
-        Ok(letter::restored(dead, key).map(|original| original.record))
+        // A listing can do without the id and the key.
+        let original = letter::restored(dead, key).ok().flatten();
+        Ok(original.map(|original| original.record))
     }
 
     /// Describes the queue `name`, if its topic has the group of a queue.

@@ -1,18 +1,89 @@
 //! Loads the records that a consumer delivers, for members, pulls, NATS consumers and dead letters alike.
 
+use std::io;
+
 use wiber_state::{Committed, Filter, Key, Query, Start};
 
 use super::letter;
-use crate::{read::fetch::FetchError, replica::Replica};
+use crate::{
+    read::fetch::{FetchError, OnDamage},
+    replica::Replica,
+};
 
 /// Maximum number of records of one read.
 pub(super) const PAGE_RECORDS: usize = 1_024;
+/// After a failed read, this many records are tried one by one.
+const SINGLE_READS: usize = 64;
+
+/// A record, `None` for a deleted one, or the reason why this node cannot read it.
+pub(crate) type Loaded = io::Result<Option<Committed>>;
 
 impl Replica {
+    /// Like [`Self::load`], but a record that cannot be read does not fail the others.
+    pub(crate) async fn load_each(
+        &self,
+        key: &Key,
+        offsets: &[u64],
+        max_bytes: usize,
+    ) -> Result<Vec<Loaded>, FetchError> {
+        let on_damage = if self.read_failures.are_recent() {
+            OnDamage::Fail
+        } else {
+            OnDamage::AwaitRepair
+        };
+        match self.load_or(on_damage, key, offsets, max_bytes).await {
+            // The box keeps this rare path out of the memory of every member.
+            Err(FetchError::Io(_)) => Box::pin(self.load_singly(key, offsets, max_bytes)).await,
+            page => Ok(page?.into_iter().map(Ok).collect()),
+        }
+    }
+
+    async fn load_singly(
+        &self,
+        key: &Key,
+        offsets: &[u64],
+        max_bytes: usize,
+    ) -> Result<Vec<Loaded>, FetchError> {
+        let (mut loaded, mut bytes) = (Vec::new(), 0);
+        for &offset in offsets.iter().take(SINGLE_READS) {
+            loaded.push(match self.load_or(OnDamage::Fail, key, &[offset], 1).await {
+                Err(FetchError::Io(error)) => {
+                    if self.read_failures.note() {
+                        tracing::error!(
+                            target: "storage",
+                            "cannot read offset {offset} of {} for {}, so the job waits until it is repaired, purged or cancelled: {error}",
+                            key.topic, key.listed_name()
+                        );
+                    }
+                    Err(error)
+                }
+                page => {
+                    let found = page?.pop().flatten();
+                    bytes += found.as_ref().map_or(0, |found| found.record.size_bytes());
+                    Ok(found)
+                }
+            });
+            if bytes >= max_bytes {
+                break;
+            }
+        }
+        Ok(loaded)
+    }
+
     /// Reads the first of `offsets`: at least one, and up to about `max_bytes`. Returns a result for each of these, which is
     /// `None` for a deleted record. A redriven record may be left only as its dead letter, and is read from there.
     pub(crate) async fn load(
         &self,
+        key: &Key,
+        offsets: &[u64],
+        max_bytes: usize,
+    ) -> Result<Vec<Option<Committed>>, FetchError> {
+        self.load_or(OnDamage::AwaitRepair, key, offsets, max_bytes).await
+    }
+
+    async fn load_or(
+        &self,
+        on_damage: OnDamage,
         key: &Key,
         offsets: &[u64],
         max_bytes: usize,
@@ -31,7 +102,7 @@ impl Replica {
             end: last + 1,
             ..Query::new(&key.topic, Start::AtLeast(*first))
         };
-        let (page, unread) = self.query(&query, max_bytes).await?;
+        let (page, unread) = self.query_or(on_damage, &query, max_bytes).await?;
         let end = if page.is_empty() {
             query.end
         } else {
@@ -45,7 +116,7 @@ impl Replica {
                 if restored_bytes >= max_bytes {
                     break;
                 }
-                found = self.restore(key, offset).await?;
+                found = self.restore(on_damage, key, offset).await?;
                 restored_bytes += found.as_ref().map_or(0, |committed| committed.record.body.len());
             }
             loaded.push(found);
@@ -54,7 +125,12 @@ impl Replica {
     }
 
     /// Reads a redriven record from its dead letter.
-    async fn restore(&self, key: &Key, offset: u64) -> Result<Option<Committed>, FetchError> {
+    async fn restore(
+        &self,
+        on_damage: OnDamage,
+        key: &Key,
+        offset: u64,
+    ) -> Result<Option<Committed>, FetchError> {
         let copy = (self.state.read().consumers.get(key)).and_then(|consumer| consumer.copy_of(offset));
         let Some(copy) = copy else { return Ok(None) };
         let topic = key.dead_topic();
@@ -62,9 +138,9 @@ impl Replica {
             end: copy + 1,
             ..Query::new(&topic, Start::AtLeast(copy))
         };
-        let letter = self.query(&query, 1).await?.0.pop();
-        Ok(letter
-            .and_then(|letter| letter::restored(letter, key))
-            .filter(|original| original.offset == offset))
+        let letter = self.query_or(on_damage, &query, 1).await?.0.pop();
+        let original = letter.map_or(Ok(None), |letter| letter::restored(letter, key));
+        let original = original.map_err(|error| io::Error::new(io::ErrorKind::InvalidData, error))?;
+        Ok(original.filter(|original| original.offset == offset))
     }
 }

@@ -22,6 +22,8 @@ use crate::{
 /// A member may leave as soon as its acknowledgement is confirmed. A record waits this long before its last attempt, so
 /// that it is not sent to such a member and becomes a dead letter unseen.
 const LAST_ATTEMPT_PAUSE: Duration = Duration::from_millis(1);
+/// Before log format 4, an unreadable record comes back at once. So its member waits this long before it reads again.
+const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MembershipEnd {
@@ -43,6 +45,8 @@ pub struct Membership {
     pub(crate) may_be_known: bool,
     /// The deliveries whose nacks are not applied yet.
     nacked: BTreeSet<u64>,
+    /// The number of the last delivery that the client has taken, if it has said so.
+    taken: u64,
 }
 
 /// The side of a membership that receives the records.
@@ -54,6 +58,7 @@ pub struct Feed {
     read: u64,
     skips: u64,
     extends: bool,
+    must_pause: bool,
 }
 
 /// What a member has to be sent.
@@ -74,6 +79,7 @@ impl Membership {
             local: replica.local_members.add(token),
             may_be_known: true,
             nacked: BTreeSet::new(),
+            taken: u64::MAX,
         }
     }
 
@@ -86,6 +92,7 @@ impl Membership {
             token: self.token,
             local: self.local.clone(),
             read: 0,
+            must_pause: false,
             extends: group.holder(self.token)?.extends,
             skips: group.holder(self.token)?.skips_before,
         })
@@ -96,6 +103,61 @@ impl Membership {
         self.replica
             .local_members
             .post(&self.key, WorkAction::Drain { token: self.token });
+    }
+
+    /// Drains, and gives back the records after the one with this receipt, or else all. They lose no attempt. Returns `false` if
+    /// the receipt is not of this group.
+    pub fn stop(&mut self, after: Option<&str>) -> bool {
+        let receipts = self.replica.receipts(&self.key.topic, &self.key.name);
+        let Some(taken) = after.map_or(Some(0), |text| Some(receipts.parse(text)?.delivery)) else {
+            return false;
+        };
+        self.taken = self.taken.min(taken);
+        self.local.has_stopped.store(true, Relaxed);
+        let untaken = self.answers(&Verdict::Unsent, |delivery| delivery > self.taken);
+        // Before log format 4, a returned record makes room for another one. So the drain comes last.
+        let drain = WorkAction::Drain { token: self.token };
+        self.replica
+            .local_members
+            .post_all(&self.key, untaken.into_iter().chain([drain]));
+        true
+    }
+
+    /// Leaves the group, but the worker keeps its records until their deadlines.
+    pub fn detach(mut self) {
+        let (token, sent) = (self.token, self.sent());
+        let (parting, extensions) = if self.replica.log_format.current() >= 4 {
+            (Parting::Detached { sent }, Vec::new())
+        } else {
+            (
+                Parting::Dismissed { sent },
+                self.answers(&Verdict::Extend, |delivery| delivery <= sent),
+            )
+        };
+        let actions = [WorkAction::Leave { token, parting }]
+            .into_iter()
+            .chain(extensions);
+        self.replica.local_members.post_all(&self.key, actions);
+        self.may_be_known = false;
+    }
+
+    /// Returns the number of the last delivery that may have reached the worker.
+    fn sent(&self) -> u64 {
+        self.local.sent.load(Relaxed).min(self.taken)
+    }
+
+    /// Returns an answer to each of the member's deliveries whose number `is_meant`.
+    fn answers(&self, verdict: &Verdict, is_meant: impl Fn(u64) -> bool) -> Vec<WorkAction> {
+        let state = self.replica.state.read();
+        let group = state.consumers.get(&self.key);
+        let Some((group, member)) = group.and_then(|group| Some((group, group.holder(self.token)?))) else {
+            return Vec::new();
+        };
+        let reader = JobReader::new(&self.replica, &self.key, group.id);
+        let meant = group.handouts(member, 0).filter(|grant| is_meant(grant.sequence));
+        meant
+            .map(|grant| reader.answer(&grant, verdict.clone()))
+            .collect()
     }
 
     /// Gives back a record by its offset, without waiting for the commit. Returns `false` if the member does not hold it.
@@ -136,7 +198,7 @@ impl Membership {
 
 impl Drop for Membership {
     fn drop(&mut self) {
-        let (token, sent) = (self.token, self.local.sent.load(Relaxed));
+        let (token, sent) = (self.token, self.sent());
         let is_dismissed = self.local.is_dismissed.load(Relaxed) || self.replica.out_of_service().is_some();
         let parting = if is_dismissed {
             Parting::Dismissed { sent }
@@ -155,6 +217,9 @@ impl Drop for Membership {
 impl Feed {
     /// Waits until there is something to send. Fails when the membership has ended.
     pub async fn news(&mut self) -> Result<News, MembershipEnd> {
+        if std::mem::take(&mut self.must_pause) {
+            Box::pin(tokio::time::sleep(UNREADABLE_PAUSE)).await;
+        }
         loop {
             let (skip, next) = self.look(|group, next| {
                 let is_last = |grant: &Grant| Some(grant.attempt) >= group.definition.max_deliveries();
@@ -180,13 +245,18 @@ impl Feed {
     }
 
     /// Reads the next records, up to about `max_bytes`. There may be none. A failure other than
-    /// [`FetchError::Incomplete`] ends the membership as a fault of this node, for which no job is to blame.
+    /// [`FetchError::Incomplete`] ends the membership as a fault of this node, for which no job is to blame. An unreadable
+    /// record is a failure only if the member runs no job, and another node may be able to read it.
     pub async fn read(&mut self, max_bytes: usize) -> Result<(Vec<Job>, OnSend), FetchError> {
         let looked = self.look(|group, next| (next.to_vec(), group.definition.settings.ack_timeout_ms));
         let (grants, ack_timeout_ms) = looked.unwrap_or_default();
+        if self.local.has_stopped.load(Relaxed) {
+            self.give_back(&grants);
+            return Ok((Vec::new(), Box::new(|| ())));
+        }
         let mut unread = &grants[..];
         let read = self.reader.read(&mut unread, ack_timeout_ms, max_bytes).await;
-        let mut jobs = read.inspect_err(|error| {
+        let (mut jobs, unreadable) = read.inspect_err(|error| {
             if !matches!(error, FetchError::Incomplete) {
                 self.local.is_dismissed.store(true, Relaxed);
             }
@@ -194,6 +264,9 @@ impl Feed {
         self.read = grants[..grants.len() - unread.len()]
             .last()
             .map_or(self.read, |grant| grant.sequence);
+        if let Some(error) = unreadable.filter(|_| jobs.is_empty()) {
+            self.pass_unreadable(error, &grants[..grants.len() - unread.len()])?;
+        }
         // During the read, a record may have been acknowledged or have gone to another member.
         let state = self.reader.replica.state.read();
         let group = self.reader.group(&state);
@@ -203,6 +276,36 @@ impl Feed {
         });
         let (local, last) = (self.local.clone(), self.read);
         Ok((jobs, Box::new(move || _ = local.sent.fetch_max(last, Relaxed))))
+    }
+
+    /// Gives back deliveries that were made before the member's stop was committed.
+    fn give_back(&mut self, grants: &[Grant]) {
+        let JobReader { replica, key, .. } = &self.reader;
+        let unsent = grants
+            .iter()
+            .map(|grant| self.reader.answer(grant, Verdict::Unsent));
+        replica
+            .local_members
+            .post_all(key, unsent.chain([WorkAction::Drain { token: self.token }]));
+        self.read = grants.last().map_or(self.read, |grant| grant.sequence);
+    }
+
+    /// Decides how to go on after a `page` without a readable record.
+    fn pass_unreadable(&mut self, error: std::io::Error, page: &[Grant]) -> Result<(), FetchError> {
+        let replica = &self.reader.replica;
+        let oldest = self.reader.group(&replica.state.read()).and_then(|group| {
+            let oldest = group.handouts(group.holder(self.token)?, 0).next()?;
+            Some(oldest.sequence)
+        });
+        let runs_job = oldest
+            .zip(page.first())
+            .is_some_and(|(oldest, first)| oldest < first.sequence);
+        if !runs_job && !replica.other_members().is_empty() {
+            self.local.is_dismissed.store(true, Relaxed);
+            return Err(error.into());
+        }
+        self.must_pause = !replica.can_put_off();
+        Ok(())
     }
 
     /// Looks at the group, and at the member's next unread deliveries.

@@ -73,6 +73,7 @@ impl Pulled {
     }
 
     /// Waits until this node has applied the committed pull, and reads its records. Returns whether it found any.
+    /// Fails if it has only unreadable ones, unless another pull at this node is the best way to go on.
     pub(crate) async fn read(&mut self) -> Result<bool, FetchError> {
         let (replica, key, token) = (&*self.replica, &self.key, self.token);
         let granted = || {
@@ -92,9 +93,9 @@ impl Pulled {
         );
         let (consumer, ack_timeout_ms, grants) = granted().ok_or(FetchError::Incomplete)?;
         let reader = JobReader::new(&self.replica, key, consumer);
-        let (mut unread, mut bytes) = (&grants[..], 0);
+        let (mut unread, mut bytes, mut failure) = (&grants[..], 0, None);
         while !unread.is_empty() && bytes < MAX_PULL_BYTES {
-            let jobs = reader
+            let (jobs, unreadable) = reader
                 .read(&mut unread, ack_timeout_ms, MAX_PULL_BYTES - bytes)
                 .await?;
             bytes += jobs
@@ -102,11 +103,15 @@ impl Pulled {
                 .map(|job| job.committed.record.size_bytes())
                 .sum::<usize>();
             self.jobs.extend(jobs);
+            failure = failure.or(unreadable);
         }
         for grant in unread {
             reader.give_back(grant);
         }
-        Ok(!self.jobs.is_empty())
+        match failure.filter(|_| self.jobs.is_empty()) {
+            Some(error) if !replica.can_put_off() || !replica.other_members().is_empty() => Err(error.into()),
+            _ => Ok(!self.jobs.is_empty()),
+        }
     }
 }
 

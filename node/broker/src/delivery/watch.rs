@@ -1,7 +1,8 @@
 //! Removes the members that no connection serves, so that their records go to others.
 //!
 //! - The leader removes the members of a node that is lost or does not keep up.
-//! - On a full disk no member can acknowledge. The leader removes one that has timed out, before it spends more attempts.
+//! - On a full disk no worker can answer. The leader removes a holder just before its deadline, and returns the attempts.
+//!   Before log format 4, it removes a member that has timed out, before it spends more attempts.
 //! - Each node removes its own members without a connection. These are from before its restart.
 //! - A node that cannot keep up ends its memberships, so that the clients join at another node.
 
@@ -18,6 +19,9 @@ use crate::{
 const PERIOD: Duration = Duration::from_millis(50);
 /// How often a node with members checks that it keeps up.
 const STANDING_PERIOD: Duration = Duration::from_millis(500);
+
+/// On a full disk, a holder is excused this long before its deadline.
+const EXCUSE_AHEAD_MS: u64 = 250;
 
 /// How long a node may be silent or behind before it loses its members.
 fn patience(replica: &Replica) -> Duration {
@@ -39,8 +43,11 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
     let (mut applied, mut lagging) = (replica.watermarks.applied(), Lagging::new());
     loop {
         applied.mark_unchanged();
-        if replica.state.read().consumers.with_members().next().is_none() && applied.changed().await.is_err()
-        {
+        let is_idle = {
+            let consumers = &replica.state.read().consumers;
+            consumers.with_members().next().is_none() && consumers.wake_ms().is_none()
+        };
+        if is_idle && applied.changed().await.is_err() {
             return;
         }
         replica.await_period(PERIOD).await;
@@ -49,6 +56,7 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
             continue;
         }
         let began = Instant::now();
+        excuse_holders(&replica);
         // Nobody knows which records such a member has received, so all their attempts count.
         let parting = Parting::Dismissed { sent: u64::MAX };
         for (key, token) in lost_members(&replica, &node, &mut lagging) {
@@ -58,6 +66,23 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
         }
         // With very many members, this task must not take a noticeable share of the time.
         sleep((began.elapsed() * 100).min(patience(&replica))).await;
+    }
+}
+
+fn excuse_holders(replica: &Replica) {
+    let Leader::Own { term } = replica.leader() else {
+        return;
+    };
+    if replica.disk_space.is_full() && replica.log_format.current() >= 4 {
+        let (until_ms, parting) = (
+            replica.leader_clock.now_ms(term) + EXCUSE_AHEAD_MS,
+            Parting::Excused,
+        );
+        for (key, token) in replica.state.read().consumers.holders_due_by(until_ms) {
+            replica
+                .local_members
+                .post(key, WorkAction::Leave { token, parting });
+        }
     }
 }
 

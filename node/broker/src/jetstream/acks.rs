@@ -1,6 +1,6 @@
 //! The subjects and the bodies of acknowledgements. Does no I/O.
 
-use wiber_protocol::{line::check_topic, stream_op::Ack, work_op::Receipt};
+use wiber_protocol::{line::check_topic, quantity::json_rounded_up, stream_op::Ack, work_op::Receipt};
 
 use super::times::parse_duration;
 
@@ -42,14 +42,13 @@ pub fn parse(body: &[u8]) -> Option<Ack> {
         // As in `nats-server`, a delay that cannot be read is no delay.
         let json: serde_json::Value = serde_json::from_slice(options).unwrap_or_default();
         let as_text = || {
-            parse_duration(str::from_utf8(options).ok()?.trim())?
+            parse_duration(json["delay"].as_str().or(str::from_utf8(options).ok())?.trim())?
                 .as_nanos()
                 .try_into()
                 .ok()
         };
         return Some(Ack::Retry(
-            json["delay"]
-                .as_u64()
+            json_rounded_up(&json["delay"])
                 .or_else(as_text)
                 .unwrap_or(0)
                 .div_ceil(1_000_000),

@@ -55,6 +55,14 @@ pub enum FetchError {
     Io(#[from] io::Error),
 }
 
+/// What a read does when a file does not have the records.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum OnDamage {
+    /// It waits a moment for a repair or a snapshot.
+    AwaitRepair,
+    Fail,
+}
+
 impl Replica {
     /// Returns the stored records of `topic` from `offset` on, at most `limit` records. Stops when the records reach
     /// `max_bytes`. Returns no records only if the topic has none at or after `offset`.
@@ -79,9 +87,21 @@ impl Replica {
         query: &Query<'_>,
         max_bytes: usize,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
+        self.query_or(OnDamage::AwaitRepair, query, max_bytes).await
+    }
+
+    /// Like [`Self::query`], with a choice of what to do at damage.
+    pub(crate) async fn query_or(
+        &self,
+        on_damage: OnDamage,
+        query: &Query<'_>,
+        max_bytes: usize,
+    ) -> Result<(Vec<Committed>, Selection), FetchError> {
         loop {
             let selection = self.select(query).await?;
-            let (records, unread) = self.read_selected(query.topic, selection, max_bytes).await?;
+            let (records, unread) = self
+                .read_page(query.topic, selection, max_bytes, on_damage)
+                .await?;
             if !records.is_empty() || unread.is_empty() {
                 return Ok((records, unread));
             }
@@ -103,6 +123,17 @@ impl Replica {
         topic: &str,
         selection: Selection,
         max_bytes: usize,
+    ) -> Result<(Vec<Committed>, Selection), FetchError> {
+        self.read_page(topic, selection, max_bytes, OnDamage::AwaitRepair)
+            .await
+    }
+
+    async fn read_page(
+        &self,
+        topic: &str,
+        selection: Selection,
+        max_bytes: usize,
+        on_damage: OnDamage,
     ) -> Result<(Vec<Committed>, Selection), FetchError> {
         if selection.is_empty() {
             share_thread().await;
@@ -132,7 +163,12 @@ impl Replica {
                     format!("offset {next} of {topic} is missing from the log, although it was not deleted");
                 read = Err(io::Error::new(io::ErrorKind::NotFound, text));
             }
-            self.unless_cut(first_index, read).await?;
+            match read {
+                Err(error) if on_damage == OnDamage::Fail && !self.may_be_cut(first_index, &error) => {
+                    return Err(error.into());
+                }
+                read => self.unless_cut(first_index, read).await?,
+            };
             share_thread().await;
         }
         Ok((page.records, page.unread))
@@ -175,6 +211,10 @@ impl Replica {
             }
             read => read.map(Some),
         }
+    }
+
+    fn may_be_cut(&self, first_index: u64, error: &io::Error) -> bool {
+        error.kind() == io::ErrorKind::NotFound && self.state.read().index.first_index() > first_index
     }
 
     /// Returns whether the state satisfies `condition` within [`SNAPSHOT_TIMEOUT`].

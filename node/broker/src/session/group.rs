@@ -44,6 +44,22 @@ impl Membership {
         true
     }
 
+    /// Drains, and gives back the records after the one with this receipt, or else all, without costing them an attempt.
+    /// Returns `false` if the log's format does not allow that, or the receipt is not of this group.
+    pub fn stop(&mut self, after: Option<&str>) -> bool {
+        match &mut self.0 {
+            Side::Member(membership) => membership.stop(after),
+            Side::Coordinated(_) => false,
+        }
+    }
+
+    /// Leaves the group, but the worker keeps its records until their deadlines. That needs log format 3.
+    pub fn detach(self) {
+        if let Side::Member(membership) = self.0 {
+            membership.detach();
+        }
+    }
+
     /// Gives back a record by its offset. Returns `false` if the member does not hold it.
     pub async fn nack(&mut self, offset: u64) -> bool {
         match &mut self.0 {

@@ -184,3 +184,43 @@ fn a_job_ends_with_its_killed_worker_and_a_hung_one_reports_its_stderr() {
             .then_some(())
     });
 }
+
+#[test]
+fn no_byte_of_a_line_a_result_or_an_error_is_lost_unseen() {
+    let cluster = Cluster::start(1);
+    let (_, _, warning) = cluster.publish_lines(&["jobs"], b"late\ncut\t\nlarge\n");
+    assert!(
+        warning.contains("first in line 2; --file - keeps it"),
+        "{warning}"
+    );
+    let script = "case $(cat) in late) printf a; (sleep 1; printf b) & ;; \
+                  cut) printf %0400d 0 | sed s/0/€/g >&2; exit 1 ;; large) head -c 2000000 /dev/zero ;; esac";
+    let _worker = worker(&cluster, "--max-deliveries 2 --backoff 0", script);
+    cluster.await_output("history out -f %s", "ab");
+    let letters = wait_for("two dead letters", TIMEOUT, || {
+        Some(cluster.ok("history dead.jobs.g --json")).filter(|letters| letters.lines().count() == 2)
+    });
+    let letter = |job: &str| letters.lines().find(|line| line.contains(job)).unwrap();
+    assert!(letter(r#""cut""#).contains(r#""dead-error":"€"#), "{letters}");
+    assert!(
+        letter(r#""large""#).contains(r#""dead-deliveries":"1""#),
+        "{letters}"
+    );
+}
+
+#[test]
+fn a_result_beyond_the_limits_of_the_cluster_costs_no_attempt() {
+    let cluster = Cluster::start_with(1, "limits: { max_message: 1KiB, max_tracked_records: 2 }\n");
+    for line in ["pub other held --key k", "pub jobs 2000", "pub jobs 2 --key k"] {
+        cluster.ok(line);
+    }
+    let script = "echo $WIBER_OFFSET >> runs; yes | head -c $(cat)";
+    let _worker = worker(&cluster, "--max-deliveries 1", script);
+    let runs = || fs::read_to_string(cluster.path("runs")).unwrap_or_default();
+    wait_for("both jobs have run", TIMEOUT, || {
+        (runs() == "1\n2\n").then_some(())
+    });
+    cluster.stdout_of(&["topics", "purge", "other", "--yes"]);
+    cluster.await_output("history out -f %s", "y");
+    assert_eq!((&*runs(), &*cluster.ok("history dead.jobs.g")), ("1\n2\n", ""));
+}

@@ -1,7 +1,7 @@
 //! The background task of a consumer-group member. The task connects to a node, and joins the group again after
 //! each failure.
 
-use std::{collections::VecDeque, convert::Infallible, sync::Arc, time::Duration};
+use std::{collections::VecDeque, sync::Arc, time::Duration};
 
 use futures_util::future::OptionFuture;
 use tokio::{
@@ -12,7 +12,10 @@ use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
     config::NodeSpec,
     denial,
-    line::{Command, Ended, RecordDetails, Reply, SubscribeStart, WorkCommand, WorkReply, WorkRequest},
+    line::{
+        Command, Ended, RecordDetails, Reply, StopCommand, SubscribeStart, WorkCommand, WorkReply,
+        WorkRequest,
+    },
 };
 
 use super::{GroupOptions, MemberEvent, deliveries::Deliveries, lease::Leases};
@@ -25,10 +28,18 @@ use crate::{
     wire::{Intake, Wire},
 };
 
-/// The offset of a rejected record.
-pub(super) type Nack = (u64, Waiter);
-/// Whoever waits for the answer to a nack. Dropping it ends the wait.
-pub(super) type Waiter = Option<oneshot::Sender<Infallible>>;
+/// Which records the program gives back.
+#[derive(Debug)]
+pub(super) enum Returned {
+    /// The one at this offset, which has failed.
+    Failed(u64),
+    /// Those that it has not taken, see [`StopCommand`].
+    Untaken { after: Option<String>, detaches: bool },
+}
+
+pub(super) type Nack = (Returned, Waiter);
+/// Whoever waits for the answer to a nack, and learns whether the node has accepted it. Dropping it ends the wait.
+pub(super) type Waiter = Option<oneshot::Sender<bool>>;
 
 pub(super) struct MemberTask {
     pub(super) client: Arc<Inner>,
@@ -172,10 +183,33 @@ impl MemberTask {
         }
     }
 
-    fn nack(&mut self, wire: &mut Wire, (offset, waiter): Nack) -> Result<(), ConnectionError> {
+    fn nack(&mut self, wire: &mut Wire, (returned, waiter): Nack) -> Result<(), ConnectionError> {
         self.unanswered.push_back(waiter);
         let (topic, group) = (&self.topic, &self.group);
-        wire.queue(&Command::Nack { topic, group, offset })
+        match returned {
+            Returned::Failed(offset) => wire.queue(&Command::Nack { topic, group, offset }),
+            Returned::Untaken { after, detaches } => {
+                let (mut line, stop) = (
+                    Vec::new(),
+                    StopCommand {
+                        topic,
+                        group,
+                        after,
+                        detaches,
+                    },
+                );
+                stop.write(&mut line)?;
+                wire.queue_line(&line);
+                Ok(())
+            }
+        }
+    }
+
+    fn answered(&mut self, is_accepted: bool) {
+        if let Some(waiter) = self.unanswered.pop_front().flatten() {
+            // The program may have stopped waiting.
+            let _ = waiter.send(is_accepted);
+        }
     }
 
     /// Checks on a new connection that cluster and topic are still the same. Otherwise tells the program.
@@ -312,8 +346,13 @@ impl MemberTask {
                 });
             }
             // These lines answer a nack. The program needs no event for them.
-            Some(Reply::Nacked { .. } | Reply::NotDelivered { .. }) if *joined => {
-                self.unanswered.pop_front();
+            Some(reply @ (Reply::Nacked { .. } | Reply::NotDelivered { .. })) if *joined => {
+                self.answered(matches!(reply, Reply::Nacked { .. }));
+                return Ok(None);
+            }
+            // The releases do not know `STOP`.
+            _ if *joined && line == "ERR unknown" => {
+                self.answered(false);
                 return Ok(None);
             }
             Some(Reply::Skipped { first, last, .. }) => MemberEvent::Skipped { first, last },
@@ -329,7 +368,12 @@ impl MemberTask {
             {
                 return Err(Disconnect::Ended(line.to_owned()));
             }
-            None if WorkReply::parse(line).is_some() => return Ok(None),
+            None if let Some(reply) = WorkReply::parse(line) => {
+                if let WorkReply::Stopped(has_stopped) = reply {
+                    self.answered(has_stopped);
+                }
+                return Ok(None);
+            }
             None if *joined && !line.starts_with("ENDED ") => {
                 return Ok(Some(Detailed::Record(Box::new(self.record(line)?))));
             }

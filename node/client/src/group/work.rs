@@ -4,6 +4,7 @@
 
 mod error;
 mod jobs;
+mod obstacle;
 mod queue;
 mod setup;
 mod slow;

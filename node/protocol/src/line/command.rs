@@ -12,6 +12,7 @@ mod read;
 mod receipt;
 mod schedule;
 mod settings;
+mod stop;
 mod subscribe;
 mod topic;
 mod words;
@@ -28,6 +29,7 @@ pub use self::{
     receipt::ReceiptCommand,
     schedule::{ScheduleCommand, ScheduleReply, check_schedule_name},
     settings::check_setting,
+    stop::StopCommand,
     subscribe::{Membership, SubscribeCommand, SubscribeStart},
     topic::TopicCommand,
     words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},

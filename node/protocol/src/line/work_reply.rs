@@ -20,6 +20,8 @@ pub enum WorkReply {
     Pulled(u64),
     /// Whether the connection has such a member.
     Draining(bool),
+    /// Whether the connection had such a member.
+    Stopped(bool),
     /// The time until the new deadline, in milliseconds.
     Extended(u64),
     /// The offset of the record.

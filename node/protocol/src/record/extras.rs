@@ -3,7 +3,7 @@
 //! ```text
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
-//!        · [stream_message] · [stream_op] · [work_op] · [schedule_op]
+//!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes]
 //! ```
 
 use bytes::{Bytes, BytesMut};
@@ -31,6 +31,7 @@ const TOPIC_OP: u64 = 1 << 8;
 const STREAM_MESSAGE: u64 = 1 << 9;
 const STREAM_OP: u64 = 1 << 10;
 const WORK_OP: u64 = 1 << 11;
+const ORIGINAL: u64 = 1 << 12;
 const SCHEDULE_OP: u64 = 1 << 13;
 
 /// When a delayed record is added to its topic.
@@ -76,6 +77,8 @@ pub struct Extras {
     pub work_op: Option<Box<WorkOp>>,
     /// If set, the record is a run of a schedule, or no message but a change to a schedule.
     pub schedule_op: Option<Box<ScheduleOp>>,
+    /// In a dead letter, what else is needed to restore its original. Only the broker reads it. It needs log format 4.
+    pub original: Option<Bytes>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -95,6 +98,7 @@ impl Extras {
         stream_op: None,
         work_op: None,
         schedule_op: None,
+        original: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -128,13 +132,15 @@ impl Extras {
             .stream_message
             .as_ref()
             .map_or(0, |message| message.header_block.as_ref().map_or(0, Bytes::len));
-        self.key.as_ref().map_or(0, String::len) + of_stream
+        self.key.as_ref().map_or(0, String::len) + of_stream + self.original.as_ref().map_or(0, Bytes::len)
     }
 
     /// Returns the oldest log format that can store these fields.
     pub(super) fn log_format(&self) -> u32 {
         let has_long_key = self.key.as_ref().is_some_and(|key| key.len() > MAX_KEY_BYTES);
-        let of_message = if has_long_key || self.timing().is_some() {
+        let of_message = if self.original.is_some() {
+            4
+        } else if has_long_key || self.timing().is_some() {
             3
         } else {
             2
@@ -168,6 +174,7 @@ impl Extras {
             (STREAM_OP, self.stream_op.is_some()),
             (WORK_OP, self.work_op.is_some()),
             (SCHEDULE_OP, self.schedule_op.is_some()),
+            (ORIGINAL, self.original.is_some()),
         ];
 
         put_varint(
@@ -201,6 +208,9 @@ impl Extras {
         }
         if let Some(op) = &self.schedule_op {
             op.put(out);
+        }
+        if let Some(original) = &self.original {
+            put_bytes(out, original);
         }
     }
 
@@ -237,6 +247,7 @@ impl Extras {
             schedule_op: has(SCHEDULE_OP)
                 .then(|| reader.get("schedule action").map(Box::new))
                 .transpose()?,
+            original: has(ORIGINAL).then(|| reader.bytes("original")).transpose()?,
         })
     }
 }

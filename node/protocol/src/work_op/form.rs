@@ -29,7 +29,7 @@ wire! { Compact:
         11 => Cancel { offsets },
     }
     struct Joiner { token, max_in_flight, limit, extends, address }
-    enum Parting { 0 => Left { sent }, 1 => Dismissed { sent } }
+    enum Parting { 0 => Left { sent }, 1 => Dismissed { sent }, 2 => Detached { sent }, 3 => Excused }
     struct Receipt { consumer, offset, delivery }
     enum Verdict {
         0 => Ack, 1 => Nack { delay_ms, error }, 2 => Extend, 3 => Reject { error }, 4 => Unsent,

@@ -6,7 +6,8 @@ use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
         Command, CommandError, JobsCommand, KeySubscribeCommand, Line, LineError, LineSplitter,
-        ReceiptCommand, ScheduleCommand, TopicCommand, WorkCommand, WorkRequest, looks_like_http,
+        ReceiptCommand, ScheduleCommand, StopCommand, TopicCommand, WorkCommand, WorkRequest,
+        looks_like_http,
     },
     topic_op::TopicAction,
     work::receipt_offset,
@@ -87,7 +88,7 @@ impl Reader<'_> {
             {
                 more(Box::pin(self.ask_schedule(parsed, text.len())).await)
             }
-            Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_receipt(&text)).await),
+            Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_stop(&text)).await),
             Err(CommandError::Line(_)) if KeySubscribeCommand::parse(&text).is_some() => {
                 let taken = Box::pin(self.ask(&text)).await;
                 self.note_turn(Some(Turn::Any));
@@ -115,6 +116,25 @@ impl Reader<'_> {
         if let Some(turn) = turn {
             self.order
                 .note(self.sent_steps + u64::from(!self.writer.is_empty()), turn);
+        }
+    }
+
+    /// Like [`Self::ask_receipt`], and also for `STOP`.
+    async fn ask_stop(&mut self, text: &[u8]) -> Option<()> {
+        match StopCommand::parse(text) {
+            Ok(StopCommand {
+                topic,
+                group,
+                after,
+                detaches,
+            }) => {
+                self.step(Step::Stop(Box::new((Key::group(topic, group), after, detaches))))
+                    .await?;
+                self.note_turn(Some(Turn::Any));
+                Some(())
+            }
+            Err(LineError::Unknown) => self.ask_receipt(text).await,
+            Err(error) => self.step(Step::Line(error_line(error))).await,
         }
     }
 

@@ -84,6 +84,33 @@ impl Responder<'_> {
         self.await_member_changes().await
     }
 
+    /// Answers `STOP` after its commit, so that the client may stop this node next.
+    pub(super) async fn stop(
+        &mut self,
+        key: &Key,
+        after: Option<&str>,
+        detaches: bool,
+    ) -> Result<(), Disconnected> {
+        let has_stopped = match self.membership(&key.topic, &key.name) {
+            Ok(found) => found.is_some_and(|membership| membership.stop(after)),
+            Err(error) => {
+                refusals::group(error, key, self.session, &mut self.out);
+                return Ok(());
+            }
+        };
+        if has_stopped
+            && detaches
+            && let Some(mut subscribed) = self.subscriptions.remove(&(key.topic.to_string(), Form::Record))
+            && let Some((_, membership)) = subscribed.membership.take()
+        {
+            membership.detach();
+        }
+        self.has_member_changes |= has_stopped;
+        self.await_member_changes().await?;
+        WorkReply::Stopped(has_stopped).write(&mut self.out);
+        Ok(())
+    }
+
     /// Answers `RECEIPT`.
     pub(super) async fn receipt(&mut self, key: &Key, receipt: &str) -> Result<(), Disconnected> {
         self.await_member_changes().await?;

@@ -251,7 +251,7 @@ impl Consumer {
         if self.kind == Kind::Group {
             self.redeliveries = self.redeliveries.saturating_sub((attempts > 1).into());
             self.holders.edit(holder, |holder| {
-                holder.remaining = holder.remaining.saturating_add(1);
+                holder.remaining = holder.remaining.saturating_add(holder.max_in_flight.min(1));
             });
         }
     }

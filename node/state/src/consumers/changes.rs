@@ -132,7 +132,12 @@ impl Consumers {
             }),
             WorkAction::Drain { token } => self.edit_and_dispatch(key, env, |group, _| {
                 if let Some(number) = group.holders.number_of(*token) {
-                    group.holders.edit(number, |member| member.remaining = 0);
+                    group.holders.edit(number, |member| {
+                        member.remaining = 0;
+                        if env.now.format.at_least(4) {
+                            member.max_in_flight = 0;
+                        }
+                    });
                 }
                 WorkOutcome::Done(0)
             }),

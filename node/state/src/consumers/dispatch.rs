@@ -87,8 +87,16 @@ impl Consumer {
         let Some(holder) = self.holders.get(number) else {
             return;
         };
-        let (held, now_ms): (Vec<_>, _) = (holder.deadlines().collect(), context.now_ms);
-        let (Parting::Left { sent } | Parting::Dismissed { sent }) = parting;
+        let now_ms = context.now_ms;
+        let sent = match parting {
+            Parting::Left { sent } | Parting::Dismissed { sent } | Parting::Detached { sent } => sent,
+            Parting::Excused => u64::MAX,
+        };
+        let keeps = matches!(parting, Parting::Detached { .. });
+        let held: Vec<_> = holder
+            .deadlines()
+            .filter(|(delivery, _)| !keeps || *delivery > sent)
+            .collect();
         let grace_ms = if holder.extends { GRACE_MS } else { 0 };
         if holder.node.is_some() {
             let mut offsets: Vec<_> = held.iter().map(|(_, held)| held.offset).collect();
@@ -118,6 +126,10 @@ impl Consumer {
                 self.undo_delivery(held.offset);
             } else if mutant::is_broken(Mutant::LeaveLosesRecords) {
                 self.end(held.offset, JobState::Done, context.source);
+            } else if parting == Parting::Excused {
+                self.change(held.offset, |pending| {
+                    (pending.attempts, pending.due_ms) = (pending.attempts.saturating_sub(1), held.due_ms);
+                });
             } else if matches!(parting, Parting::Left { .. }) {
                 let due_ms = now_ms + self.crash_delay_ms(held.offset);
                 self.change(held.offset, |pending| {
@@ -134,7 +146,7 @@ impl Consumer {
                 self.change(held.offset, |pending| pending.due_ms = due_ms);
             }
         }
-        self.holders.remove(number);
+        self.holders.detach(number);
     }
 
     /// Takes back the records whose deadlines have passed.

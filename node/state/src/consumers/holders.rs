@@ -28,6 +28,7 @@ pub struct Holder {
     pub node: Option<Arc<str>>,
     pub(super) address: Option<Arc<str>>,
     pub(super) joined_ms: u64,
+    /// From log format 4 on, this is 0 for a member that drains.
     pub(super) max_in_flight: u64,
     /// How many more records the holder may receive.
     pub(super) remaining: u64,
@@ -171,6 +172,23 @@ impl Holders {
             self.numbers.remove(&holder.token);
             self.members.remove(&number);
         }
+    }
+
+    /// Ends a membership. A holder that still has records stays as a pull.
+    pub(super) fn detach(&mut self, number: u64) {
+        match self.by_number.get_mut(&number) {
+            Some(holder) if !holder.held.is_empty() => {
+                (holder.node, holder.extends) = (None, false);
+                self.members.remove(&number);
+            }
+            _ => self.remove(number),
+        }
+    }
+
+    /// Returns the tokens of the holders that have a deadline up to this time.
+    pub(super) fn due_by(&self, until_ms: u64) -> impl Iterator<Item = u64> {
+        let due = self.deadlines.range(..=(until_ms, u64::MAX));
+        due.map(|(_, number)| self.by_number[number].token)
     }
 
     /// Changes a holder, if it exists.

@@ -397,6 +397,10 @@ impl RandomLog {
                 max: self.below(4),
             },
             6 => WorkAction::Drain { token },
+            8 if self.state.log_format() >= 4 => WorkAction::Leave {
+                token,
+                parting: self.pick([Parting::Detached { sent }, Parting::Excused])?,
+            },
             7 => WorkAction::Leave {
                 token,
                 parting: Parting::Dismissed { sent },

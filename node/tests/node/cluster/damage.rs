@@ -113,7 +113,7 @@ fn a_node_is_not_rebuilt_while_the_cluster_needs_its_data() {
 }
 
 /// Flips a bit of the message with the id `id` in a node's log. Returns the segment.
-fn damage_message(cluster: &Cluster, at: usize, id: &str) -> std::path::PathBuf {
+pub(super) fn damage_message(cluster: &Cluster, at: usize, id: &str) -> std::path::PathBuf {
     let files = fs::read_dir(cluster.node_folder(at).join("log")).expect("a log");
     let found = files.map(|file| file.expect("a file").path()).find_map(|path| {
         path.extension().filter(|extension| *extension == "seg")?;

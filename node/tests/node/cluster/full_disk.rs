@@ -111,3 +111,25 @@ fn a_warning_comes_first_and_deleting_behind_live_records_frees_full_disks() {
     }
     assert_eq!(cluster.settled_history("kept").len(), 120);
 }
+
+#[test]
+#[ignore = "needs mount namespaces: cargo test --test node full_disks -- --ignored"]
+fn full_disks_cost_a_running_job_no_attempt() {
+    let cluster = start_on_disks(&[100]);
+    cluster.await_answer(0, "PUB jobs --id 1 job", "OK ");
+    cluster.await_answer(
+        0,
+        "GROUP jobs g --set --start --max-deliveries 1 --ack-timeout 3000",
+        "OK ",
+    );
+    let (mut worker, mut conn, text) = (cluster.conn(0), cluster.conn(0), "x".repeat(500_000));
+    assert!(worker.ask("WORK jobs g").starts_with("OK "));
+    let job: serde_json::Value = serde_json::from_str(&worker.line()["RECORD ".len()..]).unwrap();
+    let extend = format!("EXTEND jobs g --receipt {}", job["receipt"].as_str().unwrap());
+    while conn.ask(&format!("PUB big {text}")).starts_with("OK ") {
+        conn.ask(&extend);
+    }
+    worker.expect("ENDED jobs timed_out");
+    cluster.await_answer(0, "TOPIC big --delete", "OK topic_");
+    cluster.await_answer(0, "PULL jobs g", "RECORD");
+}

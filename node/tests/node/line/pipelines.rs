@@ -164,3 +164,55 @@ fn a_node_tells_which_receipt_has_answered_also_after_a_restart() {
         );
     }
 }
+
+#[test]
+fn a_stop_gives_back_the_later_records_and_a_detached_worker_keeps_the_others() {
+    let cluster = one();
+    let conn = &mut cluster.conn(0);
+    let setup = ("GROUP # g --set --start --max-deliveries 1", "OK");
+    check(
+        conn,
+        "t",
+        &[("PUB # 1", "OK"), ("PUB # 2", "OK"), setup, ("WORK # g", "OK")],
+    );
+    let [taken, _] = [conn.line(), conn.line()].map(|line| receipt(&line));
+    let pulled = check(
+        conn,
+        &taken,
+        &[
+            ("STOP t g --after wrong", "OK stopped false"),
+            ("STOP t g --after # --detach", "OK stopped true"),
+            ("STOP t g", "OK stopped false"),
+            ("PULL t g --max 2", "OK pulled 1"),
+            ("ACK t g --receipt #", "OK acked t g 1"),
+        ],
+    );
+    assert!(pulled[0].contains(r#""offset":2"#), "{pulled:?}");
+}
+
+#[test]
+fn a_dead_letter_stands_in_for_its_original_with_every_field() {
+    let cluster = one();
+    let conn = &mut cluster.conn(0);
+    conn.send(
+        b"PUBLISH t 2 --key k --ttl 900000 --header z=1 --header dead-error=own --header a=2\n\xff\0\n",
+    );
+    assert!(conn.line().starts_with("OK "));
+    check(conn, "t", &[("GROUP # g --set --start", "OK")]);
+    let mut deliveries = Vec::new();
+    // The later dead letters are made of the first one.
+    for _ in 0..3 {
+        let job = check(conn, "t", &[("PULL # g --wait 9000", "OK pulled 1")]).remove(0);
+        check(
+            conn,
+            &receipt(&job),
+            &[
+                ("REJECT t g --receipt # --error no", "OK"),
+                ("TOPIC t --purge", "OK"),
+            ],
+        );
+        cluster.await_answer(0, "REDRIVE t g --all", r#"OK redriven {"count":1"#);
+        deliveries.push(job.replace(&receipt(&job), ""));
+    }
+    assert_eq!(deliveries[1..], deliveries[..2]);
+}

@@ -42,6 +42,8 @@ pub(super) enum MemberCommand {
         offset: u64,
     },
     Answer(Target, Answer),
+    /// Asks for no further records.
+    Drain,
 }
 
 /// The keys of a JSON message.
@@ -56,6 +58,7 @@ struct MemberMessage {
     messages: Option<Vec<BatchMessage>>,
     delay_ms: Option<u64>,
     error: Option<String>,
+    drain: bool,
 }
 
 const TARGET: &str = "an offset or a receipt";
@@ -78,6 +81,7 @@ from_params!(MemberMessage {
     messages: optional_objects(),
     delay_ms: number_in(0..=MAX_DELAY_MS),
     error: text(),
+    drain: flag(),
 });
 
 impl MemberCommand {
@@ -92,13 +96,14 @@ impl MemberCommand {
     fn offsets(&self) -> RangeInclusive<u64> {
         let offset = match self {
             Self::Ack { first, last } => return *first..=*last,
+            Self::Drain => return 0..=u64::MAX,
             Self::Nack { offset } | Self::Answer(Target::Offset(offset), _) => *offset,
             Self::Answer(Target::Receipt(receipt), _) => receipt_offset(receipt).unwrap_or(0),
         };
         offset..=offset
     }
 
-    pub(super) fn parse(text: &str) -> Result<Self, ApiError> {
+    pub(super) fn parse(text: &[u8]) -> Result<Self, ApiError> {
         let MemberMessage {
             ack,
             through,
@@ -108,8 +113,15 @@ impl MemberCommand {
             messages,
             delay_ms,
             error,
-        } = Params::read_json(text.as_bytes())?;
+            drain,
+        } = Params::read_json(text)?;
         let results = messages.map(|all| all.into_iter().map(BatchMessage::into_publish).collect());
+        if drain {
+            let is_alone = [ack, nack, extend, reject].iter().all(Option::is_none);
+            return is_alone
+                .then_some(Self::Drain)
+                .ok_or_else(|| ApiError::invalid("`drain` needs a frame of its own."));
+        }
         Ok(
             match ([ack, nack, extend, reject], through, results, delay_ms, error) {
                 ([Some(Target::Offset(first)), None, None, None], through, None, None, None) => Self::Ack {
@@ -133,8 +145,8 @@ impl MemberCommand {
                 }
                 _ => {
                     return Err(ApiError::invalid(
-                        "Expected one of `ack` (with `through` or `messages`), `nack` (with `delay_ms` and `error`), `extend` \
-                     and `reject` (with `error`).",
+                        "Expected one of `ack` (with `through` or `messages`), `nack` (with `delay_ms` and `error`), `extend`, \
+                     `reject` (with `error`) and `drain`.",
                     ));
                 }
             },
@@ -148,7 +160,7 @@ mod tests {
 
     #[test]
     fn a_message_is_one_answer_and_nothing_else() {
-        let parse = |text| MemberCommand::parse(text).ok();
+        let parse = |text: &str| MemberCommand::parse(text.as_bytes()).ok();
         assert_eq!(
             parse(r#"{"ack":3}"#),
             Some(MemberCommand::Ack { first: 3, last: 3 })
@@ -170,6 +182,8 @@ mod tests {
             "hello",
             "{}",
             r#"{"ack":3,"nack":3}"#,
+            r#"{"ack":3,"drain":true}"#,
+            r#"{"drain":false}"#,
             r#"{"nack":3,"through":4}"#,
             r#"{"through":4}"#,
             r#"{"ack":-1}"#,

@@ -14,7 +14,10 @@ use tokio::{
     task::yield_now,
     time::{Instant, sleep},
 };
-use wiber_protocol::{record::Record, stream_op::DeliveryRequest};
+use wiber_protocol::{
+    record::Record,
+    stream_op::{AckPolicy, DeliveryRequest},
+};
 use wiber_state::{Grant, Selector, Wanted};
 
 use super::{
@@ -22,7 +25,10 @@ use super::{
     grants::{DeliveryError, Grants},
     pace::Pace,
 };
-use crate::{delivery::prospect::Prospect, jetstream::config::ConsumerConfig, timings::LEADER_TIMEOUT};
+use crate::{
+    delivery::prospect::Prospect, jetstream::config::ConsumerConfig, read::fetch::FetchError,
+    timings::LEADER_TIMEOUT,
+};
 
 /// Maximum number of messages in one round.
 const ROUND_MESSAGES: u64 = 1_024;
@@ -30,6 +36,8 @@ const ROUND_MESSAGES: u64 = 1_024;
 const CONGESTION_PAUSE: Duration = Duration::from_millis(2);
 /// The pause after a failed round, and between the checks of a push consumer without a subscriber.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// The pause after a round that has failed at a message which this node cannot read.
+const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 /// With more push consumers than this, each checks less often.
 const CHECKS_PER_PAUSE: usize = 1_000;
 /// A node waits this fraction of the heartbeat interval for each node whose turn comes first.
@@ -37,8 +45,8 @@ const TURNS_PER_HEARTBEAT: u32 = 25;
 /// Other streams can free the cluster's room for pending messages, and that wakes nobody here.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
-/// Loaded messages by offset.
-type Records = BTreeMap<u64, Record>;
+/// Loaded messages by offset. `None` is a message that this node cannot read.
+type Records = BTreeMap<u64, Option<Record>>;
 
 /// The next round of a consumer, according to this node's state.
 struct Round {
@@ -108,7 +116,9 @@ impl NatsConsumer {
         };
         let mut last_error = String::new();
         loop {
-            let stepped = driver.step().await.map_err(|error| error.to_string());
+            let stepped = driver.step().await;
+            let is_unreadable = matches!(stepped, Err(DeliveryError::Unreadable(FetchError::Io(_))));
+            let stepped = stepped.map_err(|error| error.to_string());
             self.is_failing.store(stepped.is_err(), Relaxed);
             let Err(error) = stepped else { continue };
             if !self.exists() {
@@ -122,8 +132,19 @@ impl NatsConsumer {
                 tracing::warn!(target: "nats", "cannot deliver for the consumer {name} of {stream}, trying again: {error}");
             }
             last_error = error;
-            sleep(RETRY_PAUSE).await;
+            sleep(if is_unreadable {
+                UNREADABLE_PAUSE
+            } else {
+                RETRY_PAUSE
+            })
+            .await;
         }
+    }
+
+    /// Returns whether later messages may overtake one that this node cannot read. With other policies, it would be lost.
+    fn passes_unreadable(&self) -> bool {
+        let is_explicit = self.with_state(|consumer| consumer.definition.ack_policy == AckPolicy::Explicit);
+        is_explicit == Some(true) && !self.is_local && self.replica.can_put_off()
     }
 
     /// Loads messages. Leaves out the deleted ones.
@@ -131,13 +152,16 @@ impl NatsConsumer {
         offsets.sort_unstable();
         let (mut records, mut unread) = (Records::new(), &offsets[..]);
         while !unread.is_empty() {
-            let page = self.replica.load(&self.key, unread, usize::MAX).await?;
-            unread = &unread[page.len()..];
-            records.extend(
-                page.into_iter()
-                    .flatten()
-                    .map(|found| (found.offset, found.record)),
-            );
+            let page = self.replica.load_each(&self.key, unread, usize::MAX).await?;
+            let read;
+            (read, unread) = unread.split_at(page.len());
+            for (&offset, loaded) in read.iter().zip(page) {
+                match loaded {
+                    Ok(found) => records.extend(found.map(|found| (offset, Some(found.record)))),
+                    Err(_) if self.passes_unreadable() => _ = records.insert(offset, None),
+                    Err(error) => return Err(FetchError::Io(error).into()),
+                }
+            }
         }
         Ok(records)
     }
@@ -312,11 +336,28 @@ impl Driver<'_> {
         let records = served.load(offsets).await?;
         self.reads_first = false;
         round.grants.retain(|grant| records.contains_key(&grant.offset));
+        let is_readable = |grant: &&Grant| records[&grant.offset].is_some();
+        let unreadable = round
+            .grants
+            .iter()
+            .take_while(|grant| !is_readable(grant))
+            .count();
+        if unreadable > 0 {
+            // Only a granted message can be put off.
+            let granted = self
+                .grants
+                .request(round.request(unreadable), wants.added)
+                .await?;
+            return self.send(granted, records).await;
+        }
+        round
+            .grants
+            .truncate(round.grants.iter().take_while(is_readable).count());
         if let Some(created_us) = round.replays_until_us {
             let times = round
                 .grants
                 .iter()
-                .map(|grant| records[&grant.offset].corrected_us);
+                .filter_map(|grant| Some(records[&grant.offset].as_ref()?.corrected_us));
             match self.pace.take(times, created_us, Instant::now()) {
                 Ok(count) => round.grants.truncate(count),
                 Err(pause) => return self.wait(sleep(pause)).await,

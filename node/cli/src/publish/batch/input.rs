@@ -56,10 +56,23 @@ struct Fields {
     end_key: bool,
     expect_key: Option<u64>,
     ttl: Option<String>,
+    #[serde(default, deserialize_with = "millis")]
     ttl_ms: Option<u64>,
     delay: Option<String>,
+    #[serde(default, deserialize_with = "millis")]
     delay_ms: Option<u64>,
     at: Option<String>,
+}
+
+/// Reads milliseconds. A fraction is rounded up.
+fn millis<'de, D: serde::Deserializer<'de>>(deserializer: D) -> Result<Option<u64>, D::Error> {
+    let read = |value| {
+        wiber_protocol::quantity::json_rounded_up(&value)
+            .ok_or_else(|| serde::de::Error::custom(format!("expected milliseconds from 0 up, not {value}")))
+    };
+    Option::<serde_json::Value>::deserialize(deserializer)?
+        .map(read)
+        .transpose()
 }
 
 /// Reads a whole batch. A message without an id gets `batch_id` and its number.

@@ -64,6 +64,8 @@ impl WorkError {
             (_, Reply::OffsetOutOfRange { start, .. }) => Self::Rejected(format!(
                 "the group cannot start there: the offsets below {start} are deleted"
             )),
+            // Another node may be able to read the records.
+            (_, Reply::Refused { text }) if text.starts_with("cannot_read") => return None,
             (_, Reply::Refused { .. }) => Self::Rejected(line.to_owned()),
             _ => return None,
         })

@@ -6,7 +6,7 @@ use bytes::Bytes;
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::{
     sync::Semaphore,
-    time::{sleep, timeout},
+    time::{Instant, sleep, timeout},
 };
 use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
 use wiber_protocol::{
@@ -15,15 +15,19 @@ use wiber_protocol::{
     work::{DEFAULT_BACKOFF_MS, MAX_DELAY_MS, backoff_after},
 };
 
-use super::{Group, GroupSetup, WorkError};
+use super::{Group, GroupSetup, WorkError, obstacle::Obstacle};
 use crate::{
-    Detailed, GroupChanges, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, Refusal, SubscribeStart,
+    Detailed, GroupChanges, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, SubscribeStart,
 };
 
 /// How long a job may run by default: one hour.
 pub const DEFAULT_MAX_RUN: Duration = Duration::from_hours(1);
 /// The pause between two attempts to store a result in a full topic.
 const FULL_PAUSE: Duration = Duration::from_millis(500);
+/// When a job runs again whose result has waited for room in vain.
+const NO_ROOM_DELAY: Duration = Duration::from_mins(1);
+/// The same for a result that is larger than the cluster's limit, which only a person can raise.
+const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
 /// The loop waits this long for a handler that it has stopped. Only one that blocks its thread takes longer.
 const STOP_TIME: Duration = Duration::from_secs(1);
 
@@ -181,6 +185,8 @@ pub struct Worker {
     max_run: Duration,
     /// Whether the group had no backoff at the start. Its jobs say if it has one by now, unless their node is of a release.
     has_own_backoff: bool,
+    /// It is cancelled when the worker takes no further jobs.
+    drain: CancellationToken,
     report: Arc<dyn Fn(WorkerEvent) + Send + Sync>,
 }
 
@@ -198,6 +204,7 @@ impl Group {
             parallel: 1,
             max_run: DEFAULT_MAX_RUN,
             has_own_backoff: false,
+            drain: CancellationToken::new(),
             report: Arc::new(log),
         }
     }
@@ -257,7 +264,7 @@ impl Worker {
         R: Into<JobResults> + Send + 'static,
         F: Future<Output = Result<R, JobError>> + Send + 'static,
     {
-        let (drain, mut stop) = (CancellationToken::new(), pin!(stop));
+        let (drain, mut stop) = (self.drain.clone(), pin!(stop));
         self.setup.start.get_or_insert(SubscribeStart::Beginning);
         let backoff_ms = tokio::select! {
             biased;
@@ -424,33 +431,44 @@ impl Worker {
         }
     }
 
-    /// Finishes a job. Fails if its results are refused. A full topic is no fault of the job, so it waits for room.
+    /// Finishes a job. While the cluster cannot store the results, they wait, so that the job need not run again.
     async fn store(
         &self,
         lease: &Lease,
         offset: u64,
         messages: Vec<Publish>,
     ) -> Result<Result<(), WorkError>, JobError> {
-        let mut waited = Duration::ZERO;
+        let mut waits_since = None;
         loop {
             let receipt = lease.receipt();
-            match self.group.finish(&receipt, &messages).await {
-                Err(WorkError::Message(error))
-                    if error.error.refusal() == Some(Refusal::TopicFull) && waited < self.max_run =>
-                {
-                    if waited.is_zero() {
+            let Err(error) = self.group.finish(&receipt, &messages).await else {
+                return Ok(Ok(()));
+            };
+            let refused = format!("the result was refused: {error}");
+            let may_wait = !self.drain.is_cancelled()
+                && waits_since.is_none_or(|since: Instant| since.elapsed() < self.max_run);
+            let delay = match Obstacle::of(&error) {
+                Some(Obstacle::OfJob) => return Err(JobError::retry(refused)),
+                Some(Obstacle::TooLarge) => return Err(JobError::reject(refused)),
+                // Waiting would keep the other jobs from this worker.
+                Some(Obstacle::AboveLimit) => ABOVE_LIMIT_DELAY,
+                Some(Obstacle::NoRoom | Obstacle::Outage) if may_wait => {
+                    if waits_since.is_none() {
                         self.problem(format!("the result of offset {offset} waits for room: {error}"));
+                        waits_since = Some(Instant::now());
                     }
                     sleep(FULL_PAUSE).await;
-                    waited += FULL_PAUSE;
+                    continue;
                 }
-                Err(error @ (WorkError::Message(_) | WorkError::Rejected(_) | WorkError::Refused(..))) => {
-                    return Err(JobError::retry(format_args!("the result was refused: {error}")));
-                }
+                Some(Obstacle::NoRoom) => NO_ROOM_DELAY,
                 // The job has come back to this worker meanwhile, and need not run again.
-                _ if lease.receipt() != receipt => {}
-                finished => return Ok(finished.map(drop)),
-            }
+                _ if lease.receipt() != receipt => continue,
+                _ => return Ok(Err(error)),
+            };
+            self.problem(format!(
+                "offset {offset} runs again in {delay:?}, because {refused}"
+            ));
+            return Err(JobError::defer(delay));
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::{collections::VecDeque, time::Duration};
 
-use wiber_protocol::line::{Ended, Reply};
+use wiber_protocol::line::{Ended, RecordDetails, Reply};
 
 use super::{Clients, TIMEOUT, TOPICS, Wire};
 use crate::{
@@ -220,6 +220,13 @@ impl Member {
             84..98 => world.count(Count::GroupForgotten),
             _ => {
                 world.count(Count::GroupVanished);
+                let receipt = RecordDetails::parse(line).ok().and_then(|job| job.receipt);
+                if let Some(receipt) = receipt.filter(|_| what > 98) {
+                    let (topic, group) = (self.topic, &self.group);
+                    wire.send(&format!("STOP {topic} {group} --after {receipt} --detach"))
+                        .await?;
+                    while !wire.line(TIMEOUT).await?.starts_with("OK stopped") {}
+                }
                 return None;
             }
         }

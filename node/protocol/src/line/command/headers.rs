@@ -73,6 +73,10 @@ fn check_key(key: &str) -> Result<(), LineError> {
 }
 
 pub(super) fn decode(value: &str) -> Option<String> {
+    String::from_utf8(decode_bytes(value)?).ok()
+}
+
+pub(super) fn decode_bytes(value: &str) -> Option<Vec<u8>> {
     let mut bytes = Vec::with_capacity(value.len());
     let mut rest = value.bytes();
     while let Some(byte) = rest.next() {
@@ -81,7 +85,7 @@ pub(super) fn decode(value: &str) -> Option<String> {
             byte => byte,
         });
     }
-    String::from_utf8(bytes).ok()
+    Some(bytes)
 }
 
 fn hex(digit: u8) -> Option<u8> {

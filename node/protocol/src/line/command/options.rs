@@ -4,8 +4,8 @@ use super::{
     LineError, USAGE_PUBLISH,
     headers::push_encoded_option,
     words::{
-        check, check_key, number, once, parse_seconds, push_option, push_time, push_words, take_key,
-        take_number, take_word,
+        check, check_key, millis, once, parse_seconds, push_option, push_time, push_words, take_key,
+        take_millis, take_number, take_word,
     },
 };
 use crate::record::{Delay, Extras};
@@ -43,10 +43,10 @@ impl PublishOptions {
                 Ok(rest)
             }
             "--expect-key" => take_number(rest, &mut self.expect_key, usage),
-            "--ttl" => take_number(rest, &mut self.ttl_ms, usage),
+            "--ttl" => take_millis(rest, &mut self.ttl_ms, usage),
             "--delay" => {
                 let (word, rest) = take_word(rest, usage)?;
-                once(&mut self.delay, Delay::ForMs(number(word)?), usage).map(|()| rest)
+                once(&mut self.delay, Delay::ForMs(millis(word)?), usage).map(|()| rest)
             }
             "--at" => {
                 let (word, rest) = take_word(rest, usage)?;

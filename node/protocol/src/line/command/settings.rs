@@ -5,7 +5,7 @@ use std::{fmt, str::FromStr, sync::LazyLock};
 use super::{
     LineError,
     headers::push_encoded_option,
-    words::{decoded, number, push_option},
+    words::{decoded, millis, number, push_option},
 };
 use crate::{
     settings::{
@@ -61,7 +61,15 @@ pub fn check_setting(setting: &Setting) -> Result<(), LineError> {
 
 /// Parses the word after a setting's option, without checking its range.
 pub(super) fn parse_value(field: &Field, word: &str, usage: LineError) -> Result<Value, LineError> {
-    let parsed = || field.kind.parse(word, |_, word| number(word).ok());
+    let of_unit = |unit, word: &str| {
+        if unit == Unit::Ms {
+            millis(word)
+        } else {
+            number(word)
+        }
+        .ok()
+    };
+    let parsed = || field.kind.parse(word, of_unit);
     match (&field.kind, word) {
         (_, "") => Err(usage),
         (Kind::Text(_), NONE) => Ok("".into()),

@@ -7,7 +7,7 @@ use super::{
     Keys, LineError, USAGE_SUBSCRIBE,
     words::{
         check_group, check_pattern, decoded, next_word, once, parse_seconds, push_option, push_time,
-        push_words, take_group, take_number, take_word,
+        push_words, take_group, take_millis, take_number, take_word,
     },
 };
 use crate::{
@@ -157,8 +157,8 @@ impl<'a> SubscribeCommand<'a> {
                 }
                 "--table" => once(&mut table, (), usage).map(|()| after)?,
                 "--kept" => once(&mut kept, (), usage).map(|()| after)?,
-                "--order" => take_number(after, &mut order, usage)?,
-                "--ack-timeout" => take_number(after, &mut ack_timeout, usage)?,
+                "--order" => take_millis(after, &mut order, usage)?,
+                "--ack-timeout" => take_millis(after, &mut ack_timeout, usage)?,
                 "--max-deliveries" => take_number(after, &mut max_deliveries, usage)?,
                 "--max-in-flight" => take_number(after, &mut max_in_flight, usage)?,
                 "--limit" => take_number(after, &mut limit, usage)?,

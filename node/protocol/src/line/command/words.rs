@@ -5,6 +5,7 @@ use crate::{
     group_op::MAX_GROUP_BYTES,
     line::{Seconds, push_fmt},
     pattern::Pattern,
+    quantity::rounded_up,
     record::{MAX_BODY_BYTES, MAX_ID_BYTES, MAX_KEY_BYTES, MAX_TOPIC_BYTES},
 };
 
@@ -92,6 +93,16 @@ pub(super) fn take_number<'a>(
     Ok(rest)
 }
 
+/// Like [`take_number`], for milliseconds.
+pub(super) fn take_millis<'a>(
+    rest: &'a str,
+    slot: &mut Option<u64>,
+    usage: LineError,
+) -> Result<&'a str, LineError> {
+    let (word, rest) = take_word(rest, usage)?;
+    once(slot, millis(word)?, usage).map(|()| rest)
+}
+
 /// Like [`take_number`], for a message id.
 pub(super) fn take_id<'a>(
     rest: &'a str,
@@ -127,6 +138,11 @@ pub(super) fn number(word: &str) -> Result<u64, LineError> {
         return Err(LineError::NotAnInt);
     }
     Ok(digits.parse().unwrap_or(u64::MAX))
+}
+
+/// Parses milliseconds. A fraction is rounded up.
+pub(super) fn millis(word: &str) -> Result<u64, LineError> {
+    rounded_up(word).ok_or(LineError::NotAnInt)
 }
 
 /// Parses Unix seconds, with or without decimals, into microseconds. Digits after the sixth decimal are ignored.

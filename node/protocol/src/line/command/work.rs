@@ -7,12 +7,12 @@ use std::ops::Range;
 pub use self::jobs::{GroupName, JobsCommand};
 use super::{
     LineError, SubscribeStart,
-    headers::push_encoded_option,
+    headers::{decode_bytes, push_encoded_option},
     publish::check_batch,
     settings::{GROUP_USAGE, parse_value, push_values},
     words::{
-        check, check_group, check_topic, decoded, next_word, number, parse_seconds, push_option, push_time,
-        push_words, take_topic, take_word,
+        check, check_group, check_topic, decoded, millis, next_word, number, parse_seconds, push_option,
+        push_time, push_words, take_topic, take_word,
     },
 };
 use crate::{
@@ -47,6 +47,7 @@ const BAD_DELAY: LineError = LineError::Usage("the delay of a nack is 0 to 25920
 const BAD_DEFERRAL: LineError = LineError::Usage("a job is deferred by 0 to 2592000000 milliseconds");
 const BAD_RECEIPT: LineError =
     LineError::Usage("a receipt is the text of 1 to 256 bytes that came with the record");
+const BAD_ERROR: LineError = LineError::Usage("an error is written with %20 for a space and %25 for %");
 const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of the dead-letter topic");
 const NOT_FOR_CLIENTS: LineError = LineError::Usage("only a node reports a record as unsent");
 
@@ -140,6 +141,11 @@ impl<'a> Options<'a> {
         self.read(name, number).map_err(|_| usage)
     }
 
+    fn millis(&mut self, name: &str) -> Result<Option<u64>, LineError> {
+        let usage = self.usage;
+        self.read(name, millis).map_err(|_| usage)
+    }
+
     fn numbers(&mut self, name: &str) -> Result<Option<Vec<u64>>, LineError> {
         let usage = self.usage;
         let list = |word: &str| word.split(',').filter(|_| word != "none").map(number).collect();
@@ -150,10 +156,10 @@ impl<'a> Options<'a> {
         self.read("--receipt", decoded)?.ok_or(self.usage)
     }
 
+    /// A worker may have cut its error inside a character.
     fn error(&mut self) -> Result<Option<String>, LineError> {
-        Ok(self
-            .read("--error", decoded)?
-            .map(|error| stored_error(&error).to_owned()))
+        let bytes = self.read("--error", |word| decode_bytes(word).ok_or(BAD_ERROR))?;
+        Ok(bytes.map(|bytes| stored_error(&String::from_utf8_lossy(&bytes)).to_owned()))
     }
 
     /// Takes the first start. A second one stays, and is refused as unused.
@@ -191,7 +197,7 @@ impl<'a> Options<'a> {
             Some("group") => DeferScope::Group,
             Some(_) => return Err(self.usage),
         };
-        let delay_ms = self.number("--delay")?.ok_or(self.usage)?;
+        let delay_ms = self.millis("--delay")?.ok_or(self.usage)?;
         Ok(Verdict::Defer { delay_ms, scope })
     }
 
@@ -237,12 +243,12 @@ impl<'a> WorkCommand<'a> {
             "PULL" => Self::read(rest, USAGE_PULL, |options| {
                 Ok(WorkRequest::Pull {
                     max: options.number("--max")?.unwrap_or(1),
-                    wait_ms: options.number("--wait")?.unwrap_or(0),
+                    wait_ms: options.millis("--wait")?.unwrap_or(0),
                 })
             }),
             "ACK" if by_receipt() => Self::read(rest, USAGE_ACK, |options| answer(options, Verdict::Ack)),
             "NACK" if by_receipt() => Self::read(rest, USAGE_NACK, |options| {
-                let (delay_ms, error) = (options.number("--delay")?, options.error()?);
+                let (delay_ms, error) = (options.millis("--delay")?, options.error()?);
                 answer(options, Verdict::Nack { delay_ms, error })
             }),
             "DEFER" => Self::read(rest, USAGE_DEFER, |options| {
@@ -453,6 +459,30 @@ mod tests {
     }
 
     #[test]
+    fn a_fraction_of_a_millisecond_and_half_a_character_are_taken() {
+        for (line, meant) in [
+            (
+                "NACK t g --receipt r --delay 12.5 --error a%C3",
+                "NACK t g --receipt r --delay 13 --error a%EF%BF%BD",
+            ),
+            ("PULL t g --wait 1e3", "PULL t g --wait 1000"),
+            (
+                "GROUP t g --set --backoff 0.5,1500.0",
+                "GROUP t g --set --backoff 1,1500",
+            ),
+            (
+                "PUBLISH t 0 --ttl 2.5 --delay 1e3",
+                "PUBLISH t 0 --ttl 3 --delay 1000",
+            ),
+        ] {
+            assert_eq!(
+                Command::parse(line.as_bytes()).unwrap(),
+                Command::parse(meant.as_bytes()).unwrap()
+            );
+        }
+    }
+
+    #[test]
     fn a_wrong_command_is_refused_with_its_cause() {
         for (line, cause) in [
             ("GROUP a.* g --set", "single topic"),
@@ -461,6 +491,7 @@ mod tests {
             ("GROUP t g --set --order time", "key or none"),
             ("GROUP t g --set --ack-timeout 99", "100 to"),
             ("GROUP t g --set --keys >.a", "last part"),
+            ("GROUP t g --set --backoff 1,,5", "<ms>,..."),
             ("PULL t g --max 0", "1 to 1024"),
             ("NACK t g --receipt r --delay soon", "--delay <ms>"),
             ("NACK t g --receipt r --delay 2592000001", "delay of a nack"),

@@ -207,4 +207,8 @@ fn an_acknowledgement_names_the_delivered_message() {
         bodies.map(acks::parse),
         [Some(Ack::Retry(2)), Some(Ack::Terminate), None]
     );
+    for delay in ["1.5e9", "1500000000.0", r#""1.5s""#] {
+        let nak = format!(r#"-NAK {{"delay":{delay}}}"#);
+        assert_eq!(acks::parse(nak.as_bytes()), Some(Ack::Retry(1_500)), "{nak}");
+    }
 }

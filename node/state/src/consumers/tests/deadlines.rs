@@ -113,6 +113,35 @@ fn a_record_that_was_never_sent_keeps_its_attempt() {
 }
 
 #[test]
+fn a_detached_worker_keeps_what_it_was_sent_until_the_deadline() {
+    let mut case = Case::new("--", |_| {});
+    case.join(1, 2);
+    case.act(WorkAction::Leave {
+        token: 1,
+        parting: Parting::Detached { sent: 1 },
+    });
+    case.join(2, 2);
+    case.wait(TIMEOUT_MS - 1);
+    assert_eq!((case.held(1), case.held(2)), (vec![(1, 1)], vec![(2, 1)]));
+    case.answer(2, Verdict::Ack);
+    case.wait(1);
+    assert_eq!(case.held(2), [(1, 2)]);
+}
+
+#[test]
+fn a_full_disk_does_not_cost_a_job_its_last_attempt() {
+    let mut case = Case::new("-", |changes| changes.max_deliveries = Some(1));
+    case.join(1, 1);
+    case.act(WorkAction::Leave {
+        token: 1,
+        parting: Parting::Excused,
+    });
+    case.wait(TIMEOUT_MS);
+    case.join(2, 1);
+    assert_eq!(case.held(2), [(1, 1)]);
+}
+
+#[test]
 fn a_nack_waits_for_its_delay_or_else_for_the_backoff() {
     let mut case = Case::new("-", |changes| changes.backoff_ms = Some(vec![10, 5_000]));
     case.join(1, 1);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use tokio::time::Instant;
+use wiber_protocol::work_op::Receipt;
 use wiber_state::{
     Delivery, Grant, Selector,
     mutant::{self, Mutant},
@@ -19,13 +20,15 @@ const COUNT_LIFETIME: Duration = Duration::from_secs(1);
 
 /// Returns the messages of `grants` that no request has committed. `remaining` messages follow them.
 pub(super) fn planned<'a>(grants: &[Grant], records: &'a Records, remaining: u64) -> Vec<Offer<'a>> {
-    let offer = |(at, grant): (usize, &Grant)| Offer {
-        record: &records[&grant.offset],
-        grant: *grant,
-        receipt_id: 0,
-        remaining: remaining + (grants.len() - at - 1) as u64,
+    let offer = |(at, grant): (usize, &Grant)| {
+        Some(Offer {
+            record: records[&grant.offset].as_ref()?,
+            grant: *grant,
+            receipt_id: 0,
+            remaining: remaining + (grants.len() - at - 1) as u64,
+        })
     };
-    grants.iter().enumerate().map(offer).collect()
+    grants.iter().enumerate().map_while(offer).collect()
 }
 
 impl NatsConsumer {
@@ -83,12 +86,20 @@ impl Driver<'_> {
         for grant in delivery.grants {
             remaining -= u64::from(grant.attempt == 1);
             match records.get(&grant.offset) {
-                Some(record) => offers.push(Offer {
+                Some(Some(record)) => offers.push(Offer {
                     record,
                     grant,
                     receipt_id: delivery.receipt_id,
                     remaining,
                 }),
+                Some(None) => {
+                    let receipt = Receipt {
+                        consumer: delivery.receipt_id,
+                        offset: grant.offset,
+                        delivery: grant.sequence,
+                    };
+                    self.served.replica.put_off(&self.served.key, receipt);
+                }
                 None => self.grants.give_back([grant]),
             }
         }

@@ -15,7 +15,7 @@ use wiber_protocol::{
     record::Record,
     rpc::PublishOutcome,
     work::LastAnswer,
-    work_op::{Letter, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
+    work_op::{Letter, Parting, Receipt, Verdict, WorkAction, WorkOp, WorkOutcome},
 };
 use wiber_state::{Consumer, Grant, Key, State};
 
@@ -38,6 +38,10 @@ pub(super) struct Account {
     pulls: Vec<u64>,
     /// The number of each record's last delivery.
     receipts: BTreeMap<u64, u64>,
+    /// The holder of each record's last delivery.
+    tokens: BTreeMap<u64, u64>,
+    /// The holders that a full disk has excused. A worker may see their attempts again.
+    excused: BTreeSet<u64>,
     /// The deliveries without an answer, by their numbers.
     held: BTreeMap<u64, Held>,
     /// The last delivered offset of each key.
@@ -324,6 +328,10 @@ impl Inner {
                     .settings
                     .extend(named.map(|(field, value)| (field.name, value)));
             }
+            WorkAction::Leave {
+                token,
+                parting: Parting::Excused,
+            } => _ = model.account.excused.insert(*token),
             WorkAction::Pull { token, .. } => model.account.pulls.push(*token),
             WorkAction::Answer { receipt, verdict } => {
                 model.answer(world, *receipt, verdict, self.window.clock_ms);
@@ -458,7 +466,10 @@ impl Inner {
                         offset,
                         delivery,
                     };
-                    *self.book.counted.entry(hand_out).or_default() += u64::from(delivery > count);
+                    let last_holder = model.account.tokens.insert(offset, holder.token);
+                    let is_excused = last_holder.is_some_and(|token| model.account.excused.contains(&token));
+                    *self.book.counted.entry(hand_out).or_default() +=
+                        u64::from(delivery > count || is_excused);
                 }
             }
             model.check_pending(world, group, stored, now_ms);

@@ -1,0 +1,58 @@
+//! Remembers since when this node has found jobs that it cannot read. The longer that lasts, the longer such a job waits, so
+//! that even a lost segment does not keep the workers from the other jobs.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::time::Instant;
+
+const SHORTEST_DELAY: Duration = Duration::from_secs(1);
+const LONGEST_DELAY: Duration = Duration::from_mins(5);
+/// The log has at most one line about such jobs in this time.
+const REPORT_PAUSE: Duration = Duration::from_mins(1);
+
+#[derive(Clone, Copy)]
+struct Series {
+    first: Instant,
+    last: Instant,
+    reported: Instant,
+}
+
+impl Series {
+    fn delay(&self) -> Duration {
+        (self.last - self.first).clamp(SHORTEST_DELAY, LONGEST_DELAY)
+    }
+
+    /// A series ends when the last job has come back and has not failed again.
+    fn lasts(&self) -> bool {
+        self.last.elapsed() < 2 * self.delay() + SHORTEST_DELAY
+    }
+}
+
+#[derive(Default)]
+pub(crate) struct ReadFailures(Mutex<Option<Series>>);
+
+impl ReadFailures {
+    /// Notes a failure. Returns whether it should be logged.
+    pub(crate) fn note(&self) -> bool {
+        let (mut series, now) = (self.0.lock(), Instant::now());
+        let reported = series
+            .map(|old| old.reported)
+            .filter(|at| now - *at < REPORT_PAUSE);
+        *series = Some(Series {
+            first: series.filter(Series::lasts).map_or(now, |old| old.first),
+            last: now,
+            reported: reported.unwrap_or(now),
+        });
+        reported.is_none()
+    }
+
+    pub(crate) fn are_recent(&self) -> bool {
+        self.0.lock().as_ref().is_some_and(Series::lasts)
+    }
+
+    /// Returns how long an unreadable job waits for the next try.
+    pub(crate) fn delay(&self) -> Duration {
+        self.0.lock().as_ref().map_or(SHORTEST_DELAY, Series::delay)
+    }
+}

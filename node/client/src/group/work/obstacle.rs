@@ -1,0 +1,57 @@
+//! Decides whose fault it is that a job's results were not stored. Only the job's own fault may cost it an attempt.
+
+use wiber_protocol::{
+    line::{LineError, WorkRefusal},
+    record::MAX_BODY_BYTES,
+};
+
+use super::WorkError;
+use crate::{PublishError, Refusal};
+
+/// Why a finish has failed.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(super) enum Obstacle {
+    /// A topic or a limit is full, or a right is missing. The next job would fare no better.
+    NoRoom,
+    /// The disks are full, or no node answers.
+    Outage,
+    /// A message is larger than this cluster's `max_message`.
+    AboveLimit,
+    /// No cluster can store so much.
+    TooLarge,
+    /// A message is invalid, or its condition does not hold.
+    OfJob,
+}
+
+impl Obstacle {
+    /// Returns `None` if the job is no longer this worker's.
+    pub(super) fn of(error: &WorkError) -> Option<Self> {
+        Some(match error {
+            WorkError::Unavailable(_) | WorkError::Unknown(_) => Self::Outage,
+            WorkError::Refused(WorkRefusal::NeedsUpgrade, _) => Self::NoRoom,
+            WorkError::Refused(..) => Self::OfJob,
+            WorkError::Rejected(text) => Self::of_text(text),
+            WorkError::Message(refused) => match &refused.error {
+                PublishError::TooManyTopics { .. } => Self::NoRoom,
+                PublishError::TooLarge { max_bytes } if *max_bytes < MAX_BODY_BYTES as u64 => {
+                    Self::AboveLimit
+                }
+                PublishError::TooLarge { .. } => Self::TooLarge,
+                PublishError::Rejected(text) => Self::of_text(text),
+                _ => Self::OfJob,
+            },
+            _ => return None,
+        })
+    }
+
+    fn of_text(text: &str) -> Self {
+        match Refusal::of(text) {
+            Some(Refusal::TopicFull | Refusal::TooManyTracked { .. } | Refusal::TooManyDelayed { .. }) => {
+                Self::NoRoom
+            }
+            _ if text.starts_with("ERR forbidden") => Self::NoRoom,
+            _ if text.contains(&LineError::BATCH_TOO_LARGE.to_string()) => Self::TooLarge,
+            _ => Self::OfJob,
+        }
+    }
+}

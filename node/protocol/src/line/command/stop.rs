@@ -1,0 +1,72 @@
+//! `STOP`, with which a member says where it has stopped taking records. It is no variant of [`super::Command`], because
+//! programs match that type exhaustively.
+
+use super::{
+    LineError,
+    headers::push_encoded_option,
+    words::{check, check_group, check_topic, decoded, next_word, once, push_words, take_topic, take_word},
+};
+use crate::work::MAX_RECEIPT_BYTES;
+
+const USAGE: LineError = LineError::Usage("STOP <topic> <group> [--after <receipt>] [--detach]");
+
+/// Drains the connection's member, and gives back its later records without costing them an attempt.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StopCommand<'a> {
+    pub topic: &'a str,
+    pub group: &'a str,
+    /// The receipt of the last record that the worker has taken. `None` if it has taken none.
+    pub after: Option<String>,
+    /// Whether the membership ends, while the worker keeps its records until their deadlines.
+    pub detaches: bool,
+}
+
+impl<'a> StopCommand<'a> {
+    /// Parses a line without its end. Fails with [`LineError::Unknown`] for another verb.
+    pub fn parse(line: &'a [u8]) -> Result<Self, LineError> {
+        let (verb, rest) = next_word(str::from_utf8(line).map_err(|_| LineError::NOT_UTF8)?);
+        check(verb == "STOP", LineError::Unknown)?;
+        let (topic, rest) = take_topic(rest, USAGE)?;
+        let (group, mut rest) = take_word(rest, USAGE)?;
+        let (mut after, mut detach) = (None, None);
+        loop {
+            rest = match next_word(rest) {
+                ("", _) => break,
+                ("--detach", rest) => once(&mut detach, (), USAGE).map(|()| rest)?,
+                ("--after", rest) => {
+                    let (receipt, rest) = take_word(rest, USAGE)?;
+                    once(&mut after, decoded(receipt)?, USAGE).map(|()| rest)?
+                }
+                _ => return Err(USAGE),
+            };
+        }
+        let command = Self {
+            topic,
+            group,
+            after,
+            detaches: detach.is_some(),
+        };
+        command.check().map(|()| command)
+    }
+
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+        self.check()?;
+        push_words(out, &["STOP", self.topic, self.group]);
+        if let Some(receipt) = &self.after {
+            push_encoded_option(out, "after", receipt);
+        }
+        if self.detaches {
+            push_words(out, &["", "--detach"]);
+        }
+        out.push(b'\n');
+        Ok(())
+    }
+
+    fn check(&self) -> Result<(), LineError> {
+        check_topic(self.topic)?;
+        check_group(self.group)?;
+        let fits = |receipt: &String| (1..=MAX_RECEIPT_BYTES).contains(&receipt.len());
+        check(self.after.as_ref().is_none_or(fits), USAGE)
+    }
+}

@@ -1,0 +1,70 @@
+//! Reads JSON with a text that was cut inside a character: invalid UTF-8, or half a surrogate pair as JavaScript writes it.
+//!
+//! Workers shorten their errors like that, and a refused nack would lose its delay. So an error is mended. Any other value is
+//! refused, because a message must be stored as it was sent.
+
+use serde_json::Value;
+
+use super::{ApiError, Pairs, shown};
+
+/// Returns `None` if the JSON has another fault.
+pub(super) fn read(json: &[u8]) -> Option<Result<Vec<(String, Value)>, ApiError>> {
+    let read = |mark| serde_json::from_str::<Pairs>(&mended(json, mark)).ok();
+    // A value is broken if it depends on the mark.
+    let (Pairs(values), Pairs(others)) = (read(char::REPLACEMENT_CHARACTER)?, read('?')?);
+    let broken = (values.iter().zip(&others)).find(|(pair, other)| pair != other && pair.0 != "error");
+    Some(match broken {
+        None => Ok(values),
+        Some(((name, _), _)) => Err(ApiError::invalid(format!(
+            "`{}` has invalid UTF-8 or half a surrogate pair: cut texts between characters, and send bytes as base64.",
+            shown(name)
+        ))),
+    })
+}
+
+/// Puts `mark` in the place of each broken character.
+fn mended(json: &[u8], mark: char) -> String {
+    let mut out = String::with_capacity(json.len());
+    for chunk in json.utf8_chunks() {
+        let mut rest = chunk.valid();
+        while let Some(at) = rest.find('\\') {
+            out.push_str(&rest[..at]);
+            rest = &rest[at..];
+            let (bytes, is_whole) = match (escaped(rest), rest.get(6..).and_then(escaped)) {
+                (Some(0xd800..0xdc00), Some(0xdc00..0xe000)) => (12, true),
+                (Some(0xd800..0xe000), _) => (6, false),
+                _ => (if rest.starts_with(r"\\") { 2 } else { 1 }, true),
+            };
+            if is_whole {
+                out.push_str(&rest[..bytes]);
+            } else {
+                out.push(mark);
+            }
+            rest = &rest[bytes..];
+        }
+        out.push_str(rest);
+        out.extend((!chunk.invalid().is_empty()).then_some(mark));
+    }
+    out
+}
+
+/// Returns the code unit of the escape `\uXXXX` at the start of `text`.
+fn escaped(text: &str) -> Option<u16> {
+    u16::from_str_radix(text.strip_prefix(r"\u")?.get(..4)?, 16).ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_broken_characters_are_replaced() {
+        let json = [
+            br"\ude00 \ud83d\ude00 \\ud83d \n ",
+            &b"\xc3"[..],
+            br"\ud83d\u0041\ud83d",
+        ]
+        .concat();
+        assert_eq!(mended(&json, '?'), r"? \ud83d\ude00 \\ud83d \n ??\u0041?");
+    }
+}

@@ -1,0 +1,58 @@
+//! A socket's membership, which tells the node at its end which records have reached the worker.
+//!
+//! The node has sent more: some are on their way, or wait in the gateway. Those lose no attempt. If the socket ends because
+//! the gateway shuts down, the worker still runs its jobs, and keeps them.
+
+use std::time::Duration;
+
+use tokio::{runtime::Handle, time::timeout};
+use wiber_client::Member;
+
+use crate::ws::Sockets;
+
+/// If the node does not answer for this long, the connection is closed, and all its records count as delivered.
+const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// Dropping it leaves the group.
+pub(super) struct Seat {
+    /// `None` only during the drop.
+    member: Option<Member>,
+    /// The receipt of the last record that went to the worker.
+    pub last_receipt: Option<String>,
+    sockets: Sockets,
+    runtime: Handle,
+}
+
+impl Seat {
+    pub(super) fn new(member: Member, sockets: Sockets) -> Self {
+        Self {
+            member: Some(member),
+            last_receipt: None,
+            sockets,
+            runtime: Handle::current(),
+        }
+    }
+
+    pub(super) fn member(&mut self) -> &mut Member {
+        self.member.as_mut().expect("only the drop takes the member")
+    }
+}
+
+impl Drop for Seat {
+    fn drop(&mut self) {
+        let Some(mut member) = self.member.take() else {
+            return;
+        };
+        let (after, detaches) = (self.last_receipt.take(), self.sockets.closing.is_cancelled());
+        let leave = async move {
+            let handle = member.handle();
+            tokio::select! {
+                stopped = timeout(STOP_TIMEOUT, handle.stop(after, detaches)) => if stopped != Ok(true) {
+                    tracing::debug!("a node has not confirmed which records a socket's worker has taken");
+                },
+                () = async { while member.next().await.is_some() {} } => {}
+            }
+        };
+        self.sockets.tasks.spawn_on(leave, &self.runtime);
+    }
+}
