@@ -1,5 +1,6 @@
 //! Consumer groups: the page of one group, and the figures about groups on the page of a topic.
 
+mod counts;
 mod dead_letters;
 mod events;
 mod headline;

@@ -127,6 +127,9 @@ tests:
     input_series:
       - { series: 'wiber_group_lag{job="wiber-bad",topic="t",group="g"}', values: "20000x40" }
       - { series: 'wiber_group_lag{job="wiber-good",topic="t",group="g"}', values: "50x40" }
+      - { series: 'wiber_group_paused{job="wiber-bad",topic="t",group="g"}', values: "0x40" }
+      - { series: 'wiber_group_lag{job="wiber-good",topic="t",group="paused"}', values: "20000x40" }
+      - { series: 'wiber_group_paused{job="wiber-good",topic="t",group="paused"}', values: "1x40" }
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="WiberGroupLag",alertstate="firing"})
         eval_time: 30m
@@ -347,6 +350,11 @@ tests:
       - { series: 'wiber_group_trouble_seconds{job="wiber-good",group="b",trouble="no_member"}', values: "_x27 0+60x12" }
       - { series: 'wiber_group_trouble_seconds{job="wiber-bad",group="c",trouble="stuck"}', values: "60+60x40" }
       - { series: 'wiber_group_trouble_seconds{job="wiber-good",group="c",trouble="stuck"}', values: "_x27 0+60x12" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-bad",group="d",trouble="lost_jobs"}', values: "_x30 0+60x9" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-good",group="d",trouble="lost_jobs"}', values: "1800+60x40" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-bad",group="e",trouble="paused"}', values: "86000+60x40" }
+      - { series: 'wiber_group_trouble_seconds{job="wiber-good",group="e",trouble="paused"}', values: "36000+60x40" }
+      - { series: 'wiber_groups_in_trouble{job="wiber-good",trouble="paused"}', values: "51x40" }
       - { series: 'wiber_groups_in_trouble{job="wiber-bad",trouble="stuck"}', values: "51x40" }
       - { series: 'wiber_groups_in_trouble{job="wiber-good",trouble="stuck"}', values: "50x40" }
     promql_expr_test:
@@ -356,6 +364,8 @@ tests:
           - { labels: '{alertname="WiberParkedKeys",job="wiber-bad",group="a"}', value: 1 }
           - { labels: '{alertname="WiberGroupWithoutMembers",job="wiber-bad",group="b"}', value: 1 }
           - { labels: '{alertname="WiberGroupStuck",job="wiber-bad",group="c"}', value: 1 }
+          - { labels: '{alertname="WiberJobsLost",job="wiber-bad",group="d"}', value: 1 }
+          - { labels: '{alertname="WiberGroupPaused",job="wiber-bad",group="e"}', value: 1 }
           - { labels: '{alertname="WiberManyGroupsInTrouble",job="wiber-bad"}', value: 1 }
 
   - interval: 1m

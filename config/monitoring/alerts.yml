@@ -219,7 +219,7 @@ groups:
           description: "Its subscribers get records late. Check its processor and disk."
 
       - alert: WiberGroupLag
-        expr: min by (job, topic, group) (wiber_group_lag) > 10000
+        expr: min by (job, topic, group) (wiber_group_lag) > 10000 unless on (job, topic, group) wiber_group_paused == 1
         for: 10m
         labels:
           severity: warning
@@ -247,6 +247,14 @@ groups:
           summary: "The group {{ $labels.group }} of {{ $labels.topic }} gave up on records."
           description: "Read its dead-letter topic to see which records fail. For a NATS consumer, subscribe to its MAX_DELIVERIES advisories to see the next ones."
 
+      - alert: WiberJobsLost
+        expr: min by (job, topic, group) (wiber_group_trouble_seconds{trouble="lost_jobs"}) < 3600
+        labels:
+          severity: critical
+        annotations:
+          summary: "Records of {{ $labels.topic }} were deleted before the group {{ $labels.group }} had ended them."
+          description: "Its page counts them. Raise the topic's limits or the retention, add workers, or delete the group if nobody needs it."
+
       - alert: WiberParkedKeys
         expr: max by (job, topic, group) (wiber_group_trouble_seconds{trouble="parked_keys"}) > 300
         labels:
@@ -271,10 +279,18 @@ groups:
           summary: "Records wait for the group {{ $labels.group }} of {{ $labels.topic }}, which makes no progress."
           description: "Its page shows who holds the oldest record. A NATS consumer may be paused, or have no client."
 
+      - alert: WiberGroupPaused
+        expr: max by (job, topic, group) (wiber_group_trouble_seconds{trouble="paused"}) > 86400
+        labels:
+          severity: warning
+        annotations:
+          summary: "Records have waited for a day for the paused group {{ $labels.group }} of {{ $labels.topic }}."
+          description: "Resume the group, or delete it."
+
       - alert: WiberManyGroupsInTrouble
         expr: |
-          max by (job, trouble) (wiber_groups_in_trouble) > 50
-            unless on (job, trouble) wiber_group_trouble_seconds{trouble!="dead_letters"} < 1800
+          max by (job, trouble) (wiber_groups_in_trouble{trouble!="paused"}) > 50
+            unless on (job, trouble) wiber_group_trouble_seconds{trouble!~"dead_letters|lost_jobs"} < 1800
         labels:
           severity: warning
         annotations:

@@ -28,6 +28,7 @@ mod overview;
 mod page;
 mod page_data;
 mod prefix;
+mod queues;
 mod records;
 mod rest;
 mod results;
@@ -36,6 +37,7 @@ mod schedules;
 mod search;
 mod serve;
 mod site;
+mod steering;
 mod topic_params;
 mod topics;
 mod trace;
@@ -86,6 +88,8 @@ pub(crate) fn router(
         .merge(listing::routes())
         .merge(groups::routes())
         .merge(jobs::routes())
+        .merge(steering::routes())
+        .merge(queues::routes())
         .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())
         .merge(rest::routes())

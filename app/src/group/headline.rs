@@ -1,6 +1,9 @@
 //! The state of a group in a clause, and its explanation.
 
-use wiber_api::words::{counted, grouped};
+use wiber_api::{
+    console::lost_jobs,
+    words::{counted, grouped},
+};
 use wiber_protocol::group_report::{GroupEventKind, GroupReport, Health, TopicGroups};
 
 use super::{Groups, events, nats, track::pending_count};
@@ -43,6 +46,7 @@ pub fn trouble(groups: Groups) -> Option<String> {
 
 pub(super) fn problem(topic: &TopicGroups, group: &GroupReport) -> Option<String> {
     match health(topic, group) {
+        Health::Lost => Some(lost_jobs(group.summary.newly_lost)),
         _ if !group.parked.is_empty() => Some(
             counted(group.parked.len() as u64, "parked key", "parked keys")
                 + if group.parked.len() >= 100 { " or more" } else { "" },
@@ -67,13 +71,14 @@ pub(super) fn problem(topic: &TopicGroups, group: &GroupReport) -> Option<String
     }
 }
 
-/// Returns the clause about a group that has no [`problem`].
+/// Returns the clause that follows the [`problem`] of a group, or stands in its place.
 pub(super) fn normal_state(topic: &TopicGroups, group: &GroupReport) -> String {
-    let clause = match group.summary.lag {
-        0 => "up to date".to_owned(),
-        lag => format!("{} to go", messages(lag)),
-    };
-    text_if(problem(topic, group).is_none(), clause)
+    match (problem(topic, group), group.summary.paused, group.summary.lag) {
+        (Some(_), is_paused, _) => text_if(is_paused, ", paused"),
+        (None, true, _) => "paused".to_owned(),
+        (None, false, 0) => "up to date".to_owned(),
+        (None, false, lag) => format!("{} to go", messages(lag)),
+    }
 }
 
 pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport) -> String {
@@ -85,6 +90,10 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport) -> String {
         None => {
             "No leader answers, so nothing is delivered. The group’s position is safe in the log.".to_owned()
         }
+        Some(_) if summary.paused => format!(
+            "It delivers nothing until it is resumed, and has {} to go. Running jobs end as usual.",
+            messages(summary.lag)
+        ),
         Some(0) if summary.lag == 0 => "No member is connected, and no message waits.".to_owned(),
         Some(0) => format!(
             "The topic keeps {} for the next member that joins.",

@@ -10,7 +10,7 @@ use wiber_api::{
 use wiber_protocol::group_report::{GroupList, ListedGroup};
 
 use crate::{
-    markup::Markup,
+    markup::{Markup, markup},
     pages,
     reactive::memo,
     rest::{self, Refresh},
@@ -34,7 +34,11 @@ fn row(group: &ListedGroup) -> Row {
     let line = &group.summary;
     let href = pages::group(&line.topic, &line.group);
     let names = [
-        anchor(&href, &line.group),
+        markup!(
+            "{}<em>{}</em>",
+            anchor(&href, &line.group),
+            text_if(line.paused, " paused")
+        ),
         anchor(&pages::topic(&line.topic), &line.topic),
     ];
     let figures = [

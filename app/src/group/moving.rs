@@ -146,7 +146,7 @@ pub(super) fn position(group: Group) -> AnyView {
             view! { <form id="move" class="small needs-wasm" on:submit=submit>{consequence}" "{moving.note()}</form> },
         );
     }
-    let hint = "The newest message is at the right; older ones are drawn smaller. Done means acknowledged or skipped.";
+    let hint = "The newest message is at the right; older ones are drawn smaller. Done means acknowledged, cancelled or skipped.";
     section(
         "group-readers",
         "Where it stands",

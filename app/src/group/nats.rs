@@ -13,6 +13,7 @@ use super::{
     headline::messages,
     members::{columns, count, named},
     settings::settings_section,
+    track::{listed_count, pending_count},
 };
 use crate::ui::parts::{drawing, paragraph, section, setting_ms, span, text_if};
 
@@ -55,9 +56,7 @@ pub(super) fn leaves_out(group: &GroupReport, key: Option<&str>) -> bool {
 
 /// Returns the number of pending messages that the report does not list.
 fn unlisted(group: &GroupReport) -> u64 {
-    let listed: u64 = group.pending.iter().map(|run| run.offsets.count()).sum();
-    let pending = group.nats.as_ref().map_or(0, |consumer| consumer.pending);
-    pending.saturating_sub(listed)
+    pending_count(group).saturating_sub(listed_count(group))
 }
 
 /// Returns whether the message at `offset` may be pending although the report does not list it.

@@ -6,6 +6,7 @@ use leptos_router::hooks::use_location;
 
 use super::{
     Group, Groups,
+    counts::counts,
     dead_letters::{dead_letters, parked},
     events::events,
     headline,
@@ -122,6 +123,7 @@ fn figures(group: Group, deleting: Operation) -> AnyView {
     };
     let (right, settling) = (vec![lag, rules, deletion(group, deleting)], Operation::default());
     view! {
+        {counts(group)}
         {position(group)}
         {parked(group, settling)}
         {dead_letters(group, settling)}

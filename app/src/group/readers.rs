@@ -135,6 +135,9 @@ pub(super) fn row(group: Group) -> AnyView {
             _ => track::age_of(topic, group.summary.next_offset.max(topic.log_start_offset)),
         }),
         figure("num", "in flight", |topic, group| {
+            if let Some(counts) = group.counts.filter(|_| group.nats.is_none()) {
+                return Some(count_or_none(counts.running));
+            }
             let failed = group.pending.iter().filter(|run| run.has_failed);
             let failed: u64 = failed.map(|run| run.offsets.count()).sum();
             topic
@@ -157,14 +160,16 @@ pub(super) fn row(group: Group) -> AnyView {
     let trouble = group.text(|topic, group| {
         match health(topic, group) {
             Health::Fine => "",
+            Health::Lost => "lost jobs",
             Health::Behind => "behind",
             Health::NoMember => "no member",
         }
         .to_owned()
     });
+    let paused = group.text(|_, group| text_if(group.summary.paused, " paused"));
     view! {
         <tr>
-            <th scope="row">{link("row-name", group.href(), group.name)}" "{span("small alarm nw", trouble)}</th>
+            <th scope="row">{link("row-name", group.href(), group.name)}" "{span("small alarm nw", trouble)}{span("small q", paused)}</th>
             <td class="scale-column">{drawing("lag-track", group.drawn(track::progress))}</td>
             {figures}
         </tr>

@@ -3,18 +3,42 @@
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
 use wiber_api::{role::UserRole, words::counted};
-use wiber_protocol::work::{GroupConfig, OnExhausted, Order};
+use wiber_protocol::{
+    settings::Share,
+    work::{GroupConfig, OnExhausted, Order},
+};
 
 use super::{Group, headline::messages};
 use crate::{
     rest,
     role::may,
     ui::parts::{Operation, paragraph, section, setting_ms, text_if},
-    ui::values::further,
+    ui::values::{exact_span, further},
 };
+
+fn backoff(config: &GroupConfig) -> String {
+    if config.backoff_ms.is_empty() {
+        return String::new();
+    }
+    let delays: Vec<_> = config.backoff_ms.iter().copied().map(exact_span).collect();
+    let percent = f64::from(config.jitter) * 100.0;
+    let crashes = config
+        .backoff_crashes_from
+        .map(|attempt| format!(" From attempt {attempt} on, it also waits after a timeout or a crash."));
+    format!(
+        " After a failure it waits {}{}.{}",
+        delays.join(", "),
+        text_if(
+            config.jitter != Share::ZERO,
+            format!(", each up to {:.0}\u{a0}% longer", percent.max(1.0))
+        ),
+        crashes.unwrap_or_default()
+    )
+}
 
 fn rules(config: &GroupConfig) -> String {
     [
+        backoff(config),
         text_if(
             config.order == Order::Key,
             " Messages of one key go one after the other.",
@@ -28,9 +52,12 @@ fn rules(config: &GroupConfig) -> String {
             .as_ref()
             .map(|keys| format!(" It reads only the keys “{keys}”."))
             .unwrap_or_default(),
-        further(&config.settings().chosen())
-            .flat_map(|(label, value)| [" ", label, ": ", &value, "."].map(str::to_owned))
-            .collect(),
+        further(
+            &config.settings().chosen(),
+            &["jitter", "backoff_crashes_from", "paused"],
+        )
+        .flat_map(|(label, value)| [" ", label, ": ", &value, "."].map(str::to_owned))
+        .collect(),
     ]
     .concat()
 }

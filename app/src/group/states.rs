@@ -21,6 +21,7 @@ const MAX_SQUARES: usize = 6;
 pub(super) enum State {
     /// Acknowledged or skipped.
     Done,
+    Cancelled,
     InFlight,
     /// A delivery has failed.
     Waiting,
@@ -46,8 +47,9 @@ fn may_be_unlisted_letter(group: &GroupReport, offset: u64) -> bool {
 }
 
 impl State {
-    const ALL: [Self; 8] = [
+    const ALL: [Self; 9] = [
         Self::Done,
+        Self::Cancelled,
         Self::InFlight,
         Self::Waiting,
         Self::Undelivered,
@@ -58,12 +60,15 @@ impl State {
     ];
 
     pub(super) fn of(topic: &TopicGroups, group: &GroupReport, offset: u64, key: Option<&str>) -> Self {
+        let is_cancelled = group.cancelled.iter().any(|range| range.contains(offset));
         match group.pending.iter().find(|run| run.offsets.contains(offset)) {
+            _ if is_cancelled && !nats::leaves_out(group, key) => Self::Cancelled,
             Some(run) if run.has_failed => Self::Waiting,
             Some(_) => Self::InFlight,
             None if nats::leaves_out(group, key) => Self::Filtered,
             // The message is newer than the report.
             None if offset > topic.high_watermark => Self::Unknown,
+            None if group.cancelled_through.is_some_and(|last| offset > last) => Self::Unknown,
             None if offset >= group.undelivered_from => Self::Undelivered,
             None if group.parked.iter().any(|parked| parked.offset == offset) => Self::Dead,
             None if group
@@ -90,6 +95,7 @@ impl State {
     fn words(self) -> &'static str {
         match self {
             Self::Done => "done",
+            Self::Cancelled => "cancelled",
             Self::InFlight => "in flight",
             Self::Waiting => "to be delivered again",
             Self::Undelivered => "not delivered yet",
@@ -103,6 +109,7 @@ impl State {
     fn square(self) -> Markup {
         let name = match self {
             Self::Done => "done",
+            Self::Cancelled => "cancelled",
             Self::InFlight => "held",
             Self::Waiting | Self::Blocked => "waiting",
             Self::Undelivered => "undelivered",
@@ -167,7 +174,8 @@ pub fn states(groups: Groups, offset: u64, published_ms: i64, key: Option<String
         let step = life.last_step(&group.summary.group);
         match (reported, step.filter(|_| may_be_unlisted_letter(group, offset))) {
             (State::Unknown, Some(Step::DeadLettered)) => State::Dead,
-            (State::Unknown, Some(Step::Acknowledged | Step::Produced | Step::Dropped)) => State::Done,
+            (State::Unknown, Some(Step::Acknowledged | Step::Produced)) => State::Done,
+            (State::Unknown, Some(Step::Dropped | Step::Cancelled)) => State::Cancelled,
             _ => reported,
         }
     };

@@ -42,6 +42,23 @@ fn a_message_has_a_state_only_where_the_report_tells_it() {
 }
 
 #[test]
+fn a_cancelled_job_is_neither_done_nor_waiting() {
+    use State::{Cancelled, Undelivered, Unknown};
+    let mut topic = topic(1);
+    let group = &mut topic.groups[0];
+    (group.cancelled, group.cancelled_through) = ([1, 4, 8].map(OffsetRange::single).into(), Some(8));
+    let states = [1, 4, 7, 8, 9].map(|offset| summary(&topic, offset, None)[0].0);
+    assert_eq!(states, [Cancelled, Cancelled, Undelivered, Cancelled, Unknown]);
+}
+
+#[test]
+fn a_retrying_job_that_the_report_leaves_out_is_not_done() {
+    let mut topic = topic(1);
+    topic.groups[0].counts.get_or_insert_default().retrying = 3;
+    assert_eq!(summary(&topic, 6, None)[0].0, State::Unknown);
+}
+
+#[test]
 fn a_nats_consumer_has_no_state_for_messages_outside_its_filter_or_its_report() {
     let mut topic = topic(1);
     topic.groups[0].summary.topic = "ORDERS".to_owned();

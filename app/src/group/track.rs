@@ -44,11 +44,16 @@ pub(super) fn axis(topic: &TopicGroups) -> Markup {
     ticks
 }
 
+pub(super) fn listed_count(group: &GroupReport) -> u64 {
+    group.pending.iter().map(|run| run.offsets.count()).sum()
+}
+
 /// Returns the number of messages that were delivered and are not acknowledged.
 pub(super) fn pending_count(group: &GroupReport) -> u64 {
     match &group.nats {
         Some(consumer) => consumer.pending,
-        None => group.pending.iter().map(|run| run.offsets.count()).sum(),
+        // The report may list only the oldest ones.
+        None => listed_count(group).max(group.counts.map_or(0, |counts| counts.running + counts.retrying)),
     }
 }
 
@@ -79,6 +84,13 @@ pub(super) fn progress(topic: &TopicGroups, group: &GroupReport) -> Markup {
             runs[runs.len() - 1].offsets.last + 1,
             label,
         ));
+    }
+    for range in group
+        .cancelled
+        .iter()
+        .filter(|range| range.last >= group.undelivered_from)
+    {
+        marks.push(scale.bar("is-done", range.first, range.last + 1, ""));
     }
     for letter in group.dead.iter().flatten() {
         marks.push(scale.bar("is-dead", letter.offset, letter.offset.saturating_add(1), ""));

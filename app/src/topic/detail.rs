@@ -32,7 +32,7 @@ use crate::{
 
 /// Of a larger body, only this many bytes are shown until the user asks for all.
 const FIRST_BYTES: usize = 16_000;
-const DELETED: &str = "This message was deleted: purged, expired, replaced, or finished in a work queue.";
+const DELETED: &str = "This message was deleted: purged, expired, replaced, or done in a queue.";
 
 #[derive(Deserialize)]
 struct Page {

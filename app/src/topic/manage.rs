@@ -8,7 +8,10 @@ use wiber_api::{
     role::UserRole,
     words::{counted, grouped, list},
 };
-use wiber_protocol::{settings::TopicPolicy, topic_op::Discard};
+use wiber_protocol::{
+    settings::{Retention, TopicPolicy},
+    topic_op::Discard,
+};
 
 use super::{
     controls::{button, fact, is_empty, note, text},
@@ -112,16 +115,22 @@ fn in_words(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'st
         Discard::Old => "delete the oldest",
         Discard::New => "refuse new messages",
     };
+    let deletes_done = settings.retention == Retention::Done;
     let mut facts = vec![
         ("description", settings.description.clone()),
         (
             "keep until",
             match retention {
+                Some("done") => "a group has ended the job, and no group needs it",
                 Some("interest") => "every consumer has acknowledged the message",
                 Some(_) => "the message is acknowledged: this is a work queue",
                 None => "",
             }
             .to_owned(),
+        ),
+        (
+            "keep done jobs for",
+            text_if(deletes_done, exact_span(settings.keep_done_ms)),
         ),
         (
             "keep for",
@@ -146,7 +155,7 @@ fn in_words(settings: Option<TopicPolicy>, retention: Option<&str>) -> Vec<(&'st
         ),
         ("when full", text_if(!limits.is_empty(), when_full)),
     ];
-    facts.extend(further(&settings.chosen()));
+    facts.extend(further(&settings.chosen(), &["retention", "keep_done_ms"]));
     facts.retain(|(_, value)| !value.is_empty());
     facts
 }

@@ -47,6 +47,7 @@ pub(super) fn trouble(row: &TopicRow) -> (String, String) {
         return Default::default();
     };
     let words = match Health::of(group, row.details.records_per_s) {
+        Health::Lost => format!(" lost {} of ", counted(group.newly_lost, "job", "jobs")),
         Health::NoMember => " has no member on ".to_owned(),
         Health::Behind => " is behind on ".to_owned(),
         Health::Fine => format!(
@@ -156,7 +157,8 @@ pub(super) fn kept(settings: Option<&TopicSettings>) -> String {
 }
 
 pub(super) fn kept_by(topic: &wiber_protocol::line::TopicDetails) -> String {
-    match (kept(topic.settings.as_ref()), &topic.retention) {
+    match (kept(topic.settings.as_ref()), topic.retention.as_deref()) {
+        (bounds, Some("done")) => format!("until done, {bounds}").replace(", everything", ""),
         (bounds, None) => bounds,
         (bounds, Some(_)) => format!("until acknowledged, {bounds}").replace(", everything", ""),
     }
@@ -181,7 +183,13 @@ pub(super) fn lag_label(row: &TopicRow) -> String {
             "{} {}{}{others}",
             group.group,
             compact(group.lag),
-            text_if(group.members == Some(0), ", no member")
+            if group.paused {
+                ", paused"
+            } else if group.members == Some(0) {
+                ", no member"
+            } else {
+                ""
+            }
         )
     });
     label.unwrap_or_default()
@@ -191,7 +199,7 @@ pub(super) fn lag_dots(row: &TopicRow) -> Markup {
     let dots = row.groups.iter().rev().map(|group| {
         let class = match Health::of(group, row.details.records_per_s) {
             Health::Fine => "",
-            Health::Behind => "is-behind",
+            Health::Behind | Health::Lost => "is-behind",
             Health::NoMember => "is-unread",
         };
         markup!(r#"<i class="{class}" style="left:{:.0}%"></i>"#,

@@ -22,9 +22,13 @@ pub(crate) fn shown(setting: &Field, value: &Value) -> String {
     })
 }
 
-/// Returns the label and the value of each setting that the page has no sentence for: those from log format 4 on.
-pub(crate) fn further(settings: &Values) -> impl Iterator<Item = (&'static str, String)> {
-    let later = settings.0.iter().filter(|(setting, _)| setting.since > 0);
+/// Returns the label and the value of each setting that the page has no sentence for: those from log format 4 on, unless
+/// they are `told`.
+pub(crate) fn further(settings: &Values, told: &[&str]) -> impl Iterator<Item = (&'static str, String)> {
+    let later = settings
+        .0
+        .iter()
+        .filter(|(setting, _)| setting.since > 0 && !told.contains(&setting.name));
     later.map(|(setting, value)| (label(setting), shown(setting, value)))
 }
 
@@ -37,10 +41,18 @@ pub(crate) fn parse_setting(setting: &Field, text: &str) -> Result<Value, String
     if let Kind::Limit(unit) = setting.kind {
         return number(unit, text).map(Value::from);
     }
-    let value = setting.kind.parse(text, |unit, text| {
-        number(unit, text).ok().map(Option::unwrap_or_default)
+    let value = setting.kind.parse(text, |unit, text| match text.trim() {
+        "0" => Some(0),
+        text if unit == Unit::Ms => time_span(text)?.as_millis().try_into().ok(),
+        text => number(unit, text).ok()?,
     });
-    value.ok_or_else(|| format!("“{}” cannot be “{text}”.", label(setting)))
+    let is_in_range = |value: &Value| match (&setting.kind, value.as_u64()) {
+        (Kind::Number(_, range), Some(number)) => range.contains(&number),
+        _ => true,
+    };
+    value
+        .filter(is_in_range)
+        .ok_or_else(|| format!("“{}” cannot be “{text}”.", label(setting)))
 }
 
 pub(crate) fn exact_span(ms: u64) -> String {
@@ -67,7 +79,7 @@ fn exact(number: u64, units: &[(u64, &str)], smallest: &str) -> String {
     let (factor, unit) = units
         .iter()
         .copied()
-        .find(|(factor, _)| number.is_multiple_of(*factor))
+        .find(|(factor, _)| number > 0 && number.is_multiple_of(*factor))
         .unwrap_or((1, smallest));
     format!("{} {unit}", number / factor)
 }
@@ -106,6 +118,18 @@ fn parse(
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn done_jobs_can_be_kept_for_no_time_but_not_by_a_word_for_no_limit() {
+        let mut fields = wiber_protocol::settings::TopicPolicy::FIELDS.iter();
+        let setting = fields.find(|field| field.name == "keep_done_ms").unwrap();
+        for text in ["0", "0 s", &shown(setting, &0.into())] {
+            assert_eq!(parse_setting(setting, text), Ok(0.into()), "{text}");
+        }
+        for text in ["ever", "none", "4000 d"] {
+            assert!(parse_setting(setting, text).is_err(), "{text}");
+        }
+    }
 
     #[test]
     fn a_limit_survives_the_form_and_a_typo_is_not_taken_for_no_limit() {

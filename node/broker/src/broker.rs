@@ -41,7 +41,7 @@ use crate::{
         batches::Batches,
         routes::{RouteCache, Routes},
     },
-    observe::{counters::Counters, trace::Trace, troubles::Troubled},
+    observe::{counters::Counters, trace::Trace, troubles::Findings},
     platform::machine::Machine,
     refusal::Unavailable,
     replica::{Replica, ReplicaCell},
@@ -94,7 +94,7 @@ pub struct Broker {
     pub(crate) atomic_batches: Mutex<Batches>,
     pub audit: Arc<Audit>,
     /// The last result of [`Self::watch_groups`].
-    pub(crate) troubles: Mutex<Arc<[Troubled]>>,
+    pub(crate) troubles: Mutex<Arc<Findings>>,
     /// The budget for the input of all clients.
     pub(crate) input: MemoryBudget,
     pub(crate) output: Arc<OutputBudget>,

@@ -1,10 +1,16 @@
 //! The document `/groups` of the admin port: how far the consumer groups of a topic have read, and what their members
 //! hold. It contains no message. Times are cluster time, in milliseconds since the Unix epoch.
 
+use std::ops::{Deref, DerefMut};
+
 use serde::{Deserialize, Serialize};
 
 pub use crate::group_op::{nats_consumer, nats_group};
-use crate::{line::GroupLine, work::GroupConfig};
+use crate::{
+    jobs::JobCounts,
+    line::{GroupDetails, GroupLine},
+    work::GroupConfig,
+};
 
 /// Maximum number of groups in a report. The groups with the smallest lag are left out.
 pub const MAX_REPORTED_GROUPS: usize = 100;
@@ -41,11 +47,65 @@ pub struct RecordTime {
     pub at_ms: i64,
 }
 
+/// A consumer group of a topic, with the facts that decide whether it needs a person.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct GroupSummary {
+    #[serde(flatten)]
+    pub line: GroupLine,
+    #[serde(default)]
+    pub paused: bool,
+    /// The number of jobs that the group has lost since its last 24 hours without a loss, as far as the node has seen.
+    #[serde(default)]
+    pub newly_lost: u64,
+}
+
+impl From<GroupLine> for GroupSummary {
+    fn from(line: GroupLine) -> Self {
+        Self {
+            line,
+            ..Self::default()
+        }
+    }
+}
+
+impl From<GroupDetails> for GroupSummary {
+    fn from(details: GroupDetails) -> Self {
+        Self {
+            paused: details.paused,
+            ..details.line.into()
+        }
+    }
+}
+
+impl Deref for GroupSummary {
+    type Target = GroupLine;
+
+    fn deref(&self) -> &GroupLine {
+        &self.line
+    }
+}
+
+impl DerefMut for GroupSummary {
+    fn deref_mut(&mut self) -> &mut GroupLine {
+        &mut self.line
+    }
+}
+
 /// The details of a consumer group.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupReport {
-    pub summary: GroupLine,
+    pub summary: GroupSummary,
+    /// `null` before log format 3, and from older nodes.
+    #[serde(default)]
+    pub counts: Option<JobCounts>,
+    /// The offsets of up to 1,000 cancelled jobs from the topic's start on, as far as the group remembers them.
+    #[serde(default)]
+    pub cancelled: Vec<OffsetRange>,
+    /// `cancelled` tells nothing about the offsets above this one. `null` if it is complete.
+    #[serde(default)]
+    pub cancelled_through: Option<u64>,
     /// No record from this offset on was delivered.
     pub undelivered_from: u64,
     /// The records that were delivered and are not acknowledged.
@@ -215,6 +275,8 @@ pub enum Health {
     Behind,
     /// Records wait, and no member is connected.
     NoMember,
+    /// Records were deleted lately before the group had ended them.
+    Lost,
 }
 
 /// A key whose messages wait from the offset `from` on.
@@ -242,7 +304,7 @@ pub struct GroupList {
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct ListedGroup {
     /// Its `dead_letters` are the `open_letters` of its report.
-    pub summary: GroupLine,
+    pub summary: GroupSummary,
     pub parked_keys: u64,
     /// The rate of the topic.
     pub records_per_s: f64,
@@ -259,10 +321,21 @@ impl ListedGroup {
 }
 
 impl Health {
+    pub fn of(group: &GroupSummary, records_per_s: f64) -> Self {
+        if group.newly_lost > 0 {
+            Self::Lost
+        } else {
+            Self::of_pace(group, records_per_s)
+        }
+    }
+
+    /// Judges only the records that wait. Those of a paused group are meant to wait.
     #[expect(clippy::cast_precision_loss, reason = "compared with an estimate")]
-    pub fn of(group: &GroupLine, records_per_s: f64) -> Self {
+    pub fn of_pace(group: &GroupSummary, records_per_s: f64) -> Self {
         let waiting = group.lag.saturating_sub(group.outstanding);
-        if group.members == Some(0) && group.lag > 0 {
+        if group.paused {
+            Self::Fine
+        } else if group.members == Some(0) && group.lag > 0 {
             Self::NoMember
         } else if waiting > BEHIND_RECORDS && waiting as f64 > records_per_s * BEHIND_SECONDS {
             Self::Behind
@@ -289,9 +362,9 @@ impl OffsetRange {
     }
 }
 
-/// Keeps the [`MAX_REPORTED_GROUPS`] groups with the largest lag, sorted by name.
-pub fn keep_most_lagging(groups: &mut Vec<GroupLine>) {
-    groups.sort_by_key(|group| std::cmp::Reverse(group.lag));
+/// Keeps [`MAX_REPORTED_GROUPS`] groups, sorted by name: those with new losses, and then those with the largest lag.
+pub fn keep_most_lagging(groups: &mut Vec<GroupSummary>) {
+    groups.sort_by_key(|group| std::cmp::Reverse((group.newly_lost > 0, group.lag)));
     groups.truncate(MAX_REPORTED_GROUPS);
     groups.sort_by(|a, b| a.group.cmp(&b.group));
 }

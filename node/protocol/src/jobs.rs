@@ -203,6 +203,15 @@ pub struct Queue {
     pub notice: Option<String>,
 }
 
+impl Queue {
+    /// Returns whether a declaration with these changes would leave the settings as they are.
+    pub fn has_settings(&self, changes: &QueueChanges) -> bool {
+        let keeps_as_long = self.retention != Retention::Done
+            || changes.keep_done_ms.is_none_or(|ms| ms == self.keep_done_ms);
+        keeps_as_long && self.settings.clone().with(&changes.group.values()) == self.settings
+    }
+}
+
 /// New settings for a queue. `None` keeps a setting, or gives a new queue its default.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]

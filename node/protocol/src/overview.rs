@@ -7,7 +7,7 @@ mod tests;
 use serde::{Deserialize, Serialize};
 
 pub use self::scan::{Scan, TopicFacts};
-use crate::line::{GroupLine, TopicDetails};
+use crate::{group_report::GroupSummary, line::TopicDetails};
 
 /// The order of the topics in an overview.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -72,7 +72,7 @@ pub struct Overview {
     pub is_partial: bool,
     /// How long ago the gateway got this overview from a node.
     pub age_ms: u64,
-    /// The number of topics that are full, or have dead letters or a group that does not keep up.
+    /// The number of topics that are full, or have dead letters, newly lost jobs or a group that does not keep up.
     pub trouble_count: u64,
     /// The worst of these topics.
     pub trouble: Vec<TopicRow>,
@@ -118,7 +118,7 @@ pub struct TopicRow {
     /// Whether the topic would refuse a message of its average size.
     pub is_full: bool,
     /// The groups that are worst off, the worst one first.
-    pub groups: Vec<GroupLine>,
+    pub groups: Vec<GroupSummary>,
     pub group_count: u64,
     /// The number of stored dead letters of all groups.
     pub dead_letters: u64,

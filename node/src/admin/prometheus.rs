@@ -35,10 +35,11 @@ pub(super) async fn handle(
         } else {
             report.status()
         };
-        let troubles = report.troubles();
-        metrics::add_troubled(&mut status, &troubles);
+        let findings = report.troubles();
+        metrics::add_troubled(&mut status, &findings.troubles);
         let mut page = metrics::render(&status, report.counters(), report.rpcs_left_out());
-        metrics::render_troubles(&mut page, &status, &troubles);
+        metrics::render_jobs(&mut page, &status, |group| report.jobs_of(group));
+        metrics::render_troubles(&mut page, &status, &findings.troubles);
         if older_names {
             metrics::render_older(&mut page, &status);
         }

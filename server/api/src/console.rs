@@ -70,15 +70,21 @@ pub struct StoredFile {
     pub bytes: u64,
 }
 
+pub fn lost_jobs(count: u64) -> String {
+    counted(count, "lost job", "lost jobs")
+}
+
 /// Says what a group has that needs a person, such as "no member and 2 dead letters". Empty if there is nothing.
 pub fn troubles(group: &ListedGroup) -> String {
     let (parked, dead) = (group.parked_keys, group.summary.dead_letters);
-    let health = match group.health() {
-        Health::Fine => None,
+    let lost = group.summary.newly_lost;
+    let health = match Health::of_pace(&group.summary, group.records_per_s) {
+        Health::Fine | Health::Lost => None,
         Health::NoMember => Some("no member".to_owned()),
         Health::Behind => Some(counted(group.summary.lag, "message waiting", "messages waiting")),
     };
     let parts = [
+        (lost > 0).then(|| lost_jobs(lost)),
         (parked > 0).then(|| counted(parked, "parked key", "parked keys")),
         health,
         (dead > 0).then(|| counted(dead, "dead letter", "dead letters")),

@@ -23,12 +23,13 @@ use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, listed, liste
 use crate::openapi::Route;
 
 /// The paths to which a POST only publishes, reads, answers a job or logs in.
-const ROUTINE: [&str; 17] = [
+const ROUTINE: &[&str] = &[
     "/api/batch",
     "/api/events/{pattern}/ticket",
     "/api/fn/history",
     "/api/fn/publish",
     "/api/groups/{topic}/{group}/ack",
+    "/api/groups/{topic}/{group}/defer",
     "/api/groups/{topic}/{group}/extend",
     "/api/groups/{topic}/{group}/nack",
     "/api/groups/{topic}/{group}/pull",

@@ -49,7 +49,7 @@ pub(super) type GroupPath = PathOf<(String, String)>;
 pub(super) struct Changed {
     topic: String,
     group: String,
-    /// `acked`, `nacked`, `extended`, `rejected`, `moved` or `deleted`.
+    /// `acked`, `nacked`, `deferred`, `extended`, `rejected`, `moved` or `deleted`.
     action: &'static str,
     /// After a seek, the next offset that the group delivers. After an answer, the offset of its last record.
     #[serde(skip_serializing_if = "Option::is_none")]

@@ -6,7 +6,10 @@ use axum::{Extension, Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{RecordDetails, WorkError};
-use wiber_protocol::work::{MAX_DELAY_MS, MAX_PULL_RECORDS, MAX_PULL_WAIT_MS, receipt_offset};
+use wiber_protocol::{
+    jobs::DeferScope,
+    work::{MAX_DELAY_MS, MAX_PULL_RECORDS, MAX_PULL_WAIT_MS, receipt_offset},
+};
 
 use super::{
     body::JsonBody,
@@ -35,6 +38,10 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_publish("POST /api/groups/{topic}/{group}/nack", nack)
         .summary("nack", "Ask for another attempt")
         .details("After the last attempt, the record becomes a dead letter.")
+        .errors(&[409, 504])
+        .for_publish("POST /api/groups/{topic}/{group}/defer", defer)
+        .summary("defer", "Put a job off")
+        .details("The record is delivered again after the delay, and this attempt does not count.")
         .errors(&[409, 504])
         .for_publish("POST /api/groups/{topic}/{group}/extend", extend)
         .summary("extend", "Extend a deadline")
@@ -201,6 +208,38 @@ async fn nack(
         .nack(&receipt, delay_ms.map(Duration::from_millis), error.as_deref())
         .await?;
     Ok(Changed::new(names, "nacked", receipt_offset(&receipt)))
+}
+
+#[derive(JsonSchema)]
+struct Defer {
+    receipt: String,
+    /// The time until the next delivery.
+    #[schemars(range(max = "MAX_DELAY_MS"))]
+    delay_ms: u64,
+    /// With `group`, no other job starts during the delay. The default is `job`.
+    scope: Option<DeferScope>,
+}
+
+from_params!(Defer {
+    receipt: required_text(),
+    delay_ms: number_in(0..=MAX_DELAY_MS) => given,
+    scope: defer_scope(),
+});
+
+async fn defer(
+    State(gateway): State<GatewayState>,
+    PathOf(names): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(defer): JsonBody<Defer>,
+) -> Result<Json<Changed>, ApiError> {
+    let (group, delay) = (
+        gateway.messages.group(&names.0, &names.1)?,
+        Duration::from_millis(defer.delay_ms),
+    );
+    group
+        .defer(&defer.receipt, delay, defer.scope.unwrap_or_default())
+        .await?;
+    Ok(Changed::new(names, "deferred", receipt_offset(&defer.receipt)))
 }
 
 #[derive(JsonSchema)]

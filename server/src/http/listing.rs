@@ -3,7 +3,7 @@
 use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
-use wiber_client::{DelayedRecord, GroupLine, TopicDetails};
+use wiber_client::{DelayedRecord, GroupDetails, TopicDetails};
 use wiber_protocol::line::{MAX_LISTED, check_id, check_pattern, check_topic};
 
 use crate::{
@@ -79,7 +79,7 @@ from_params!(GroupsQuery {
 
 #[derive(Serialize, JsonSchema)]
 struct Groups {
-    groups: Vec<GroupLine>,
+    groups: Vec<GroupDetails>,
 }
 
 async fn groups(
@@ -89,7 +89,7 @@ async fn groups(
     let groups = gateway
         .messages
         .running_client()?
-        .groups(query.pattern.as_deref())
+        .groups_detailed(query.pattern.as_deref())
         .await?;
     Ok(Json(Groups { groups }))
 }

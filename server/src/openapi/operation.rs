@@ -201,6 +201,12 @@ impl<Header, T: Describe> Describe for ([Header; 1], T) {
     }
 }
 
+impl<Note, T: Describe> Describe for (Extension<Note>, T) {
+    fn describe(operation: &mut Operation<'_>) {
+        T::describe(operation);
+    }
+}
+
 impl<T> Describe for State<T> {}
 impl<T> Describe for Extension<T> {}
 impl Describe for HeaderMap {}

@@ -268,7 +268,9 @@ impl From<WorkError> for ApiError {
         let detail = format!("Not done: {error}.");
         match error {
             WorkError::ReceiptExpired(_) => Self::new(StatusCode::CONFLICT, detail).code("receipt_expired"),
+            WorkError::Cancelled => Self::new(StatusCode::CONFLICT, detail).code("cancelled"),
             WorkError::NoSuchGroup => AckError::NoSuchGroup.into(),
+            WorkError::TooManyTopics(max) => at_limit("too_many_topics", max, detail),
             WorkError::TooManyGroups(max) => at_limit("too_many_groups", max, detail),
             WorkError::Refused(WorkRefusal::BadSettings, _) => Self::invalid(detail),
             WorkError::Refused(refusal, _) => {

@@ -13,6 +13,7 @@ use serde::{
 };
 use serde_json::Value;
 use wiber_protocol::{
+    jobs::DeferScope,
     line::{Consistency, LineError, parse_seconds},
     quantity::{json_rounded_up, rounded_up},
 };
@@ -331,6 +332,16 @@ impl Params {
     pub(crate) fn consistency(&self, name: &str) -> Result<Consistency, ApiError> {
         let levels = [Consistency::Strong, Consistency::Local].map(|level| (level.as_str(), level));
         Ok(self.one_of(name, &levels)?.unwrap_or(Consistency::Strong))
+    }
+
+    /// Returns what waits with a deferred job.
+    pub(crate) fn defer_scope(&self, name: &str) -> Result<Option<DeferScope>, ApiError> {
+        if self.get(name).is_some_and(|scope| scope == "lane") {
+            return Err(ApiError::invalid(format!(
+                "`{name}` cannot be `lane`, because groups have no lanes in this version: use `job` or `group`."
+            )));
+        }
+        self.one_of(name, &[("job", DeferScope::Job), ("group", DeferScope::Group)])
     }
 
     /// Like [`Self::number`], but a number beyond 32 bits counts as `u32::MAX`, which later checks reject.

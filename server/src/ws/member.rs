@@ -285,7 +285,13 @@ impl Socket {
         let (shared, sent) = (self.shared.clone(), Instant::now());
         self.running.start(about.clone(), async move {
             let result = command.await;
-            if is_answer && result.is_ok() {
+            // Any answer also ends the delivery of a cancelled job.
+            if is_answer
+                && result
+                    .as_ref()
+                    .err()
+                    .is_none_or(|error| error.code_word() == "cancelled")
+            {
                 shared.in_flight.lock().answered(about.offsets, sent);
             }
             Some(result.unwrap_or_else(|error| error_frame(error, offset)))
@@ -318,6 +324,10 @@ async fn send(group: &Group, receipt: &str, offset: u64, answer: Answer) -> Resu
         Answer::Nack(delay, error) => {
             group.nack(receipt, delay, error.as_deref()).await?;
             Frame::Nacked { offset }
+        }
+        Answer::Defer(delay, scope) => {
+            group.defer(receipt, delay, scope).await?;
+            Frame::Deferred { offset }
         }
         Answer::Extend => {
             let ack_timeout_ms = group

@@ -249,6 +249,10 @@ pub(super) enum Frame {
         offset: u64,
         ack_timeout_ms: u64,
     },
+    /// The record is delivered again after the delay, and this attempt does not count.
+    Deferred {
+        offset: u64,
+    },
     /// The record becomes a dead letter.
     Rejected {
         offset: u64,
@@ -262,7 +266,7 @@ pub(super) enum Frame {
     /// A command from the browser is invalid or has failed.
     Error {
         detail: String,
-        /// As in the errors of the HTTP API, for example `receipt_expired`.
+        /// As in the errors of the HTTP API, for example `receipt_expired`, or `cancelled` for a cancelled job.
         code: &'static str,
         #[serde(skip_serializing_if = "Option::is_none")]
         offset: Option<u64>,

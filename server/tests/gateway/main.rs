@@ -27,6 +27,7 @@ mod members;
 mod monitoring;
 mod openapi;
 mod processes;
+mod queues;
 mod reach;
 mod records;
 mod refusals;

@@ -48,7 +48,8 @@ pub(super) fn deleted(offsets: Range<u64>) -> AnyView {
             grouped(offsets.end - 1)
         ),
     };
-    view! { <li class="topic-gap">{format!("{which} deleted: purged, expired or replaced.")}</li> }.into_any()
+    view! { <li class="topic-gap">{format!("{which} deleted: done, purged, expired or replaced.")}</li> }
+        .into_any()
 }
 
 fn html(preview: &Preview, needle: &Needle, shared: &Shared, zone: Zone) -> Markup {

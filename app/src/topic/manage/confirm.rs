@@ -176,7 +176,11 @@ fn settings_form(details: Option<TopicDetails>) -> Form {
     });
     let fields = fields.collect();
     let plan = memo(move || {
-        let values = inputs.iter().map(|&(setting, input)| match input {
+        // An empty field stands for the default, which its placeholder names.
+        let named = inputs
+            .iter()
+            .filter(|(_, input)| !matches!(input, Input::Text(text) if text.read().trim().is_empty()));
+        let values = named.map(|&(setting, input)| match input {
             Input::Text(text) => Ok((setting, parse_setting(setting, &text.get())?)),
             Input::Checkbox(is_on) => Ok((
                 setting,

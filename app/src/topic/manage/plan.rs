@@ -2,10 +2,15 @@
 
 use serde_json::{Map, Value};
 use wiber_api::words::{bytes, grouped};
-use wiber_protocol::{line::TopicDetails, settings::TopicPolicy, topic_op::Discard};
+use wiber_protocol::{
+    line::TopicDetails,
+    settings::{Retention, TopicPolicy},
+    topic_op::Discard,
+};
 
 use crate::{
     group::messages,
+    ui::parts::text_if,
     ui::values::{exact_size, exact_span},
 };
 
@@ -65,16 +70,18 @@ pub(super) fn purge(topic: &TopicDetails, before: Option<u64>, key: &str) -> Pla
     }
 }
 
-/// Creates the topic if there is none. Of existing settings, sends only the changed ones.
+/// Creates the topic if there is none. Sends only the changed settings, because naming a newer one switches the log format.
 pub(super) fn settings(topic: Option<&TopicDetails>, new: &TopicPolicy) -> Plan {
     let as_map = |settings: &TopicPolicy| match serde_json::to_value(settings) {
         Ok(Value::Object(map)) => map,
         _ => Map::new(),
     };
     let old = topic.and_then(|topic| topic.policy.as_ref());
-    let mut body = as_map(new);
-    if let Some(old) = old.filter(|old| *old != new).map(as_map) {
-        body.retain(|name, value| old.get(name) != Some(value));
+    let (mut body, before) = (as_map(new), as_map(&old.cloned().unwrap_or_default()));
+    body.retain(|name, value| before.get(name) != Some(value));
+    // A change must name a setting.
+    if body.is_empty() {
+        body.insert("description".to_owned(), new.description.clone().into());
     }
     let mut sentences = topic.map(|topic| losses(topic, new)).unwrap_or_default();
     if sentences.is_empty() {
@@ -119,6 +126,15 @@ fn losses(topic: &TopicDetails, new: &TopicPolicy) -> Vec<String> {
         new.keep_per_key
             .map(|count| format!("Of each key, all but the newest {} are deleted.", messages(count))),
     );
+    if new.retention == Retention::Done {
+        let age = text_if(
+            new.keep_done_ms > 0,
+            format!(" and it is {} old", exact_span(new.keep_done_ms)),
+        );
+        sentences.push(format!(
+            "A message is deleted when a group has ended it, if no group needs it{age}."
+        ));
+    }
     sentences
 }
 
@@ -159,5 +175,13 @@ mod tests {
         let plan = settings(Some(&topic(20)), &new);
         assert!(plan.consequence.contains("oldest 15"));
         assert_eq!(plan.body.unwrap().len(), 1);
+    }
+
+    #[test]
+    fn an_unchanged_form_and_a_new_topic_name_no_setting_of_a_newer_log_format() {
+        for topic in [None, Some(TopicDetails::default()), Some(topic(20))] {
+            let body = settings(topic.as_ref(), &TopicPolicy::DEFAULT).body.unwrap();
+            assert_eq!(body.keys().collect::<Vec<_>>(), ["description"]);
+        }
     }
 }

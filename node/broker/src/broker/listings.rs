@@ -2,8 +2,11 @@
 
 use std::{ops::Bound, sync::Arc};
 
+use parking_lot::Mutex;
 use wiber_protocol::{
-    group_report::{GroupList, ListedGroup, MAX_REPORTED_GROUPS, RecordTime, TopicGroups, keep_most_lagging},
+    group_report::{
+        GroupList, GroupSummary, ListedGroup, MAX_REPORTED_GROUPS, RecordTime, TopicGroups, keep_most_lagging,
+    },
     line::GroupLine,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
 };
@@ -25,6 +28,29 @@ fn count_open_letters(line: &mut GroupLine, key: &Key, state: &State) {
 }
 
 impl Broker {
+    /// Describes the groups of `topic`, or of all topics. `adjust` can change each line.
+    async fn summaries(
+        &self,
+        replica: &Replica,
+        topic: Option<&str>,
+        adjust: fn(&mut GroupLine, &Key, &State),
+    ) -> Vec<GroupSummary> {
+        let (findings, summaries) = (self.troubles.lock().clone(), Mutex::new(Vec::new()));
+        let summarise = |line: &mut GroupLine, key: &Key, state: &State| {
+            adjust(line, key, state);
+            let consumer = state.consumers.get(key);
+            summaries.lock().push(GroupSummary {
+                paused: consumer.is_some_and(|consumer| consumer.definition.settings.paused),
+                newly_lost: findings.newly_lost(line),
+                line: line.clone(),
+            });
+        };
+        let is_requested = |name: &str| topic.is_none_or(|topic| name == topic);
+        self.adjusted_lines(replica, topic.unwrap_or_default(), is_requested, summarise)
+            .await;
+        summaries.into_inner()
+    }
+
     /// Lists the groups whose name or topic contains `filter`.
     pub(crate) async fn group_list(&self, replica: &Replica, filter: &str) -> GroupList {
         let mut list = GroupList::default();
@@ -35,10 +61,7 @@ impl Broker {
                 group.summary.dead_letters > 0,
             )
         };
-        for summary in self
-            .adjusted_lines(replica, "", |_| true, count_open_letters)
-            .await
-        {
+        for summary in self.summaries(replica, None, count_open_letters).await {
             let parked_keys = replica
                 .state
                 .read()
@@ -67,9 +90,7 @@ impl Broker {
 
     /// Ranks and searches all topics.
     pub(crate) async fn overview(&self, replica: &Replica, query: OverviewQuery) -> Overview {
-        let groups = self
-            .adjusted_lines(replica, "", |_| true, count_open_letters)
-            .await;
+        let groups = self.summaries(replica, None, count_open_letters).await;
         let (mut scan, mut after) = (Scan::new(query, groups), None);
         while let Some(last) = scan_some(replica, &mut scan, after.as_deref()) {
             after = Some(last);
@@ -88,9 +109,7 @@ impl Broker {
         topic: &str,
         group: Option<&str>,
     ) -> TopicGroups {
-        let mut lines = self
-            .adjusted_lines(replica, topic, |name| name == topic, |_, _, _| {})
-            .await;
+        let mut lines = self.summaries(replica, Some(topic), |_, _, _| {}).await;
         let group_count = lines.len() as u64;
         lines.retain(|line| group.is_none_or(|name| name == line.group));
         keep_most_lagging(&mut lines);
@@ -127,11 +146,20 @@ impl Broker {
             groups,
         };
         for offset in dated_offsets(&report) {
+            // The record behind a gap is the oldest open one of a group that stands in the gap, but dates no other offset.
+            let is_position = report
+                .groups
+                .iter()
+                .any(|group| group.summary.next_offset.max(log_start_offset) == offset);
             match replica.fetch(topic, offset, 1, 1).await {
-                Ok(page) => report.times.extend(page.first().map(|found| RecordTime {
-                    offset,
-                    at_ms: found.record.corrected_us / 1_000,
-                })),
+                Ok(page) => report.times.extend(
+                    page.first()
+                        .filter(|found| is_position || found.offset == offset)
+                        .map(|found| RecordTime {
+                            offset,
+                            at_ms: found.record.corrected_us / 1_000,
+                        }),
+                ),
                 Err(error) => {
                     tracing::debug!(target: "admin", "cannot read the time of offset {offset} of {topic}: {error}");
                 }

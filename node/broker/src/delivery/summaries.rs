@@ -10,7 +10,8 @@ use tokio::{
     time::{Instant, sleep},
 };
 use wiber_protocol::{
-    group_report::{GroupReport, NatsConsumer},
+    group_report::{GroupReport, GroupSummary, NatsConsumer, OffsetRange},
+    jobs::JobState,
     line::GroupLine,
     stream_op::AckPolicy,
 };
@@ -33,6 +34,8 @@ const MAX_IN_STATUS: usize = 2_000;
 const STEP: usize = 512;
 /// A listing counts the lag of so many groups with a filter itself. It takes the others from the summary.
 const COUNTED_IN_LISTING: usize = 16;
+/// A report names so many cancelled jobs, which would otherwise look done or undelivered.
+const MAX_CANCELLED_IN_REPORT: usize = 1_000;
 
 /// Returns whether describing a consumer needs no search.
 fn is_quick(consumer: &Consumer) -> bool {
@@ -217,7 +220,7 @@ impl Replica {
     }
 
     /// Describes the consumer of a line. Returns `None` if there is no such consumer.
-    pub(crate) fn consumer_report(&self, summary: GroupLine) -> Option<GroupReport> {
+    pub(crate) fn consumer_report(&self, summary: GroupSummary) -> Option<GroupReport> {
         let key = Key::listed(summary.topic.as_str(), &summary.group);
         let first_new = self
             .summary
@@ -235,8 +238,26 @@ impl Replica {
         for member in &mut report.members {
             member.joined_ms += shift_ms;
         }
+        let counts = self.job_counts(&state, &key);
+        if counts.is_some_and(|counts| counts.cancelled > 0) {
+            let (start, mut jobs) = (state.topics.offsets(&key.topic).log_start_offset, Vec::new());
+            let wanted = (
+                Some(JobState::Cancelled),
+                start..=u64::MAX - 1,
+                MAX_CANCELLED_IN_REPORT,
+            );
+            let next = consumer.list_jobs(&key, &state.topics, now_ms, wanted, &mut jobs);
+            let runs = jobs
+                .chunk_by(|a, b| a.offset + 1 == b.offset)
+                .map(|run| OffsetRange {
+                    first: run[0].offset,
+                    last: run[run.len() - 1].offset,
+                });
+            (report.cancelled, report.cancelled_through) = (runs.collect(), next.map(|next| next - 1));
+        }
         Some(GroupReport {
             summary,
+            counts,
             undelivered_from: report.undelivered_from.max(first_new.unwrap_or(0)),
             nats: (key.kind == Kind::Nats).then(|| NatsConsumer {
                 filters: definition.filters.iter().map(ToString::to_string).collect(),

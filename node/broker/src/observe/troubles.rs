@@ -12,6 +12,8 @@ use wiber_protocol::line::GroupLine;
 pub const MAX_NAMED: usize = 50;
 /// A group is in trouble for this long after a dead letter.
 const AFTER_DEAD_LETTER: Duration = Duration::from_mins(10);
+/// A group is in trouble for this long after it has lost a job, so that a loss in the night is still shown in the morning.
+const AFTER_LOSS: Duration = Duration::from_hours(24);
 /// The threshold of the alert `WiberGroupLag`.
 const HIGH_LAG: u64 = 10_000;
 
@@ -26,15 +28,21 @@ pub enum Trouble {
     /// Records wait for their first delivery, and neither the oldest open record changes nor does the lag fall.
     Stuck,
     Lag,
+    /// Records were deleted lately before the group had ended them. Its time counts from the last one.
+    LostJobs,
+    /// Records wait, and the group is paused. This replaces `NoMember`, `Stuck` and `Lag`.
+    Paused,
 }
 
 impl Trouble {
-    const ALL: [Self; 5] = [
+    const ALL: [Self; 7] = [
         Self::DeadLetters,
         Self::ParkedKeys,
         Self::NoMember,
         Self::Stuck,
         Self::Lag,
+        Self::LostJobs,
+        Self::Paused,
     ];
 
     /// Returns the value of the metrics' label.
@@ -45,6 +53,8 @@ impl Trouble {
             Self::NoMember => "no_member",
             Self::Stuck => "stuck",
             Self::Lag => "lag",
+            Self::LostJobs => "lost_jobs",
+            Self::Paused => "paused",
         }
     }
 }
@@ -58,13 +68,36 @@ pub struct Troubled {
     pub named: Vec<(Instant, GroupLine)>,
 }
 
-/// A group at one moment. Groups without lag, dead letters and parked keys need no sample.
+/// Numbers of lost jobs, by topic and group.
+pub(crate) type Losses = BTreeMap<(String, String), u64>;
+
+/// The result of one round.
+#[derive(Debug, Default)]
+pub struct Findings {
+    pub troubles: Vec<Troubled>,
+    /// Of all groups with [`Trouble::LostJobs`], the jobs that they have lost since that trouble began.
+    losses: Losses,
+}
+
+impl Findings {
+    pub(crate) fn newly_lost(&self, line: &GroupLine) -> u64 {
+        if self.losses.is_empty() {
+            return 0;
+        }
+        let key = (line.topic.clone(), line.group.clone());
+        self.losses.get(&key).copied().unwrap_or(0)
+    }
+}
+
+/// A group at one moment. Groups without lag, dead letters, lost jobs and parked keys need no sample.
 #[derive(Clone)]
 pub(crate) struct Sample {
     pub line: GroupLine,
     pub parked_keys: u64,
     /// The records that are delivered and not done, without the parked ones.
     pub pending: u64,
+    pub lost: u64,
+    pub is_paused: bool,
 }
 
 /// What the last sample of a group has shown.
@@ -73,8 +106,10 @@ struct Seen {
     dead_letters: u64,
     next_offset: u64,
     lag: u64,
+    lost: u64,
+    newly_lost: u64,
     /// For each of [`Trouble::ALL`].
-    since: [Option<Instant>; 5],
+    since: [Option<Instant>; Trouble::ALL.len()],
 }
 
 /// Compares each round of samples with the one before.
@@ -82,10 +117,17 @@ struct Seen {
 pub(crate) struct Watch {
     /// By topic and group. `None` before the first round, whose dead letters may be of any age.
     seen: Option<BTreeMap<(String, String), Seen>>,
+    /// The losses that are not new in the first round.
+    earlier: Losses,
 }
 
 impl Watch {
-    pub(crate) fn next(&mut self, samples: &[Sample], now: Instant) -> Vec<Troubled> {
+    pub(crate) fn new(earlier: Losses) -> Self {
+        Self { seen: None, earlier }
+    }
+
+    pub(crate) fn next(&mut self, samples: &[Sample], now: Instant) -> Findings {
+        let (earlier, mut losses) = (std::mem::take(&mut self.earlier), Losses::new());
         let (mut seen, mut found) = (BTreeMap::new(), Trouble::ALL.map(|_| Vec::new()));
         for sample in samples {
             let key = (sample.line.topic.clone(), sample.line.group.clone());
@@ -93,6 +135,7 @@ impl Watch {
                 Some(all) => all.get(&key).copied().unwrap_or_default(),
                 None => Seen {
                     dead_letters: sample.line.dead_letters,
+                    lost: earlier.get(&key).copied().unwrap_or(0),
                     ..Seen::default()
                 },
             };
@@ -100,11 +143,14 @@ impl Watch {
             for (groups, since) in found.iter_mut().zip(after.since) {
                 groups.extend(since.map(|since| (since, &sample.line)));
             }
+            if after.newly_lost > 0 {
+                losses.insert(key.clone(), after.newly_lost);
+            }
             seen.insert(key, after);
         }
         self.seen = Some(seen);
         let troubled = Trouble::ALL.into_iter().zip(found).map(|(trouble, mut groups)| {
-            if trouble == Trouble::DeadLetters {
+            if matches!(trouble, Trouble::DeadLetters | Trouble::LostJobs) {
                 groups.sort_by_key(|(since, _)| Reverse(*since));
             } else {
                 groups.sort_by_key(|(since, _)| *since);
@@ -116,7 +162,10 @@ impl Watch {
                 named: named.map(|&(since, line)| (since, line.clone())).collect(),
             }
         });
-        troubled.collect()
+        Findings {
+            troubles: troubled.collect(),
+            losses,
+        }
     }
 }
 
@@ -126,12 +175,21 @@ impl Seen {
         let has_no_member = line.members == Some(0) && line.lag > 0;
         let stands =
             line.next_offset == self.next_offset && line.lag >= self.lag && line.lag > sample.pending;
+        // The count begins again when a group is moved.
+        let (more_lost, were_lost) = match sample.lost.checked_sub(self.lost) {
+            Some(more) => (more, self.newly_lost),
+            None => (sample.lost, 0),
+        };
         let since = Trouble::ALL.map(|trouble| {
             let before = self.since[trouble as usize];
             let lasts = match trouble {
                 Trouble::DeadLetters if line.dead_letters > self.dead_letters => return Some(now),
                 Trouble::DeadLetters => before.is_some_and(|last| now - last < AFTER_DEAD_LETTER),
                 Trouble::ParkedKeys => sample.parked_keys > 0,
+                Trouble::LostJobs if more_lost > 0 => return Some(now),
+                Trouble::LostJobs => were_lost > 0 && before.is_some_and(|last| now - last < AFTER_LOSS),
+                Trouble::Paused => sample.is_paused && line.lag > 0,
+                Trouble::NoMember | Trouble::Stuck | Trouble::Lag if sample.is_paused => false,
                 Trouble::NoMember => has_no_member,
                 Trouble::Stuck => stands && !has_no_member && sample.parked_keys == 0,
                 Trouble::Lag => line.lag > HIGH_LAG,
@@ -142,6 +200,8 @@ impl Seen {
             dead_letters: line.dead_letters,
             next_offset: line.next_offset,
             lag: line.lag,
+            lost: sample.lost,
+            newly_lost: since[Trouble::LostJobs as usize].map_or(0, |_| were_lost + more_lost),
             since,
         }
     }
@@ -163,11 +223,13 @@ mod tests {
             line,
             parked_keys: 0,
             pending: 0,
+            lost: 0,
+            is_paused: false,
         }
     }
 
-    fn names(found: &[Troubled], trouble: Trouble) -> Vec<&str> {
-        let named = found[trouble as usize].named.iter();
+    fn names(found: &Findings, trouble: Trouble) -> Vec<&str> {
+        let named = found.troubles[trouble as usize].named.iter();
         named.map(|(_, line)| line.group.as_str()).collect()
     }
 
@@ -184,6 +246,28 @@ mod tests {
     }
 
     #[test]
+    fn a_loss_is_trouble_from_the_first_round_until_a_day_has_passed_without_one() {
+        let earlier = Losses::from([((String::new(), "g".to_owned()), 5)]);
+        let (mut watch, start) = (Watch::new(earlier), Instant::now());
+        for (hours, lost, newly_lost) in [
+            (0, 7, 2),
+            (20, 8, 3),
+            (43, 8, 3),
+            (44, 8, 0),
+            (45, 9, 1),
+            (46, 0, 0),
+        ] {
+            let samples = [Sample {
+                lost,
+                ..sample("g", |_| {})
+            }];
+            let found = watch.next(&samples, start + Duration::from_hours(hours));
+            assert_eq!(found.newly_lost(&samples[0].line), newly_lost, "{hours}");
+            assert_eq!(names(&found, Trouble::LostJobs).is_empty(), newly_lost == 0);
+        }
+    }
+
+    #[test]
     fn the_longest_trouble_stays_named_among_many_worse_ones() {
         let (mut watch, start) = (Watch::default(), Instant::now());
         let first = sample("first", |line| line.lag = HIGH_LAG + 1);
@@ -193,7 +277,7 @@ mod tests {
             &others.chain([first]).collect::<Vec<_>>(),
             start + Duration::from_secs(1),
         );
-        let lagging = &found[Trouble::Lag as usize];
+        let lagging = &found.troubles[Trouble::Lag as usize];
         assert_eq!((lagging.count, lagging.named.len()), (501, MAX_NAMED));
         assert_eq!(
             (lagging.named[0].0, names(&found, Trouble::Lag)[0]),
@@ -214,6 +298,10 @@ mod tests {
                     ..sample("long job", |line| line.lag = 1)
                 },
                 Sample {
+                    is_paused: true,
+                    ..sample("paused", |line| line.lag = 5)
+                },
+                Sample {
                     parked_keys: 1,
                     ..sample("parked", |line| line.lag = 5)
                 },
@@ -223,8 +311,14 @@ mod tests {
         watch.next(&round(0), Instant::now());
         let found = watch.next(&round(1), Instant::now());
         assert_eq!(
-            [Trouble::Stuck, Trouble::NoMember, Trouble::ParkedKeys].map(|trouble| names(&found, trouble)),
-            [["stuck"], ["alone"], ["parked"]]
+            [
+                Trouble::Stuck,
+                Trouble::NoMember,
+                Trouble::ParkedKeys,
+                Trouble::Paused
+            ]
+            .map(|trouble| names(&found, trouble)),
+            [["stuck"], ["alone"], ["parked"], ["paused"]]
         );
     }
 }

@@ -48,6 +48,13 @@ impl Session {
         Ok(replica.queues(after, limit, |name| self.rights.lists(name)).await)
     }
 
+    /// Describes one of the [`Self::queues`].
+    pub async fn queue(&self, name: &str) -> Result<Option<Queue>, AccessError> {
+        let replica = self.strong_replica().await?;
+        let queue = replica.queue(&replica.state.read(), name);
+        Ok(queue.filter(|_| self.rights.lists(name)))
+    }
+
     /// Counts and lists the jobs of a group, with a strong read. Here and below, `key` means the NATS consumer if no group has
     /// its name.
     pub async fn jobs(&self, key: &Key, query: JobQuery) -> Result<JobList, GroupRefusal> {

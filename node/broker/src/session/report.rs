@@ -7,16 +7,18 @@ use wiber_protocol::{
     config::NodeSpec,
     event::TraceEvent,
     group_report::{GroupList, TopicGroups},
+    jobs::JobCounts,
     life::Life,
     log_page::LogPage,
     members::Members,
     overview::{Overview, OverviewQuery},
-    status::{NodeStatus, Role},
+    status::{GroupStatus, NodeStatus, Role},
 };
+use wiber_state::Key;
 
 use super::{AccessError, Session};
 use crate::{
-    observe::{counters::Counters, trace::TraceSubscription, troubles::Troubled},
+    observe::{counters::Counters, trace::TraceSubscription, troubles::Findings},
     refusal::Unavailable,
     rights::{ClusterRight, Forbidden},
 };
@@ -61,7 +63,7 @@ impl Report {
     }
 
     /// Returns the groups in trouble, as of some seconds ago.
-    pub fn troubles(&self) -> Arc<[Troubled]> {
+    pub fn troubles(&self) -> Arc<Findings> {
         self.0.broker.troubles.lock().clone()
     }
 
@@ -74,6 +76,17 @@ impl Report {
             .get()
             .and_then(|replica| replica.failing_schedules());
         failing.map_or(0, |(count, _)| count)
+    }
+
+    /// Returns the counts of a group's jobs, and whether it is paused. `None` before log format 3.
+    pub fn jobs_of(&self, group: &GroupStatus) -> Option<(JobCounts, bool)> {
+        let (replica, key) = (
+            self.0.broker.replica()?,
+            Key::listed(group.topic.as_str(), &group.group),
+        );
+        let state = replica.state.read();
+        let is_paused = state.consumers.get(&key)?.definition.settings.paused;
+        Some((replica.job_counts(&state, &key)?, is_paused))
     }
 
     /// Returns the role and the term, faster than [`Self::status`].

@@ -5,8 +5,8 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{Overview, OverviewQuery, TopicFamily, TopicOrder, TopicRow, TopicTotals};
 use crate::{
-    group_report::Health,
-    line::{GroupLine, TopicDetails},
+    group_report::{GroupSummary, Health},
+    line::TopicDetails,
     pattern::Pattern,
     settings::TopicPolicy,
     topic_op::Discard,
@@ -38,7 +38,7 @@ pub struct Scan {
     pattern: Option<Pattern>,
     /// The rank and the name of the last topic on the previous page.
     after: Option<(u64, String)>,
-    groups: BTreeMap<String, Vec<GroupLine>>,
+    groups: BTreeMap<String, Vec<GroupSummary>>,
     current: TopicFamily,
     others: TopicFamily,
     troubled: TopicFamily,
@@ -46,7 +46,7 @@ pub struct Scan {
 }
 
 impl Scan {
-    pub fn new(query: OverviewQuery, all_groups: Vec<GroupLine>) -> Self {
+    pub fn new(query: OverviewQuery, all_groups: Vec<GroupSummary>) -> Self {
         let mut groups = BTreeMap::<_, Vec<_>>::new();
         for group in all_groups {
             groups.entry(group.topic.clone()).or_default().push(group);
@@ -236,7 +236,7 @@ impl TopicFacts<'_> {
     }
 
     /// Returns 0 for a topic that needs no attention.
-    fn severity(self, groups: &[GroupLine]) -> u64 {
+    fn severity(self, groups: &[GroupSummary]) -> u64 {
         if self.is_full() {
             3
         } else if groups
@@ -249,7 +249,7 @@ impl TopicFacts<'_> {
         }
     }
 
-    fn rank(self, order: TopicOrder, groups: &[GroupLine]) -> u64 {
+    fn rank(self, order: TopicOrder, groups: &[GroupSummary]) -> u64 {
         match order {
             // The exact rate would make the rows change places all the time.
             TopicOrder::Attention => {
@@ -266,7 +266,7 @@ impl TopicFacts<'_> {
         }
     }
 
-    fn row(self, details: TopicDetails, mut groups: Vec<GroupLine>) -> TopicRow {
+    fn row(self, details: TopicDetails, mut groups: Vec<GroupSummary>) -> TopicRow {
         let (group_count, dead_letters) = (
             groups.len() as u64,
             groups.iter().map(|group| group.dead_letters).sum(),

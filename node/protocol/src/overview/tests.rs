@@ -1,5 +1,8 @@
 use super::*;
-use crate::{group_report::Health, line::TopicLine};
+use crate::{
+    group_report::Health,
+    line::{GroupLine, TopicLine},
+};
 
 /// Scans 1,000 topics in 20 families. The last topic has a group without a member.
 fn scan(filter: &str, sort: TopicOrder, after: String) -> Overview {
@@ -15,7 +18,7 @@ fn scan(filter: &str, sort: TopicOrder, after: String) -> Overview {
             sort,
             after,
         },
-        vec![group],
+        vec![group.into()],
     );
     for at in 0..1_000 {
         let topic = format!("f{:02}.t{:02}", at / 50, at % 50);
@@ -77,12 +80,19 @@ fn a_filter_is_a_part_a_start_or_a_pattern() {
 
 #[test]
 fn the_same_lag_is_trouble_only_on_a_slow_topic() {
-    let group = GroupLine {
-        lag: 5_000,
-        ..GroupLine::default()
-    };
+    let mut group = GroupSummary::default();
+    group.lag = 5_000;
     assert_eq!(
         [4.0, 4_000.0].map(|rate| Health::of(&group, rate)),
         [Health::Behind, Health::Fine]
     );
+}
+
+#[test]
+fn a_pause_excuses_waiting_records_but_no_lost_ones() {
+    let mut group = GroupSummary::default();
+    (group.lag, group.members, group.paused) = (5_000, Some(0), true);
+    assert_eq!(Health::of(&group, 0.0), Health::Fine);
+    group.newly_lost = 1;
+    assert_eq!(Health::of(&group, 0.0), Health::Lost);
 }

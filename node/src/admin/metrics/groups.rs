@@ -3,7 +3,10 @@
 use std::collections::BTreeSet;
 
 use wiber_broker::observe::troubles::Troubled;
-use wiber_protocol::status::{GroupStatus, NodeStatus, Role};
+use wiber_protocol::{
+    jobs::{JobCounts, JobState},
+    status::{GroupStatus, NodeStatus, Role},
+};
 use wiber_telemetry::metrics::{Kind, Page};
 
 /// A function that returns the value of one metric for a consumer group.
@@ -53,6 +56,53 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
     }
 }
 
+/// `jobs_of` returns the counts of a group, and whether it is paused.
+pub(crate) fn render_jobs(
+    page: &mut Page,
+    status: &NodeStatus,
+    jobs_of: impl Fn(&GroupStatus) -> Option<(JobCounts, bool)>,
+) {
+    let groups: Vec<_> = status
+        .groups
+        .iter()
+        .filter_map(|group| Some((group, jobs_of(group)?)))
+        .collect();
+    for (kind, name, help, are_ended) in [
+        (
+            Kind::Gauge,
+            "wiber_group_jobs",
+            "Jobs that are waiting, running, retrying or dead.",
+            false,
+        ),
+        (
+            Kind::Counter,
+            "wiber_group_jobs_ended_total",
+            "Jobs that were done, cancelled or lost, since the group was made or moved. From log format 4 on.",
+            true,
+        ),
+    ] {
+        page.head(kind, name, help);
+        for (group, (counts, _)) in &groups {
+            for (state, count) in counts.by_state() {
+                if matches!(state, JobState::Done | JobState::Cancelled | JobState::Lost) == are_ended {
+                    let labels = [
+                        ("topic", group.topic.as_str()),
+                        ("group", &group.group),
+                        ("state", state.word()),
+                    ];
+                    page.sample(name, &labels, count);
+                }
+            }
+        }
+    }
+    let name = "wiber_group_paused";
+    page.gauge(name, "1 while the group is paused.");
+    for (group, (_, is_paused)) in &groups {
+        let labels = [("topic", group.topic.as_str()), ("group", &group.group)];
+        page.sample(name, &labels, u8::from(*is_paused));
+    }
+}
+
 /// Adds the named groups in trouble to those that the status lists.
 pub(crate) fn add_troubled(status: &mut NodeStatus, troubles: &[Troubled]) {
     let mut listed: BTreeSet<_> = status
@@ -86,7 +136,7 @@ pub(crate) fn render_troubles(page: &mut Page, status: &NodeStatus, troubles: &[
     let name = "wiber_group_trouble_seconds";
     page.gauge(
         name,
-        "How long a group has had a trouble, or the time since its last dead letter. For 50 groups each (leader only).",
+        "How long a group has had a trouble, or the time since its last dead letter or lost job. For 50 groups each (leader only).",
     );
     for Troubled { trouble, named, .. } in troubles {
         for (since, line) in named {

@@ -1,9 +1,9 @@
 //! Answers the commands for queues, and for what people do with jobs.
 
 use tokio::sync::mpsc;
-use wiber_broker::{Key, Kind, Session};
+use wiber_broker::{AccessError, Key, Kind, Session};
 use wiber_protocol::{
-    jobs::QUEUE_GROUP,
+    jobs::{QUEUE_GROUP, Queue},
     line::{GroupName, JobsCommand, LineError, WorkReply},
 };
 
@@ -30,12 +30,9 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
     let key;
     let reply = match command {
         JobsCommand::Queues { after, limit } => {
-            let queues = session.queues(&after.unwrap_or_default(), limit).await;
-            return refusals::written(|out| match queues {
-                Ok(queues) => WorkReply::Queues(queues).write(out),
-                Err(error) => refusals::access(error, out),
-            });
+            return listed(session.queues(&after.unwrap_or_default(), limit).await);
         }
+        JobsCommand::FindQueue(name) => return listed(session.queue(&name).await.map(Vec::from_iter)),
         JobsCommand::Queue { name, changes } => {
             key = Key::group(name, QUEUE_GROUP);
             let queue = session.declare_queue(&key.topic, changes).await;
@@ -66,6 +63,13 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
     refusals::written(|out| match reply {
         Ok(reply) => reply.write(out),
         Err(refusal) => refusals::group(refusal, &key, session, out),
+    })
+}
+
+fn listed(queues: Result<Vec<Queue>, AccessError>) -> Vec<u8> {
+    refusals::written(|out| match queues {
+        Ok(queues) => WorkReply::Queues(queues).write(out),
+        Err(error) => refusals::access(error, out),
     })
 }
 

@@ -1,6 +1,6 @@
 //! The route `/api/topics/{topic}/groups`.
 
-use std::time::Duration;
+use std::{collections::BTreeMap, time::Duration};
 
 use axum::{Extension, Json, extract::State};
 use futures_util::future::join_all;
@@ -82,15 +82,21 @@ async fn from_listings(
     group: Option<&str>,
 ) -> Result<TopicGroups, ApiError> {
     let client = gateway.messages.running_client()?;
-    let mut lines = client.groups(Some(topic)).await?;
+    let mut lines = client.groups_detailed(Some(topic)).await?;
     lines.retain(|line| line.topic == topic);
     let group_count = lines.len() as u64;
     lines.retain(|line| group.is_none_or(|name| name == line.group));
+    let counts: BTreeMap<_, _> = lines
+        .iter()
+        .map(|line| (line.group.clone(), line.counts))
+        .collect();
+    let mut lines: Vec<_> = lines.into_iter().map(Into::into).collect();
     keep_most_lagging(&mut lines);
     let details = client.topic(topic).await?.unwrap_or_default();
     let groups = lines.into_iter().map(|summary| GroupReport {
         undelivered_from: summary.next_offset + summary.outstanding,
         dead_topic: format!("dead.{topic}.{}", summary.group),
+        counts: counts[&summary.group],
         summary,
         ..GroupReport::default()
     });

@@ -3,7 +3,7 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use serde_json::Value;
-use wiber_client::Publish;
+use wiber_client::{DeferScope, Publish};
 use wiber_protocol::work::{MAX_DELAY_MS, receipt_offset};
 
 use super::running::About;
@@ -26,6 +26,7 @@ pub(super) enum Answer {
     /// An acknowledgement, perhaps with the job's results.
     Finish(Option<Vec<Publish>>),
     Nack(Option<Duration>, Option<String>),
+    Defer(Duration, DeferScope),
     Extend,
     Reject(Option<String>),
 }
@@ -53,6 +54,8 @@ struct MemberMessage {
     /// If set, every offset from `ack` to this one is acknowledged, both included.
     through: Option<u64>,
     nack: Option<Target>,
+    defer: Option<Target>,
+    scope: Option<DeferScope>,
     extend: Option<Target>,
     reject: Option<Target>,
     messages: Option<Vec<BatchMessage>>,
@@ -76,6 +79,8 @@ from_params!(MemberMessage {
     ack: parsed(TARGET, target),
     through: number(),
     nack: parsed(TARGET, target),
+    defer: parsed(TARGET, target),
+    scope: defer_scope(),
     extend: parsed(TARGET, target),
     reject: parsed(TARGET, target),
     messages: optional_objects(),
@@ -108,6 +113,8 @@ impl MemberCommand {
             ack,
             through,
             nack,
+            defer,
+            scope,
             extend,
             reject,
             messages,
@@ -115,6 +122,24 @@ impl MemberCommand {
             error,
             drain,
         } = Params::read_json(text)?;
+        if defer.is_some() || scope.is_some() {
+            return match (
+                defer,
+                delay_ms,
+                [ack, nack, extend, reject],
+                (through, messages, error, drain),
+            ) {
+                (Some(target), Some(ms), [None, None, None, None], (None, None, None, false)) => {
+                    Ok(Self::Answer(
+                        target,
+                        Answer::Defer(Duration::from_millis(ms), scope.unwrap_or_default()),
+                    ))
+                }
+                _ => Err(ApiError::invalid(
+                    "Expected `defer` with `delay_ms`, and perhaps `scope`.",
+                )),
+            };
+        }
         let results = messages.map(|all| all.into_iter().map(BatchMessage::into_publish).collect());
         if drain {
             let is_alone = [ack, nack, extend, reject].iter().all(Option::is_none);
@@ -145,7 +170,7 @@ impl MemberCommand {
                 }
                 _ => {
                     return Err(ApiError::invalid(
-                        "Expected one of `ack` (with `through` or `messages`), `nack` (with `delay_ms` and `error`), `extend`, \
+                        "Expected one of `ack` (with `through` or `messages`), `nack` (with `delay_ms` and `error`), `defer`, `extend`, \
                      `reject` (with `error`) and `drain`.",
                     ));
                 }
@@ -186,6 +211,9 @@ mod tests {
             r#"{"drain":false}"#,
             r#"{"nack":3,"through":4}"#,
             r#"{"through":4}"#,
+            r#"{"defer":3}"#,
+            r#"{"defer":3,"delay_ms":1,"ack":4}"#,
+            r#"{"nack":3,"delay_ms":1,"scope":"job"}"#,
             r#"{"ack":-1}"#,
             r#"{"ack":"3"}"#,
             r#"{"ack":3,"why":1}"#,

@@ -31,8 +31,9 @@ fn lines(home: &Home, count: usize) -> Vec<Value> {
 
 #[test]
 fn every_request_for_operators_and_every_deletion_leaves_one_line() {
-    let changes =
-        |method: &str, path: &str, cells: &[bool]| !cells[2] || method == "DELETE" || path.contains("cancel");
+    let changes = |method: &str, path: &str, cells: &[bool]| {
+        !cells[2] || method == "DELETE" || path.contains("cancel") || path.contains("queue") && !cells[1]
+    };
     let mut requests = table();
     requests.retain(|(method, ..)| !matches!(*method, "GET" | "WS"));
     // The refusals of one client are limited.

@@ -3,7 +3,6 @@
 use wiber_protocol::{
     jobs::{JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
     rpc::PublishOutcome,
-    settings::Retention,
     work_op::{WorkAction, WorkOutcome},
 };
 use wiber_state::{Key, Kind};
@@ -19,11 +18,8 @@ impl Replica {
     /// Returns the queue if a declaration would change nothing.
     pub(crate) fn declared(&self, name: &str, changes: &QueueChanges) -> Option<Queue> {
         let queue = self.queue(&self.state.read(), name)?;
-        let keeps_as_long = queue.retention != Retention::Done
-            || changes.keep_done_ms.is_none_or(|ms| ms == queue.keep_done_ms);
         let has_topic = self.state.read().topics.existing(name).is_some();
-        let is_same = queue.settings.clone().with(&changes.group.values()) == queue.settings;
-        (has_topic && keeps_as_long && is_same).then_some(queue)
+        (has_topic && queue.has_settings(changes)).then_some(queue)
     }
 }
 

@@ -86,7 +86,7 @@ pub(super) fn describe(
 ) -> Option<GroupReport> {
     let group = state.groups.get(topic, name)?;
     Some(GroupReport {
-        summary: state.group_line(topic, name, group),
+        summary: state.group_line(topic, name, group).into(),
         undelivered_from: group.highest() + 1,
         pending: core.pending(now, group),
         events: core.history.events.0.clone(),

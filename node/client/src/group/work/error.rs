@@ -20,6 +20,9 @@ pub enum WorkError {
     /// The cluster has the maximum number of groups.
     #[error("there are {0} groups and consumers already: delete some")]
     TooManyGroups(u64),
+    /// A new queue needs a topic, and the cluster has its maximum number of them.
+    #[error("too_many_topics: there are {0} already; delete some or raise the limit")]
+    TooManyTopics(u64),
     /// The cluster has refused the request for this reason, which the text explains.
     #[error("{1}")]
     Refused(WorkRefusal, String),
@@ -58,9 +61,7 @@ impl WorkError {
             (Some((refusal, cause)), _) => Self::Refused(refusal, cause.to_owned()),
             (_, Reply::NoSuchGroup { .. }) => Self::NoSuchGroup,
             (_, Reply::TooManyGroups { max }) => Self::TooManyGroups(max),
-            (_, Reply::TooManyTopics { max }) => Self::Rejected(format!(
-                "too_many_topics: there are {max} already; delete some or raise the limit"
-            )),
+            (_, Reply::TooManyTopics { max }) => Self::TooManyTopics(max),
             (_, Reply::OffsetOutOfRange { start, .. }) => Self::Rejected(format!(
                 "the group cannot start there: the offsets below {start} are deleted"
             )),

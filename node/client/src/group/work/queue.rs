@@ -58,21 +58,37 @@ impl Client {
     pub async fn queues(&self) -> Result<Vec<Queue>, WorkError> {
         let mut all = Vec::<Queue>::new();
         loop {
-            let command = JobsCommand::Queues {
-                after: all.last().map(|last| last.name.clone()),
-                limit: MAX_LISTED,
-            };
-            let result = |reply| match reply {
-                WorkReply::Queues(page) => Some(page),
-                _ => None,
-            };
-            let page = self.list(&command, result).await?;
+            let page = self
+                .queues_page(all.last().map(|last| &*last.name), MAX_LISTED)
+                .await?;
             let is_last = (page.len() as u64) < MAX_LISTED;
             all.extend(page);
             if is_last {
                 return Ok(all);
             }
         }
+    }
+
+    /// Returns the first `limit` queues whose names sort after `after`, and at most 1,000.
+    pub async fn queues_page(&self, after: Option<&str>, limit: u64) -> Result<Vec<Queue>, WorkError> {
+        let after = after.map(str::to_owned);
+        self.list_queues(&JobsCommand::Queues { after, limit }).await
+    }
+
+    /// Returns one queue with its counts. It creates none.
+    pub async fn find_queue(&self, name: &str) -> Result<Option<Queue>, WorkError> {
+        Ok(self
+            .list_queues(&JobsCommand::FindQueue(name.to_owned()))
+            .await?
+            .pop())
+    }
+
+    async fn list_queues(&self, command: &JobsCommand) -> Result<Vec<Queue>, WorkError> {
+        let result = |reply| match reply {
+            WorkReply::Queues(page) => Some(page),
+            _ => None,
+        };
+        self.list(command, result).await
     }
 }
 

@@ -20,7 +20,7 @@ use crate::{
 };
 
 const USAGE_QUEUE: LineError = LineError::Usage("QUEUE <name> [<settings of a group>] [--keep-done <ms>]");
-const USAGE_QUEUES: LineError = LineError::Usage("QUEUES [--after <name>] [--limit <n>]");
+const USAGE_QUEUES: LineError = LineError::Usage("QUEUES (--name <name> | [--after <name>] [--limit <n>])");
 const USAGE_PAUSE: LineError = LineError::Usage("PAUSE|RESUME <topic> <group>");
 const USAGE_RUN: LineError =
     LineError::Usage("RUN <topic> <group> (--all | --offsets <offset>,...) [--nats]");
@@ -51,6 +51,8 @@ pub enum JobsCommand {
         after: Option<String>,
         limit: u64,
     },
+    /// Lists only the queue of this name, if there is one.
+    FindQueue(String),
     /// Pauses or resumes an existing group.
     Pause {
         group: GroupName,
@@ -125,6 +127,9 @@ impl JobsCommand {
                 })
             }),
             "QUEUES" => Self::read(rest, USAGE_QUEUES, |options| {
+                if let Some(name) = options.take("--name") {
+                    return Ok(Self::FindQueue(name.to_owned()));
+                }
                 Ok(Self::Queues {
                     after: options.take("--after").map(str::to_owned),
                     limit: options.number("--limit")?.unwrap_or(MAX_LISTED).min(MAX_LISTED),
@@ -199,6 +204,7 @@ impl JobsCommand {
                 after.as_deref().map_or(Ok(()), check_topic)?;
                 check(*limit > 0, NO_QUEUES)
             }
+            Self::FindQueue(name) => check_topic(name),
             Self::Pause { group, .. } => {
                 check(!group.is_nats, NATS_CONSUMER)?;
                 check_topic(&group.topic).and(check_group(&group.group))
@@ -231,6 +237,7 @@ impl JobsCommand {
                 push_given(out, "after", after.as_ref());
                 push_option(out, "limit", limit);
             }
+            Self::FindQueue(name) => push_words(out, &["QUEUES", "--name", name]),
             Self::Pause { group, paused } => group.write(if *paused { "PAUSE" } else { "RESUME" }, out),
             Self::Run(group, jobs) => {
                 group.write("RUN", out);
@@ -276,6 +283,7 @@ mod tests {
             "QUEUE q",
             "QUEUE q --order key --jitter 0.5 --backoff-crashes-from none --keep-done 0",
             "QUEUES --after q --limit 5",
+            "QUEUES --name q",
             "PAUSE t g",
             "RESUME t g",
             "RUN t g --all",

@@ -1,0 +1,140 @@
+//! The routes that declare and list queues. Everything else about a queue is a request to its topic or its group.
+
+use axum::{Extension, Json, extract::State, http::StatusCode};
+use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
+use serde::Serialize;
+use wiber_api::role::UserRole;
+use wiber_protocol::{
+    jobs::{Queue, QueueChanges, queue_defaults},
+    line::{MAX_LISTED, check_topic},
+    settings::{GroupChanges, GroupPolicy, MAX_KEEP_DONE_MS, TopicPolicy},
+};
+
+use super::body::JsonBody;
+use crate::{
+    openapi::{Routes, Section, schemas::TopicName},
+    request::{
+        ApiError, FromParams, GatewayState, IsRoutine, NoParams, Params, PathOf, QueryOf, from_params,
+        settings,
+    },
+};
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new(Section::Groups)
+        .for_publish("PUT /api/queues/{name}", declare)
+        .summary("declare_queue", "Create or change a queue")
+        .details(
+            "A queue is a topic with `retention: done`, and its group `workers`. Changes only the named settings; `null` \
+             restores a queue's default. Needs the role `operate`, unless it changes nothing.",
+        )
+        .errors(&[504, 507])
+        .for_look("GET /api/queues", list)
+        .summary("list_queues", "List queues")
+        .for_look("GET /api/queues/{name}", show)
+        .summary("get_queue", "Get a queue")
+}
+
+#[derive(JsonSchema)]
+struct Declaration {
+    /// A done job stays in the topic until it has this age. The default is an hour.
+    #[schemars(range(max = "MAX_KEEP_DONE_MS"))]
+    keep_done_ms: Option<u64>,
+    #[schemars(flatten, schema_with = "changes_schema")]
+    group: GroupChanges,
+}
+
+fn changes_schema(generator: &mut SchemaGenerator) -> Schema {
+    settings::schema(GroupChanges::json_schema(generator), GroupPolicy::FIELDS)
+}
+
+impl FromParams for Declaration {
+    const NAMES: &'static [&'static str] =
+        &settings::names::<{ 1 + GroupPolicy::FIELDS.len() }>(&["keep_done_ms"], GroupPolicy::FIELDS);
+    const IS_OPTIONAL: bool = true;
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        let kept = params.number_in("keep_done_ms", 0..=MAX_KEEP_DONE_MS)?;
+        Ok(Self {
+            keep_done_ms: params
+                .has("keep_done_ms")
+                .then(|| kept.unwrap_or(TopicPolicy::DEFAULT.keep_done_ms)),
+            group: (&settings::read(params, queue_defaults().all())?).into(),
+        })
+    }
+}
+
+async fn declare(
+    State(gateway): State<GatewayState>,
+    Extension(role): Extension<UserRole>,
+    PathOf(name): PathOf<String>,
+    _: QueryOf<NoParams>,
+    JsonBody(declaration): JsonBody<Declaration>,
+) -> Result<(Extension<IsRoutine>, Json<Queue>), ApiError> {
+    let mut changes = QueueChanges::default();
+    (changes.group, changes.keep_done_ms) = (declaration.group, declaration.keep_done_ms);
+    check_topic(&name)?;
+    let client = gateway.messages.running_client()?;
+    let may_change = role == UserRole::Operate;
+    // The nodes see only the gateway's login, so a lower role must not send them a declaration at all.
+    let queue = if may_change {
+        client.declare_queue(&name, changes).await?
+    } else {
+        let known = client.find_queue(&name).await?;
+        known.filter(|queue| queue.has_settings(&changes)).ok_or_else(|| {
+            ApiError::new(
+                StatusCode::FORBIDDEN,
+                "This would create or change the queue. The role publish may only repeat a declaration: use a token of the \
+                 role operate.",
+            )
+        })?
+    };
+    Ok((Extension(IsRoutine(!may_change)), Json(queue)))
+}
+
+async fn show(
+    State(gateway): State<GatewayState>,
+    PathOf(name): PathOf<String>,
+    _: QueryOf<NoParams>,
+) -> Result<Json<Queue>, ApiError> {
+    check_topic(&name)?;
+    let queue = gateway.messages.running_client()?.find_queue(&name).await?;
+    queue
+        .map(Json)
+        .ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "There is no such queue.").code("no_queue"))
+}
+
+#[derive(JsonSchema)]
+struct QueuesQuery {
+    /// Lists only the queues whose names sort after this one.
+    #[schemars(with = "Option<TopicName>")]
+    after: Option<String>,
+    /// Maximum number of queues. An answer never has more than 1,000.
+    #[schemars(range(min = 1))]
+    limit: u64,
+}
+
+from_params!(QueuesQuery {
+    after: checked(check_topic),
+    limit: number_in(1..=u64::MAX).unwrap_or(MAX_LISTED).min(MAX_LISTED),
+});
+
+#[derive(Serialize, JsonSchema)]
+struct Queues {
+    /// Sorted by name.
+    queues: Vec<Queue>,
+    /// The value of `after` in the request for the next page. `null` on the last page.
+    next_after: Option<String>,
+}
+
+async fn list(
+    State(gateway): State<GatewayState>,
+    QueryOf(QueuesQuery { after, limit }): QueryOf<QueuesQuery>,
+) -> Result<Json<Queues>, ApiError> {
+    let client = gateway.messages.running_client()?;
+    let queues = client.queues_page(after.as_deref(), limit).await?;
+    let next_after = queues
+        .last()
+        .filter(|_| queues.len() as u64 >= limit)
+        .map(|last| last.name.clone());
+    Ok(Json(Queues { queues, next_after }))
+}

@@ -1,0 +1,145 @@
+//! The routes with which people list the jobs of a group, run them now, and cancel them.
+
+use axum::{Extension, Json, extract::State};
+use schemars::JsonSchema;
+use serde::Serialize;
+use wiber_api::role::UserRole;
+use wiber_protocol::{
+    jobs::{JobList, JobQuery, JobState, JobsToCancel, JobsToRun, MAX_LISTED_JOBS},
+    line::check_key,
+};
+
+use super::{body::JsonBody, groups::GroupPath};
+use crate::{
+    openapi::{Routes, Section},
+    request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
+};
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    Routes::new(Section::Groups)
+        .for_look("GET /api/groups/{topic}/{group}/jobs", list)
+        .summary("list_jobs", "Count and list jobs")
+        .details("The role `look` gets no ids, keys and errors.")
+        .for_operate("POST /api/groups/{topic}/{group}/run", run)
+        .summary("run_jobs", "Make retrying jobs due now")
+        .errors(&[504])
+        .for_operate("POST /api/groups/{topic}/{group}/cancel", cancel)
+        .summary("cancel_jobs", "Cancel jobs")
+        .details("They end for this group only. The worker of a running job gets the code `cancelled` for its next answer.")
+        .errors(&[409, 504])
+}
+
+#[derive(JsonSchema)]
+struct JobsQuery {
+    /// Lists only the jobs in this state.
+    state: Option<JobState>,
+    /// Lists only the jobs with a higher offset.
+    after: Option<u64>,
+    /// Lists only the job with this offset.
+    offset: Option<u64>,
+    /// Maximum number of jobs. The default is 100; 0 asks for the counts alone. An answer never has more than 1,000.
+    limit: Option<u64>,
+}
+
+from_params!(JobsQuery {
+    state: one_of(&JobState::ALL.map(|state| (state.word(), state))),
+    after: number(),
+    offset: number(),
+    limit: number().map(|limit: u64| limit.min(MAX_LISTED_JOBS)),
+});
+
+async fn list(
+    State(gateway): State<GatewayState>,
+    Extension(role): Extension<UserRole>,
+    PathOf((topic, group)): GroupPath,
+    QueryOf(asked): QueryOf<JobsQuery>,
+) -> Result<Json<JobList>, ApiError> {
+    let mut query = JobQuery::default();
+    (query.state, query.after) = (asked.state, asked.after.unwrap_or(0));
+    (query.offset, query.limit) = (asked.offset, asked.limit);
+    let group = gateway.messages.group(&topic, &group)?;
+    let mut list = group.jobs(query).await?;
+    if role == UserRole::Look {
+        for job in &mut list.jobs {
+            (job.id, job.key, job.error) = (None, None, None);
+        }
+    }
+    Ok(Json(list))
+}
+
+#[derive(JsonSchema)]
+struct Run {
+    /// 1 to 10,000 offsets.
+    offsets: Option<Vec<u64>>,
+    /// Instead of `offsets`, all retrying jobs. This also ends a `defer` of the whole group.
+    #[schemars(with = "Option<bool>")]
+    all: bool,
+}
+
+from_params!(Run {
+    offsets: numbers(),
+    all: flag(),
+});
+
+#[derive(Serialize, JsonSchema)]
+struct RunResult {
+    /// The number of retrying jobs that this request has made due.
+    run: u64,
+}
+
+async fn run(
+    State(gateway): State<GatewayState>,
+    PathOf((topic, group)): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(Run { offsets, all }): JsonBody<Run>,
+) -> Result<Json<RunResult>, ApiError> {
+    let jobs = match (offsets, all) {
+        (Some(offsets), false) => JobsToRun::Offsets(offsets),
+        (None, true) => JobsToRun::All,
+        _ => {
+            return Err(ApiError::invalid(
+                r#"Expected either `offsets`, such as {"offsets":[1,2]}, or {"all":true}."#,
+            ));
+        }
+    };
+    let run = gateway.messages.group(&topic, &group)?.run(jobs).await?;
+    Ok(Json(RunResult { run }))
+}
+
+#[derive(JsonSchema)]
+struct Cancel {
+    /// 1 to 10,000 offsets.
+    offsets: Option<Vec<u64>>,
+    /// Instead of `offsets`, all jobs of this key that have not ended.
+    key: Option<String>,
+}
+
+from_params!(Cancel {
+    offsets: numbers(),
+    key: checked(check_key),
+});
+
+#[derive(Serialize, JsonSchema)]
+struct Cancelled {
+    /// The number of jobs that this request has cancelled.
+    cancelled: u64,
+}
+
+async fn cancel(
+    State(gateway): State<GatewayState>,
+    PathOf((topic, group)): GroupPath,
+    _: QueryOf<NoParams>,
+    JsonBody(Cancel { offsets, key }): JsonBody<Cancel>,
+) -> Result<Json<Cancelled>, ApiError> {
+    let jobs = match (offsets, key) {
+        (Some(offsets), None) => JobsToCancel::Offsets(offsets),
+        (None, Some(key)) => JobsToCancel::Key(key),
+        _ => {
+            return Err(ApiError::invalid(
+                r#"Expected either `offsets`, such as {"offsets":[1,2]}, or `key`."#,
+            ));
+        }
+    };
+    let cancelled = gateway.messages.group(&topic, &group)?.cancel(jobs).await?;
+    Ok(Json(Cancelled { cancelled }))
+}
