@@ -252,13 +252,13 @@ impl Responder<'_> {
         match command {
             Command::Ping => Reply::Pong.write(&mut self.out),
             Command::Sub { topic } => self.sub(topic).await?,
-            Command::Subscribe(subscribe) => match subscribe.group {
-                Some(member) => self.subscribe_group(&subscribe, member).await?,
-                None => {
-                    let keys = None;
-                    self.subscribe(&KeySubscribeCommand { subscribe, keys }).await?;
-                }
-            },
+            Command::Subscribe(subscribe) if let Some(member) = subscribe.group => {
+                self.subscribe_group(&subscribe, member).await?;
+            }
+            Command::Subscribe(subscribe) => {
+                let keys = None;
+                self.subscribe(&KeySubscribeCommand { subscribe, keys }).await?;
+            }
             Command::Unsub { pattern } => self.unsub(pattern).await?,
             Command::History { topic, count } => self.history(topic, count).await?,
             Command::Read(read) => self.read(&read).await?,

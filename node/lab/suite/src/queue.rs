@@ -122,14 +122,14 @@ fn work(
     };
     thread::scope(|scope| {
         let producer = scope.spawn(&mut produce);
-        let worked = answer();
+        let result = answer();
         // The producer must not wait for a worker that has failed.
         answered.store(u64::MAX, Relaxed);
         producer
             .join()
             .ok()
             .context("the producer has panicked")?
-            .and(worked)
+            .and(result)
     })
 }
 
