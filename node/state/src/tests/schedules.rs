@@ -87,7 +87,10 @@ fn only_new_times_move_the_next_run_and_never_before_the_last_one() {
     let planned = |state: &State| state.schedules.get("s").unwrap().plan;
     commit(&mut state, vec![set("s", &every(1), 1_000)]);
     let overtaken = run(&state, plan(1_000, 2_000));
-    let outcomes = commit(&mut state, vec![set("s", &every(1).text("new"), 1_500), overtaken]);
+    let outcomes = commit(
+        &mut state,
+        vec![set("s", &every(1).text("new"), 1_500), overtaken],
+    );
     assert_eq!(
         (outcomes, planned(&state)),
         (vec![CHANGED, OUTDATED], plan(0, 1_000))

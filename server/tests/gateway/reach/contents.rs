@@ -25,6 +25,7 @@ const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 fn plant(home: &Home) -> String {
     let settings = r#"{"start":true,"order":"key","on_exhausted":"hold","ack_timeout_ms":600000}"#;
     call(home, "PUT /api/groups/topic/group", settings, 200);
+    call(home, "PUT /api/queues/name", "", 200);
     let message = |key| {
         let headers = json!({format!("{MARKER}-name"): format!("{MARKER}-value")});
         json!({"topic": "topic", "key": format!("{MARKER}-{key}"), "text": format!("{MARKER}-body"), "headers": headers})
@@ -87,12 +88,16 @@ fn plant(home: &Home) -> String {
 /// Sends a request with the arguments that lead to each of the [`TOPICS`]. A function refuses some of them.
 fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
     let mut requests = BTreeSet::new();
-    for topic in TOPICS {
-        let path = path.replace("/topics/topic", &format!("/topics/{topic}"));
+    // A gateway's user can list only the jobs of a topic that it may read.
+    for topic in TOPICS.into_iter().chain(["open"]) {
+        let path = path
+            .replace("/topics/topic", &format!("/topics/{topic}"))
+            .replace("/groups/topic/", &format!("/groups/{topic}/"));
         if method == "POST" {
             let arguments = [
                 json!({}),
                 json!({"id": "n1"}),
+                json!({"name": "name"}),
                 json!({"topic": topic}),
                 json!({"topic": topic, "group": "group"}),
             ];
@@ -169,6 +174,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
         .configure(&format!("tls: {{ dir: certs }}\nusers:\n{user}"));
     // Without a user, a gateway on the node's machine has all rights.
     home.start_real_nodes(&[]);
+    call(&home, "PUT /api/groups/open/group", "", 200);
     call(&home, "POST open/records", "hello", 200);
     let receipt = plant(&home);
     home.end_gateway(Signal::KILL);
@@ -195,6 +201,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
         "GET topic/delayed",
         "GET topic/export",
         "GET /api/history/topic",
+        "GET /api/groups/topic/group/jobs",
         "GET /api/trace/message?topic=topic",
         "POST /api/groups/topic/group/pull",
         "POST open/records",
