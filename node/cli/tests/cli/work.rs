@@ -214,7 +214,7 @@ fn a_result_beyond_the_limits_of_the_cluster_costs_no_attempt() {
     for line in ["pub other held --key k", "pub jobs 2000", "pub jobs 2 --key k"] {
         cluster.ok(line);
     }
-    let script = "echo $WIBER_OFFSET >> runs; yes | head -c $(cat)";
+    let script = "n=$(cat); echo $WIBER_OFFSET >> runs; yes | head -c $n";
     let _worker = worker(&cluster, "--max-deliveries 1", script);
     let runs = || fs::read_to_string(cluster.path("runs")).unwrap_or_default();
     wait_for("both jobs have run", TIMEOUT, || {

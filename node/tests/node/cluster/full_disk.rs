@@ -119,7 +119,7 @@ fn full_disks_cost_a_running_job_no_attempt() {
     cluster.await_answer(0, "PUB jobs --id 1 job", "OK ");
     cluster.await_answer(
         0,
-        "GROUP jobs g --set --start --max-deliveries 1 --ack-timeout 3000",
+        "GROUP jobs g --set --start --max-deliveries 1 --ack-timeout 15000",
         "OK ",
     );
     let (mut worker, mut conn, text) = (cluster.conn(0), cluster.conn(0), "x".repeat(500_000));

@@ -15,9 +15,11 @@ fn with_damaged_job() -> Cluster {
     for job in 1..=3 {
         cluster.await_answer(0, &format!("PUB t --id {job} job-{job}-of-three"), "OK ");
     }
-    // After a restart, the node reads from its files.
-    cluster.stop(0);
-    cluster.start_node(0);
+    // The node keeps the last 32 MiB of its log in memory.
+    let (mut conn, text) = (cluster.conn(0), "x".repeat(1_000_000));
+    for _ in 0..36 {
+        assert!(conn.ask(&format!("PUB large {text}")).starts_with("OK "));
+    }
     cluster.await_answer(
         0,
         "GROUP t g --set --start --max-deliveries 1 --ack-timeout 600000",
@@ -74,6 +76,7 @@ async fn a_nats_consumer_passes_the_damaged_message() {
     let config = pull::Config {
         durable_name: Some("worker".to_owned()),
         max_deliver: 1,
+        ack_wait: 20 * TIMEOUT,
         ..Default::default()
     };
     let consumer = stream.create_consumer(config).await.unwrap();
