@@ -13,7 +13,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Key, Kind, State, Topic,
+    Consumer, Key, Kind, State, Topic,
     consumers::{Ended, is_pinned},
     mutant::{self, Mutant},
     sweeps::{Task, work_per_entry},
@@ -226,6 +226,8 @@ impl State {
         work: &mut Work,
     ) -> bool {
         let (mut ended, mut is_complete) = (Vec::new(), true);
+        let group = owner.and_then(|key| self.consumers.get(key));
+        let in_use = group.map(Consumer::letters_in_use).unwrap_or_default();
         while let Some(topic) = self.topics.get(name).filter(|topic| topic.deletes_done())
             && let Some(offset) = topic.next_stored(*next)
         {
@@ -234,10 +236,7 @@ impl State {
                 break;
             }
             let is_ended = match owner {
-                Some(key) => self
-                    .consumers
-                    .get(key)
-                    .is_some_and(|of| of.has_settled(topic, offset)),
+                Some(_) => !in_use.contains(&offset) && group.is_some_and(|of| of.has_settled(topic, offset)),
                 None => self.consumers.any_has_ended(&self.topics, name, offset, work),
             };
             ended.extend(is_ended.then_some(offset));

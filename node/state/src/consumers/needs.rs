@@ -1,6 +1,6 @@
 //! Whether consumers still need a stored record. `retention: done`, NATS's retention by interest and schedules ask this.
 
-use std::{ops::Bound, sync::Arc};
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use wiber_protocol::stream_op::AckPolicy;
 
@@ -41,11 +41,19 @@ impl Consumer {
         is_open.unwrap_or_else(|| self.kept.contains(&offset) || self.awaits(offset, source))
     }
 
-    /// Returns whether the letter at `offset` of `dead` was redriven or dropped, and no record needs it.
+    /// Returns the offsets of the dead letters that stand in for redriven jobs.
+    pub(crate) fn letters_in_use(&self) -> BTreeSet<u64> {
+        let has_redriven = self.copies > self.parked.len() as u64;
+        let all = self
+            .pending
+            .iter()
+            .take(if has_redriven { usize::MAX } else { 0 });
+        all.filter_map(|(_, pending)| pending.copy).collect()
+    }
+
+    /// Returns whether the letter at `offset` of `dead` was redriven or dropped.
     pub(crate) fn has_settled(&self, dead: &Topic, offset: u64) -> bool {
-        self.copies == self.parked.len() as u64
-            && offset > self.marks.inherited
-            && self.next_unsettled(dead, offset) > offset
+        offset > self.marks.inherited && self.next_unsettled(dead, offset) > offset
     }
 }
 

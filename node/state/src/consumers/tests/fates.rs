@@ -266,6 +266,17 @@ fn an_open_dead_letter_stays_and_a_settled_one_goes() {
 }
 
 #[test]
+fn a_conversion_lets_go_of_settled_dead_letters_while_a_redriven_job_waits() {
+    let mut case = Case::in_format_4("---", |_| {});
+    case.work_off(3, &REJECT);
+    case.write_dead_letters();
+    case.settle(false, 1, 1);
+    case.settle(true, 2, 2);
+    case.set_topic(|topic| (topic.retention, topic.keep_done_ms) = (Some(Retention::Done), Some(0)));
+    assert_eq!(case.stored("dead.t.g"), [2, 3]);
+}
+
+#[test]
 fn a_purge_cancels_and_a_limit_loses_without_a_visit_to_an_idle_group() {
     let mut case = Case::in_format_4("--", |_| {});
     case.work_off(2, &Verdict::Ack);
