@@ -106,6 +106,20 @@ pub enum Broken {
     LongIdsNotInCheckpoint,
     /// The messages of streams do not age while the cluster has no leader.
     DowntimeNotCounted,
+    /// `retention: done` deletes a record that one group has ended, although another one needs it.
+    DoneIgnoresOtherGroups,
+    /// A topic that gets `retention: done` takes the records before a group's start for done.
+    SkippedCountsAsDone,
+    /// A pending job whose record is deleted is not counted as lost.
+    LossNotCounted,
+    /// A paused group goes on delivering.
+    PauseIgnored,
+    /// A deferred job loses an attempt.
+    DeferCostsAttempt,
+    /// Running a job now takes it from its worker.
+    RunTakesRunningJob,
+    /// A job that is cancelled before its first delivery is delivered.
+    CancelledJobDelivered,
     /// A key stays locked after its record is done.
     KeyStaysLocked,
     /// A record that its holder gives back enters no schedule.
@@ -151,6 +165,13 @@ impl Broken {
             | Self::KeyNotLocked
             | Self::KeyOvertaken
             | Self::KeyStaysLocked
+            | Self::DoneIgnoresOtherGroups
+            | Self::SkippedCountsAsDone
+            | Self::LossNotCounted
+            | Self::PauseIgnored
+            | Self::DeferCostsAttempt
+            | Self::RunTakesRunningJob
+            | Self::CancelledJobDelivered
             | Self::RecordNotScheduled
             | Self::LocksNotInCheckpoint
             | Self::FinishNotFenced
@@ -186,6 +207,7 @@ impl Broken {
         *settings = Settings {
             nats: None,
             workers_after: None,
+            queues_after: None,
             nodes: 3,
             has_latecomer: false,
             clocks_are_ahead: false,
@@ -213,6 +235,16 @@ impl Broken {
             | Self::RunEarly
             | Self::SchedulesNotInCheckpoint => {
                 settings.use_workers(Duration::ZERO);
+                settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
+            }
+            Self::DoneIgnoresOtherGroups
+            | Self::SkippedCountsAsDone
+            | Self::LossNotCounted
+            | Self::PauseIgnored
+            | Self::DeferCostsAttempt
+            | Self::RunTakesRunningJob
+            | Self::CancelledJobDelivered => {
+                settings.use_queues(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
             }
             Self::ForgottenNotInCheckpoint => settings.window.ids = 20,
@@ -284,6 +316,13 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::SchedulesNotInCheckpoint) => Some(Mutant::SchedulesNotInCheckpoint),
         Some(Broken::LongIdsNotInCheckpoint) => Some(Mutant::LongIdsNotInCheckpoint),
         Some(Broken::DowntimeNotCounted) => Some(Mutant::DowntimeNotCounted),
+        Some(Broken::DoneIgnoresOtherGroups) => Some(Mutant::DoneIgnoresOtherGroups),
+        Some(Broken::SkippedCountsAsDone) => Some(Mutant::SkippedCountsAsDone),
+        Some(Broken::LossNotCounted) => Some(Mutant::LossNotCounted),
+        Some(Broken::PauseIgnored) => Some(Mutant::PauseIgnored),
+        Some(Broken::DeferCostsAttempt) => Some(Mutant::DeferCostsAttempt),
+        Some(Broken::RunTakesRunningJob) => Some(Mutant::RunTakesRunningJob),
+        Some(Broken::CancelledJobDelivered) => Some(Mutant::CancelledJobDelivered),
         Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),
         Some(Broken::RecordNotScheduled) => Some(Mutant::Breaks(Invariant::Schedules)),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,

@@ -263,6 +263,7 @@ async fn whole(world: &World) {
         _ if world.settings().nats == Some(Nats::Shop) => Clients::start_shop(&cluster),
         _ if world.settings().nats.is_some() => Clients::start_nats(&cluster),
         _ if let Some(delay) = world.settings().workers_after => Clients::start_workers(&cluster, delay),
+        _ if let Some(delay) = world.settings().queues_after => Clients::start_queues(&cluster, delay),
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
         None => Clients::start(&cluster, dice.between(2, 6), 2),
     };

@@ -47,6 +47,8 @@ pub(crate) struct Settings {
     pub switches_after: Option<Duration>,
     /// When workers begin, which replace most other clients. `None` if there are none.
     pub workers_after: Option<Duration>,
+    /// When the users of queues, who replace most other clients, cause the switch to log format 4. `None` if there are none.
+    pub queues_after: Option<Duration>,
     /// Whether leaders crash at the steps of cleaning.
     pub interrupts_cleaning: bool,
 }
@@ -66,6 +68,7 @@ impl Settings {
                 settings.use_nats(Nats::Shop);
                 settings.use_true_clocks();
             }
+            48..58 => settings.use_queues(Dice::new(seed, "queues", 0).pause(1_000, 6_000)),
             _ => {}
         }
         let dice = Dice::new(seed, "format", 0);
@@ -106,6 +109,11 @@ impl Settings {
         self.first_log_format = if after.is_zero() { 3 } else { 1 };
     }
 
+    pub(crate) fn use_queues(&mut self, after: Duration) {
+        (self.queues_after, self.format_2_after) = (Some(after), None);
+        (self.first_log_format, self.window) = (3, WindowLimits::DEFAULT);
+    }
+
     fn without_nats(seed: u64) -> Self {
         let dice = Dice::new(seed, "settings", 0);
         let format_2_after = dice
@@ -127,6 +135,7 @@ impl Settings {
             nats: None,
             switches_after: None,
             workers_after: None,
+            queues_after: None,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),
             clocks_are_ahead: dice.permille(150),

@@ -25,7 +25,9 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
         world.settings().format_2_after.is_some(),
         world.settings().nats.is_some(),
     );
-    if world.oracle().is_format_2() != (has_topics || has_nats || world.settings().workers_after.is_some()) {
+    let has_queues = world.settings().queues_after.is_some();
+    let has_jobs = has_queues || world.settings().workers_after.is_some();
+    if world.oracle().is_format_2() != (has_topics || has_nats || has_jobs) {
         return world.fail("the log has another format than the simulation chose".to_owned());
     }
     if world.settings().nats == Some(Nats::Shop) {
@@ -38,6 +40,16 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
         }
     } else if has_nats && let Err(reason) = clients.settle_nats().await {
         return world.fail(reason);
+    }
+    if has_queues {
+        let debt = || {
+            cluster.look();
+            world.oracle().open_job().or_else(|| world.oracle().leftover())
+        };
+        if timeout(CONVERGENCE, until(|| debt().is_none())).await.is_err() {
+            return world.fail(debt().unwrap_or_default());
+        }
+        world.count(Count::QueuesDrained);
     }
     if has_topics && let Err(reason) = settle_format_2(cluster, clients).await {
         return world.fail(reason);

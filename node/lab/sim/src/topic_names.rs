@@ -23,6 +23,10 @@ pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [TABLE, BOUNDED, AGING, REUSED, B
 
 /// A delay that is longer than any simulation.
 pub(crate) const NEVER_MS: u64 = 3_600_000;
+/// A queue that is declared, and a topic that is converted to one.
+pub(crate) const QUEUES: [&str; 2] = ["queue.new", "queue.old"];
+/// The key of the jobs that no worker does.
+pub(crate) const STUCK: &str = "stuck";
 /// The jobs of the workers, whose group has order by key.
 pub(crate) const JOBS: &str = "work.jobs";
 /// The runs of schedules.

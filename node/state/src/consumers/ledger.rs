@@ -156,7 +156,8 @@ impl Consumer {
         match state {
             JobState::Dead => ledger.dead += 1,
             JobState::Cancelled => ledger.cancelled += 1,
-            JobState::Lost => ledger.lost += u64::from(!mutant::is_broken(Mutant::LossNotCounted)),
+            JobState::Lost if mutant::is_broken(Mutant::LossNotCounted) => ledger.jobs -= 1,
+            JobState::Lost => ledger.lost += 1,
             _ => ledger.done += 1,
         }
         let attempts = pending.map_or(0, |pending| pending.attempts);

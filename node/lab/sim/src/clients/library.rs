@@ -9,6 +9,7 @@
 mod member;
 mod outside;
 mod publisher;
+mod queues;
 mod reader;
 mod request;
 mod schedules;
@@ -76,7 +77,9 @@ impl Clients {
     /// Returns whether this simulation has servers that reply to requests.
     fn has_servers(&self) -> bool {
         let settings = self.cluster.world.settings();
-        settings.nats.is_none() && settings.workers_after.is_none() && self.dice("servers", 0).permille(400)
+        settings.nats.is_none()
+            && settings.workers_after.or(settings.queues_after).is_none()
+            && self.dice("servers", 0).permille(400)
     }
 
     fn program(&self, kind: &str, number: u64) -> Program {

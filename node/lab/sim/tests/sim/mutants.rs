@@ -219,6 +219,41 @@ fn a_timeout_in_the_buffer_of_a_busy_worker_is_detected() {
 }
 
 #[test]
+fn a_deleted_job_that_another_group_needs_is_detected() {
+    is_detected_as(Broken::DoneIgnoresOtherGroups, "a group needs it");
+}
+
+#[test]
+fn a_deleted_job_that_no_group_has_done_is_detected() {
+    is_detected_as(Broken::SkippedCountsAsDone, "no group has ended it");
+}
+
+#[test]
+fn a_lost_job_that_is_not_counted_is_detected() {
+    is_detected_as(Broken::LossNotCounted, "by the log it has");
+}
+
+#[test]
+fn a_delivery_of_a_paused_group_is_detected() {
+    is_detected_as(Broken::PauseIgnored, "is paused");
+}
+
+#[test]
+fn a_deferral_that_costs_an_attempt_is_detected() {
+    is_detected_as(Broken::DeferCostsAttempt, "attempt");
+}
+
+#[test]
+fn a_job_that_is_run_beside_its_worker_is_detected() {
+    is_detected_as(Broken::RunTakesRunningJob, "worker");
+}
+
+#[test]
+fn a_cancelled_job_that_still_waits_is_detected() {
+    is_detected_as(Broken::CancelledJobDelivered, "by the log it has");
+}
+
+#[test]
 fn a_message_deleted_in_spite_of_interest_is_detected() {
     is_detected_as(Broken::InterestIgnoresPending, "before its bill");
 }

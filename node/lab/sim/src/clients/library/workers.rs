@@ -62,7 +62,7 @@ impl Program {
     }
 
     /// Fails the simulation on an error that no fault explains.
-    fn tolerate<T>(&self, result: Result<T, WorkError>) -> Option<T> {
+    pub(super) fn tolerate<T>(&self, result: Result<T, WorkError>) -> Option<T> {
         match &result {
             Ok(_) | Err(WorkError::Unknown(_) | WorkError::Unavailable(_) | WorkError::ReceiptExpired(_)) => {
             }
@@ -72,7 +72,7 @@ impl Program {
     }
 
     /// Chooses what to do with a job. 0 finishes it.
-    fn whim(&self) -> u64 {
+    pub(super) fn whim(&self) -> u64 {
         if self.clients.is_winding_down() {
             0
         } else {

@@ -5,6 +5,7 @@
 //! earlier offset or deleted.
 
 mod engine;
+pub(super) mod queues;
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
@@ -50,6 +51,7 @@ pub(super) struct Book {
     /// The acknowledgements that nodes have confirmed to group members: the group, and the offset of the record.
     acked: Vec<(Name, u64)>,
     results: engine::Results,
+    queues: queues::Queues,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -356,6 +358,7 @@ impl Inner {
     /// Runs the final check of the consumer groups: every acknowledged record must be done.
     pub(super) fn settle_groups(&self, world: &World) {
         self.book.results.settle(world);
+        self.book.queues.settle(world);
         for (name, offset) in &self.book.acked {
             if self.book.moved.contains(name) {
                 continue;

@@ -492,6 +492,7 @@ impl Inner {
     /// Compares the groups and NATS consumers of a node that has applied the same entries as the reference.
     pub(super) fn compare_consumers(&self, world: &World, who: &str, state: &State) {
         world.count(Count::GroupState);
+        self.book.queues.compare(world, who, state, &self.reference);
         crate::world::oracle::shop::compare(world, who, state, &self.reference);
         crate::world::oracle::schedules::compare(world, who, state, &self.reference);
         let [found, expected] = [state, &self.reference]

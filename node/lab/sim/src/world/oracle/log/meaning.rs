@@ -11,7 +11,7 @@ use wiber_protocol::{
 use wiber_state::Change;
 use wiber_storage::StoredEntry;
 
-use super::super::{Ids, Inner, Known, key_of};
+use super::super::{Ids, Inner, Known, groups::queues::queue_of, key_of};
 use crate::{count::Count, world::World};
 
 impl Inner {
@@ -68,6 +68,8 @@ impl Inner {
         if let Err(violation) = super::check(&self.reference) {
             world.fail(format!("after entry {}, {violation}", stored.index));
         }
+        self.book
+            .follow_queues(world, &change, &applied.outcomes, &self.reference);
         match change {
             Change::Records(batch) => self.batch(world, entry.log_id, &batch, &applied.outcomes),
             Change::Cut(cut) if !self.log.is_format_2 => {
@@ -124,6 +126,12 @@ impl Inner {
                     .schedules
                     .apply(world, &records[0], own[0], &mut self.log.lamport)
             {
+                continue;
+            }
+            if queue_of(&records[0]).is_some() {
+                if let [PublishOutcome::Published { .. }] = own {
+                    self.log.lamport = records[0].lamport.max(self.log.lamport + 1);
+                }
                 continue;
             }
             if records[0].extras().work_op.is_some()

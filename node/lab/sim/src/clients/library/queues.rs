@@ -1,0 +1,352 @@
+//! Simulated users of two queues, each with two groups. One queue is declared, and the other is an older topic that gets
+//! converted. Workers fail, stall and defer, and never do a stuck job. An operator uses every verb for jobs.
+
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::time::{sleep, timeout};
+use wiber_client::{
+    DeferScope, Detailed, Group, GroupChanges, GroupOptions, GroupSetup, JobError, JobQuery, JobState,
+    JobsToCancel, JobsToRun, Letters, OnExhausted, Order, Publish, PublishError, QUEUE_GROUP, QueueChanges,
+    RecordDetails, SubscribeStart, TopicAction, TopicChange, TopicChanges, TopicError, WorkError,
+    WorkRefusal,
+};
+use wiber_protocol::settings::Retention;
+
+use super::Program;
+use crate::{
+    clients::Clients,
+    cluster::Cluster,
+    say,
+    topic_names::{NEVER_MS, QUEUES, STUCK},
+    wait::until,
+    world::oracle::HandOut,
+};
+
+const NEW: &str = QUEUES[0];
+const OLD: &str = QUEUES[1];
+/// The second group of each queue. It has no order by key.
+const AUDIT: &str = "audit";
+const GROUPS: [(&str, &str); 4] = [(NEW, QUEUE_GROUP), (NEW, AUDIT), (OLD, QUEUE_GROUP), (OLD, AUDIT)];
+const KEYS: [&str; 6] = ["a", "a", "b", "c", "d", "e"];
+const ACK_TIMEOUT_MS: u64 = 300;
+const NEVER: Duration = Duration::from_millis(NEVER_MS);
+
+impl Clients {
+    /// Starts the clients. In log format 3, they wait for the switch, and cause it after `delay`.
+    pub(crate) fn start_queues(cluster: &Cluster, delay: Duration) -> Self {
+        let clients = Self::idle(cluster, 3);
+        tokio::spawn(clients.publisher(0).run());
+        tokio::spawn(clients.reader(0).run());
+        tokio::spawn(clients.program("qpub", 0).enqueue());
+        for (number, (topic, group)) in (0..).zip(GROUPS) {
+            tokio::spawn(Arc::new(clients.program("qwork", number)).serve_queue(topic, group));
+        }
+        tokio::spawn(clients.program("qop", 0).operate(delay));
+        clients
+    }
+}
+
+impl Program {
+    /// Fails the simulation on an error that neither a fault nor the operator explains.
+    fn allow<T>(&self, result: Result<T, WorkError>) -> Option<T> {
+        self.clients.operation();
+        match result {
+            Err(WorkError::Cancelled | WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => None,
+            result => self.tolerate(result),
+        }
+    }
+
+    async fn enqueue(self) {
+        let queue = self.client.queue(NEW);
+        for number in (1..).take_while(|_| !self.clients.is_winding_down()) {
+            if number % 10 == 0 {
+                sleep(self.dice.pause(200, 1_000)).await;
+            }
+            let (id, body) = (format!("job-{number}"), "j".repeat(self.dice.index(1_000)));
+            let options = |job: Publish| match (job.id(&id), self.dice.between(0, 100)) {
+                (job, 0..3) => job.key(STUCK),
+                (job, 3..25) => job,
+                (job, 25..35) => job.key(self.dice.pick(&KEYS)).ttl(self.dice.pause(1, 600)),
+                (job, _) => job.key(self.dice.pick(&KEYS)),
+            };
+            let (topic, sent) = if self.oracle().has_queue_group(NEW, QUEUE_GROUP) && self.dice.permille(500)
+            {
+                (NEW, queue.enqueue_with(body, options).await)
+            } else {
+                (OLD, self.client.send(&options(Publish::new(OLD, body))).await)
+            };
+            match sent {
+                Ok(published) => self.oracle().job_named(topic, published.offset.unwrap_or(0), &id),
+                Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
+                Err(error) => self.fail(&format!("{id}: {error}")),
+            }
+        }
+        self.clients.busy.fetch_sub(1, Relaxed);
+    }
+
+    /// Takes turns as a pulling worker, a member and the library's worker loop, and drops each in the middle of its jobs.
+    async fn serve_queue(self: Arc<Self>, topic: &str, name: &str) {
+        until(|| self.oracle().has_queue_group(topic, name)).await;
+        let group = self.client.group(topic, name);
+        let pull = async || loop {
+            let pulled = group.pull(self.dice.pick(&[1, 5]), Duration::from_secs(1)).await;
+            for job in self.allow(pulled).unwrap_or_default() {
+                self.do_job(&group, name, &job).await;
+            }
+        };
+        let take = async || {
+            let options = GroupOptions::new().max_in_flight(self.dice.pick(&[1, 5]));
+            let mut member = self
+                .client
+                .join(topic, name, options)
+                .expect("the names are valid");
+            while let Some(event) = member.next_detailed().await {
+                if let Detailed::Record(job) = event {
+                    self.do_job(&group, name, &job).await;
+                }
+            }
+        };
+        let handler = |job: RecordDetails| {
+            let (is_stuck, whim) = (self.receive(name, &job), self.whim());
+            async move {
+                sleep(Duration::from_millis(if whim % 10 == 9 { 800 } else { whim })).await;
+                match whim {
+                    _ if is_stuck => Err(JobError::defer(NEVER)),
+                    0..80 => Ok(()),
+                    80..90 => Err(JobError::retry("not now")),
+                    90..97 => Err(JobError::defer(Duration::from_millis(whim))),
+                    _ => Err(JobError::defer_group(Duration::from_millis(whim))),
+                }
+            }
+        };
+        loop {
+            let turn = async {
+                match self.dice.between(0, 3) {
+                    0 if name == QUEUE_GROUP => {
+                        let worker = self.client.queue(topic).worker().parallel(3).on_event(drop);
+                        worker.run(&handler).await.map_err(|error| error.to_string())?;
+                    }
+                    1 => take().await,
+                    _ => pull().await,
+                }
+                Ok::<_, String>(())
+            };
+            if let Ok(ended) = timeout(self.dice.pause(500, 4_000), Box::pin(turn)).await {
+                return self.fail(&format!("a worker has ended: {ended:?}"));
+            }
+        }
+    }
+
+    /// Reports a delivery to the oracle, and returns whether the job is stuck.
+    fn receive(&self, group: &str, job: &RecordDetails) -> bool {
+        let (offset, delivery) = (job.offset, job.delivery.unwrap_or(0));
+        say!(
+            self.world(),
+            self.name,
+            "offset {offset}, attempt {delivery}, {:?}",
+            job.receipt
+        );
+        let (topic, group) = (job.topic.clone(), group.to_owned());
+        self.oracle().job_named(&topic, offset, &job.id);
+        self.oracle().handed_out(
+            HandOut {
+                topic,
+                group,
+                offset,
+                delivery,
+            },
+            &self.name,
+        );
+        job.key.as_deref() == Some(STUCK)
+    }
+
+    async fn do_job(&self, group: &Group, name: &str, job: &RecordDetails) {
+        let (is_stuck, whim) = (self.receive(name, job), self.whim());
+        let (receipt, can_defer) = (
+            job.receipt.as_deref().unwrap_or_default(),
+            self.oracle().log_format() >= 4,
+        );
+        // Only the operator's `run` ends the longest delay.
+        let delay = if self.dice.permille(100) {
+            NEVER
+        } else {
+            self.dice.pause(0, 400)
+        };
+        sleep(Duration::from_millis(whim)).await;
+        self.allow(match whim {
+            _ if is_stuck && can_defer => group.defer(receipt, NEVER, DeferScope::Job).await,
+            _ if is_stuck => group.nack(receipt, Some(NEVER), None).await,
+            60..72 if can_defer => group.defer(receipt, delay, DeferScope::Job).await,
+            72..75 if can_defer => group.defer(receipt, delay, DeferScope::Group).await,
+            75..85 => {
+                group
+                    .nack(receipt, (whim < 80).then_some(delay), Some("not now"))
+                    .await
+            }
+            85..92 => group.reject(receipt, Some("never")).await,
+            92..97 => {
+                self.allow(group.extend(receipt).await);
+                sleep(self.dice.pause(0, 2 * ACK_TIMEOUT_MS)).await;
+                group.ack(receipt).await
+            }
+            97.. => Ok(()),
+            _ => group.ack(receipt).await,
+        });
+    }
+
+    /// Sets up the queues step by step, and steers their jobs meanwhile. In the end, lets all jobs run.
+    async fn operate(self, delay: Duration) {
+        let this = Arc::new(self);
+        let steering = this.clone();
+        tokio::spawn(async move { steering.steer().await });
+        until(|| this.oracle().queue_end(OLD) >= 5).await;
+        // A group of log format 3 does not know where it began, so only a newer one may leave records out.
+        let skips = this.oracle().log_format() >= 4;
+        this.create_audit(
+            OLD,
+            if skips {
+                SubscribeStart::New
+            } else {
+                SubscribeStart::Beginning
+            },
+        )
+        .await;
+        _ = timeout(delay, until(|| this.oracle().log_format() >= 4)).await;
+        this.declare(NEW).await;
+        this.create_audit(NEW, SubscribeStart::Beginning).await;
+        let declares_first = this.dice.permille(300);
+        for declares in [declares_first, !declares_first] {
+            sleep(this.dice.pause(200, 2_000)).await;
+            let mut changes = TopicChanges::default();
+            (changes.retention, changes.keep_done_ms) = (Some(Retention::Done), Some(this.keep_done_ms()));
+            if declares {
+                this.declare(OLD).await;
+            }
+            while !declares && !this.change(OLD, TopicAction::Set(changes.values())).await {}
+        }
+        this.clients.busy.fetch_sub(1, Relaxed);
+    }
+
+    fn keep_done_ms(&self) -> u64 {
+        self.dice.pick(&[0, 0, 500, 2_000])
+    }
+
+    fn group_settings(&self) -> GroupChanges {
+        let mut changes = GroupChanges::default();
+        (changes.ack_timeout_ms, changes.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(3));
+        changes.backoff_ms = Some(vec![0, self.dice.between(40, 120)]);
+        changes
+    }
+
+    async fn create_audit(&self, topic: &str, start: SubscribeStart) {
+        let setup = GroupSetup::from(self.group_settings()).start(start);
+        while self
+            .allow(self.client.group(topic, AUDIT).set(&setup).await)
+            .is_none()
+        {
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    async fn declare(&self, topic: &str) {
+        let mut changes = QueueChanges::default();
+        (changes.group, changes.keep_done_ms) = (self.group_settings(), Some(self.keep_done_ms()));
+        changes.group.order = Some(Order::Key);
+        changes.group.on_exhausted = Some(self.dice.pick(&[OnExhausted::DeadLetter, OnExhausted::Hold]));
+        while self
+            .allow(self.client.declare_queue(topic, changes.clone()).await)
+            .is_none()
+        {
+            sleep(Duration::from_millis(100)).await;
+        }
+    }
+
+    /// Returns whether the change is certainly made.
+    async fn change(&self, topic: &str, op: TopicAction) -> bool {
+        let changed = self.client.change_topic(&TopicChange::new(topic, op)).await;
+        if let Err(error) = &changed
+            && !matches!(error, TopicError::Unknown(_) | TopicError::Unavailable(_))
+        {
+            self.fail(&error.to_string());
+        }
+        changed.is_ok()
+    }
+
+    async fn steer(&self) {
+        loop {
+            sleep(self.dice.pause(20, 200)).await;
+            let (topic, name) = self.dice.pick(&GROUPS);
+            let group = self.client.group(topic, name);
+            if !self.oracle().has_queue_group(topic, name) {
+                continue;
+            }
+            if self.oracle().log_format() < 4 {
+                self.allow(group.redrive(Letters::All).await);
+            } else if !self.clients.is_winding_down() {
+                self.use_verb(&group, topic, name).await;
+            } else if self.oracle().open_job().is_some() {
+                self.allow(group.resume().await);
+                self.allow(group.run(JobsToRun::All).await);
+                self.allow(group.redrive(Letters::All).await);
+            }
+        }
+    }
+
+    async fn use_verb(&self, group: &Group, topic: &str, name: &str) {
+        let (dice, end) = (&self.dice, self.oracle().queue_end(topic));
+        let recent = || end.saturating_sub(dice.between(0, 12)) + 1;
+        let offsets = |count| (0..count).map(|_| recent()).collect();
+        let (key, mut limit) = (dice.pick(&KEYS).to_owned(), TopicChanges::default());
+        limit.max_records = Some(dice.pick(&[None, None, Some(4), Some(12)]));
+        let verb = dice.between(0, 24);
+        say!(self.world(), self.name, "verb {verb} for {name} of {topic}");
+        match verb {
+            0..2 => {
+                self.allow(group.pause().await);
+                sleep(dice.pause(50, 500)).await;
+                self.allow(group.resume().await);
+            }
+            2..5 => _ = self.allow(group.run(JobsToRun::Offsets(offsets(12))).await),
+            5..7 => _ = self.allow(group.run(JobsToRun::All).await),
+            7..10 => _ = self.allow(group.cancel(JobsToCancel::Offsets(offsets(3))).await),
+            10 => _ = self.allow(group.cancel(JobsToCancel::Key(key)).await),
+            11..14 => _ = self.allow(group.redrive(Letters::All).await),
+            14 => _ = self.allow(group.drop_dead_letters(Letters::All).await),
+            15 => {
+                _ = self
+                    .change(
+                        topic,
+                        TopicAction::Purge {
+                            before: Some(recent()),
+                            key: None,
+                        },
+                    )
+                    .await;
+            }
+            16 => {
+                _ = self
+                    .change(
+                        topic,
+                        TopicAction::Purge {
+                            before: None,
+                            key: Some(key),
+                        },
+                    )
+                    .await;
+            }
+            17 | 18 => _ = self.change(topic, TopicAction::Set(limit.values())).await,
+            19 if name == QUEUE_GROUP => self.declare(topic).await,
+            20 => _ = self.allow(self.client.queues().await),
+            _ => {
+                let (committed, mut query) = (self.oracle().committed(), JobQuery::default());
+                query.state = dice.permille(500).then(|| dice.pick(&JobState::ALL));
+                if let Some(list) = self.allow(group.jobs(query).await) {
+                    self.oracle().jobs_listed(topic, name, committed, &list);
+                }
+            }
+        }
+    }
+}

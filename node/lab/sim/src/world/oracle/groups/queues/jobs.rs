@@ -1,0 +1,548 @@
+//! The fate of each job of one group, as the log implies it.
+//!
+//! The log does not show everything: when a lost worker is given up, or which of two deletions in one entry came first. So a
+//! job has a list of possible states, which usually has one item.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::{
+    jobs::{
+        DeferScope, JobCounts,
+        JobState::{self, Cancelled, Dead, Done, Lost, Retrying, Running, Waiting},
+    },
+    settings::{GroupPolicy, Order},
+    work_op::{Expiry, Letter, Parting, Receipt, Verdict, WorkAction, WorkOutcome},
+};
+use wiber_state::{Consumer, Grant, Holder, Key};
+
+use super::{Records, Step, Stored, is_stored};
+use crate::{count::Count, topic_names::STUCK, world::World};
+
+type States = &'static [JobState];
+const OPEN: States = &[Waiting, Running, Retrying];
+const GONE: States = &[Cancelled, Lost];
+
+pub(super) struct Jobs {
+    pub key: Key,
+    /// The offset and the attempt of the current entry's deliveries.
+    pub deliveries: Vec<(u64, u32)>,
+    settings: GroupPolicy,
+    all: BTreeMap<u64, Job>,
+    /// The number of records that were deleted in the entry that created the group, and so may have been its jobs.
+    unsure: u64,
+    /// The number of the last checked delivery.
+    checked: u64,
+    deferred_until_ms: u64,
+    /// The counts from each entry on that changed them. They begin with log format 4.
+    counts: BTreeMap<u64, JobCounts>,
+}
+
+#[derive(Default)]
+struct Job {
+    /// Empty if it has ended before the counts began.
+    states: States,
+    key: Option<String>,
+    attempts: u64,
+    /// Whether the last attempt may have reached no worker, so that it does not count.
+    may_be_unsent: bool,
+    due_ms: u64,
+    /// The number of the last delivery.
+    receipt: u64,
+    hold: Option<Hold>,
+    /// The offset of the latest dead letter. After a redrive, it stands in for the record.
+    letter: Option<u64>,
+    /// How the job ends without an acknowledgement, because its record is deleted, and whether the group may notice that late.
+    fate: Option<(States, bool)>,
+}
+
+/// A delivery without an answer.
+#[derive(Clone, Copy)]
+struct Hold {
+    token: u64,
+    since_ms: u64,
+    /// Whether the holder has had a job for a whole timeout. It may then lose all of them.
+    is_overdue: bool,
+}
+
+impl Job {
+    fn is_open(&self) -> bool {
+        self.states.first().is_some_and(|state| *state < Dead)
+    }
+
+    fn end(&mut self, states: States) {
+        (self.states, self.fate) = (states, None);
+    }
+
+    /// Ends a delivery without the worker's answer.
+    fn release(&mut self, is_unsent: bool) {
+        (self.hold, self.may_be_unsent) = (None, is_unsent);
+        if self.is_open() {
+            self.states = if is_unsent { OPEN } else { &[Running, Retrying] };
+        }
+    }
+}
+
+impl Jobs {
+    pub(super) fn new<'a>(
+        step: Step<'_>,
+        key: Key,
+        settings: GroupPolicy,
+        records: impl Iterator<Item = (&'a u64, &'a Stored)>,
+    ) -> Self {
+        let mut jobs = Self {
+            key,
+            deliveries: Vec::new(),
+            settings,
+            all: BTreeMap::new(),
+            unsure: 0,
+            checked: 0,
+            deferred_until_ms: 0,
+            counts: BTreeMap::new(),
+        };
+        for (offset, record) in records {
+            if is_stored(step.state, &jobs.key.topic, *offset) {
+                jobs.add(*offset, record);
+            } else {
+                jobs.unsure += 1;
+                jobs.all.entry(*offset).or_default().states = GONE;
+            }
+        }
+        jobs
+    }
+
+    pub(super) fn begin(&mut self, now_ms: u64) {
+        let holds: Vec<_> = self.all.values().filter_map(|job| job.hold).collect();
+        let overdue = holds
+            .iter()
+            .filter(|hold| hold.since_ms + self.settings.ack_timeout_ms <= now_ms);
+        for hold in self.all.values_mut().filter_map(|job| job.hold.as_mut()) {
+            hold.is_overdue = overdue.clone().any(|other| other.token == hold.token);
+        }
+    }
+
+    pub(super) fn add(&mut self, offset: u64, record: &Stored) {
+        let job = self.all.entry(offset).or_default();
+        (job.states, job.key) = (&[Waiting], record.key.clone());
+    }
+
+    fn fail(&self, world: &World, offset: u64, fault: &str) {
+        let (Key { topic, name, .. }, states) = (&self.key, self.all.get(&offset).map(|job| job.states));
+        world.fail(format!(
+            "offset {offset} of {topic}, which is {states:?} in {name}, {fault}"
+        ));
+    }
+
+    /// Notes a request with the `outcome` of the reference.
+    pub(super) fn apply(
+        &mut self,
+        step: Step<'_>,
+        action: &WorkAction,
+        outcome: WorkOutcome,
+        records: &Records,
+    ) {
+        let (least, most) = match (action, outcome) {
+            (WorkAction::Run { offsets, resumes }, _) => self.run(step.world, offsets, *resumes, records),
+            (WorkAction::Cancel { offsets }, _) => self.cancel(step.world, offsets, records),
+            (
+                WorkAction::Settle {
+                    redrives, letters, ..
+                },
+                _,
+            ) => self.settle(*redrives, letters),
+            _ => return self.note(step, action, outcome, records),
+        };
+        if !matches!(outcome, WorkOutcome::Done(count) if (least..=most).contains(&count)) {
+            let key = &self.key;
+            step.world.fail(format!(
+                "{action:?} concerns {least} to {most} jobs of {key:?}, but has the result {outcome:?}"
+            ));
+        }
+    }
+
+    /// Notes a request whose outcome is no number of jobs.
+    fn note(&mut self, step: Step<'_>, action: &WorkAction, outcome: WorkOutcome, records: &Records) {
+        match (action, outcome) {
+            (WorkAction::Define { changes, .. }, _) => {
+                self.settings = self.settings.clone().with(&changes.values());
+                if self.settings.paused {
+                    step.world.count(Count::GroupPaused);
+                }
+            }
+            (WorkAction::Declare(changes), _) => {
+                self.settings = self.settings.clone().with(&changes.group.values());
+            }
+            (WorkAction::Pull { token, .. }, WorkOutcome::Done(1..)) => {
+                if let Some(group) = step.state.consumers.get(&self.key) {
+                    self.deliver(step, group, group.holder(*token).into_iter(), records);
+                }
+            }
+            (WorkAction::Leave { token, parting }, _) => {
+                for job in self
+                    .all
+                    .values_mut()
+                    .filter(|job| job.hold.is_some_and(|hold| hold.token == *token))
+                {
+                    match *parting {
+                        Parting::Left { sent } | Parting::Dismissed { sent } => {
+                            job.release(job.receipt > sent)
+                        }
+                        Parting::Detached { sent } if job.receipt <= sent => {}
+                        Parting::Detached { .. } | Parting::Excused => job.release(true),
+                    }
+                }
+            }
+            (WorkAction::Answer { receipt, verdict }, WorkOutcome::Done(_)) => {
+                self.answer(step, *receipt, verdict);
+            }
+            (WorkAction::Answer { receipt, verdict }, WorkOutcome::Expired(Expiry::Cancelled)) => {
+                match self.all.get_mut(&receipt.offset) {
+                    Some(job) if job.states.contains(&Cancelled) => {
+                        step.world.count(Count::WorkerToldCancelled);
+                        job.hold = job
+                            .hold
+                            .filter(|_| *verdict == Verdict::Extend || job.receipt != receipt.delivery);
+                    }
+                    _ => self.fail(step.world, receipt.offset, "is reported as cancelled"),
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn answer(&mut self, step: Step<'_>, Receipt { offset, delivery, .. }: Receipt, verdict: &Verdict) {
+        let Some(job) = self
+            .all
+            .get_mut(&offset)
+            .filter(|job| job.is_open() && job.receipt == delivery)
+        else {
+            return self.fail(step.world, offset, "takes an expired receipt");
+        };
+        let now_ms = step.state.clock_ms;
+        match verdict {
+            Verdict::Extend => return,
+            Verdict::Unsent => return job.release(true),
+            Verdict::Ack => job.end(&[Done]),
+            Verdict::Nack { delay_ms, .. } => job.due_ms = now_ms + delay_ms.unwrap_or(0),
+            Verdict::Reject { .. } => {
+                (job.attempts, job.may_be_unsent) = (self.settings.max_deliveries, false);
+            }
+            Verdict::Defer { delay_ms, scope } => {
+                (job.attempts, job.due_ms, job.receipt) = (job.attempts - 1, now_ms + delay_ms, 0);
+                if *scope == DeferScope::Group {
+                    self.deferred_until_ms = self.deferred_until_ms.max(job.due_ms);
+                    step.world.count(Count::GroupDeferred);
+                } else {
+                    step.world.count(Count::JobDeferred);
+                }
+            }
+        }
+        job.hold = None;
+        if job.is_open() {
+            job.states = &[Retrying];
+        }
+    }
+
+    /// Like [`Self::cancel`] and [`Self::settle`], returns the least and the most jobs that the request concerns.
+    fn run(&mut self, world: &World, offsets: &[u64], resumes: bool, records: &Records) -> (u64, u64) {
+        self.deferred_until_ms *= u64::from(!resumes);
+        let (mut least, mut most) = (0, 0);
+        for (offset, job) in self
+            .all
+            .iter_mut()
+            .filter(|(offset, job)| offsets.contains(offset) && job.is_open())
+        {
+            job.due_ms = 0;
+            if job.states == [Retrying] && !records.may_lack(*offset) {
+                world.count(Count::JobRun);
+                least += 1;
+            }
+            most += u64::from(job.states != [Waiting]);
+        }
+        (least, most)
+    }
+
+    fn cancel(&mut self, world: &World, offsets: &[u64], records: &Records) -> (u64, u64) {
+        let (mut least, mut most) = (0, 0);
+        for (offset, job) in self
+            .all
+            .iter_mut()
+            .filter(|(offset, job)| offsets.contains(offset) && job.is_open())
+        {
+            world.count(Count::JobCancelled);
+            let is_sure = job.letter.is_some() || !records.may_lack(*offset);
+            (least, most) = (least + u64::from(is_sure), most + 1);
+            job.end(if is_sure { &[Cancelled] } else { GONE });
+        }
+        (least, most)
+    }
+
+    fn settle(&mut self, redrives: bool, letters: &[Letter]) -> (u64, u64) {
+        let mut count = 0;
+        for Letter { dead_offset, offset } in letters {
+            if let Some(job) = self
+                .all
+                .get_mut(offset)
+                .filter(|job| job.states == [Dead] && job.letter == Some(*dead_offset))
+            {
+                (job.attempts, job.may_be_unsent, job.due_ms, job.receipt) = (0, false, 0, 0);
+                job.states = if redrives { &[Waiting] } else { &[Cancelled] };
+                count += 1;
+            }
+        }
+        (count, count)
+    }
+
+    /// Notes the dead letter of the job at `offset`.
+    pub(super) fn bury(&mut self, world: &World, offset: u64, letter: u64) {
+        match self.all.get_mut(&offset) {
+            Some(job) if job.is_open() && job.attempts >= self.settings.max_deliveries => {
+                (job.letter, job.hold) = (Some(letter), None);
+                job.end(&[Dead]);
+            }
+            _ => self.fail(world, offset, "gets a dead letter before its last attempt"),
+        }
+    }
+
+    /// Checks the new deliveries to `holders`.
+    fn deliver<'a>(
+        &mut self,
+        step: Step<'_>,
+        group: &'a Consumer,
+        holders: impl Iterator<Item = &'a Holder>,
+        records: &Records,
+    ) {
+        let (now_ms, checked) = (step.state.clock_ms, self.checked);
+        let grants =
+            holders.flat_map(|holder| group.handouts(holder, checked).map(|grant| (holder.token, grant)));
+        for (
+            token,
+            Grant {
+                offset,
+                attempt,
+                sequence,
+            },
+        ) in grants
+        {
+            if let Some(fault) = self.refusal(offset, attempt, now_ms, records) {
+                return self.fail(
+                    step.world,
+                    offset,
+                    &format!("is delivered with attempt {attempt}, although {fault}"),
+                );
+            }
+            let job = self.all.entry(offset).or_default();
+            (job.states, job.attempts, job.receipt) = (&[Running], attempt, sequence);
+            (job.may_be_unsent, job.due_ms) = (false, 0);
+            job.hold = Some(Hold {
+                token,
+                since_ms: now_ms,
+                is_overdue: false,
+            });
+            self.checked = self.checked.max(sequence);
+            self.deliveries
+                .push((offset, u32::try_from(attempt).unwrap_or(u32::MAX)));
+        }
+    }
+
+    /// Returns why a job must not be delivered.
+    fn refusal(&self, offset: u64, attempt: u64, now_ms: u64, records: &Records) -> Option<&'static str> {
+        let Some(job) = self.all.get(&offset).filter(|job| job.is_open()) else {
+            return Some("it has ended");
+        };
+        let is_overtaken = |(earlier, other): (&u64, &Job)| {
+            other.key == job.key && other.is_open() && other.letter.is_none() && !records.may_lack(*earlier)
+        };
+        let has_order = self.settings.order == Order::Key && job.key.is_some();
+        let attempts = job.attempts + u64::from(!job.may_be_unsent)..=job.attempts + 1;
+        let faults = [
+            (self.settings.paused, "the group is paused"),
+            (now_ms < self.deferred_until_ms, "the group is deferred"),
+            (now_ms < job.due_ms, "it is not due"),
+            (job.hold.is_some_and(|hold| !hold.is_overdue), "a worker has it"),
+            (
+                job.letter.is_none() && !records.live.contains_key(&offset),
+                "it is deleted",
+            ),
+            (!attempts.contains(&attempt), "another attempt is next"),
+            (attempt > self.settings.max_deliveries, "it has no attempts left"),
+            (
+                has_order && self.all.range(..offset).any(is_overtaken),
+                "it overtakes a job of its key",
+            ),
+        ];
+        faults
+            .into_iter()
+            .find_map(|(is_so, fault)| is_so.then_some(fault))
+    }
+
+    /// Gives a fate to the jobs whose records the entry has purged or `lost`. A group follows the cluster's retention with a
+    /// later entry, and before log format 4 only when the job is due.
+    pub(super) fn follow_deletions(&mut self, step: Step<'_>, records: &Records, lost: &[u64], is_cut: bool) {
+        let is_late = is_cut || self.counts.is_empty();
+        let fate: States = match (records.purged.is_empty(), records.at_risk.is_empty()) {
+            (true, _) if !is_late => &[Lost],
+            (false, true) if !is_late => &[Cancelled],
+            _ => GONE,
+        };
+        for offset in records.purged.iter().chain(lost) {
+            if let Some(job) = self
+                .all
+                .get_mut(offset)
+                .filter(|job| job.is_open() && job.letter.is_none())
+            {
+                job.fate = Some((fate, is_late));
+                step.world.count(match fate {
+                    _ if job.hold.is_some() => Count::RunningJobDeleted,
+                    [Cancelled] => Count::JobPurged,
+                    _ => Count::JobLost,
+                });
+            }
+        }
+    }
+
+    /// Checks the group after an entry. `keeps_letters` says whether its topic has `retention: done`.
+    pub(super) fn audit(&mut self, step: Step<'_>, records: &Records, keeps_letters: bool) {
+        let Some(group) = step.state.consumers.get(&self.key) else {
+            return step.world.fail(format!("{:?} has vanished", self.key));
+        };
+        self.deliver(step, group, group.members(), records);
+        let (pending, dead): (BTreeMap<_, _>, _) = (group.open_records().collect(), self.key.dead_topic());
+        let (mut faults, mut running) = (Vec::new(), Vec::new());
+        for (&offset, job) in &mut self.all {
+            match job.hold {
+                Some(hold) if group.held_by(hold.token, offset) == Some(job.receipt) => {
+                    let key = job
+                        .key
+                        .as_deref()
+                        .filter(|_| self.settings.order == Order::Key)
+                        .map(str::to_owned);
+                    faults.extend(
+                        (key.is_some() && running.contains(&key))
+                            .then_some((offset, "runs beside a job of its key")),
+                    );
+                    running.push(key);
+                }
+                Some(hold) if hold.is_overdue => job.release(false),
+                Some(_) => faults.push((offset, "is taken from its worker")),
+                None => {}
+            }
+            if let Some((fate, is_late)) = job.fate
+                && !(pending.contains_key(&offset) && (is_late || job.states.contains(&Running)))
+            {
+                job.end(fate);
+            }
+            if let Some(letter) = job.letter
+                && (job.is_open() || job.states == [Dead])
+                && !is_stored(step.state, &dead, letter)
+            {
+                faults
+                    .extend((keeps_letters || job.is_open()).then_some((offset, "has lost its dead letter")));
+                job.end(&[Lost]);
+            }
+        }
+        if let Some((offset, fault)) = faults.first() {
+            self.fail(step.world, *offset, fault);
+        }
+        if step.state.log_format() >= 4 {
+            self.check_counts(step, group);
+        } else {
+            let ended = self
+                .all
+                .values_mut()
+                .filter(|job| !job.is_open() && job.states != [Dead]);
+            ended.for_each(|job| job.states = &[]);
+        }
+    }
+
+    fn check_counts(&mut self, Step { world, state }: Step<'_>, group: &Consumer) {
+        let (key, counts) = (
+            &self.key,
+            group.counts(&self.key, &state.topics, state.clock_ms, None),
+        );
+        let (mut bounds, mut all) = ([(0, 0); 7], 0);
+        for Job { states, .. } in self.all.values() {
+            all += u64::from(!states.is_empty());
+            for state in *states {
+                let (least, most) = &mut bounds[*state as usize];
+                (*least, *most) = (*least + u64::from(states.len() == 1), *most + 1);
+            }
+        }
+        world.count(Count::StatesAddUp);
+        let sum: u64 = counts.by_state().map(|(_, count)| count).sum();
+        let fits =
+            |((_, count), (least, most)): ((JobState, u64), (u64, u64))| (least..=most).contains(&count);
+        if !(sum..=sum + self.unsure).contains(&all) || !counts.by_state().zip(bounds).all(fits) {
+            world.fail(format!(
+                "{key:?} counts {counts:?}, but by the log it has {all} jobs, in these ranges: {bounds:?}"
+            ));
+        }
+        if self.counts.values().next_back() == Some(&counts) {
+            return;
+        }
+        self.counts.insert(state.applied.map_or(0, |at| at.index), counts);
+        let mut listed = Vec::new();
+        group.list_jobs(
+            key,
+            &state.topics,
+            state.clock_ms,
+            (None, 1..=u64::MAX - 1, usize::MAX),
+            &mut listed,
+        );
+        let listed: BTreeMap<_, _> = listed.iter().map(|job| (job.offset, job.state)).collect();
+        // Jobs that have ended are listed only as far as the group remembers them.
+        let is_right = |(offset, job): &(&u64, &Job)| match listed.get(offset) {
+            Some(state) if *state <= Dead || job.is_open() => job.states.contains(state),
+            _ => !job.is_open(),
+        };
+        if let Some((offset, _)) = self.all.iter().find(|job| !is_right(job)) {
+            self.fail(world, *offset, &format!("is listed as {:?}", listed.get(offset)));
+        }
+    }
+
+    /// Returns whether the group had these counts after the entry `since` or a later one. A node's clock may be ahead of
+    /// the log, and then counts running jobs as retrying.
+    pub(super) fn had(&self, told: JobCounts, since: u64) -> bool {
+        let merged = |counts: JobCounts| JobCounts {
+            running: 0,
+            retrying: counts.running + counts.retrying,
+            ..counts
+        };
+        let mut all = self
+            .counts
+            .range(..=since)
+            .next_back()
+            .into_iter()
+            .chain(self.counts.range(since..));
+        all.any(|(_, counts)| merged(*counts) == merged(told))
+    }
+
+    /// Returns whether the job at `offset` has ended, or `None` if the group began behind it.
+    pub(super) fn has_ended(&self, offset: u64) -> Option<bool> {
+        self.all.get(&offset).map(|job| !job.is_open())
+    }
+
+    pub(super) fn needs(&self, offset: u64) -> bool {
+        self.all
+            .get(&offset)
+            .is_some_and(|job| job.is_open() && job.letter.is_none())
+    }
+
+    pub(super) fn needs_letter(&self, letter: u64) -> bool {
+        self.all
+            .values()
+            .any(|job| job.letter == Some(letter) && (job.is_open() || job.states == [Dead]))
+    }
+
+    /// Returns a job that has not ended or is dead, and is not meant to be stuck.
+    pub(super) fn open_job(&self) -> Option<String> {
+        let mut all = self
+            .all
+            .iter()
+            .filter(|(_, job)| job.key.as_deref() != Some(STUCK));
+        let (offset, job) = all.find(|(_, job)| job.is_open() || job.states == [Dead])?;
+        Some(format!(
+            "offset {offset} stays {:?} in {:?}",
+            job.states, self.key
+        ))
+    }
+}
