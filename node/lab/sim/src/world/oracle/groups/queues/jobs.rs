@@ -184,7 +184,7 @@ impl Jobs {
                 {
                     match *parting {
                         Parting::Left { sent } | Parting::Dismissed { sent } => {
-                            job.release(job.receipt > sent)
+                            job.release(job.receipt > sent);
                         }
                         Parting::Detached { sent } if job.receipt <= sent => {}
                         Parting::Detached { .. } | Parting::Excused => job.release(true),
