@@ -37,11 +37,13 @@ impl Broker {
     /// Keeps the list of the groups in trouble up to date. Runs as long as the runtime.
     pub async fn watch_groups(self: Arc<Self>) {
         let (replica, [shortest, longest]) = (self.loaded().await, PAUSES);
-        let mut watch = Watch::new(earlier_losses(&replica));
+        let earlier = (!replica.state.read().consumers.is_empty()).then(|| earlier_losses(&replica));
         // The dead letters that a node finds while it replays its log are not new.
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
+        // A node without groups may just have copied the whole history.
+        let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)));
         let mut applied = replica.watermarks.applied();
         loop {
             applied.mark_unchanged();

@@ -147,9 +147,12 @@ impl Replica {
             end: offset + 1,
             ..Query::new(&topic, Start::AtLeast(offset))
         };
-        let Some(dead) = self.query(&query, 1).await?.0.pop() else {
-            return Ok(None);
+        let found = match self.query(&query, 1).await {
+            // Reading has reported the damage, and the list can do without this letter.
+            Err(FetchError::Io(_)) => None,
+            page => page?.0.pop(),
         };
+        let Some(dead) = found else { return Ok(None) };
         let header = |name| letter::header(&dead.record, name);
         job.error = header("dead-error").map(str::to_owned);
         job.attempt = header("dead-deliveries")

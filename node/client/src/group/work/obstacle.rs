@@ -17,8 +17,8 @@ pub(super) enum Obstacle {
     Outage,
     /// A message is larger than this cluster's `max_message`.
     AboveLimit,
-    /// No cluster can store so much.
-    TooLarge,
+    /// No cluster can store so much, or the job asks for a result that this user may not store. Other jobs may fare better.
+    Hopeless,
     /// A message is invalid, or its condition does not hold.
     OfJob,
 }
@@ -36,7 +36,7 @@ impl Obstacle {
                 PublishError::TooLarge { max_bytes } if *max_bytes < MAX_BODY_BYTES as u64 => {
                     Self::AboveLimit
                 }
-                PublishError::TooLarge { .. } => Self::TooLarge,
+                PublishError::TooLarge { .. } => Self::Hopeless,
                 PublishError::Rejected(text) => Self::of_text(text),
                 _ => Self::OfJob,
             },
@@ -49,9 +49,25 @@ impl Obstacle {
             Some(Refusal::TopicFull | Refusal::TooManyTracked { .. } | Refusal::TooManyDelayed { .. }) => {
                 Self::NoRoom
             }
+            _ if text.starts_with("ERR forbidden") && text.contains("results.") => Self::Hopeless,
             _ if text.starts_with("ERR forbidden") => Self::NoRoom,
-            _ if text.contains(&LineError::BATCH_TOO_LARGE.to_string()) => Self::TooLarge,
+            _ if text.contains(&LineError::BATCH_TOO_LARGE.to_string()) => Self::Hopeless,
             _ => Self::OfJob,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_right_that_every_job_needs_is_waited_for() {
+        let of = |topic| {
+            Obstacle::of_text(&format!(
+                "ERR forbidden: the user w lacks the right publish for {topic}"
+            ))
+        };
+        assert!(of("shouted") == Obstacle::NoRoom && of("results.words") == Obstacle::Hopeless);
     }
 }

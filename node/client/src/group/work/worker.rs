@@ -449,7 +449,7 @@ impl Worker {
                 && waits_since.is_none_or(|since: Instant| since.elapsed() < self.max_run);
             let delay = match Obstacle::of(&error) {
                 Some(Obstacle::OfJob) => return Err(JobError::retry(refused)),
-                Some(Obstacle::TooLarge) => return Err(JobError::reject(refused)),
+                Some(Obstacle::Hopeless) => return Err(JobError::reject(refused)),
                 // Waiting would keep the other jobs from this worker.
                 Some(Obstacle::AboveLimit) => ABOVE_LIMIT_DELAY,
                 Some(Obstacle::NoRoom | Obstacle::Outage) if may_wait => {

@@ -120,7 +120,7 @@ impl JobsCommand {
                 Self::read(rest, USAGE_QUEUE, |options| {
                     let changes = QueueChanges {
                         group: options.changes()?,
-                        keep_done_ms: options.number("--keep-done")?,
+                        keep_done_ms: options.millis("--keep-done")?,
                     };
                     let name = name.to_owned();
                     Ok(Self::Queue { name, changes })
