@@ -81,7 +81,7 @@ fn a_filter_is_a_part_a_start_or_a_pattern() {
 #[test]
 fn the_same_lag_is_trouble_only_on_a_slow_topic() {
     let mut group = GroupSummary::default();
-    group.lag = 5_000;
+    group.line.lag = 5_000;
     assert_eq!(
         [4.0, 4_000.0].map(|rate| Health::of(&group, rate)),
         [Health::Behind, Health::Fine]
