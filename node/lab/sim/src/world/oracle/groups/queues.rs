@@ -261,7 +261,9 @@ impl Book {
         state: &State,
     ) {
         let (step, all) = (Step { world, state }, &mut self.queues.all);
-        all.values_mut().for_each(|queue| queue.begin(state.clock_ms));
+        for queue in all.values_mut() {
+            queue.begin(state.clock_ms);
+        }
         let records = if let Change::Records(batch) = change {
             &batch.records[..]
         } else {
