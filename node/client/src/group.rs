@@ -8,6 +8,7 @@ mod ack;
 mod deliveries;
 mod lease;
 mod member;
+pub(crate) mod result;
 pub(crate) mod work;
 
 use std::{collections::VecDeque, ops::RangeInclusive, sync::Arc, time::Duration};

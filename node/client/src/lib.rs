@@ -64,7 +64,6 @@ mod read_all;
 mod reasons;
 mod refusal;
 mod request;
-mod result;
 mod schedules;
 #[cfg(feature = "tls")]
 mod secure;
@@ -107,6 +106,7 @@ pub use crate::{
     batch::BatchError,
     connect::ConnectError,
     detailed::{Detailed, DetailedPage},
+    group::result::{AwaitedResult, DEFAULT_RESULT_TTL, HEADER_RESULT_TTL, ResultError, result_ttl_of},
     group::work::{
         DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobResults, QueueHandle, WorkError, Worker, WorkerEvent,
     },
@@ -122,7 +122,6 @@ pub use crate::{
     read_all::ReadAll,
     refusal::Refusal,
     request::{ReplyError, RequestError, ServeError},
-    result::{AwaitedResult, DEFAULT_RESULT_TTL, HEADER_RESULT_TTL, ResultError, result_ttl_of},
     schedules::ScheduleError,
     subscribe::{Subscribe, Subscription, SubscriptionEvent},
     topic_change::{TopicChange, TopicError},

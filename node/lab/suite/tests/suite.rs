@@ -10,6 +10,7 @@ const SUITE: &str = env!("CARGO_BIN_EXE_wiber-bench-suite");
 /// failover, and with wrong clocks. It also reads the records back from each node.
 #[test]
 fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
+    let _ports = own_the_ports();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
     let json = folder.path().join("bench.json");
     let output = Command::new(Path::new(SUITE).with_file_name("wiber"))
@@ -84,6 +85,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
 #[cfg(target_os = "linux")]
 #[test]
 fn the_soak_fails_for_leaked_descriptors() {
+    let _ports = own_the_ports();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
     let output = Command::new(SUITE)
         .args(["soak", "--minutes", "0.25", "--leak", "--dir"])
@@ -109,6 +111,7 @@ fn the_soak_fails_for_leaked_descriptors() {
 
 #[test]
 fn the_soak_of_a_queue_counts_every_job() {
+    let _ports = own_the_ports();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
     let output = Command::new(SUITE)
         .args(["soak-queue", "--jobs", "3000", "--retrying", "2000", "--dir"])
@@ -121,4 +124,12 @@ fn the_soak_of_a_queue_counts_every_job() {
         "{said}{}",
         String::from_utf8_lossy(&output.stderr)
     );
+}
+
+/// Every run of the suite takes the first free ports of one range, and a restarted node leaves its own free for a moment.
+fn own_the_ports() -> std::fs::File {
+    let path = concat!(env!("CARGO_TARGET_TMPDIR"), "/suite-ports.lock");
+    let file = std::fs::File::create(path).expect("the folder can be written");
+    file.lock().expect("the file can be locked");
+    file
 }

@@ -114,7 +114,7 @@ fn a_record_that_was_never_sent_keeps_its_attempt() {
 
 #[test]
 fn a_detached_worker_keeps_what_it_was_sent_until_the_deadline() {
-    let mut case = Case::new("--", |_| {});
+    let mut case = Case::in_format_4("--", |_| {});
     case.join(1, 2);
     case.act(WorkAction::Leave {
         token: 1,
@@ -130,7 +130,7 @@ fn a_detached_worker_keeps_what_it_was_sent_until_the_deadline() {
 
 #[test]
 fn a_full_disk_does_not_cost_a_job_its_last_attempt() {
-    let mut case = Case::new("-", |changes| changes.max_deliveries = Some(1));
+    let mut case = Case::in_format_4("-", |changes| changes.max_deliveries = Some(1));
     case.join(1, 1);
     case.act(WorkAction::Leave {
         token: 1,

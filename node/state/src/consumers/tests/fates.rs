@@ -21,7 +21,7 @@ fn done(count: u64) -> PublishOutcome {
 }
 
 impl Case {
-    fn in_format_4(keys: &str, set: impl FnOnce(&mut GroupChanges)) -> Self {
+    pub(super) fn in_format_4(keys: &str, set: impl FnOnce(&mut GroupChanges)) -> Self {
         let mut case = Self::default();
         case.switch_to_4(ClusterLimits::default());
         case.fill(keys);
