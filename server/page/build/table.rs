@@ -48,10 +48,14 @@ impl Table {
                 compressed.push(format!("({encoding:?}, {})", self.include(encoding, &bytes)?));
             }
         }
+        let plain = if compressed.is_empty() {
+            format!("Some({})", self.include("plain", bytes)?)
+        } else {
+            "None".to_owned()
+        };
         self.rows.push(format!(
-            "EmbeddedFile {{ path: {url:?}, content_type: {content_type:?}, hash: {:?}, plain: {}, compressed: &[{}] }},\n",
+            "EmbeddedFile {{ path: {url:?}, content_type: {content_type:?}, hash: {:?}, plain: {plain}, compressed: &[{}] }},\n",
             hash(bytes),
-            self.include("plain", bytes)?,
             compressed.join(", "),
         ));
         Ok(())

@@ -4,9 +4,10 @@ pub struct EmbeddedFile {
     /// The URL path, such as `/favicon.svg`.
     pub path: &'static str,
     pub content_type: &'static str,
-    /// A hash of `plain`.
+    /// A hash of the content.
     pub hash: &'static str,
-    pub plain: &'static [u8],
+    /// `None` if the file has compressed forms. Few clients need it then, and it would add 4 MB to the program.
+    pub plain: Option<&'static [u8]>,
     /// The compressed forms with their `Content-Encoding`, the preferred one first.
     pub compressed: &'static [(&'static str, &'static [u8])],
 }

@@ -1,11 +1,17 @@
 //! Serves the files that `wiber_page` has put into the executable.
 
+use std::{
+    io::Read as _,
+    sync::{LazyLock, OnceLock},
+};
+
 use axum::{
     extract::Request,
     http::{HeaderMap, HeaderName, Method, StatusCode, header},
     middleware::Next,
     response::{IntoResponse as _, Response},
 };
+use flate2::read::GzDecoder;
 use wiber_page::{EmbeddedFile, FILES};
 
 pub(super) fn paths() -> impl Iterator<Item = &'static str> {
@@ -42,8 +48,25 @@ fn answer(file: &EmbeddedFile, asked: &HeaderMap) -> Response {
             bytes,
         )
             .into_response(),
-        None => (caching, content_type, file.plain).into_response(),
+        None => (caching, content_type, plain(file)).into_response(),
     }
+}
+
+/// Returns the content of a file. It is unpacked once, for the first client that takes no compressed form.
+fn plain(file: &EmbeddedFile) -> &'static [u8] {
+    static UNPACKED: LazyLock<Vec<OnceLock<Vec<u8>>>> = LazyLock::new(|| vec![OnceLock::new(); FILES.len()]);
+    let unpack = || {
+        let packed = file.compressed.iter().find(|(encoding, _)| *encoding == "gzip");
+        let mut content = Vec::new();
+        GzDecoder::new(packed.expect("a file has its content or gzip").1)
+            .read_to_end(&mut content)
+            .expect("the build has packed the file");
+        content
+    };
+    file.plain.unwrap_or_else(|| {
+        let at = FILES.iter().position(|other| other.path == file.path);
+        UNPACKED[at.expect("the file is embedded")].get_or_init(unpack)
+    })
 }
 
 /// Returns whether `Accept-Encoding` names `encoding` with a weight above 0.
