@@ -163,6 +163,9 @@ test('a queue shows its counts, its pause and its lost jobs', async ({ cluster, 
   await expect(async () => expect(await request.put('/api/queues/mail', { data: { paused: true } })).toBeOK()).toPass();
   await publish(request, 5, () => 'mail');
   await expect(await request.post('/api/groups/mail/workers/cancel', { data: { offsets: [5] } })).toBeOK();
+  await dashboard.open('/topics/mail');
+  await expect(page.getByRole('img', { name: 'workers: cancelled' })).toHaveCount(1);
+  await expect(page.getByRole('region', { name: 'Settings' })).toContainText(/keep done jobs for\s*1 h/);
   await dashboard.open('/topics/mail/groups/workers');
   await expect(dashboard.headline).toHaveText('workers on mail · paused');
   const counts = page.getByRole('region', { name: 'Jobs by state' }).locator('td');
@@ -171,9 +174,6 @@ test('a queue shows its counts, its pause and its lost jobs', async ({ cluster, 
   await expect(counts).toHaveText(['2', '–', '–', '–', '–', '1', '2']);
   await expect(dashboard.headline).toContainText(/2\slost jobs, paused/);
   await expectGoodLooks(page, 'queue');
-  await dashboard.open('/topics/mail');
-  await expect(page.getByRole('img', { name: 'workers: cancelled' })).toHaveCount(1);
-  await expect(page.getByRole('region', { name: 'Settings' })).toContainText(/keep done jobs for\s*1 h/);
 });
 
 test('a topic with eight groups shows those in trouble first', async ({ cluster, dashboard, page, request }) => {
