@@ -165,7 +165,7 @@ pub enum StreamOp {
 
 /// A change to a consumer.
 #[derive(Clone, Debug, PartialEq, Eq)]
-#[expect(clippy::large_enum_variant, reason = "a record has its operation in a box")]
+#[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
 pub enum ConsumerOp {
     /// Creates or updates the consumer. For an update in log format 3, `start` is the offset below which the old
     /// filters have found no new message.
