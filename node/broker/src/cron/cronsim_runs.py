@@ -6,31 +6,32 @@ clocks change. The argument is the number of lines.
 
 import random
 import sys
-from datetime import datetime, timezone
+from collections.abc import Sequence
+from datetime import datetime
 from itertools import islice
 from zoneinfo import ZoneInfo
 
-from cronsim import CronSim, CronSimError
+from cronsim import CronSim, CronSimError  # type: ignore[import-not-found]  # The type checker has another environment.
 
 # These zones change at 01:00 UTC, at 02:00, at midnight, in the south, by half an hour, and never.
 ZONES = "Europe/Berlin Europe/London America/New_York America/Havana America/Santiago Australia/Sydney Australia/Lord_Howe Asia/Kolkata UTC"
-MONTHS, DAYS = "jan FEB mar Apr may jun jul aug sep oct nov dec".split(), "sun MON tue wed Thu fri sat".split()
+MONTHS, DAYS = ["jan", "FEB", "mar", "Apr", "may", "jun", "jul", "aug", "sep", "oct", "nov", "dec"], ["sun", "MON", "tue", "wed", "Thu", "fri", "sat"]
 YEAR_2024 = 1_704_067_200
 dice = random.Random(1)
 
 
-def field(first, last, star, names=(), likely=None):
-    def item():
+def field(first: int, last: int, star: float, names: Sequence[str] = (), likely: tuple[int, int] | None = None) -> str:
+    def item() -> str:
         low = dice.randint(*likely) if likely and dice.random() < 0.7 else dice.randint(first, last)
         high, step = dice.randint(low, last), dice.randint(1, last // 2)
         word = dict(enumerate(names, first)) if dice.random() < 0.3 else {}
-        low, high = word.get(low, low), word.get(high, high)
-        return dice.choice([f"{low}"] * 4 + [f"{low}-{high}", f"{low}-{high}/{step}", f"{low}/{step}", f"*/{step}"])
+        one, other = word.get(low, str(low)), word.get(high, str(high))
+        return dice.choice([one] * 4 + [f"{one}-{other}", f"{one}-{other}/{step}", f"{one}/{step}", f"*/{step}"])
 
     return "*" if dice.random() < star else ",".join(item() for _ in range(dice.choice([1, 1, 1, 2, 3])))
 
 
-def changes(zone):
+def changes(zone: ZoneInfo) -> list[int]:
     hours = range(YEAR_2024, YEAR_2024 + 366 * 86_400, 3_600)
     offsets = [datetime.fromtimestamp(hour, zone).utcoffset() for hour in hours]
     return [hour for hour, old, new in zip(hours[1:], offsets, offsets[1:]) if old != new]
@@ -53,12 +54,12 @@ for _ in range(int(sys.argv[1])):
     if jumps and dice.random() < 0.8:
         start = dice.choice(jumps) + dice.randrange(-dice.choice([600, 7_200, 90_000]), 3_600)
     try:
-        found = list(islice(CronSim(theirs, datetime.fromtimestamp(start, timezone.utc).astimezone(zone)), 12))
+        found = list(islice(CronSim(theirs, datetime.fromtimestamp(start, zone)), 12))
         if any(time.hour != datetime.fromtimestamp(time.timestamp(), zone).hour for time in found):
             # With `*` in the minute or the hour, cronsim can return a midnight that the clocks skip.
             continue
         # From a start within a repeated hour, cronsim also returns times of the first pass. Zones may change their rules after 2025.
-        runs = [run for run in (int(time.timestamp()) for time in found) if start < run < YEAR_2024 + 2 * 365 * 86_400]
+        runs = [str(run) for run in (int(time.timestamp()) for time in found) if start < run < YEAR_2024 + 2 * 365 * 86_400]
     except CronSimError:
         runs = ["never"]
     print(ours, zone.key, start, *runs, sep="\t")
