@@ -5,14 +5,18 @@
 use std::{
     collections::{BTreeMap, VecDeque},
     sync::Arc,
+    time::Duration,
 };
 
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use wiber_protocol::{codec::DecodeError, entry::Entry};
 use wiber_state::{Directory, EntryNote, Outline, Pieces};
 
 /// Beyond this size, a [`Cache`] drops the value that was added first.
 const MAX_BYTES: usize = 16 << 20;
+/// It drops older values, too. Otherwise rare reads would let the node's memory grow for hours.
+const MAX_AGE: Duration = Duration::from_mins(1);
 /// The memory that the tables need for one value, with the longest name of a topic.
 const OVERHEAD_BYTES: usize = 512;
 
@@ -66,7 +70,7 @@ pub(crate) struct Cache<K, V>(Mutex<Kept<K, V>>);
 
 struct Kept<K, V> {
     values: BTreeMap<K, Arc<V>>,
-    sizes: VecDeque<(K, usize)>,
+    sizes: VecDeque<(K, usize, Instant)>,
     bytes: usize,
 }
 
@@ -90,16 +94,38 @@ impl<K: Ord + Clone, V> Cache<K, V> {
     }
 
     fn put(&self, key: K, bytes: usize, value: Arc<V>) {
-        let (mut kept, bytes) = (self.0.lock(), bytes + OVERHEAD_BYTES);
+        let (mut kept, bytes, now) = (self.0.lock(), bytes + OVERHEAD_BYTES, Instant::now());
         if kept.values.insert(key.clone(), value).is_none() {
-            kept.sizes.push_back((key, bytes));
+            kept.sizes.push_back((key, bytes, now));
             kept.bytes += bytes;
         }
-        while kept.bytes > MAX_BYTES
-            && let Some((oldest, bytes)) = kept.sizes.pop_front()
+        while (kept.bytes > MAX_BYTES
+            || kept
+                .sizes
+                .front()
+                .is_some_and(|(.., added)| now - *added > MAX_AGE))
+            && let Some((oldest, bytes, _)) = kept.sizes.pop_front()
         {
             kept.values.remove(&oldest);
             kept.bytes -= bytes;
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[tokio::test(start_paused = true)]
+    async fn a_cache_drops_old_values_long_before_it_is_full() {
+        let cache = Cache::default();
+        for key in 0..4 {
+            cache.put(key, 1, Arc::new(()));
+            tokio::time::advance(MAX_AGE * 2 / 3).await;
+        }
+        assert_eq!(
+            [0, 1, 2, 3].map(|key| cache.get(&key).is_some()),
+            [false, false, true, true]
+        );
     }
 }
