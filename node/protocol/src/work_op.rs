@@ -156,6 +156,8 @@ pub enum WorkOutcome {
     TooManyMarks,
     /// The group would have more than [`crate::jobs::MAX_CANCELLED_AHEAD`] cancelled jobs that it has not reached.
     TooManyCancelled,
+    /// The new settings would change more retrying jobs than one entry may.
+    TooManyRetrying,
 }
 
 /// Why a receipt is not current.

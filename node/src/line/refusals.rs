@@ -9,6 +9,8 @@ use wiber_protocol::{
 
 const FULL: &str = "the group has the maximum number of members";
 const DISK_FULL: &str = "the leader's disk is full, or those of its followers: the group was not changed";
+const TOO_MANY_RETRYING: &str =
+    "this would change more than 65536 retrying jobs at once; let them run or cancel them first";
 const HOLD_NEEDS_ORDER: &str =
     "on_exhausted hold parks a key, so it needs the order key: set both, or neither";
 const TOO_MANY_MARKS: &str =
@@ -125,6 +127,9 @@ pub(super) fn group_change(
         PublishOutcome::Work(WorkOutcome::Expired(expiry)) => WorkRefusal::ReceiptExpired.write(expiry, out),
         PublishOutcome::Work(WorkOutcome::HoldNeedsOrder) => {
             WorkRefusal::BadSettings.write(HOLD_NEEDS_ORDER, out);
+        }
+        PublishOutcome::Work(WorkOutcome::TooManyRetrying) => {
+            WorkRefusal::BadSettings.write(TOO_MANY_RETRYING, out);
         }
         PublishOutcome::Work(WorkOutcome::TooManyMembers) => Reply::Unavailable { reason: FULL }.write(out),
         PublishOutcome::Work(WorkOutcome::TooManyMarks) => {

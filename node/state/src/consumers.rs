@@ -150,7 +150,7 @@ struct Facts {
     letter_due_ms: Option<u64>,
     retries_ms: [Option<u64>; 2],
     /// Whether the consumer belongs to each of [`Summary::sets`].
-    sets: [bool; 4],
+    sets: [bool; 5],
     needs_letters: bool,
 }
 
@@ -162,6 +162,8 @@ const WITH_MEMBERS: usize = 1;
 const WITH_CAPACITY: usize = 2;
 /// The consumers with unacknowledged messages. Before log format 4, only those of NATS.
 const BUSY: usize = 3;
+/// The groups without a filter.
+const UNFILTERED: usize = 4;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Summary {
@@ -175,7 +177,7 @@ struct Summary {
     due_letters: BTreeSet<(u64, Key)>,
     /// The time of each consumer's next redelivery, and of its last one. They are rounded up to seconds, so that they seldom change.
     retries: [BTreeSet<(u64, Key)>; 2],
-    sets: [BTreeSet<Key>; 4],
+    sets: [BTreeSet<Key>; 5],
     /// The number of consumers that need the records of each dead-letter topic.
     pins: BTreeMap<Arc<str>, usize>,
     /// The dead-letter topics whose number has changed in the current entry.
@@ -190,8 +192,8 @@ pub struct Consumers {
     summary: Summary,
     /// The number of NATS consumers of each stream.
     of_streams: BTreeMap<Arc<str>, usize>,
-
-    filters: filters::Filters,
+    /// By [`Kind`].
+    filters: [filters::Filters; 2],
     idle: idle::ByFilter,
     /// The consumers whose ledgers wait for a matching record.
     quiet: idle::ByFilter,
@@ -230,6 +232,7 @@ impl Facts {
                 consumer.has_capacity && !consumer.is_idle,
                 (key.kind == Kind::Nats || consumer.ledger.is_some())
                     && consumer.pending_count() + consumer.kept_count() > 0,
+                key.kind == Kind::Group && consumer.definition.filters.is_empty(),
             ],
             needs_letters: consumer.copies > 0,
         }
@@ -471,8 +474,8 @@ impl Consumers {
                 self.idle.set(key, &consumer.definition.filters, true);
             }
             if !Arc::ptr_eq(&definition, &consumer.definition) {
-                self.filters.remove(key, &definition.filters);
-                self.filters.add(key, &consumer.definition.filters);
+                self.filters[key.kind as usize].remove(key, &definition.filters);
+                self.filters[key.kind as usize].add(key, &consumer.definition.filters);
             }
             if consumer.skips.back() != last_skip.as_ref() {
                 self.woken.extend(consumer.members().map(|member| member.token));
@@ -491,11 +494,12 @@ impl Consumers {
         }
         if key.kind == Kind::Nats {
             recount(&mut self.of_streams, &key.topic, adds);
-            if adds {
-                self.filters.add(key, &consumer.definition.filters);
-            } else {
-                self.filters.remove(key, &consumer.definition.filters);
-            }
+        }
+        let filters = &mut self.filters[key.kind as usize];
+        if adds {
+            filters.add(key, &consumer.definition.filters);
+        } else {
+            filters.remove(key, &consumer.definition.filters);
         }
     }
 }

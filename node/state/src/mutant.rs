@@ -113,6 +113,10 @@ pub enum Mutant {
     RunTakesRunningJob,
     /// A job that is cancelled before its first delivery is delivered.
     CancelledJobDelivered,
+    /// A purge leaves the redriven jobs that it selects.
+    PurgeSparesRedriven,
+    /// A member that leaves while its worker runs on loses its jobs.
+    DetachTakesJobs,
     /// Applying an entry omits one step of the bookkeeping that this invariant is about.
     Breaks(Invariant),
 }

@@ -71,6 +71,9 @@ pub(super) enum Task {
     /// Makes the topic's groups follow the deletion of their pending records, from this group and offset on. It looks only at
     /// records below the last offset.
     Jobs(Arc<str>, u64, u64),
+    /// Cancels the redriven jobs that a purge selects, from this consumer and [`Purge::next`] on. Their dead letters would
+    /// stand in for them.
+    Redriven(Key, Purge),
     /// Finds the records from this offset on that were ended before the topic had `retention: done`. The consumer is the one whose
     /// dead letters they are.
     Ended(u64, Option<Key>),

@@ -120,6 +120,10 @@ pub enum Broken {
     RunTakesRunningJob,
     /// A job that is cancelled before its first delivery is delivered.
     CancelledJobDelivered,
+    /// A purge leaves the redriven jobs that it selects.
+    PurgeSparesRedriven,
+    /// A member that leaves while its worker runs on loses its jobs.
+    DetachTakesJobs,
     /// A key stays locked after its record is done.
     KeyStaysLocked,
     /// A record that its holder gives back enters no schedule.
@@ -171,6 +175,8 @@ impl Broken {
             | Self::PauseIgnored
             | Self::DeferCostsAttempt
             | Self::RunTakesRunningJob
+            | Self::PurgeSparesRedriven
+            | Self::DetachTakesJobs
             | Self::CancelledJobDelivered
             | Self::RecordNotScheduled
             | Self::LocksNotInCheckpoint
@@ -243,6 +249,8 @@ impl Broken {
             | Self::PauseIgnored
             | Self::DeferCostsAttempt
             | Self::RunTakesRunningJob
+            | Self::PurgeSparesRedriven
+            | Self::DetachTakesJobs
             | Self::CancelledJobDelivered => {
                 settings.use_queues(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
@@ -323,6 +331,8 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::DeferCostsAttempt) => Some(Mutant::DeferCostsAttempt),
         Some(Broken::RunTakesRunningJob) => Some(Mutant::RunTakesRunningJob),
         Some(Broken::CancelledJobDelivered) => Some(Mutant::CancelledJobDelivered),
+        Some(Broken::PurgeSparesRedriven) => Some(Mutant::PurgeSparesRedriven),
+        Some(Broken::DetachTakesJobs) => Some(Mutant::DetachTakesJobs),
         Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),
         Some(Broken::RecordNotScheduled) => Some(Mutant::Breaks(Invariant::Schedules)),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,

@@ -115,6 +115,7 @@ impl Wire for WorkOutcome {
             Self::TooManyMembers => (6, 0),
             Self::TooManyMarks => (7, 0),
             Self::TooManyCancelled => (8, 0),
+            Self::TooManyRetrying => (9, 0),
         };
         out.put_u8(tag);
         put_varint(out, number);
@@ -132,6 +133,7 @@ impl Wire for WorkOutcome {
             (4, 3) => Self::Expired(Expiry::Foreign),
             (4, 4) => Self::Expired(Expiry::Cancelled),
             (8, _) => Self::TooManyCancelled,
+            (9, _) => Self::TooManyRetrying,
             (5, _) => Self::HoldNeedsOrder,
             (6, _) => Self::TooManyMembers,
             (7, _) => Self::TooManyMarks,
@@ -234,6 +236,7 @@ mod tests {
             WorkOutcome::TooManyMembers,
             WorkOutcome::TooManyMarks,
             WorkOutcome::TooManyCancelled,
+            WorkOutcome::TooManyRetrying,
         ];
         for outcome in others.into_iter().chain(expiries.map(WorkOutcome::Expired)) {
             let mut out = BytesMut::new();

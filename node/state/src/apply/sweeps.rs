@@ -7,7 +7,8 @@ use wiber_protocol::{
 };
 
 use crate::{
-    AdvisoryKind, Command, State, Topic,
+    AdvisoryKind, Command, Key, State, Topic,
+    mutant::{self, Mutant},
     sweeps::{Sweep, Task, Unfinished, least_work, small_records, work_per_entry},
     topic::{Keys, Purge, Work},
 };
@@ -104,9 +105,12 @@ impl State {
     fn left_to_sweep(&self, name: &str, task: &Task) -> Option<u64> {
         match task {
             Task::Records(purge, _) => self.topics.get(name)?.count_purged(purge),
-            Task::Pending(..) | Task::Jobs(..) | Task::Ended(..) | Task::Unwanted(..) | Task::Schedules => {
-                Some(0)
-            }
+            Task::Pending(..)
+            | Task::Jobs(..)
+            | Task::Redriven(..)
+            | Task::Ended(..)
+            | Task::Unwanted(..)
+            | Task::Schedules => Some(0),
             Task::Deletion => Some(self.records_of(name)),
         }
     }
@@ -123,6 +127,10 @@ impl State {
                 self.consumers.settle(name, &self.topics);
                 let is_complete = self.topics.purge_some(name, purge, (work, filter_work));
                 self.consumers.settle(name, &self.topics);
+                if is_complete && self.format.at_least(4) && !mutant::is_broken(Mutant::PurgeSparesRedriven) {
+                    let purge = Purge::new(purge.keys.clone(), purge.before, 0);
+                    self.start_task(name, Task::Redriven(Key::group(name.clone(), ""), purge));
+                }
                 if is_complete && !*has_consumers && purge.keys == Keys::All && self.format.at_least(4) {
                     *task = Task::Jobs("".into(), 0, self.topics.log_start_offset(name));
                     return self.sweep_some(name, task, work);
@@ -147,6 +155,10 @@ impl State {
                 let env = self.now().with(&self.topics);
                 self.consumers
                     .lose_deleted_jobs(name, (group, offset), *end, work, env)
+            }
+            Task::Redriven(next, purge) => {
+                let env = self.now().with(&self.topics);
+                self.consumers.purge_redriven(next, purge, work, env)
             }
             Task::Ended(next, owner) => self.find_ended(name, next, owner.as_ref(), work),
             Task::Unwanted(next, again) => {

@@ -231,18 +231,21 @@ impl Consumer {
         if !self.has_receipts {
             self.next = self.delivered.1 + 1;
         }
-        // The definition decides which records are exhausted.
-        let limits = [definition.max_deliveries(), self.definition.max_deliveries()];
-        let [new, old] = limits.map(|most| most.unwrap_or(u64::MAX));
-        let all = self.pending.iter().take(if new == old { 0 } else { usize::MAX });
-        let concerned = all.filter(|(_, pending)| (new.min(old)..new.max(old)).contains(&pending.attempts));
-        let offsets: Vec<_> = concerned.map(|(offset, _)| *offset).collect();
+        let offsets: Vec<_> = self.concerned_by(&definition).collect();
         let unlisted = |offset| Some((offset, self.unlist(offset)?));
         let concerned: Vec<_> = offsets.into_iter().filter_map(unlisted).collect();
         (self.revision, self.definition) = (revision, definition);
         for (offset, pending) in concerned {
             self.put(offset, pending);
         }
+    }
+
+    /// Returns the pending records that are exhausted by only one of the present and the `new` definition.
+    pub(super) fn concerned_by(&self, new: &ConsumerDefinition) -> impl Iterator<Item = u64> {
+        let [new, old] = [new, &self.definition].map(|of| of.max_deliveries().unwrap_or(u64::MAX));
+        let all = self.pending.iter().take(if new == old { 0 } else { usize::MAX });
+        all.filter(move |(_, pending)| (new.min(old)..new.max(old)).contains(&pending.attempts))
+            .map(|(offset, _)| *offset)
     }
 
     /// Builds the lists of the pending records from the offset `first` on again, changing each, and forgets the earlier ones.

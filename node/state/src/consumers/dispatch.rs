@@ -92,7 +92,8 @@ impl Consumer {
             Parting::Left { sent } | Parting::Dismissed { sent } | Parting::Detached { sent } => sent,
             Parting::Excused => u64::MAX,
         };
-        let keeps = matches!(parting, Parting::Detached { .. });
+        let keeps =
+            matches!(parting, Parting::Detached { .. }) && !mutant::is_broken(Mutant::DetachTakesJobs);
         let held: Vec<_> = holder
             .deadlines()
             .filter(|(delivery, _)| !keeps || *delivery > sent)

@@ -1,4 +1,4 @@
-//! Finds the NATS consumers of a stream by subject, so that a consumer with other subjects costs no work.
+//! Finds the consumers of a topic by subject, so that a consumer with other subjects costs no work.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -12,7 +12,8 @@ use super::{Key, Kind};
 
 type Names = BTreeSet<Arc<str>>;
 
-/// The consumers of each stream, by the text before the first wildcard of each filter.
+/// The consumers of one kind of each topic, by the text before the first wildcard of each filter. Groups without a filter are left
+/// out, because their place here would take more memory than they do.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Filters(BTreeMap<Arc<str>, BTreeMap<Box<str>, Names>>);
 
@@ -25,7 +26,7 @@ fn prefixes(filters: &[Pattern]) -> impl Iterator<Item = &str> {
 
 impl Filters {
     pub(super) fn add(&mut self, key: &Key, filters: &[Pattern]) {
-        for prefix in prefixes(filters).filter(|_| key.kind == Kind::Nats) {
+        for prefix in prefixes(filters).filter(|_| key.kind == Kind::Nats || !filters.is_empty()) {
             let of_stream = self.0.entry(key.topic.clone()).or_default();
             of_stream
                 .entry(prefix.into())
@@ -35,7 +36,7 @@ impl Filters {
     }
 
     pub(super) fn remove(&mut self, key: &Key, filters: &[Pattern]) {
-        let Some(of_stream) = self.0.get_mut(&key.topic).filter(|_| key.kind == Kind::Nats) else {
+        let Some(of_stream) = self.0.get_mut(&key.topic) else {
             return;
         };
         for prefix in prefixes(filters) {

@@ -119,10 +119,9 @@ impl Consumer {
         let items = self.pending.len() + self.locks.len() + self.holders.iter().len() + self.events.0.len();
         (128 + self.definition.config.len()
             + 64 * (items + self.history.len())
-            + self
-                .ledger
-                .as_ref()
-                .map_or(0, |of| 64 + 8 * (of.cancelled_ahead.len() + of.letters.len()))
+            + self.ledger.as_ref().map_or(0, |of| {
+                64 + 8 * (of.cancelled_ahead.len() + of.letters.len() + of.missed.len())
+            })
             + 8 * (self.marks.ranges.len() + self.kept.len())) as u64
             + self.tally.error_bytes
     }
@@ -256,6 +255,7 @@ impl Consumer {
                 of.letters_lost_before,
                 of.deferred_until_ms
             );
+            put!(out, of.missed, of.whole_from);
             let counted = || self.locks.iter().filter(|(_, lock)| lock.passed_count > 0);
             put!(out, counted().count() as u64);
             for (key, lock) in counted() {
@@ -330,6 +330,8 @@ impl Consumer {
                 letters: reader.get("dead jobs")?,
                 letters_lost_before: reader.get("dead jobs")?,
                 deferred_until_ms: reader.get("deferral")?,
+                missed: reader.get("deleted jobs")?,
+                whole_from: reader.get("deleted jobs")?,
                 ..Ledger::default()
             }));
             for _ in 0..reader.count("passed keys")? {

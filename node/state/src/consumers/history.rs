@@ -99,6 +99,13 @@ impl History {
         ends
     }
 
+    /// Returns whether it remembers two first attempts of one record.
+    pub(super) fn has_begun_twice(&self) -> bool {
+        let mut begun = BTreeSet::new();
+        self.since(0)
+            .any(|step| step.kind == Kind::Delivered && step.attempt == 1 && !begun.insert(step.offset))
+    }
+
     /// Returns the steps from the entry `first_index` on. Earlier ones may concern a former topic of the same name.
     fn since(&self, first_index: u64) -> impl Iterator<Item = &Step> {
         self.failed

@@ -4,7 +4,11 @@
 //! state are *gone*. The topic's sums say how many of these can have been lost, and the rest was cancelled. That is exact
 //! unless both happen between two [`Consumers::settle`], or a filter would have skipped some of the deleted records.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{
+    collections::{BTreeSet, VecDeque},
+    ops::Range,
+    sync::Arc,
+};
 
 use wiber_protocol::{
     jobs::{JobCounts, JobState},
@@ -13,7 +17,9 @@ use wiber_protocol::{
     stream_op::AckPolicy,
 };
 
-use super::{Consumer, Consumers, Ended, Env, Key, Kind, Source, dispatch::Context, pending::Place};
+use super::{
+    Consumer, Consumers, Ended, Env, Key, Kind, Source, dispatch::Context, pending::Place, plan::plan_steps,
+};
 use crate::{
     Topic, Topics,
     mutant::{self, Mutant},
@@ -29,6 +35,7 @@ const LOOKAHEAD: usize = 256;
 const MAX_LETTERS: usize = 262_144;
 /// The history gets this many of the jobs that one change cancels or loses.
 const REMEMBERED_ENDS: usize = 1_024;
+const MISSED_RANGES: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Ledger {
@@ -53,6 +60,11 @@ pub(super) struct Ledger {
     pub letters: Paged<u64, u64>,
     /// How many records the dead-letter topic had lost before the oldest open letter.
     pub letters_lost_before: u64,
+    /// The newest ranges of jobs that were deleted before the cursor came to them: the first and last offset of each, and whether
+    /// they were lost.
+    pub missed: VecDeque<((u64, u64), bool)>,
+    /// From this offset on, each deleted record was a job, if there is no filter.
+    pub whole_from: u64,
     /// The consumer delivers nothing before this time.
     pub deferred_until_ms: u64,
     /// What the current change has done, which is nothing between two changes.
@@ -70,12 +82,52 @@ pub(super) struct News {
 }
 
 /// Counts the offsets from `first` to below `end` whose records are deleted.
-fn gaps(topic: &Topic, first: u64, end: u64) -> i64 {
+pub(super) fn gaps(topic: &Topic, first: u64, end: u64) -> i64 {
     let end = end.min(topic.high_watermark + 1);
     (end.saturating_sub(first) - topic.count(first..end)).cast_signed()
 }
 
+/// Visits the stored records among `offsets`. Returns the offsets without a record before each, and then those behind the last.
+pub(super) fn gaps_in(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = offsets.end.min(topic.high_watermark + 1);
+    let stored = topic.records_from(offsets.start).map(|(offset, _)| offset);
+    let ends = stored.take_while(move |offset| *offset < end).chain([end]);
+    ends.scan(offsets.start, |first, end| {
+        Some(std::mem::replace(first, end + 1)..end)
+    })
+}
+
 impl Consumer {
+    /// Returns whether every record from [`Ledger::whole_from`] on is a job.
+    pub(super) fn selects_all(&self) -> bool {
+        self.definition.filters.is_empty() && self.newest_below == 0
+    }
+
+    /// Notes the deleted jobs among the `offsets` that the cursor passes.
+    fn note_missed(&mut self, offsets: Range<u64>, topic: &Topic) {
+        // The watchers of a bucket pass replaced records all the time.
+        let is_of_interest =
+            self.selects_all() && (self.kind == Kind::Group || topic.lost_and_cancelled().0 > 0);
+        let Some(ledger) = self.ledger.as_mut().filter(|_| is_of_interest) else {
+            return;
+        };
+        let gaps = gaps_in(topic, offsets.start.max(ledger.whole_from)..offsets.end);
+        for gap in gaps
+            .take(plan_steps().max(LOOKAHEAD))
+            .flat_map(|gap| topic.parts_of_gap(gap))
+            .filter(|gap| !gap.is_empty())
+        {
+            let is_lost = topic.fate_of(gap.start) == JobState::Lost;
+            match ledger.missed.back_mut() {
+                Some(((_, last), same)) if *last + 1 == gap.start && *same == is_lost => *last = gap.end - 1,
+                _ => ledger.missed.push_back(((gap.start, gap.end - 1), is_lost)),
+            }
+            if ledger.missed.len() > MISSED_RANGES {
+                ledger.missed.pop_front();
+            }
+        }
+    }
+
     pub(super) fn is_quiet(&self) -> bool {
         self.ledger.as_ref().is_some_and(|ledger| ledger.is_quiet)
     }
@@ -102,8 +154,8 @@ impl Consumer {
         let source = Source::of(env.topics, key, self);
         let reached = self.delivered.0.saturating_sub(self.redeliveries) + self.passed_records(source).0;
         // An older consumer does not know where it began, or whether it was moved. But if it has had as many jobs as there are
-        // offsets behind it, it has skipped none.
-        let first = if reached + 1 == self.next {
+        // offsets behind it, it has skipped none, unless it has had some twice.
+        let first = if reached + 1 == self.next && self.marks.count == 0 && !self.history.has_begun_twice() {
             1
         } else {
             self.position(source)
@@ -134,6 +186,11 @@ impl Consumer {
         (ledger.jobs, ledger.done, ledger.cancelled, ledger.lost) = (0, 0, 0, 0);
         (ledger.cursor, ledger.first, ledger.is_quiet) = (position, position, false);
         (ledger.seen, ledger.news.has_other_needs) = (source.topic.lost_and_cancelled(), true);
+        let (topic, end) = (source.topic, source.topic.high_watermark + 1);
+        let first = topic
+            .next_stored(position)
+            .filter(|first| gaps(topic, *first, end) == 0);
+        (ledger.missed, ledger.whole_from) = (VecDeque::new(), first.unwrap_or(end));
         let surplus = self.gone(source);
         self.count_jobs(-surplus);
     }
@@ -262,7 +319,7 @@ impl Consumer {
         let lost = gone.min(all_lost.saturating_sub(seen.0));
         let cancelled = (gone - lost).min(all_cancelled.saturating_sub(seen.1));
         // The rest was consumed by others. Without a filter, it was this consumer's, too.
-        if self.definition.filters.is_empty() && self.newest_below == 0 {
+        if self.selects_all() {
             (gone - cancelled, cancelled)
         } else {
             (lost, cancelled)
@@ -288,8 +345,11 @@ impl Consumer {
         }
         let is_quiet = !selector.filters.is_empty() && cursor == end;
         if let Some(ledger) = self.ledger.as_mut().filter(|_| cursor > old || is_quiet) {
-            ledger.jobs += gaps(topic, old, cursor);
-            (ledger.cursor, ledger.is_quiet) = (cursor, is_quiet);
+            let missed = gaps(topic, old, cursor);
+            (ledger.jobs, ledger.cursor, ledger.is_quiet) = (ledger.jobs + missed, cursor, is_quiet);
+            if missed > 0 {
+                self.note_missed(old..cursor, topic);
+            }
         }
     }
 

@@ -310,6 +310,53 @@ impl Consumer {
         WorkOutcome::Done(count)
     }
 
+    /// Marks the dead letters of the jobs that run again because the group is moved to `next`, so that no job has two states.
+    pub(super) fn settle_from(&mut self, next: u64, source: Source<'_>) {
+        let letters = self.ledger.iter().flat_map(|ledger| ledger.letters.range(next..));
+        let again = letters
+            .filter(|(offset, _)| source.topic.size_of(**offset).is_some() && self.selects(**offset, source));
+        for (offset, letter) in again
+            .map(|(offset, letter)| (*offset, *letter))
+            .collect::<Vec<_>>()
+        {
+            self.count_settled(offset, Some(letter));
+            self.marks.insert(letter);
+            if let Some(ledger) = &mut self.ledger {
+                ledger.news.letters.push(letter);
+            }
+        }
+    }
+
+    /// Returns the open dead letters of those of these jobs that are dead, and the scope of their offsets.
+    pub fn letters_of(&self, offsets: &[u64]) -> (Vec<Letter>, u64) {
+        let letter = |&offset| {
+            let known = self
+                .ledger
+                .as_ref()
+                .and_then(|ledger| ledger.letters.get(&offset).copied());
+            let parked = self
+                .parked
+                .contains(&offset)
+                .then(|| self.copy_of(offset).unwrap_or(0));
+            Some(Letter {
+                dead_offset: parked.or(known)?,
+                offset,
+            })
+        };
+        (offsets.iter().filter_map(letter).collect(), self.marks.scope)
+    }
+
+    /// Returns whether `dead` has a letter of a deleted namesake that may be neither redriven nor dropped.
+    pub fn inherits_open_letter(&self, dead: &Topic) -> bool {
+        const MOST_VISITS: usize = 256;
+        let stored = std::iter::successors(dead.next_stored(0), |offset| dead.next_stored(offset + 1));
+        let mut inherited = stored
+            .take_while(|offset| *offset <= self.marks.inherited)
+            .take(MOST_VISITS);
+        self.marks.scope == dead.created_index
+            && inherited.any(|offset| !dead.is_ended(offset) && self.marks.end_of_range(offset).is_none())
+    }
+
     /// Returns false for a record that is on its way anyhow, because the group was moved back.
     fn needs_redrive(&self, offset: u64, source: Source<'_>) -> bool {
         let is_ahead = offset >= self.next && source.topic.size_of(offset).is_some();

@@ -9,6 +9,7 @@ use wiber_protocol::{
 
 use super::{
     Consumer, Key, Source,
+    ledger::{gaps, gaps_in},
     pending::{Pending, Place},
 };
 use crate::Topics;
@@ -158,14 +159,43 @@ impl Consumer {
         let Some(ledger) = &self.ledger else { return };
         let cancelled = ledger.cancelled_ahead.range(first..);
         found.add(cancelled.map(|offset| (*offset, Some(job(*offset, JobState::Cancelled)))));
-        if self.definition.filters.is_empty() && found.state != Some(JobState::Done) {
-            // The offsets below the topic's start that the search has not passed yet. The newest are certain to have been jobs.
-            let (counts, start) = (self.counts(key, topics, 0, None), topic.log_start_offset);
-            let from = self
-                .position(source)
-                .max(start.saturating_sub(counts.lost + counts.cancelled));
-            let unlisted = (from.max(first)..start).filter(|offset| !ends.contains_key(offset));
-            found.add(unlisted.map(|offset| (offset, Some(job(offset, topic.fate_of(offset))))));
+        if !self.selects_all() || found.state == Some(JobState::Done) {
+            return;
         }
+        let state = |is_lost| {
+            if is_lost {
+                JobState::Lost
+            } else {
+                JobState::Cancelled
+            }
+        };
+        let missed = ledger
+            .missed
+            .iter()
+            .map(|((from, last), is_lost)| (*from..last + 1, state(*is_lost)));
+        let from = ledger.cursor.max(ledger.whole_from).max(first);
+        let ahead = gaps_in(topic, from..u64::MAX).take(if gaps(topic, from, u64::MAX) > 0 {
+            usize::MAX
+        } else {
+            0
+        });
+        let ahead = ahead.flat_map(|gap| {
+            let parts = topic
+                .parts_of_gap(gap.clone())
+                .into_iter()
+                .filter(|part| !part.is_empty());
+            // The empty range stands for the visit to a stored record.
+            parts.chain(std::iter::once(gap.end..gap.end))
+        });
+        let wanted = found.state;
+        let visits = missed
+            .chain(ahead.map(|part| (part.clone(), topic.fate_of(part.start))))
+            .flat_map(|(offsets, state)| {
+                let is_wanted = !offsets.is_empty() && wanted.is_none_or(|wanted| wanted == state);
+                let from = offsets.start.max(first);
+                let end = if is_wanted { offsets.end } else { offsets.start + 1 };
+                (from..end).map(move |offset| (offset, is_wanted.then(|| job(offset, state))))
+            });
+        found.add(visits.map(|(offset, job)| (offset, job.filter(|_| !ends.contains_key(&offset)))));
     }
 }

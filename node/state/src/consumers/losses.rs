@@ -7,8 +7,14 @@ use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
 use wiber_protocol::pattern::Pattern;
 
-use super::{BUSY, Consumer, Consumers, Env, Grant, Key, Kind, Selector};
-use crate::{Topics, topic::Work};
+use super::{
+    BUSY, Consumer, Consumers, Env, Grant, Key, Kind, Selector, Source,
+    pending::{Fate, Place},
+};
+use crate::{
+    Topics,
+    topic::{Purge, Work},
+};
 
 impl Consumers {
     /// Makes the consumers stop waiting for `offsets` and those below the stream's start, and returns their last
@@ -97,6 +103,61 @@ impl Consumers {
             }
             if let Some(rest) = rest {
                 (*next, *offset) = (key.name, rest);
+                return false;
+            }
+            from = Bound::Excluded(key);
+        }
+        true
+    }
+
+    /// Cancels the redriven jobs that a purge selects, from the consumer `next` and [`Purge::next`] on. Returns false if `work` is
+    /// used up first. Then the two say where to go on.
+    pub(crate) fn purge_redriven(
+        &mut self,
+        next: &mut Key,
+        purge: &mut Purge,
+        work: &mut Work,
+        env: Env<'_>,
+    ) -> bool {
+        let mut from = Bound::Included(next.clone());
+        while let Some(key) = self.summary.sets[BUSY]
+            .range((from, Bound::Unbounded))
+            .next()
+            .cloned()
+            && key.topic == next.topic
+            && let Some(consumer) = self.get(&key)
+        {
+            let first = if key == *next { purge.next } else { 0 };
+            let (mut selected, mut rest) = (Vec::new(), (!work.take(Work::VISIT)).then_some(first));
+            let end = if consumer.has_redriven() {
+                purge.before
+            } else {
+                first
+            };
+            let source = Source::of(env.topics, &key, consumer);
+            for (&offset, pending) in consumer.pending.range(first..end) {
+                if rest.is_some() || !work.take(Work::SEARCH + purge.filter_work()) {
+                    rest = Some(offset);
+                    break;
+                }
+                if pending.copy.is_some()
+                    && pending.place != Place::Parked
+                    && purge.selects(source.key_of(offset, pending.copy).map(AsRef::as_ref))
+                {
+                    selected.push(offset);
+                    work.spend(Work::REMOVAL);
+                }
+            }
+            if !selected.is_empty() {
+                self.edit_and_dispatch(&key, env, |consumer, context| {
+                    for offset in &selected {
+                        consumer.amend(*offset, |pending| _ = pending.fate.get_or_insert(Fate::Purged));
+                    }
+                    consumer.lose(&selected, context.source);
+                });
+            }
+            if let Some(rest) = rest {
+                (*next, purge.next) = (key, rest);
                 return false;
             }
             from = Bound::Excluded(key);

@@ -1,15 +1,21 @@
 //! Whether consumers still need a stored record. `retention: done`, NATS's retention by interest and schedules ask this.
 
-use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+use std::{
+    collections::BTreeSet,
+    ops::Bound,
+    sync::{Arc, LazyLock},
+};
 
 use wiber_protocol::stream_op::AckPolicy;
 
-use super::{Consumer, Consumers, Key, Source, pending::Place};
+use super::{Consumer, Consumers, Key, Kind, Source, UNFILTERED, pending::Place};
 use crate::{
     Topic, Topics,
     mutant::{self, Mutant},
     topic::Work,
 };
+
+static NO_NAME: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
 
 impl Consumer {
     pub(super) fn selects(&self, offset: u64, source: Source<'_>) -> bool {
@@ -41,13 +47,16 @@ impl Consumer {
         is_open.unwrap_or_else(|| self.kept.contains(&offset) || self.awaits(offset, source))
     }
 
+    pub(super) fn has_redriven(&self) -> bool {
+        self.copies > self.parked.len() as u64
+    }
+
     /// Returns the offsets of the dead letters that stand in for redriven jobs.
     pub(crate) fn letters_in_use(&self) -> BTreeSet<u64> {
-        let has_redriven = self.copies > self.parked.len() as u64;
         let all = self
             .pending
             .iter()
-            .take(if has_redriven { usize::MAX } else { 0 });
+            .take(if self.has_redriven() { usize::MAX } else { 0 });
         all.filter_map(|(_, pending)| pending.copy).collect()
     }
 
@@ -60,7 +69,6 @@ impl Consumer {
 impl Consumers {
     /// Returns the groups and then the NATS consumers of a topic.
     pub fn on_topic<'a>(&'a self, topic: &'a Arc<str>) -> impl Iterator<Item = (&'a Key, &'a Consumer)> {
-        static NO_NAME: std::sync::LazyLock<Arc<str>> = std::sync::LazyLock::new(|| "".into());
         self.starting_at(Bound::Included(&Key::group(topic.clone(), NO_NAME.clone())))
             .take_while(move |(key, _)| key.topic == *topic)
     }
@@ -79,7 +87,8 @@ impl Consumers {
         })
     }
 
-    /// The search begins behind the consumer `after`, so that it is short when consumers answer in the order of their names.
+    /// Visits no consumer whose filter is about other keys. The search begins behind the consumer `after`, so that it is short when
+    /// consumers answer in the order of their names.
     pub(crate) fn any_needs(
         &self,
         topics: &Topics,
@@ -88,16 +97,35 @@ impl Consumers {
         after: Option<&Key>,
         work: &mut Work,
     ) -> bool {
-        let later = after
-            .into_iter()
-            .flat_map(|after| self.starting_at(Bound::Excluded(after)));
-        let earlier = self
-            .on_topic(topic)
-            .take_while(|(key, _)| after.is_none_or(|after| *key <= after));
-        let mut all = later.take_while(|(key, _)| key.topic == *topic).chain(earlier);
-        all.any(|(key, consumer)| {
+        let row = topics.table(topic).and_then(|table| table.get(offset));
+        let subject = row.and_then(|row| row.key()).unwrap_or(topic);
+        let behind = |kind| {
+            after
+                .filter(|after| after.kind == kind)
+                .map_or(&*NO_NAME, |after| &after.name)
+        };
+        let (first, last) = (
+            Key::group(topic.clone(), NO_NAME.clone()),
+            Key::group(topic.clone(), behind(Kind::Group).clone()),
+        );
+        let plain = &self.summary.sets[UNFILTERED];
+        let later = plain.range((Bound::Excluded(&last), Bound::Unbounded));
+        let plain = later
+            .take_while(|key| key.topic == *topic)
+            .chain(plain.range(&first..=&last))
+            .cloned();
+        let filtered = [Kind::Group, Kind::Nats].into_iter().flat_map(|kind| {
+            let names = self.filters[kind as usize].covering(topic, subject, behind(kind));
+            names.map(move |name| Key {
+                topic: topic.clone(),
+                kind,
+                name: name.clone(),
+            })
+        });
+        plain.chain(filtered).any(|key| {
             work.spend(Work::SEARCH);
-            consumer.needs(offset, Source::of(topics, key, consumer))
+            self.get(&key)
+                .is_some_and(|consumer| consumer.needs(offset, Source::of(topics, &key, consumer)))
         })
     }
 
@@ -134,7 +162,8 @@ impl Consumers {
     ) -> bool {
         let row = topics.table(stream).and_then(|table| table.get(offset));
         let subject = row.and_then(|row| row.key()).unwrap_or(stream);
-        let mut names = self.filters.covering(stream, subject, after.unwrap_or_default());
+        let mut names =
+            self.filters[Kind::Nats as usize].covering(stream, subject, after.unwrap_or_default());
         names.any(|name| {
             work.spend(Work::SEARCH);
             let key = Key::nats(stream.clone(), name.clone());

@@ -6,7 +6,7 @@ use wiber_protocol::{
     stream_op::{Ack, AckPolicy, ConsumerDefinition, ConsumerStart, DeliveryRequest},
 };
 
-use super::{AdvisoryKind, Consumer, Consumers, Delivery, Env, Grant, Key, Wanted};
+use super::{AdvisoryKind, Consumer, Consumers, Delivery, Env, Grant, Key, Kind, Wanted};
 use crate::overlaps::PatternSet;
 
 /// The offsets that answers have finished, and the advisories for them.
@@ -122,8 +122,7 @@ impl Consumers {
     /// Returns whether another consumer of the stream may want one of the subjects of `filters`.
     pub(crate) fn share_subjects(&self, key: &Key, filters: &[Pattern]) -> bool {
         let own = PatternSet::of(filters);
-        let others = self
-            .filters
+        let others = self.filters[Kind::Nats as usize]
             .near(&key.topic, filters)
             .filter(|other| **other != key.name);
         others

@@ -24,6 +24,10 @@ use crate::{GroupState, Groups, Offsets};
 /// Maximum number of pending records of a group.
 const MAX_GROUP_PENDING: u64 = 65_536;
 
+fn most_reworked() -> usize {
+    if cfg!(test) { 64 } else { 65_536 }
+}
+
 /// Returns the id of a group that the record at `origin` creates.
 fn group_id(origin: Origin) -> u64 {
     origin.log_index << 20 | u64::from(origin.ordinal)
@@ -103,6 +107,14 @@ impl Consumer {
         });
     }
 
+    /// Returns whether the `new` definition would change more pending records than one entry may.
+    fn reworks_too_many(&self, new: &ConsumerDefinition) -> bool {
+        self.ledger.is_some()
+            && self.pending.len() > most_reworked()
+            && ((new.by_key() && !self.definition.by_key())
+                || self.concerned_by(new).nth(most_reworked()).is_some())
+    }
+
     /// Replaces the definition of a replicated consumer, and applies its rules to the pending records.
     pub(crate) fn configure(&mut self, definition: Arc<ConsumerDefinition>, context: &Context<'_>) {
         let (had_order, has_new_filter) = (
@@ -125,6 +137,7 @@ impl Consumer {
     /// marked, unless the group will reach the original.
     pub(super) fn seek(&mut self, next: u64, source: Source<'_>) {
         self.keep_cancelled_from(next, source);
+        self.settle_from(next, source);
         let held = self.holders.iter().flat_map(|(_, holder)| holder.held.values());
         for offset in held.map(|held| held.offset).collect::<Vec<_>>() {
             self.change(offset, |_| {});
@@ -175,6 +188,9 @@ impl Consumers {
         match old {
             _ if key.kind == Kind::Nats => Some(PublishOutcome::NoSuchGroup),
             _ if new.holds() && !new.by_key() => Some(PublishOutcome::Work(WorkOutcome::HoldNeedsOrder)),
+            Some(_) if self.get(key).is_some_and(|group| group.reworks_too_many(&new)) => {
+                Some(PublishOutcome::Work(WorkOutcome::TooManyRetrying))
+            }
             None if self.len() >= MAX_CONSUMERS => Some(PublishOutcome::TooManyGroups),
             _ => None,
         }

@@ -7,6 +7,7 @@
 //!          pending             consumer bytes · offset · subjects option
 //!          unwanted            offset · again flag
 //!          jobs                group bytes · offset · end
+//!          redriven            consumer · keys · next · before
 //!          ended               offset · consumer option
 //!          deletion, schedules
 //! ```
@@ -26,6 +27,7 @@ const UNWANTED: u8 = 5;
 const SCHEDULES: u8 = 6;
 const JOBS: u8 = 7;
 const ENDED: u8 = 8;
+const REDRIVEN: u8 = 9;
 
 wire! { Compact:
     struct Sweep { topic, log_index, uncounted, task }
@@ -62,6 +64,7 @@ impl Wire for Task {
             Self::Pending(consumer, offset, purged) => put!(out, PENDING, *consumer, *offset, *purged),
             Self::Jobs(group, offset, end) => put!(out, JOBS, *group, *offset, *end),
             Self::Ended(offset, owner) => put!(out, ENDED, *offset, *owner),
+            Self::Redriven(key, purge) => put!(out, REDRIVEN, *key, purge.keys, purge.next, purge.before),
             Self::Deletion => put!(out, DELETION),
             Self::Unwanted(offset, again) => put!(out, UNWANTED, *offset, *again),
             Self::Schedules => put!(out, SCHEDULES),
@@ -73,6 +76,15 @@ impl Wire for Task {
             PENDING => Self::Pending(reader.get(what)?, reader.get(what)?, reader.get(what)?),
             JOBS => Self::Jobs(reader.get(what)?, reader.get(what)?, reader.get(what)?),
             ENDED => Self::Ended(reader.get(what)?, reader.get(what)?),
+            REDRIVEN => Self::Redriven(
+                reader.get(what)?,
+                Purge {
+                    keys: reader.get(what)?,
+                    next: reader.get(what)?,
+                    before: reader.get(what)?,
+                    keep: 0,
+                },
+            ),
             DELETION => Self::Deletion,
             UNWANTED => Self::Unwanted(reader.get(what)?, reader.get(what)?),
             SCHEDULES => Self::Schedules,

@@ -2,6 +2,8 @@
 //!
 //! A group finds out by itself how many of its jobs are deleted (`consumers/ledger.rs`). The sums here tell it why.
 
+use std::ops::Range;
+
 use wiber_protocol::{codec::Compact, jobs::JobState, settings::Retention, wire};
 
 use super::Topic;
@@ -74,11 +76,18 @@ impl Topic {
         let is_cancelled = self.ends().is_some_and(|ends| {
             offset < ends.purged_below || (offset >= self.log_start_offset && ends.is_gap_cancelled)
         });
-        if is_cancelled {
+        if is_cancelled || (self.ends().is_some() && self.lost_and_cancelled().0 == 0) {
             JobState::Cancelled
         } else {
             JobState::Lost
         }
+    }
+
+    /// Splits offsets without a record into parts that have one [`Self::fate_of`]. Some may be empty.
+    pub(crate) fn parts_of_gap(&self, Range { start, end }: Range<u64>) -> [Range<u64>; 3] {
+        let purged_below = self.ends().map_or(0, |ends| ends.purged_below);
+        let [first, second] = [purged_below, self.log_start_offset].map(|edge| edge.max(start).min(end));
+        [start..first, first..second, second..end]
     }
 
     /// Notes that a change has deleted `removed` records, and `displaced` of them because of `keep_per_key`.

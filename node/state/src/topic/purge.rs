@@ -4,7 +4,7 @@
 use wiber_protocol::pattern::Pattern;
 
 use super::Topic;
-use crate::{Filter, Row, Table};
+use crate::{Filter, Table};
 
 /// A step finds its records by their keys if the selection has at most this many keys. Otherwise it visits every row.
 fn few_keys() -> usize {
@@ -69,8 +69,8 @@ impl Purge {
         }
     }
 
-    fn selects(&self, row: Row<'_>) -> bool {
-        match (&self.keys, row.key()) {
+    pub(crate) fn selects(&self, key: Option<&str>) -> bool {
+        match (&self.keys, key) {
             (Keys::All, _) => true,
             (Keys::One(wanted), key) => key == Some(wanted),
             (Keys::Matching(filter), key) => key.is_some_and(|key| filter.matches(key)),
@@ -140,7 +140,7 @@ impl Topic {
                 self.previous_stored(purge.before).map(|offset| (offset, true))
             } else {
                 let row = self.table().and_then(|table| table.before(purge.before));
-                row.map(|row| (row.offset, purge.selects(row)))
+                row.map(|row| (row.offset, purge.selects(row.key())))
             };
             (purge.before, purge.keep) = match previous {
                 Some((offset, is_selected)) => (offset, purge.keep - u64::from(is_selected)),
@@ -191,7 +191,7 @@ impl Topic {
         let (mut offsets, next, before) = (Vec::new(), purge.next, purge.before);
         let rows = self.table().into_iter().flat_map(|table| table.starting_at(next));
         for row in rows.take_while(|row| row.offset < before) {
-            let is_selected = purge.selects(row);
+            let is_selected = purge.selects(row.key());
             if !work.take(filter_work + if is_selected { Work::REMOVAL } else { Work::VISIT }) {
                 purge.next = row.offset;
                 return (offsets, false);

@@ -239,6 +239,16 @@ fn a_delivery_of_a_paused_group_is_detected() {
 }
 
 #[test]
+fn a_redriven_job_that_outlives_a_purge_is_detected() {
+    is_detected_as(Broken::PurgeSparesRedriven, "");
+}
+
+#[test]
+fn a_job_that_is_taken_from_a_detached_worker_is_detected() {
+    is_detected_as(Broken::DetachTakesJobs, "worker");
+}
+
+#[test]
 fn a_deferral_that_costs_an_attempt_is_detected() {
     is_detected_as(Broken::DeferCostsAttempt, "attempt");
 }

@@ -266,6 +266,109 @@ fn an_open_dead_letter_stays_and_a_settled_one_goes() {
 }
 
 #[test]
+fn a_purge_cancels_redriven_jobs_and_lets_a_running_one_finish() {
+    let mut case = Case::queue(0, by_key);
+    case.fill("abcd");
+    case.work_off(4, &REJECT);
+    case.write_dead_letters();
+    for offset in 1..=3 {
+        case.settle(true, offset, offset);
+    }
+    case.take(1);
+    case.purge_key("b");
+    assert_eq!(case.counts(), "1 waiting, 1 running, 1 dead, 1 cancelled");
+    case.purge(9);
+    case.answer(1, Verdict::Ack);
+    assert_eq!(
+        (case.take(9), case.counts()),
+        (vec![], "1 dead, 1 done, 2 cancelled".into())
+    );
+    assert_eq!(case.stored("dead.t.g"), [4]);
+}
+
+#[test]
+fn a_dead_job_to_which_the_group_is_moved_back_is_only_waiting() {
+    let mut case = Case::queue(HOUR_MS, |_| {});
+    case.fill("---");
+    case.work_off(2, &REJECT);
+    case.write_dead_letters();
+    case.act_as_released(GroupAction::Seek { next_offset: 2 });
+    assert_eq!(case.counts(), "2 waiting, 1 dead");
+    case.work_off(2, &Verdict::Ack);
+    case.settle(true, 2, 2);
+    assert_eq!(case.counts(), "1 dead, 2 done");
+}
+
+#[test]
+fn deleted_jobs_are_listed_before_and_after_the_group_passes_them() {
+    let mut case = Case::queue(0, |_| {});
+    case.fill("---a-a-");
+    case.set_topic(|topic| topic.max_records = Some(Some(5)));
+    case.purge_key("a");
+    for _ in 0..2 {
+        let offsets = |state| {
+            case.listed(Some(state))
+                .iter()
+                .map(|job| job.0)
+                .collect::<Vec<_>>()
+        };
+        assert_eq!(
+            [JobState::Lost, JobState::Cancelled].map(offsets),
+            [[1, 2], [4, 6]]
+        );
+        case.work_off(9, &Verdict::Ack);
+    }
+    case.delete_group("g");
+    case.add_group("g", 1);
+    assert_eq!(case.listed(None), []);
+}
+
+#[test]
+fn a_setting_that_would_change_very_many_retrying_jobs_is_refused() {
+    let mut case = Case::in_format_4(&"-".repeat(65), |_| {});
+    while !case.listed(Some(JobState::Waiting)).is_empty() {
+        case.work_off(8, &LATER);
+    }
+    let refused = PublishOutcome::Work(WorkOutcome::TooManyRetrying);
+    assert_eq!(
+        [case.set(by_key), case.set(|group| group.max_deliveries = Some(1))],
+        [refused; 2]
+    );
+    assert_eq!(case.set(|group| group.max_deliveries = Some(2)), done(0));
+    case.cancel(&[1]);
+    assert_eq!(case.set(by_key), done(0));
+}
+
+#[test]
+fn a_done_job_waits_only_for_the_groups_whose_filters_select_it() {
+    let mut case = Case::queue(0, |_| {});
+    let mut changes = GroupChanges::default();
+    changes.keys = Some("b".into());
+    case.apply(vec![work(
+        "other",
+        WorkAction::Define {
+            start: Some(1),
+            changes,
+        },
+    )]);
+    case.fill("ab-");
+    case.work_off(3, &Verdict::Ack);
+    assert_eq!(case.stored("t"), [2]);
+}
+
+#[test]
+fn a_released_group_that_has_repeated_as_many_jobs_as_it_has_skipped_gives_up_none() {
+    let mut case = Case::new("abcd", |_| {});
+    for next_offset in [1, 5] {
+        case.work_off(2, &Verdict::Ack);
+        case.act_as_released(GroupAction::Seek { next_offset });
+    }
+    case.switch_to_4(ClusterLimits::default());
+    case.set_topic(|topic| (topic.retention, topic.keep_done_ms) = (Some(Retention::Done), Some(0)));
+    assert_eq!(case.stored("t"), [1, 2, 3, 4]);
+}
+
+#[test]
 fn a_conversion_lets_go_of_settled_dead_letters_while_a_redriven_job_waits() {
     let mut case = Case::in_format_4("---", |_| {});
     case.work_off(3, &REJECT);
@@ -542,6 +645,10 @@ proptest! {
                 let ended = model.ends.iter().chain(deleted.clone()).filter(|(_, of)| **of == state).count();
                 let expected = if state < JobState::Done { case.listed(Some(state)).len() } else { ended };
                 prop_assert_eq!(count, expected as u64, "{:?} of {}", state, case.counts());
+            }
+            for (offset, state) in case.listed(None).into_iter().filter(|(_, state)| *state > JobState::Done) {
+                let end = model.ends.get(&offset).or(model.fates.get(&offset));
+                prop_assert!(end.is_some_and(|end| *end > JobState::Done), "{} is listed as {:?}", offset, state);
             }
             let sum: u64 = counts.by_state().map(|(_, count)| count).sum();
             prop_assert_eq!(sum, case.state.topics.high_watermark("t"));

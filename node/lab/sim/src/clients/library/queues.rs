@@ -99,12 +99,24 @@ impl Program {
         };
         let take = async || {
             let options = GroupOptions::new().max_in_flight(self.dice.pick(&[1, 5]));
-            let mut member = self
-                .client
-                .join(topic, name, options)
-                .expect("the names are valid");
+            let join = || {
+                self.client
+                    .join(topic, name, options)
+                    .expect("the names are valid")
+            };
+            let mut member = join();
             while let Some(event) = member.next_detailed().await {
                 if let Detailed::Record(job) = event {
+                    if self.dice.permille(100) {
+                        // Like a gateway that shuts down while its worker runs on.
+                        let handle = member.handle();
+                        tokio::select! {
+                            biased;
+                            _ = handle.stop(job.receipt.clone(), true) => {}
+                            () = async { while member.next().await.is_some() {} } => {}
+                        }
+                        member = join();
+                    }
                     self.do_job(&group, name, &job).await;
                 }
             }

@@ -158,6 +158,9 @@ impl Queue {
                     key.is_none() || of.key == *key
                 });
                 purged.extend(selected.map(|(offset, _)| offset));
+                for jobs in self.groups.values_mut() {
+                    jobs.purge_redriven(before.unwrap_or(u64::MAX), key.as_deref());
+                }
             }
             _ => world.fail(format!("no client has asked for {op:?}")),
         }

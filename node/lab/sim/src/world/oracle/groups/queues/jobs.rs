@@ -269,7 +269,11 @@ impl Jobs {
             .filter(|(offset, job)| offsets.contains(offset) && job.is_open())
         {
             world.count(Count::JobCancelled);
-            let is_sure = job.letter.is_some() || !records.may_lack(*offset);
+            let is_sure = if job.letter.is_some() {
+                job.fate.is_none()
+            } else {
+                !records.may_lack(*offset)
+            };
             (least, most) = (least + u64::from(is_sure), most + 1);
             job.end(if is_sure { &[Cancelled] } else { GONE });
         }
@@ -290,6 +294,15 @@ impl Jobs {
             }
         }
         (count, count)
+    }
+
+    /// Notes that a purge cancels the redriven jobs that it selects.
+    pub(super) fn purge_redriven(&mut self, before: u64, key: Option<&str>) {
+        for (_, job) in self.all.range_mut(..before) {
+            if job.is_open() && job.letter.is_some() && (key.is_none() || job.key.as_deref() == key) {
+                job.fate = Some((&[Cancelled], false));
+            }
+        }
     }
 
     /// Notes the dead letter of the job at `offset`.
@@ -363,6 +376,7 @@ impl Jobs {
                 job.letter.is_none() && !records.live.contains_key(&offset),
                 "it is deleted",
             ),
+            (job.letter.is_some() && job.fate.is_some(), "it is purged"),
             (!attempts.contains(&attempt), "another attempt is next"),
             (attempt > self.settings.max_deliveries, "it has no attempts left"),
             (
