@@ -4,9 +4,10 @@ use axum::{Json, extract::State};
 use schemars::{JsonSchema, SchemaGenerator, schema::Schema};
 use serde::Serialize;
 use wiber_client::{
-    Consistency, GroupChanges, GroupConfig, GroupPolicy, GroupSetup, Letters, ReadFrom, SubscribeStart,
+    Consistency, GroupChanges, GroupConfig, GroupPolicy, GroupSetup, Letters, QUEUE_GROUP, ReadFrom,
+    SubscribeStart, WorkError, WorkRefusal,
 };
-use wiber_protocol::group_report::nats_consumer;
+use wiber_protocol::{group_report::nats_consumer, jobs::queue_defaults, settings::Retention};
 
 use super::{body::JsonBody, clients::change_consumer};
 use crate::{
@@ -17,15 +18,15 @@ use crate::{
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
-    let mut routes = Routes::new(Section::Groups);
-    for (method, id) in [("PUT", "put_group"), ("PATCH", "set_group")] {
-        routes = routes
-            .for_operate(&format!("{method} /api/groups/{{topic}}/{{group}}"), set)
-            .summary(id, "Create or change a group")
-            .details("Changes only the named settings. `null` restores the default. An existing group ignores the start.")
-            .errors(&[504, 507]);
-    }
-    routes
+    Routes::new(Section::Groups)
+        .for_operate("PUT /api/groups/{topic}/{group}", set)
+        .summary("put_group", "Create or change a group")
+        .details("Changes only the named settings. `null` restores the default. An existing group ignores the start.")
+        .errors(&[504, 507])
+        .for_operate("PATCH /api/groups/{topic}/{group}", patch)
+        .summary("set_group", "Create or change a group")
+        .details("Like `PUT`. With nothing but `paused`, it creates no group.")
+        .errors(&[504, 507])
         .for_operate("DELETE /api/groups/{topic}/{group}", delete)
         .summary("delete_group", "Delete a group")
         .errors(&[504])
@@ -92,6 +93,9 @@ struct Settings {
     since: Option<i64>,
     #[schemars(flatten, schema_with = "changes_schema")]
     changes: GroupChanges,
+    /// The same with the defaults of a queue.
+    #[schemars(skip)]
+    of_queue: GroupChanges,
 }
 
 fn changes_schema(generator: &mut SchemaGenerator) -> Schema {
@@ -111,8 +115,30 @@ impl FromParams for Settings {
             from: params.number("from")?,
             since: params.seconds("since")?,
             changes: (&settings::read(params, GroupPolicy::DEFAULT.all())?).into(),
+            of_queue: (&settings::read(params, queue_defaults().all())?).into(),
         })
     }
+}
+
+/// A mistyped name must not pause a new group while the meant one goes on.
+async fn patch(
+    gateway: State<GatewayState>,
+    PathOf((topic, group)): GroupPath,
+    query: QueryOf<NoParams>,
+    JsonBody(mut settings): JsonBody<Settings>,
+) -> Result<Json<GroupConfig>, ApiError> {
+    let has_start = settings.start || settings.from.is_some() || settings.since.is_some();
+    let is_alone = !has_start && settings.changes.values().0.len() == 1;
+    if let Some(paused) = settings.changes.paused.take_if(|_| is_alone) {
+        let existing = gateway.messages.group(&topic, &group)?;
+        if paused {
+            existing.pause().await
+        } else {
+            existing.resume().await
+        }?;
+        settings.of_queue.paused = None;
+    }
+    set(gateway, PathOf((topic, group)), query, JsonBody(settings)).await
 }
 
 async fn set(
@@ -132,7 +158,18 @@ async fn set(
             ));
         }
     };
-    let setup = GroupSetup::from(settings.changes).start(start);
+    let is_queue = group == QUEUE_GROUP && settings.changes != settings.of_queue && {
+        let queue = gateway.messages.running_client()?.find_queue(&topic).await;
+        // A node that knows no queues has none.
+        !matches!(queue, Err(WorkError::Refused(WorkRefusal::NeedsUpgrade, _)))
+            && queue?.is_some_and(|queue| queue.retention == Retention::Done)
+    };
+    let setup = GroupSetup::from(if is_queue {
+        settings.of_queue
+    } else {
+        settings.changes
+    })
+    .start(start);
     Ok(Json(gateway.messages.group(&topic, &group)?.set(&setup).await?))
 }
 

@@ -25,7 +25,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .errors(&[504])
         .for_operate("POST /api/groups/{topic}/{group}/cancel", cancel)
         .summary("cancel_jobs", "Cancel jobs")
-        .details("They end for this group only. The worker of a running job gets the code `cancelled` for its next answer.")
+        .details("They end for this group only; a dead one is dropped. The worker of a running job gets the code `cancelled` for its next answer.")
         .errors(&[409, 504])
 }
 
@@ -110,7 +110,7 @@ async fn run(
 struct Cancel {
     /// 1 to 10,000 offsets.
     offsets: Option<Vec<u64>>,
-    /// Instead of `offsets`, all jobs of this key that have not ended.
+    /// Instead of `offsets`, all jobs of this key that have not ended, and the dead one that parks it.
     key: Option<String>,
 }
 

@@ -207,3 +207,18 @@ fn lost_jobs_need_attention_but_the_backlog_of_a_paused_group_does_not() {
         assert!(page.text().contains(part), "{part} is not in\n{}", page.text());
     }
 }
+
+#[test]
+fn a_pause_creates_no_group_and_null_restores_the_default_of_a_queue() {
+    let home = with_queue(&[]);
+    call(&home, "PATCH /api/groups/q/worker", r#"{"paused":true}"#, 404);
+    for (group, attempts) in [("workers", 10), ("other", 5)] {
+        let set = call(
+            &home,
+            &format!("PATCH /api/groups/q/{group}"),
+            r#"{"max_deliveries":null}"#,
+            200,
+        );
+        assert_eq!(set["max_deliveries"], attempts);
+    }
+}
