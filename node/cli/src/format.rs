@@ -346,5 +346,13 @@ fn local_time(us: i64) -> String {
     )
 }
 
+/// Returns a time in milliseconds since the Unix epoch as local time with its offset.
+pub(crate) fn zoned_time(ms: i64) -> String {
+    let time = DateTime::from_timestamp_millis(ms).unwrap_or_default();
+    time.with_timezone(&Local)
+        .format("%Y-%m-%d %H:%M:%S %:z")
+        .to_string()
+}
+
 #[cfg(test)]
 mod tests;

@@ -1,6 +1,5 @@
 //! `wiber schedules`: lists the schedules, or declares or deletes one.
 
-use chrono::{DateTime, Local};
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
 use wiber_client::{Client, Overlap, RunOutcome, Schedule, ScheduleDetails, ScheduleError, Times};
@@ -9,7 +8,7 @@ use wiber_protocol::line::{LineError, check_headers, check_schedule_name};
 use crate::{
     exit::usage,
     exit_codes,
-    format::escaped,
+    format::{escaped, zoned_time},
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
@@ -135,22 +134,15 @@ fn row(schedule: &ScheduleDetails) -> Vec<Cell> {
         Cell::words(&schedule.name),
         Cell::words(&schedule.topic),
         Cell::words(&times),
-        Cell::new(local_time(schedule.next_run_ms)),
+        Cell::new(zoned_time(schedule.next_run_ms)),
         Cell::new(schedule.stored.to_string()),
         Cell::new(schedule.skipped.to_string()),
         Cell::new(schedule.refused.to_string()),
-        Cell::known(schedule.last_run_ms, |ms| local_time(ms) + &outcome),
+        Cell::known(schedule.last_run_ms, |ms| zoned_time(ms) + &outcome),
     ]
 }
 
 /// Formats a time in this machine's zone. The offset is shown, because the schedule may have another zone.
-fn local_time(ms: i64) -> String {
-    let time = DateTime::from_timestamp_millis(ms).unwrap_or_default();
-    time.with_timezone(&Local)
-        .format("%Y-%m-%d %H:%M:%S %:z")
-        .to_string()
-}
-
 pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
     let nodes = options.nodes.resolve()?;
     runtime::block_on(async {
@@ -171,7 +163,7 @@ async fn apply(change: &Change, client: &Client, is_json: bool) -> Result<String
     let (text, document) = match change {
         Change::Set(declared) => {
             let set = client.set_schedule(&declared.name, &declared.schedule()?).await?;
-            let next = local_time(set.next_run_ms);
+            let next = zoned_time(set.next_run_ms);
             (format!("set {}: next run at {next}", set.name), json!(set))
         }
         Change::Delete { name } => {

@@ -61,6 +61,19 @@ const READ_TIMEOUT: Duration = Duration::from_secs(10);
 /// The interval at which a running command reads the configuration file again.
 const CONFIG_CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
+/// Says so if a purge or a cancellation has left delayed messages. A user who may not list them is not told.
+pub(crate) async fn warn_of_delayed(client: &Client, topic: &str) {
+    if client
+        .delayed(topic, None, 1)
+        .await
+        .is_ok_and(|delayed| !delayed.is_empty())
+    {
+        crate::output::warn(&format!(
+            "delayed messages stay: `wiber topics delayed {topic}` lists them, and `wiber cancel` deletes one"
+        ));
+    }
+}
+
 pub(crate) fn client(nodes: Vec<NodeSpec>) -> Client {
     let config = ClusterConfig {
         nodes,

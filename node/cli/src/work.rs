@@ -177,14 +177,16 @@ async fn run_job(
 /// Reads the wish of a command that has ended with 75 from the last line of its stderr. Without a wish, the job has failed.
 fn deferral(stderr: &str) -> JobError {
     let last = stderr.lines().next_back().unwrap_or_default();
-    let Some(wish) = last.strip_prefix("defer ") else {
+    // The output before the wish may lack its newline.
+    let Some((before, wish)) = last.rsplit_once("defer ") else {
         return JobError::retry(stderr);
     };
     let of_group = wish.strip_suffix(" group");
     match when::time_span(of_group.unwrap_or(wish).trim()) {
         Ok(delay) if of_group.is_some() => JobError::defer_group(delay),
         Ok(delay) => JobError::defer(delay),
-        Err(expected) => JobError::retry(format_args!("{stderr}: {expected}")),
+        Err(expected) if before.is_empty() => JobError::retry(format_args!("{stderr}: {expected}")),
+        Err(_) => JobError::retry(stderr),
     }
 }
 
@@ -196,6 +198,7 @@ mod tests {
     fn only_the_last_line_of_stderr_defers() {
         let time = Duration::from_secs(90);
         assert_eq!(deferral("429\ndefer 90"), JobError::defer(time));
+        assert_eq!(deferral("curl: 429defer 90"), JobError::defer(time));
         assert_eq!(deferral("defer 1m30s group"), JobError::defer_group(time));
         assert_eq!(deferral("defer 90\nbusy"), JobError::retry("defer 90\nbusy"));
         assert!(format!("{:?}", deferral("defer soon")).contains("expected a time span"));

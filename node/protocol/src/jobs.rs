@@ -198,7 +198,7 @@ pub struct Queue {
     /// Whether this declaration has created the group.
     #[serde(default)]
     pub created: bool,
-    /// Says so if the topic is older than the queue and keeps its done jobs, and how to change that.
+    /// Says so if the topic is older than the queue and keeps its done jobs, or if a deleted group has left dead letters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
 }

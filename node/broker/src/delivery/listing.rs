@@ -180,6 +180,18 @@ impl Replica {
                 "the topic {name} keeps its done jobs; to have them deleted, run `wiber topics set {name} --retention done`"
             )
         });
+        let dead = key.dead_topic();
+        if queue.notice.is_none()
+            && state
+                .topics
+                .get(&dead)
+                .is_some_and(|dead| group.inherits_open_letter(dead))
+        {
+            queue.notice = Some(format!(
+                "a deleted group of the same name has left dead letters, which this queue does not count; `wiber history {dead}` \
+                 shows them, and `wiber groups redrive` or `drop` takes their offsets"
+            ));
+        }
         Some(queue)
     }
 

@@ -5,7 +5,7 @@ use std::time::Duration;
 use anyhow::anyhow;
 use clap::{Args, Subcommand};
 use serde_json::{Value, json};
-use wiber_client::{Client, GroupConfig, GroupLine, Letters};
+use wiber_client::{Client, GroupConfig, GroupLine, JobQuery, Letters};
 
 use super::{
     jobs::{Consumer, JobsAction},
@@ -70,12 +70,35 @@ pub(super) struct Names {
 pub(super) struct DeadLetters {
     #[command(flatten)]
     of: Consumer,
+    /// The offsets of dead jobs, as `wiber groups jobs` lists them
+    #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
+    jobs: Vec<u64>,
     /// The offsets of the dead letters in their topic, `dead.<topic>.<group>`
     #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
     offsets: Vec<u64>,
     /// All dead letters of the group that are neither redriven nor dropped
     #[arg(long, group = "chosen")]
     all: bool,
+}
+
+impl DeadLetters {
+    async fn letters(&self, client: &Client) -> anyhow::Result<Letters> {
+        let (group, mut offsets) = (self.of.handle(client), self.offsets.clone());
+        for offset in &self.jobs {
+            let mut query = JobQuery::default();
+            query.offset = Some(*offset);
+            let mut list = group.jobs(query).await.map_err(|error| self.of.explain(error))?;
+            let letter = list.jobs.pop().and_then(|job| job.dead_offset);
+            offsets.push(letter.ok_or_else(|| {
+                anyhow!("offset {offset} is no dead job; `wiber groups jobs --state dead` lists them")
+            })?);
+        }
+        Ok(if self.all {
+            Letters::All
+        } else {
+            Letters::Offsets(offsets)
+        })
+    }
 }
 
 impl Change {
@@ -138,12 +161,7 @@ impl Change {
                 )
             }
             Self::Redrive(chosen) | Self::Drop(chosen) => {
-                let DeadLetters { of, offsets, all } = chosen;
-                let letters = if *all {
-                    Letters::All
-                } else {
-                    Letters::Offsets(offsets.clone())
-                };
+                let (of, letters) = (&chosen.of, chosen.letters(client).await?);
                 let (verb, settled) = match self {
                     Self::Redrive(_) => ("redriven", of.handle(client).redrive(letters).await),
                     _ => ("dropped", of.handle(client).drop_dead_letters(letters).await),

@@ -1,7 +1,6 @@
 //! `wiber groups jobs`, `pause`, `resume`, `run` and `cancel`.
 
 use anyhow::anyhow;
-use chrono::{DateTime, Local};
 use clap::{
     ArgGroup, Args, Subcommand,
     builder::{PossibleValuesParser, TypedValueParser as _},
@@ -18,7 +17,7 @@ use wiber_protocol::{
 use crate::{
     exit::one_line,
     exit_codes,
-    format::escaped,
+    format::{escaped, zoned_time},
     grid::{Cell, Column},
     listing::Listing,
     output::{self, print},
@@ -69,7 +68,7 @@ pub(super) enum JobsAction {
         #[arg(long, group = "chosen")]
         all: bool,
     },
-    /// End jobs for this group, and stop those that run
+    /// End jobs for this group: stop those that run, and drop dead ones
     #[command(
         group = ArgGroup::new("chosen").required(true),
         after_help = exit_codes!("if the jobs are cancelled or had ended", "if not")
@@ -132,6 +131,9 @@ impl JobsAction {
         | Self::Cancel { of, .. }) = self;
         let sent = self.send(of, &of.handle(client)).await;
         let (text, document) = sent.map_err(|error| of.explain(error))?;
+        if matches!(self, Self::Cancel { key: Some(_), .. }) {
+            topic::warn_of_delayed(client, &of.topic).await;
+        }
         let text = if is_json {
             escaped(&document.to_string())
         } else {
@@ -196,7 +198,7 @@ fn row(job: &ListedJob) -> Vec<Cell> {
         Cell::known(job.id.as_deref(), one_line),
         Cell::known(job.key.as_deref(), one_line),
         Cell::new(job.attempt.to_string()),
-        Cell::known(job.next_attempt_ms, local_time),
+        Cell::known(job.next_attempt_ms, zoned_time),
         Cell::known(job.worker.as_deref(), one_line),
         Cell::known(job.dead_offset, |offset| offset.to_string()),
         Cell::known(job.error.as_deref(), error_end),
@@ -211,11 +213,6 @@ fn error_end(error: &str) -> String {
     }
 }
 
-fn local_time(ms: i64) -> String {
-    let time = DateTime::from_timestamp_millis(ms).unwrap_or_default();
-    time.with_timezone(&Local).format("%Y-%m-%d %H:%M:%S").to_string()
-}
-
 /// Returns the counts, what holds the group back, and the table.
 fn report(list: &JobList) -> String {
     let counts = list.counts.by_state();
@@ -226,7 +223,7 @@ fn report(list: &JobList) -> String {
     if list.paused {
         lines.push("the group is paused; `wiber groups resume` ends that".to_owned());
     }
-    if let Some(until) = list.deferred_until_ms.map(local_time) {
+    if let Some(until) = list.deferred_until_ms.map(zoned_time) {
         lines.push(format!(
             "a worker has deferred the group until {until}; `wiber groups run --all` ends that"
         ));

@@ -67,6 +67,9 @@ impl Target {
             Some(Err(error @ TopicError::Unknown(_))) => bail!("{error}; {again}"),
             Some(result) => result?,
         };
+        if matches!(op, TopicAction::Purge { before: None, .. }) {
+            topic::warn_of_delayed(client, name).await;
+        }
         print(&(escaped(&result_line(name, op, removed, json)) + "\n")).map(drop)
     }
 }

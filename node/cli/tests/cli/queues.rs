@@ -107,6 +107,81 @@ fn an_older_topic_is_converted_by_the_command_in_the_notice_and_mistakes_create_
     assert_eq!(document(&cluster, "groups")["group_count"], 1);
 }
 
+#[test]
+fn dead_jobs_are_named_by_their_own_offsets_and_a_new_group_mentions_those_that_are_left() {
+    let cluster = Cluster::start(1);
+    cluster.ok("queues set q --order key --on-exhausted hold --max-deliveries 1 --keep-done 0");
+    for key in ["a", "b", "c", "d", "e"] {
+        cluster.ok(&format!("pub --queue q --key {key} job"));
+    }
+    // Only the first job succeeds, so no dead letter has the offset of its job.
+    let running = worker(&cluster, "--parallel 1", "[ $WIBER_OFFSET = 1 ]");
+    await_count(&cluster, "dead", 4);
+    drop(running);
+    cluster.ok("groups pause q");
+    cluster.ok("pub --queue q --key b --delay 1h later");
+    let (_, count, notice) = cluster.run(&["groups", "cancel", "q", "--key", "b"]);
+    assert!(
+        count == "cancelled: 1\n" && notice.contains("delayed messages stay"),
+        "{count}{notice}"
+    );
+    assert_eq!(cluster.ok("groups cancel q --offsets 3"), "cancelled: 1\n");
+    assert_eq!(cluster.ok("groups drop q --jobs 4"), "dropped: 1\n");
+    let (code, _, error) = cluster.run(&["groups", "redrive", "q", "--jobs", "4"]);
+    assert!(code == Some(1) && error.contains("no dead job"), "{error}");
+    assert_eq!(
+        document(&cluster, "groups jobs q --state dead")["jobs"][0]["offset"],
+        5
+    );
+
+    cluster.ok("groups delete q workers");
+    assert!(
+        cluster
+            .run(&["queues", "set", "q"])
+            .2
+            .contains("has left dead letters")
+    );
+    cluster.ok("groups drop q --offsets 4");
+    assert_eq!(cluster.run(&["queues", "set", "q"]).2, "");
+}
+
+#[tokio::test]
+async fn the_wait_for_a_delayed_job_ends_when_that_is_cancelled_or_dead() {
+    let cluster = Cluster::start(1);
+    let client = connect(&cluster, 0).await;
+    cluster.ok("pub --queue q --id off --delay 1h job");
+    let awaited = client.result_of("q", "off");
+    let cancel = async {
+        // Another wait takes as long to see the delay.
+        while !client
+            .result_of("q", "off")
+            .wait(Duration::from_secs(1))
+            .await
+            .unwrap_err()
+            .to_string()
+            .contains("is delayed")
+        {}
+        cluster.ok("cancel q off");
+    };
+    assert_eq!(
+        tokio::join!(awaited.wait(TIMEOUT), cancel).0,
+        Err(wiber_client::ResultError::Cancelled)
+    );
+
+    let _worker = worker(&cluster, "--max-deliveries 1", "false");
+    let (_, _, error) = cluster.run(&[
+        "pub",
+        "q",
+        "job",
+        "--delay",
+        "3s",
+        "--wait-result",
+        "--timeout",
+        "1m",
+    ]);
+    assert!(error.contains("the job is dead"), "{error}");
+}
+
 async fn connect(cluster: &Cluster, node: usize) -> Client {
     Client::connect(&format!("127.0.0.1:{}", cluster.port(node)))
         .await

@@ -15,7 +15,7 @@ settings! {
         /// After this many attempts, a record becomes a dead letter. The default is 5.
         max_deliveries: u64 = 5 => {
             tag: 1, option: "max-deliveries", kind: Kind::Number(Unit::Count, MAX_DELIVERIES), needs_manage: false,
-            help: "Make a record a dead letter after this many attempts [default: the group's setting; 5 if new]",
+            help: "Make a record a dead letter after this many attempts [default: the group's setting; if new, 10 in a queue and else 5]",
             error: "the maximum of deliveries is 1 to 1000000",
         },
         /// Up to 32 delays after the first and further nacks. The last one repeats.

@@ -8,7 +8,7 @@ use wiber_protocol::{
 use wiber_state::{Key, Kind};
 
 use super::{Broker, GroupRefusal, exists};
-use crate::replica::Replica;
+use crate::{delivery::redrive::STEP_LETTERS, replica::Replica};
 
 /// Maximum number of jobs of one commit.
 const STEP_JOBS: usize = 4_096;
@@ -103,7 +103,7 @@ impl Broker {
         Ok(count)
     }
 
-    /// Returns the number of jobs that this request has cancelled.
+    /// Returns the number of jobs that this request has cancelled. It drops the dead ones that it names, and that of a parked key.
     pub(crate) async fn cancel_jobs(
         &self,
         replica: &Replica,
@@ -111,6 +111,7 @@ impl Broker {
         jobs: JobsToCancel,
     ) -> Result<u64, GroupRefusal> {
         let (key, mut count) = (self.find_consumer(replica, key).await?, 0);
+        let mut named = Vec::new();
         let steps = match jobs {
             JobsToCancel::Key(of_key) => {
                 let state = replica.state.read();
@@ -119,15 +120,43 @@ impl Broker {
                 let offsets = offsets.ok_or(GroupRefusal::Refused(PublishOutcome::Work(
                     WorkOutcome::TooManyCancelled,
                 )))?;
+                named.extend(
+                    consumer
+                        .parked()
+                        .filter(|(_, key)| *key == of_key)
+                        .map(|(letter, _)| letter.offset),
+                );
                 // The newest go first, so that the key's lock is not passed on to them.
                 offsets.rchunks(STEP_JOBS).map(<[u64]>::to_vec).collect()
             }
-            JobsToCancel::Offsets(offsets) => vec![offsets],
+            JobsToCancel::Offsets(offsets) => {
+                named.clone_from(&offsets);
+                vec![offsets]
+            }
             _ => Vec::new(),
         };
         for offsets in steps {
             self.steer(&key, WorkAction::Cancel { offsets }, &mut count)
                 .await?;
+        }
+        let dead = replica
+            .state
+            .read()
+            .consumers
+            .get(&key)
+            .map(|of| of.letters_of(&named));
+        let (letters, scope) = dead.unwrap_or_default();
+        for letters in letters.chunks(STEP_LETTERS).map(<[_]>::to_vec) {
+            self.steer(
+                &key,
+                WorkAction::Settle {
+                    redrives: false,
+                    scope,
+                    letters,
+                },
+                &mut count,
+            )
+            .await?;
         }
         Ok(count)
     }

@@ -60,8 +60,8 @@ impl Client {
 }
 
 impl AwaitedResult {
-    /// Sets the job's [offset](crate::Published::offset). Only then does the wait end early if the job is dead, cancelled or lost,
-    /// and ignore the result of an earlier job with the same id. A delayed job has no offset.
+    /// Sets the job's [offset](crate::Published::offset). Only then does the wait ignore the result of an earlier job with the same id.
+    /// It ends early for a dead, cancelled or lost job if it has the offset, or if the job is still delayed when it begins.
     pub fn offset(self, offset: Option<u64>) -> Self {
         Self { offset, ..self }
     }

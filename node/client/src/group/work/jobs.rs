@@ -79,7 +79,7 @@ impl Group {
         inner.retry_with(Repeat::NotIdempotent, until, attempt).await?
     }
 
-    /// Ends jobs for this group, and returns their number. Jobs that have ended already do not count. The worker of a running
+    /// Ends jobs for this group, and returns their number. A dead job is dropped, by key only if it parks that key. The worker of a running
     /// job gets [`WorkError::Cancelled`] for its next answer or extension.
     ///
     /// If an attempt gets no reply, the client repeats it. The count of that attempt is lost, so the error is

@@ -6,31 +6,104 @@ use tokio::time::sleep;
 use wiber_protocol::jobs::{JobQuery, JobState};
 
 use super::AwaitedResult;
-use crate::{ResultError, WorkError};
+use crate::{Consistency, Read, ReadError, ReadFrom, ResultError, WorkError};
 
 /// The pause before a question doubles from the first to the longest. A quick job causes no question.
 const FIRST_PAUSE: Duration = Duration::from_millis(250);
 const LONGEST_PAUSE: Duration = Duration::from_secs(2);
 /// The waits of one client ask in turn, with this pause, so that thousands of them do not delay its other reads.
 const TURN_PAUSE: Duration = Duration::from_millis(5);
+const DELAYED_PAGE: u64 = 128;
 
 impl AwaitedResult {
-    /// Waits until the job has ended, and returns the error for the case that it has no result. Never returns without an offset.
+    /// Waits until the job has ended, and returns the error for the case that it has no result. Never returns if the job cannot be found.
     pub(super) async fn await_end(&self) -> ResultError {
-        let Some(offset) = self.offset else {
-            return std::future::pending().await;
-        };
-        let mut pause = FIRST_PAUSE;
-        loop {
+        let (mut offset, mut pause) = (self.offset, FIRST_PAUSE);
+        let mut delayed_at = None;
+        if offset.is_none() {
+            delayed_at = Box::pin(self.end_while_delayed()).await.ok().flatten();
+        }
+        while offset.or(delayed_at).is_some() {
             sleep(pause).await;
             pause = LONGEST_PAUSE.min(pause * 2);
             let _turn = self.client.inner.fate_turn.acquire().await;
             sleep(TURN_PAUSE).await;
-            match Box::pin(self.ask_fate(offset)).await {
+            let fate = match offset {
+                Some(offset) => Box::pin(self.ask_fate(offset)).await,
+                None => Box::pin(self.follow_delayed(&mut delayed_at, &mut offset))
+                    .await
+                    .unwrap_or_else(|error| Fate::Open(format!("the state of the job is unknown: {error}"))),
+            };
+            match fate {
                 Fate::Open(known) => self.note(known),
                 Fate::Ended(error) => return error,
             }
         }
+        std::future::pending().await
+    }
+
+    /// If the job is a delayed message, returns an offset below the one that it will get.
+    async fn end_while_delayed(&self) -> Result<Option<u64>, ReadError> {
+        let page = self
+            .client
+            .read(&self.topic, ReadFrom::Last, 0, Consistency::Strong)
+            .await?;
+        let start = &self.id[..self.id.floor_char_boundary(self.id.len() - 1)];
+        let mut after = (!start.is_empty()).then(|| start.to_owned());
+        loop {
+            let listed = self
+                .client
+                .delayed(&self.topic, after.as_deref(), DELAYED_PAGE)
+                .await?;
+            if let Some(next) = listed.iter().find(|delayed| delayed.id >= self.id) {
+                return Ok((next.id == self.id).then_some(page.high_watermark));
+            }
+            after = listed.last().map(|last| last.id.clone());
+            if after.is_none() {
+                return Ok(None);
+            }
+        }
+    }
+
+    /// Follows a job that was delayed when its topic ended at `delayed_at`, and sets its `offset` once it has one.
+    async fn follow_delayed(
+        &self,
+        delayed_at: &mut Option<u64>,
+        offset: &mut Option<u64>,
+    ) -> Result<Fate, ReadError> {
+        if let Some(end) = self.end_while_delayed().await? {
+            *delayed_at = Some(end);
+            return Ok(Fate::Open("the job is delayed".to_owned()));
+        }
+        let (mut next, mut is_whole) = (delayed_at.unwrap_or(0) + 1, true);
+        let page = self
+            .client
+            .read(&self.topic, ReadFrom::Last, 0, Consistency::Strong)
+            .await?;
+        let (start, end) = (
+            ReadFrom::Offset(next.max(page.log_start_offset)),
+            page.high_watermark,
+        );
+        let mut later = self
+            .client
+            .read_all(Read::new(&self.topic, start).limit(u64::MAX));
+        while next <= end
+            && let Some(record) = later.next().await?
+        {
+            if record.id == self.id {
+                *offset = Some(record.offset);
+                return Ok(Box::pin(self.ask_fate(record.offset)).await);
+            }
+            (is_whole, next) = (is_whole && record.offset == next, record.offset + 1);
+        }
+        *delayed_at = None;
+        Ok(if is_whole && next > end {
+            Fate::Ended(ResultError::Cancelled)
+        } else {
+            Fate::Open(
+                "the job is no longer delayed, and not stored: it has ended, or was cancelled".to_owned(),
+            )
+        })
     }
 
     async fn ask_fate(&self, offset: u64) -> Fate {
