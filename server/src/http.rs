@@ -20,6 +20,7 @@ mod headers;
 mod inspect;
 mod jobs;
 mod keys;
+mod lanes;
 mod large_head;
 mod listing;
 mod message;
@@ -89,6 +90,7 @@ pub(crate) fn router(
         .merge(groups::routes())
         .merge(jobs::routes())
         .merge(steering::routes())
+        .merge(lanes::routes())
         .merge(queues::routes())
         .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())

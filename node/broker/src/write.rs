@@ -77,6 +77,7 @@ pub fn weight(record: &Record) -> usize {
             WorkAction::Run { offsets, .. } | WorkAction::Cancel { offsets } => 4 * offsets.len().max(1),
             WorkAction::Declare(_)
             | WorkAction::Define { .. }
+            | WorkAction::SetLane { .. }
             | WorkAction::Join(_)
             | WorkAction::Leave { .. } => 16,
         },

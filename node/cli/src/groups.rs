@@ -2,6 +2,7 @@
 
 mod change;
 mod jobs;
+mod lanes;
 pub(crate) mod settings;
 
 use clap::Args;
@@ -24,7 +25,7 @@ use crate::{
         "Examples:\n  wiber groups\n  wiber groups 'orders.>' --json\n  wiber groups seek orders billing 1\n  \
          wiber groups set orders billing --order key\n  wiber groups redrive orders billing --all\n  \
          wiber groups jobs mails --state retrying\n  wiber groups run mails --all\n  wiber groups cancel mails --key ada\n  \
-         wiber groups delete orders billing\n\n",
+         wiber groups lanes mails\n  wiber groups delete orders billing\n\n",
         exit_codes!("if the groups were listed or changed", "if not")
     )
 )]

@@ -7,27 +7,24 @@ use clap::{
 };
 use wiber_protocol::{
     quantity,
-    settings::{Field, GroupPolicy, Kind, TopicPolicy, Unit, Value, Values},
+    settings::{Field, GroupPolicy, Kind, LanePolicy, TopicPolicy, Unit, Value, Values},
 };
 
 use crate::{units, when};
 
-pub(crate) type GroupValues = Named<true>;
-pub(crate) type TopicValues = Named<false>;
+pub(crate) type GroupValues = Named<0>;
+pub(crate) type TopicValues = Named<1>;
+pub(crate) type LaneValues = Named<2>;
 
 /// The settings that a command line names.
 #[derive(Clone, Debug)]
-pub(crate) struct Named<const OF_GROUP: bool>(pub(crate) Values);
+pub(crate) struct Named<const TABLE: usize>(pub(crate) Values);
 
-impl<const OF_GROUP: bool> Named<OF_GROUP> {
-    const FIELDS: &[Field] = if OF_GROUP {
-        GroupPolicy::FIELDS
-    } else {
-        TopicPolicy::FIELDS
-    };
+impl<const TABLE: usize> Named<TABLE> {
+    const FIELDS: &[Field] = [GroupPolicy::FIELDS, TopicPolicy::FIELDS, LanePolicy::FIELDS][TABLE];
 }
 
-impl<const OF_GROUP: bool> Args for Named<OF_GROUP> {
+impl<const TABLE: usize> Args for Named<TABLE> {
     fn augment_args(command: Command) -> Command {
         command.args(Self::FIELDS.iter().map(option))
     }
@@ -37,7 +34,7 @@ impl<const OF_GROUP: bool> Args for Named<OF_GROUP> {
     }
 }
 
-impl<const OF_GROUP: bool> FromArgMatches for Named<OF_GROUP> {
+impl<const TABLE: usize> FromArgMatches for Named<TABLE> {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let named = |field: &'static Field| Some((field, matches.get_one::<Value>(field.name)?.clone()));
         Ok(Self(Values(Self::FIELDS.iter().filter_map(named).collect())))
@@ -65,6 +62,7 @@ fn option(field: &'static Field) -> Arg {
         Kind::Text(_) => "TEXT",
         Kind::Keys => "PATTERN",
         Kind::Share => "SHARE",
+        Kind::Rate => "N/TIME",
     };
     option
         .value_name(value_name)
@@ -78,7 +76,7 @@ fn parse(field: &Field, text: &str) -> Option<Value> {
         Unit::Count => text.parse().ok(),
     };
     match field.kind {
-        Kind::Limit(_) if text.eq_ignore_ascii_case("none") => Some(Value::Null),
+        Kind::Limit(_) | Kind::Rate if text.eq_ignore_ascii_case("none") => Some(Value::Null),
         Kind::Limit(_) => field.kind.parse(text, number).filter(|limit| *limit != 0),
         Kind::Share => {
             let (text, whole) = text

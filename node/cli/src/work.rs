@@ -181,10 +181,13 @@ fn deferral(stderr: &str) -> JobError {
     let Some((before, wish)) = last.rsplit_once("defer ") else {
         return JobError::retry(stderr);
     };
-    let of_group = wish.strip_suffix(" group");
-    match when::time_span(of_group.unwrap_or(wish).trim()) {
-        Ok(delay) if of_group.is_some() => JobError::defer_group(delay),
-        Ok(delay) => JobError::defer(delay),
+    let (time, defer): (_, fn(Duration) -> JobError) = match wish.rsplit_once(' ') {
+        Some((time, "group")) => (time, JobError::defer_group),
+        Some((time, "lane")) => (time, JobError::defer_lane),
+        _ => (wish, JobError::defer),
+    };
+    match when::time_span(time.trim()) {
+        Ok(delay) => defer(delay),
         Err(expected) if before.is_empty() => JobError::retry(format_args!("{stderr}: {expected}")),
         Err(_) => JobError::retry(stderr),
     }
@@ -199,6 +202,7 @@ mod tests {
         let time = Duration::from_secs(90);
         assert_eq!(deferral("429\ndefer 90"), JobError::defer(time));
         assert_eq!(deferral("curl: 429defer 90"), JobError::defer(time));
+        assert_eq!(deferral("defer 90 lane"), JobError::defer_lane(time));
         assert_eq!(deferral("defer 1m30s group"), JobError::defer_group(time));
         assert_eq!(deferral("defer 90\nbusy"), JobError::retry("defer 90\nbusy"));
         assert!(format!("{:?}", deferral("defer soon")).contains("expected a time span"));

@@ -88,13 +88,14 @@ pub use wiber_protocol::{
         DeferScope, JobCounts, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, ListedJob, QUEUE_GROUP,
         Queue, QueueChanges,
     },
+    lanes::{LaneList, LaneWait, ListedLane},
     line::{
         Consistency, GroupDetails, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine,
         RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
     record::Delay,
     schedule::{Overlap, RunOutcome, Schedule, ScheduleDetails, SchedulePage, Times},
-    settings::{GroupPolicy, TopicChanges, TopicPolicy},
+    settings::{GroupPolicy, LaneChanges, LaneConfig, LanePolicy, Rate, TopicChanges, TopicPolicy},
     topic_op::{Discard, Setting, TopicAction, TopicOp, TopicSettings},
     work::{DelayedRecord, GroupChanges, GroupConfig, Letters, OnExhausted, Order, Settled},
 };

@@ -95,9 +95,11 @@ impl JobCounts {
 }
 
 /// Selects the jobs of a [`JobList`].
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 #[non_exhaustive]
 pub struct JobQuery {
+    /// Only the jobs of this lane, as far as their records are stored.
+    pub lane: Option<String>,
     /// `None` stands for all states.
     pub state: Option<JobState>,
     /// Only jobs with a higher offset.
@@ -175,9 +177,15 @@ pub enum DeferScope {
     Job,
     /// All jobs of the group that do not run yet.
     Group,
+    /// Those of the job's lane. In a group without lanes, these are all.
+    Lane,
 }
 
-wire! { Compact: enum DeferScope [Job, Group] }
+wire! { Compact: enum DeferScope [Job, Group, Lane] }
+
+impl DeferScope {
+    pub const ALL: [(&str, Self); 3] = [("job", Self::Job), ("lane", Self::Lane), ("group", Self::Group)];
+}
 
 /// A queue: a topic and its group [`QUEUE_GROUP`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]

@@ -17,6 +17,7 @@ pub mod group_op;
 pub mod group_report;
 pub mod ids;
 pub mod jobs;
+pub mod lanes;
 pub mod life;
 pub mod line;
 pub mod lock;

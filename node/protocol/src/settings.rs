@@ -22,6 +22,7 @@
 
 mod group;
 mod kind;
+mod lane;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -34,6 +35,7 @@ pub use serde_json::Value;
 pub use self::{
     group::{GroupChanges, GroupConfig, GroupPolicy},
     kind::{ALL_KEYS, Kind, Unit},
+    lane::{LaneChanges, LaneConfig, LanePolicy},
     topic::{TopicChanges, TopicPolicy},
     values::*,
 };

@@ -6,6 +6,7 @@ mod form;
 
 use crate::{
     jobs::{DeferScope, QueueChanges},
+    settings::LaneChanges,
     work::GroupChanges,
 };
 
@@ -65,6 +66,11 @@ pub enum WorkAction {
     /// Ends jobs for this group.
     Cancel {
         offsets: Vec<u64>,
+    },
+    /// Changes the settings of one lane.
+    SetLane {
+        lane: String,
+        changes: LaneChanges,
     },
 }
 
@@ -158,6 +164,12 @@ pub enum WorkOutcome {
     TooManyCancelled,
     /// The new settings would change more retrying jobs than one entry may.
     TooManyRetrying,
+    /// The setting is about lanes, and the group has none.
+    NeedsLanes,
+    /// The name has more parts than the group's lanes.
+    NoLane,
+    /// More than [`crate::lanes::MAX_SPECIAL_LANES`] lanes would have settings of their own.
+    TooManyLanes,
 }
 
 /// Why a receipt is not current.
@@ -184,6 +196,7 @@ impl WorkOp {
             WorkAction::Declare(_)
             | WorkAction::Run { .. }
             | WorkAction::Cancel { .. }
+            | WorkAction::SetLane { .. }
             | WorkAction::Leave {
                 parting: Parting::Detached { .. } | Parting::Excused,
                 ..

@@ -120,7 +120,7 @@ impl<'a> Write<'a> {
                 WorkRequest::Answer {
                     verdict:
                         Verdict::Defer {
-                            scope: DeferScope::Group,
+                            scope: DeferScope::Group | DeferScope::Lane,
                             ..
                         },
                     ..

@@ -11,6 +11,10 @@ const FULL: &str = "the group has the maximum number of members";
 const DISK_FULL: &str = "the leader's disk is full, or those of its followers: the group was not changed";
 const TOO_MANY_RETRYING: &str =
     "this would change more than 65536 retrying jobs at once; let them run or cancel them first";
+const NEEDS_LANES: &str = "this setting is about lanes, and the group has none; set lanes to 1, or use the group's rate or max_running";
+const NO_LANE: &str = "no job can be in this lane: a lane has only as many dot-separated parts as the group's setting lanes says";
+const TOO_MANY_LANES: &str =
+    "1000 lanes of the group have settings of their own; reset one, or use lane_rate and lane_max_running";
 const HOLD_NEEDS_ORDER: &str =
     "on_exhausted hold parks a key, so it needs the order key: set both, or neither";
 const TOO_MANY_MARKS: &str =
@@ -130,6 +134,11 @@ pub(super) fn group_change(
         }
         PublishOutcome::Work(WorkOutcome::TooManyRetrying) => {
             WorkRefusal::BadSettings.write(TOO_MANY_RETRYING, out);
+        }
+        PublishOutcome::Work(WorkOutcome::NeedsLanes) => WorkRefusal::BadSettings.write(NEEDS_LANES, out),
+        PublishOutcome::Work(WorkOutcome::NoLane) => WorkRefusal::BadSettings.write(NO_LANE, out),
+        PublishOutcome::Work(WorkOutcome::TooManyLanes) => {
+            WorkRefusal::BadSettings.write(TOO_MANY_LANES, out);
         }
         PublishOutcome::Work(WorkOutcome::TooManyMembers) => Reply::Unavailable { reason: FULL }.write(out),
         PublishOutcome::Work(WorkOutcome::TooManyMarks) => {

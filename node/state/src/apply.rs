@@ -108,6 +108,8 @@ impl State {
         self.review_losses();
         let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
         let changed = runs.map(|run| &run[0].topic).chain(&applied.trimmed);
+        self.consumers
+            .sort_into_lanes(changed.clone(), &mut self.topics, now);
         for (key, grant) in self.consumers.dispatch(changed, self.now().with(&self.topics)) {
             self.streams
                 .add_advisory(AdvisoryKind::MaxDeliveries, &key, grant, "");

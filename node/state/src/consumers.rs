@@ -20,6 +20,7 @@ mod form;
 mod history;
 mod holders;
 mod idle;
+mod lanes;
 mod ledger;
 mod letters;
 mod listing;
@@ -150,8 +151,10 @@ struct Facts {
     letter_due_ms: Option<u64>,
     retries_ms: [Option<u64>; 2],
     /// Whether the consumer belongs to each of [`Summary::sets`].
-    sets: [bool; 5],
+    sets: [bool; 6],
     needs_letters: bool,
+    lane_parts: u64,
+    lane_wake_ms: Option<u64>,
 }
 
 /// The push consumers.
@@ -164,6 +167,8 @@ const WITH_CAPACITY: usize = 2;
 const BUSY: usize = 3;
 /// The groups without a filter.
 const UNFILTERED: usize = 4;
+/// The consumers with lanes or limits.
+const WITH_LANES: usize = 5;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Summary {
@@ -177,11 +182,15 @@ struct Summary {
     due_letters: BTreeSet<(u64, Key)>,
     /// The time of each consumer's next redelivery, and of its last one. They are rounded up to seconds, so that they seldom change.
     retries: [BTreeSet<(u64, Key)>; 2],
-    sets: [BTreeSet<Key>; 5],
+    sets: [BTreeSet<Key>; 6],
     /// The number of consumers that need the records of each dead-letter topic.
     pins: BTreeMap<Arc<str>, usize>,
     /// The dead-letter topics whose number has changed in the current entry.
     changed_pins: BTreeSet<Arc<str>>,
+    /// The time at which each consumer goes on sorting or reviewing its lanes.
+    lane_wakes: BTreeSet<(u64, Key)>,
+    /// The topics of which a consumer has stopped using an index of lanes in the current entry.
+    changed_parts: BTreeSet<Arc<str>>,
 }
 
 /// All consumers, sorted by topic.
@@ -223,7 +232,11 @@ impl Facts {
                 .map(|(due_ms, _)| *due_ms),
             retries_ms: [
                 consumer.due_ms(),
-                consumer.by_due.last().map(|(due_ms, _)| *due_ms),
+                consumer
+                    .by_due
+                    .last()
+                    .map(|(due_ms, _)| *due_ms)
+                    .max(consumer.lanes_end_ms()),
             ]
             .map(|due_ms| Some(due_ms?.div_ceil(1_000).saturating_mul(1_000))),
             sets: [
@@ -233,7 +246,10 @@ impl Facts {
                 (key.kind == Kind::Nats || consumer.ledger.is_some())
                     && consumer.pending_count() + consumer.kept_count() > 0,
                 key.kind == Kind::Group && consumer.definition.filters.is_empty(),
+                consumer.lanes.is_some(),
             ],
+            lane_parts: consumer.lanes.as_ref().map_or(0, |lanes| lanes.parts()),
+            lane_wake_ms: consumer.lanes.as_ref().and_then(|lanes| lanes.wake_ms()),
             needs_letters: consumer.copies > 0,
         }
     }
@@ -246,6 +262,10 @@ impl Summary {
         reindex(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);
         reindex(&mut self.wakes, key, old.wake_ms, new.wake_ms);
         reindex(&mut self.due_letters, key, old.letter_due_ms, new.letter_due_ms);
+        reindex(&mut self.lane_wakes, key, old.lane_wake_ms, new.lane_wake_ms);
+        if old.lane_parts > 0 && old.lane_parts != new.lane_parts {
+            self.changed_parts.insert(key.topic.clone());
+        }
         for (at, retries) in self.retries.iter_mut().enumerate() {
             reindex(retries, key, old.retries_ms[at], new.retries_ms[at]);
         }
@@ -337,7 +357,13 @@ impl Consumers {
 
     /// Returns the time of the replicated clock at which a group next has to act on a deadline.
     pub fn wake_ms(&self) -> Option<u64> {
-        self.summary.wakes.first().map(|(wake_ms, _)| *wake_ms)
+        let firsts = self
+            .summary
+            .wakes
+            .first()
+            .into_iter()
+            .chain(self.summary.lane_wakes.first());
+        firsts.map(|(wake_ms, _)| *wake_ms).min()
     }
 
     /// Returns the group and the token of each holder that has a deadline up to this time.
@@ -462,6 +488,7 @@ impl Consumers {
             }
             let was_quiet = consumer.is_quiet();
             let result = change(consumer, &mut self.woken);
+            consumer.flush_lanes();
             if was_quiet != consumer.is_quiet()
                 || (was_quiet && !Arc::ptr_eq(&definition, &consumer.definition))
             {

@@ -23,6 +23,8 @@ pub enum Invariant {
     Locks,
     #[error("a group's holders or deadlines differ from its held records")]
     Holders,
+    #[error("a consumer's lanes differ from its pending records or its settings")]
+    Lanes,
     #[error("the timers, filters or counts of all consumers differ from the consumers")]
     Consumers,
     #[error("the streams differ from their topics, their consumers or their list of advisories")]

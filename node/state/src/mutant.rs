@@ -117,6 +117,20 @@ pub enum Mutant {
     PurgeSparesRedriven,
     /// A member that leaves while its worker runs on loses its jobs.
     DetachTakesJobs,
+    /// A group runs more jobs than its `max_running`.
+    GroupRunsTooMany,
+    /// A lane runs more jobs than its `max_running`.
+    LaneRunsTooMany,
+    /// A rate counts in fixed windows, so twice as many jobs can start around their border.
+    RateInFixedWindows,
+    /// A checkpoint omits the deliveries that count for a group's rate.
+    RateNotInCheckpoint,
+    /// A group does not dispatch when a rate allows the next job.
+    RateWakesNobody,
+    /// A lane that gets a job waits for three rounds.
+    NewLaneWaitsRounds,
+    /// After a change of its lanes, a group forgets which jobs the earlier ones have delivered.
+    NewLanesRepeatJobs,
     /// Applying an entry omits one step of the bookkeeping that this invariant is about.
     Breaks(Invariant),
 }

@@ -8,6 +8,8 @@ pub(crate) mod survey;
 
 use std::sync::Arc;
 
+use wiber_protocol::lanes::LaneList;
+
 use crate::{Consumer, Key, NoteAt, Plan, State, Stream, Topic, Wanted, consumers::Source};
 
 impl State {
@@ -70,12 +72,19 @@ impl State {
         consumer.plan(source, now_ms, wanted, self.consumers.room())
     }
 
+    /// Lists up to `limit` lanes of a consumer whose names sort after `after`. The times are those of the replicated clock.
+    pub fn lanes(&self, key: &Key, now_ms: u64, after: &str, limit: usize) -> Option<LaneList> {
+        let consumer = self.consumers.get(key)?;
+        let source = Source::of(&self.topics, key, consumer);
+        Some(consumer.list_lanes(source, self.consumers.room(), now_ms, after, limit))
+    }
+
     /// Returns the offset at which a consumer's search for new records stands.
     pub fn position(&self, key: &Key, consumer: &Consumer) -> u64 {
         consumer.position(Source::of(&self.topics, key, consumer))
     }
 
-    /// Counts the records that wait for their keys behind the search of a consumer.
+    /// Counts the records that wait for their keys or lanes behind the search of a consumer.
     pub fn passed_count(&self, key: &Key) -> u64 {
         let passed = |consumer: &Consumer| consumer.passed_records(Source::of(&self.topics, key, consumer)).0;
         self.consumers.get(key).map_or(0, passed)

@@ -72,6 +72,8 @@ impl State {
         window.expire(checkpoint.clock_ms);
         let mut streams = checkpoint.streams;
         streams.tasks = LeaderTasks::new(sum.leader_tasks);
+        let consumers = Consumers::new(sum.consumers);
+        consumers.index_lanes(&mut topics);
         let state = Self {
             applied: checkpoint.applied,
             membership: checkpoint.membership,
@@ -84,7 +86,7 @@ impl State {
             delayed: Delayed::new(sum.delayed),
             schedules: Schedules::new(sum.schedules),
             ids: Ids::new(window, sum.long_ids),
-            consumers: Consumers::new(sum.consumers),
+            consumers,
             groups: checkpoint.groups,
             streams,
             sweeps: checkpoint.sweeps.unwrap_or_default(),

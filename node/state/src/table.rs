@@ -3,6 +3,7 @@
 
 mod form;
 mod keys;
+mod lanes;
 mod list;
 mod page;
 mod row;
@@ -31,6 +32,7 @@ fn few_rows() -> usize {
 pub struct Table {
     rows: List<7, false>,
     keys: Keys,
+    lanes: Vec<lanes::LaneIndex>,
     /// The time at which each record with a time to live expires, and its offset.
     expiries: BTreeSet<(u64, u64)>,
     light_rows: u64,
@@ -250,6 +252,7 @@ impl Table {
         for row in self.starting_at(start) {
             kept.push(row);
         }
+        kept.index_lanes_like(self);
         Some(std::mem::replace(self, kept))
     }
 
@@ -273,6 +276,9 @@ impl Table {
         if let Some(expiry) = row.expiry().filter(|_| !mutant::breaks(Invariant::Table)) {
             self.expiries.remove(&expiry);
         }
+        for index in &mut self.lanes {
+            index.remove(row);
+        }
         if let Some(id) = key_id(numbers) {
             self.keys.remove(id, offset);
         }
@@ -283,6 +289,7 @@ impl Table {
     pub(super) fn is_consistent(&self) -> bool {
         let mut rebuilt = Self::default();
         self.starting_at(0).for_each(|row| rebuilt.push(row));
+        rebuilt.index_lanes_like(self);
         let [own, other] = [self, &rebuilt].map(|table| {
             let keys = table
                 .keys_from("", None)
@@ -294,7 +301,7 @@ impl Table {
                 table.light_rows,
                 table.lasting_rows,
             ];
-            (keys.collect::<Vec<_>>(), sums, &table.expiries)
+            (keys.collect::<Vec<_>>(), sums, &table.expiries, table.all_lanes())
         });
         own == other
     }

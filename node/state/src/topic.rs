@@ -227,7 +227,7 @@ impl Topic {
         self.rare.get_or_insert_default()
     }
 
-    fn table_mut(&mut self) -> Option<&mut Table> {
+    pub(super) fn table_mut(&mut self) -> Option<&mut Table> {
         self.rare.as_mut()?.table.as_deref_mut()
     }
 

@@ -315,6 +315,25 @@ impl Topics {
         }
     }
 
+    /// Makes a topic's index for lanes of so many `parts` reach the offset `end`. A sole lane needs none.
+    pub(super) fn index_lanes(&mut self, name: &str, parts: u64, end: u64) {
+        if let Some(table) = self
+            .by_name
+            .get_mut(name)
+            .filter(|_| parts > 0)
+            .and_then(|topic| topic.table_mut())
+        {
+            table.index_lanes(parts, end);
+        }
+    }
+
+    /// Removes the indexes of lanes that no consumer of a topic needs.
+    pub(super) fn drop_lanes(&mut self, name: &str, is_needed: impl Fn(u64) -> bool) {
+        let table = self.by_name.get_mut(name).and_then(|topic| topic.table_mut());
+        self.garbage
+            .extend(table.and_then(|table| table.drop_lanes(is_needed)));
+    }
+
     /// Returns the tables of purged topics. Freeing millions of rows takes seconds, so it must not hold the lock.
     pub fn take_garbage(&mut self) -> Vec<Table> {
         std::mem::take(&mut self.garbage)

@@ -27,6 +27,7 @@ mod pauses;
 #[cfg(target_os = "linux")]
 mod pressure;
 mod quorum;
+mod rates;
 mod restored;
 mod retention;
 mod unreadable_jobs;

@@ -216,7 +216,7 @@ struct Defer {
     /// The time until the next delivery.
     #[schemars(range(max = "MAX_DELAY_MS"))]
     delay_ms: u64,
-    /// With `group`, no other job starts during the delay. The default is `job`.
+    /// With `lane` or `group`, no other job of that starts during the delay. The default is `job`.
     scope: Option<DeferScope>,
 }
 

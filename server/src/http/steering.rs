@@ -1,6 +1,6 @@
 //! The routes with which people list the jobs of a group, run them now, and cancel them.
 
-use axum::{Extension, Json, extract::State};
+use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_api::role::UserRole;
@@ -33,6 +33,8 @@ pub(super) fn routes() -> Routes<GatewayState> {
 struct JobsQuery {
     /// Lists only the jobs in this state.
     state: Option<JobState>,
+    /// Lists only the jobs of this lane. The role `look` may not use it.
+    lane: Option<String>,
     /// Lists only the jobs with a higher offset.
     after: Option<u64>,
     /// Lists only the job with this offset.
@@ -43,6 +45,7 @@ struct JobsQuery {
 
 from_params!(JobsQuery {
     state: one_of(&JobState::ALL.map(|state| (state.word(), state))),
+    lane: checked(check_key),
     after: number(),
     offset: number(),
     limit: number().map(|limit: u64| limit.min(MAX_LISTED_JOBS)),
@@ -54,7 +57,11 @@ async fn list(
     PathOf((topic, group)): GroupPath,
     QueryOf(asked): QueryOf<JobsQuery>,
 ) -> Result<Json<JobList>, ApiError> {
+    if role == UserRole::Look && asked.lane.is_some() {
+        return Err(ApiError::new(StatusCode::FORBIDDEN, role.explanation()));
+    }
     let mut query = JobQuery::default();
+    query.lane = asked.lane;
     (query.state, query.after) = (asked.state, asked.after.unwrap_or(0));
     (query.offset, query.limit) = (asked.offset, asked.limit);
     let group = gateway.messages.group(&topic, &group)?;
@@ -71,7 +78,7 @@ async fn list(
 struct Run {
     /// 1 to 10,000 offsets.
     offsets: Option<Vec<u64>>,
-    /// Instead of `offsets`, all retrying jobs. This also ends a `defer` of the whole group.
+    /// Instead of `offsets`, all retrying jobs. This also ends the deferrals of the group and its lanes.
     #[schemars(with = "Option<bool>")]
     all: bool,
 }

@@ -56,6 +56,11 @@ pub(super) fn path_variable(name: &str, generator: &mut SchemaGenerator) -> Valu
             "tea",
             "The key: any text of 1 to 256 bytes.",
         ),
+        "lane" => (
+            String::json_schema(generator),
+            "acme",
+            "The name of the lane: the first parts of its keys.",
+        ),
         "name" => (topic, "mail", "The name of the queue or the schedule."),
         "message_id" => (MessageId::json_schema(generator), "m-1", "The id of the message."),
         "id" => (

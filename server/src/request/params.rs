@@ -336,12 +336,7 @@ impl Params {
 
     /// Returns what waits with a deferred job.
     pub(crate) fn defer_scope(&self, name: &str) -> Result<Option<DeferScope>, ApiError> {
-        if self.get(name).is_some_and(|scope| scope == "lane") {
-            return Err(ApiError::invalid(format!(
-                "`{name}` cannot be `lane`, because groups have no lanes in this version: use `job` or `group`."
-            )));
-        }
-        self.one_of(name, &[("job", DeferScope::Job), ("group", DeferScope::Group)])
+        self.one_of(name, &DeferScope::ALL)
     }
 
     /// Like [`Self::number`], but a number beyond 32 bits counts as `u32::MAX`, which later checks reject.

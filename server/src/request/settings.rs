@@ -6,6 +6,9 @@ use wiber_protocol::settings::{Field, Kind, Value, Values};
 
 use super::{ApiError, Params};
 
+const RATE: &str =
+    r#"an object such as {"count":10,"per_ms":1000}, with 1 to 1000000000 jobs in 1 ms to 30 days"#;
+
 /// Returns the keys of a body: its `own`, and then those of the settings. `N` is their number.
 pub(crate) const fn names<const N: usize>(own: &[&'static str], fields: &[Field]) -> [&'static str; N] {
     let (mut names, mut at) = ([""; N], 0);
@@ -34,6 +37,10 @@ pub(crate) fn read(params: &Params, defaults: Values) -> Result<Values, ApiError
                 params
                     .parsed(name, "a number from 0 to 1", share)?
                     .map(Value::from)
+            }
+            Kind::Rate => {
+                let rate = |value: &Value| field.kind.accepts(value).then(|| value.clone());
+                params.parsed(name, RATE, rate)?
             }
             Kind::Flag => params
                 .parsed(name, "`true` or `false`", Value::as_bool)?

@@ -52,10 +52,7 @@ fn a_job_is_deferred_run_and_cancelled_and_every_listing_has_the_same_counts() {
     let receipt = pull(&home, 20_000)["receipt"].take();
     for (body, cause) in [
         (json!({"receipt": receipt}), "delay_ms"),
-        (
-            json!({"receipt": receipt, "delay_ms": 1, "scope": "lane"}),
-            "no lanes",
-        ),
+        (json!({"receipt": receipt, "delay_ms": 1, "scope": "key"}), "lane"),
     ] {
         assert!(post(&home, "defer", &body, 422).to_string().contains(cause));
     }
@@ -210,7 +207,7 @@ fn lost_jobs_need_attention_but_the_backlog_of_a_paused_group_does_not() {
 
 #[test]
 fn a_pause_creates_no_group_and_null_restores_the_default_of_a_queue() {
-    let home = with_queue(&[]);
+    let home = with_queue(&["a"]);
     call(&home, "PATCH /api/groups/q/worker", r#"{"paused":true}"#, 404);
     for (group, attempts) in [("workers", 10), ("other", 5)] {
         let set = call(
@@ -221,4 +218,63 @@ fn a_pause_creates_no_group_and_null_restores_the_default_of_a_queue() {
         );
         assert_eq!(set["max_deliveries"], attempts);
     }
+}
+
+#[test]
+fn lanes_are_set_listed_and_deferred_and_a_wrong_setting_names_its_cause() {
+    let home = with_queue(&["a/b.1", "a/b.2", "c.1", "c.2"]);
+    let lane = "/api/groups/q/workers/lanes/a%2Fb";
+    for (request, body, cause) in [
+        ("PUT /api/queues/q".to_owned(), r#"{"lanes":5}"#, "4"),
+        ("PUT /api/queues/q".to_owned(), r#"{"rate":10}"#, "per_ms"),
+        (
+            "PUT /api/queues/q".to_owned(),
+            r#"{"rate":{"count":0,"per_ms":9}}"#,
+            "per_ms",
+        ),
+        (
+            "PUT /api/queues/q".to_owned(),
+            r#"{"lane_max_running":1}"#,
+            "set lanes",
+        ),
+        (format!("PUT {lane}"), r#"{"weight":2}"#, "set lanes"),
+    ] {
+        let refusal = call(&home, &request, body, 422).to_string();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+    call(
+        &home,
+        "PUT /api/queues/q",
+        r#"{"lanes":1,"lane_rate":{"count":1,"per_ms":600000}}"#,
+        200,
+    );
+    assert_eq!(
+        call(&home, &format!("PUT {lane}"), r#"{"weight":2}"#, 200)["weight"],
+        2
+    );
+    let defer = json!({"receipt": pull(&home, 20_000)["receipt"], "delay_ms": 900_000, "scope": "lane"});
+    post(&home, "defer", &defer, 200);
+    assert_eq!(
+        [pull(&home, 20_000)["key"].take(), pull(&home, 0)],
+        [json!("c.1"), Value::Null]
+    );
+    let list = call(&home, "GET /api/groups/q/workers/lanes", "", 200);
+    let lanes = list["lanes"].as_array().unwrap().iter();
+    let lanes: Value = lanes
+        .map(|of| {
+            json!([
+                of["lane"],
+                of["waiting"],
+                of["running"],
+                of["retrying"],
+                of["why"]
+            ])
+        })
+        .collect();
+    assert_eq!(
+        lanes,
+        json!([["a/b", 1, 0, 1, "lane_deferred"], ["c", 1, 1, 0, "lane_rate"]])
+    );
+    assert_eq!(jobs(&home, "?lane=c&state=waiting")["jobs"][0]["offset"], 4);
+    assert_eq!(call(&home, &format!("DELETE {lane}"), "", 200)["weight"], 1);
 }

@@ -6,6 +6,7 @@ use wiber_protocol::{
     jobs::{
         JobCounts, JobList, JobQuery, JobState, LISTED_JOBS, ListedJob, MAX_LISTED_JOBS, QUEUE_GROUP, Queue,
     },
+    lanes::LaneList,
     record::Record,
     settings::{Retention, TopicPolicy},
 };
@@ -17,7 +18,7 @@ use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Re
 /// A list ends early when the records that were read for it have this size.
 const READ_BYTES: usize = 32 << 20;
 const PAGE_BYTES: usize = 1 << 20;
-/// So many consumers are visited under one lock of the state.
+/// So many consumers or jobs are visited under one lock of the state.
 const STEP: usize = 512;
 
 impl Replica {
@@ -67,8 +68,22 @@ impl Replica {
                     state.consumers.get(key)?,
                     self.deliveries.clock_ms(state.clock_ms),
                 );
-                let wanted = (query.state, first..=highest, limit - list.jobs.len());
-                next = consumer.list_jobs(key, &state.topics, now_ms, wanted, &mut list.jobs);
+                let (left, mut found) = (limit - list.jobs.len(), Vec::new());
+                let wanted = (
+                    query.state,
+                    first..=highest,
+                    if query.lane.is_some() {
+                        left.max(STEP)
+                    } else {
+                        left
+                    },
+                );
+                next = consumer.list_jobs(key, &state.topics, now_ms, wanted, &mut found);
+                if let Some(lane) = &query.lane {
+                    found.retain(|job| consumer.is_in_lane(key, &state.topics, job, lane));
+                }
+                next = found.get(left).map(|job| job.offset).or(next);
+                list.jobs.extend(found.into_iter().take(left));
             }
             share_thread().await;
         }
@@ -107,6 +122,18 @@ impl Replica {
             list.deferred_until_ms = until_ms.map(|ms| ms.cast_signed() + shift_ms);
         }
         Ok(Some(list))
+    }
+
+    /// Lists up to `limit` lanes whose names sort after `after`. Returns `None` if there is no such consumer.
+    pub(crate) fn lanes(&self, key: &Key, after: &str, limit: u64) -> Option<LaneList> {
+        let state = self.state.read();
+        let now_ms = self.deliveries.clock_ms(state.clock_ms);
+        let mut list = state.lanes(key, now_ms, after, limit.try_into().unwrap_or(usize::MAX))?;
+        let shift_ms = self.cluster_clock.moment().corrected_us / 1_000 - now_ms.cast_signed();
+        for until_ms in list.lanes.iter_mut().filter_map(|lane| lane.until_ms.as_mut()) {
+            *until_ms += shift_ms;
+        }
+        Some(list)
     }
 
     /// Adds what only the records know to the first jobs, and returns their number.

@@ -39,10 +39,7 @@ impl Prospect {
         Self {
             plan,
             now_ms,
-            due_in: consumer
-                .deferred_until_ms(now_ms)
-                .or(consumer.due_ms())
-                .map(time_until),
+            due_in: consumer.chance_ms(now_ms).map(time_until),
             idle: is_idle.then(|| consumer.definition.clone()),
         }
     }

@@ -1,8 +1,10 @@
-//! Queues, and what people do with jobs: list, run and cancel them.
+//! Queues, and what people do with jobs: list, run and cancel them, and steer their lanes.
 
 use wiber_protocol::{
     jobs::{JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
+    lanes::LaneList,
     rpc::PublishOutcome,
+    settings::{LaneChanges, LaneConfig},
 };
 use wiber_state::Key;
 
@@ -63,6 +65,34 @@ impl Session {
         let key = self.broker.find_consumer(&replica, key.clone()).await?;
         let list = replica.jobs(&key, query).await?;
         list.ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))
+    }
+
+    /// Lists up to `limit` lanes whose names sort after `after`, with a strong read.
+    pub async fn lanes(&self, key: &Key, after: &str, limit: u64) -> Result<LaneList, GroupRefusal> {
+        self.authorize(SubjectUse::read(&key.topic, None)).await?;
+        let replica = self.broker.serving().map_err(AccessError::from)?;
+        let key = self.broker.find_consumer(&replica, key.clone()).await?;
+        replica
+            .lanes(&key, after, limit)
+            .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))
+    }
+
+    /// Changes the settings of one lane.
+    pub async fn set_lane(
+        &self,
+        key: &Key,
+        lane: &str,
+        changes: LaneChanges,
+    ) -> Result<LaneConfig, GroupRefusal> {
+        let mut entry = self.audit_group("set lane", key);
+        entry.describe(&format!("lane={lane:?} {}", audit::listed(&changes.values())));
+        let set = async {
+            let replica = self.replica_for(key, true).await?;
+            self.broker.set_lane(&replica, key.clone(), lane, changes).await
+        };
+        let result = set.await;
+        entry.end(audit::of_group(&result, |_| None));
+        result
     }
 
     /// Makes retrying jobs due now, and returns their number.

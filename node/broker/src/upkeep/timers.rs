@@ -11,6 +11,10 @@ use std::{
     time::Duration,
 };
 
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep_until, timeout_at},
+};
 use wiber_protocol::{
     entry::EntryKind,
     record::{Batch, Extras, Origin, Record},
@@ -51,7 +55,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
         if !has_timers(&replica.state.read()) && applied.changed().await.is_err() {
             return;
         }
-        tokio::time::sleep(PERIOD).await;
+        pause(&replica, &mut applied).await;
         while let Leader::Own { term } = replica.leader() {
             match fire(&replica, &stamper, term).await {
                 Ok(true) => {}
@@ -65,6 +69,29 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
             }
         }
     }
+}
+
+/// Waits for a [`PERIOD`]. While a group has lanes or limits, waits only until the next dispatch, so that a rate is reached.
+async fn pause<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
+    let end = Instant::now() + PERIOD;
+    while let Leader::Own { term } = replica.leader()
+        && replica.state.read().consumers.has_lanes()
+        && !replica.disk_space.is_full()
+    {
+        applied.mark_unchanged();
+        let (wake_ms, clock_ms) = (
+            replica.state.read().consumers.wake_ms(),
+            replica.leader_clock.now_ms(term),
+        );
+        let left = wake_ms.map_or(PERIOD, |ms| {
+            Duration::from_millis(ms.saturating_sub(clock_ms).max(1)).min(PERIOD)
+        });
+        let until = end.min(Instant::now() + left);
+        if !matches!(timeout_at(until, applied.changed()).await, Ok(Ok(()))) || Instant::now() >= until {
+            return;
+        }
+    }
+    sleep_until(end).await;
 }
 
 /// Appends an entry if one is needed. Returns whether more was already due.

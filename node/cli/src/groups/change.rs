@@ -9,6 +9,7 @@ use wiber_client::{Client, GroupConfig, GroupLine, JobQuery, Letters};
 
 use super::{
     jobs::{Consumer, JobsAction},
+    lanes::LanesAction,
     settings::{SettingsOptions, described},
 };
 use crate::{
@@ -44,6 +45,8 @@ pub(super) enum Change {
     },
     #[command(flatten)]
     Jobs(JobsAction),
+    #[command(flatten)]
+    Lanes(LanesAction),
     /// Deliver dead letters again, to this group only
     #[command(after_help = exit_codes!("if the dead letters were redriven", "if not, or only some"))]
     Redrive(DeadLetters),
@@ -122,6 +125,7 @@ impl Change {
             .map(drop)
         };
         match self {
+            Self::Lanes(action) => action.apply(client, is_json).await,
             Self::Jobs(action) => action.apply(client, is_json).await,
             Self::Set {
                 names: Names { topic, group },

@@ -37,6 +37,9 @@ pub(super) enum JobsAction {
         /// List only the jobs in this state
         #[arg(long, value_parser = PossibleValuesParser::new(JobState::ALL.map(JobState::word)).try_map(state))]
         state: Option<JobState>,
+        /// List only the jobs of this lane
+        #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
+        lane: Option<String>,
         /// List only the jobs with a higher offset
         #[arg(long, value_name = "OFFSET", default_value_t = 0)]
         after: u64,
@@ -64,7 +67,7 @@ pub(super) enum JobsAction {
         /// The offsets of the jobs
         #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
         offsets: Vec<u64>,
-        /// All retrying jobs. This also ends a deferral of the whole group
+        /// All retrying jobs. This also ends the deferrals of the group and its lanes
         #[arg(long, group = "chosen")]
         all: bool,
     },
@@ -153,6 +156,7 @@ impl JobsAction {
         Ok(match self.clone() {
             Self::Jobs {
                 state,
+                lane,
                 after,
                 offset,
                 limit,
@@ -160,6 +164,7 @@ impl JobsAction {
             } => {
                 let mut query = JobQuery::default();
                 (query.state, query.after, query.offset, query.limit) = (state, after, offset, Some(limit));
+                query.lane = lane;
                 let list = handle.jobs(query).await?;
                 (report(&list), json!(list))
             }

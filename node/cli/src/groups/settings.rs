@@ -60,7 +60,12 @@ impl SettingsOptions {
 
 /// Lists the settings of a group in one line.
 pub(crate) fn described(settings: &GroupPolicy) -> String {
-    let settings = settings.all().0.into_iter();
+    let chosen = settings.chosen().0;
+    let settings = settings
+        .all()
+        .0
+        .into_iter()
+        .filter(|named| !named.0.is_about_lanes() || chosen.contains(named));
     let settings = settings.map(|(field, value)| match (field.name, shown(field, &value)) {
         ("max_deliveries", count) => format!("{count} deliveries"),
         ("keys", keys) if keys == ALL_KEYS => "keys all".to_owned(),

@@ -182,6 +182,35 @@ async fn the_wait_for_a_delayed_job_ends_when_that_is_cancelled_or_dead() {
     assert!(error.contains("the job is dead"), "{error}");
 }
 
+#[test]
+fn a_quiet_customer_goes_between_the_jobs_of_a_busy_one_and_a_rate_wakes_the_worker() {
+    let cluster = Cluster::start(1);
+    for key in ["busy.1", "busy.2", "busy.3", "held.1", "quiet.1"] {
+        cluster.ok(&format!("pub --queue q --key {key} job"));
+    }
+    assert!(
+        cluster
+            .ok("queues set q --lanes 1 --rate 1/100ms")
+            .contains("lanes 1, rate 1/100ms")
+    );
+    assert!(
+        cluster
+            .ok("groups lane q --lane held --paused")
+            .ends_with("paused yes\n")
+    );
+    let _worker = worker(&cluster, "--parallel 1", "echo $WIBER_KEY >> keys");
+    await_count(&cluster, "done", 4);
+    assert_eq!(
+        fs::read_to_string(cluster.path("keys")).unwrap(),
+        "busy.1\nquiet.1\nbusy.2\nbusy.3\n"
+    );
+    assert!(cluster.ok("groups lanes q").ends_with("the lane is paused\n"));
+    cluster.ok("groups lane q --lane held --reset");
+    await_count(&cluster, "done", 5);
+    let (code, _, error) = cluster.run(&["queues", "set", "q", "--rate", "10"]);
+    assert!(code == Some(2) && error.contains("10/s"), "{error}");
+}
+
 async fn connect(cluster: &Cluster, node: usize) -> Client {
     Client::connect(&format!("127.0.0.1:{}", cluster.port(node)))
         .await

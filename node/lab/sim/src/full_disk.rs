@@ -74,7 +74,10 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
             .any(|host| cluster.hosts[*host].log_has_disk_space() == Some(false))
     };
     if timeout(FILLING, until(some_full)).await.is_err() {
-        if cluster.hosts[0].config.retention == Retention::default() && world.settings().nats.is_none() {
+        if cluster.hosts[0].config.retention == Retention::default()
+            && world.settings().nats.is_none()
+            && world.settings().queues_after.is_none()
+        {
             world.fail(format!("no log reports a full disk on nodes {full:?}"));
         }
         // Retention or a work queue deleted so many records that no disk became full. So there is nothing to check.

@@ -124,6 +124,20 @@ pub enum Broken {
     PurgeSparesRedriven,
     /// A member that leaves while its worker runs on loses its jobs.
     DetachTakesJobs,
+    /// A group runs more jobs than its `max_running`.
+    GroupRunsTooMany,
+    /// A lane runs more jobs than its `max_running`.
+    LaneRunsTooMany,
+    /// A rate counts in fixed windows.
+    RateInFixedWindows,
+    /// A checkpoint omits the deliveries that count for a group's rate.
+    RateNotInCheckpoint,
+    /// A group does not dispatch when a rate allows the next job.
+    RateWakesNobody,
+    /// A lane that gets a job waits for three rounds.
+    NewLaneWaitsRounds,
+    /// After a change of its lanes, a group forgets which jobs the earlier ones have delivered.
+    NewLanesRepeatJobs,
     /// A key stays locked after its record is done.
     KeyStaysLocked,
     /// A record that its holder gives back enters no schedule.
@@ -177,6 +191,13 @@ impl Broken {
             | Self::RunTakesRunningJob
             | Self::PurgeSparesRedriven
             | Self::DetachTakesJobs
+            | Self::GroupRunsTooMany
+            | Self::LaneRunsTooMany
+            | Self::RateInFixedWindows
+            | Self::RateNotInCheckpoint
+            | Self::RateWakesNobody
+            | Self::NewLaneWaitsRounds
+            | Self::NewLanesRepeatJobs
             | Self::CancelledJobDelivered
             | Self::RecordNotScheduled
             | Self::LocksNotInCheckpoint
@@ -214,6 +235,7 @@ impl Broken {
             nats: None,
             workers_after: None,
             queues_after: None,
+            has_lanes: false,
             nodes: 3,
             has_latecomer: false,
             clocks_are_ahead: false,
@@ -242,6 +264,17 @@ impl Broken {
             | Self::SchedulesNotInCheckpoint => {
                 settings.use_workers(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
+            }
+            Self::GroupRunsTooMany
+            | Self::LaneRunsTooMany
+            | Self::RateInFixedWindows
+            | Self::RateNotInCheckpoint
+            | Self::RateWakesNobody
+            | Self::NewLaneWaitsRounds
+            | Self::NewLanesRepeatJobs => {
+                settings.use_queues(Duration::ZERO);
+                (settings.first_log_format, settings.has_lanes) =
+                    (wiber_protocol::upkeep::NEWEST_LOG_FORMAT, true);
             }
             Self::DoneIgnoresOtherGroups
             | Self::SkippedCountsAsDone
@@ -333,6 +366,13 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::CancelledJobDelivered) => Some(Mutant::CancelledJobDelivered),
         Some(Broken::PurgeSparesRedriven) => Some(Mutant::PurgeSparesRedriven),
         Some(Broken::DetachTakesJobs) => Some(Mutant::DetachTakesJobs),
+        Some(Broken::GroupRunsTooMany) => Some(Mutant::GroupRunsTooMany),
+        Some(Broken::LaneRunsTooMany) => Some(Mutant::LaneRunsTooMany),
+        Some(Broken::RateInFixedWindows) => Some(Mutant::RateInFixedWindows),
+        Some(Broken::RateNotInCheckpoint) => Some(Mutant::RateNotInCheckpoint),
+        Some(Broken::RateWakesNobody) => Some(Mutant::RateWakesNobody),
+        Some(Broken::NewLaneWaitsRounds) => Some(Mutant::NewLaneWaitsRounds),
+        Some(Broken::NewLanesRepeatJobs) => Some(Mutant::NewLanesRepeatJobs),
         Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),
         Some(Broken::RecordNotScheduled) => Some(Mutant::Breaks(Invariant::Schedules)),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,

@@ -23,6 +23,7 @@ pub(crate) enum Nats {
     FullWorkQueue,
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "each is drawn by itself")]
 pub(crate) struct Settings {
     /// `None` if the nodes have no NATS port.
     pub nats: Option<Nats>,
@@ -49,6 +50,8 @@ pub(crate) struct Settings {
     pub workers_after: Option<Duration>,
     /// When the users of queues, who replace most other clients, cause the switch to log format 4. `None` if there are none.
     pub queues_after: Option<Duration>,
+    /// Whether their groups get lanes and limits.
+    pub has_lanes: bool,
     /// Whether leaders crash at the steps of cleaning.
     pub interrupts_cleaning: bool,
 }
@@ -68,7 +71,11 @@ impl Settings {
                 settings.use_nats(Nats::Shop);
                 settings.use_true_clocks();
             }
-            48..58 => settings.use_queues(Dice::new(seed, "queues", 0).pause(1_000, 6_000)),
+            48..64 => {
+                let dice = Dice::new(seed, "queues", 0);
+                settings.use_queues(dice.pause(1_000, 6_000));
+                settings.has_lanes = dice.permille(600);
+            }
             _ => {}
         }
         let dice = Dice::new(seed, "format", 0);
@@ -136,6 +143,7 @@ impl Settings {
             switches_after: None,
             workers_after: None,
             queues_after: None,
+            has_lanes: false,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),
             clocks_are_ahead: dice.permille(150),

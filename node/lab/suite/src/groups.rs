@@ -1,4 +1,4 @@
-//! Measures the rows `groups` and `work`: how many records a second one member processes, and what order by key and idle
+//! Measures the rows `groups` and `work`: how many records a second one member processes, and what order by key, lanes and idle
 //! groups cost.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 
@@ -41,6 +41,7 @@ pub(super) fn measure(bench: &mut Bench<'_>) -> anyhow::Result<()> {
 
 pub(super) fn work(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     order(bench)?;
+    lanes(bench)?;
     hot_key(bench)?;
     idle_groups(bench)
 }
@@ -91,6 +92,44 @@ fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         let name = format!("order by {} keys, {in_flight} in flight", count(KEYS));
         let figure = Figure::new(Row::Work, name, 100.0 * ordered / plain, "% of plain").at_least(70.0);
         bench.note(figure.noting(format!("{ordered:.0} of {plain:.0} msg/s")));
+    }
+    Ok(())
+}
+
+/// Compares groups with and without lanes on one topic, three times in turn. The time includes the sorting of the backlog.
+fn lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
+    for (lanes, least) in [(10_000, 80.0), (100_000, 60.0)] {
+        let (topic, records) = (
+            format!("lanes{lanes}"),
+            (100 * bench.plan.latency_messages).max(2 * lanes),
+        );
+        send_all(&mut leader(bench)?, records, |n| {
+            format!("PUBLISH {topic} 256 --key k{}.{n}\n{n:0256}\n", n % lanes)
+        })?;
+        let mut rates = [[0.0; 3]; 2];
+        for round in 0..3 {
+            for (parts, rates) in rates.iter_mut().enumerate() {
+                let (mut conn, group) = (leader(bench)?, format!("g{parts}-{round}"));
+                ask(
+                    &mut conn,
+                    &format!("GROUP {topic} {group} --set --start --lanes {parts}"),
+                )?;
+                rates[round] = process(&mut conn, &topic, &group, 1_024, records)?;
+                ask(&mut conn, &format!("GROUP {topic} {group} --delete"))?;
+            }
+        }
+        let [plain, shared] = rates.map(|mut rates| median(&mut rates));
+        let figure = Figure::new(
+            Row::Work,
+            format!("{} lanes", count(lanes)),
+            100.0 * shared / plain,
+            "% of plain",
+        );
+        bench.note(
+            figure
+                .at_least(least)
+                .noting(format!("{shared:.0} of {plain:.0} msg/s")),
+        );
     }
     Ok(())
 }

@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::{Reply, push_fmt};
 use crate::{
     jobs::{JobList, Queue},
+    lanes::LaneList,
+    settings::LaneConfig,
     work::{DelayedRecord, GroupConfig, LastAnswer, Settled},
 };
 
@@ -41,6 +43,8 @@ pub enum WorkReply {
     /// The number of jobs that this request has cancelled.
     JobsCancelled(u64),
     Jobs(JobList),
+    Lanes(LaneList),
+    Lane(LaneConfig),
 }
 
 impl WorkReply {

@@ -1,7 +1,8 @@
 //! The table of a group's settings. A NATS consumer has the same settings.
 
 use super::{
-    ACK_TIMEOUT_MS, Field, Kind, MAX_DELIVERIES, OnExhausted, Order, Share, Unit, Values, table::settings,
+    ACK_TIMEOUT_MS, Field, Kind, MAX_DELIVERIES, OnExhausted, Order, RATE_ERROR, Rate, Share, Unit, Values,
+    table::settings,
 };
 
 settings! {
@@ -57,6 +58,36 @@ settings! {
             tag: 8, option: "paused", kind: Kind::Flag,
             help: "Deliver nothing; running jobs end as usual",
         },
+        /// The first so many dot-separated parts of a job's key are its lane. Lanes share the workers. The default is 0.
+        lanes: u64 = 0, since 4 => {
+            tag: 9, option: "lanes", kind: Kind::Number(Unit::Count, 0..=4),
+            help: "Share the workers between lanes: a job's lane is the first N dot-separated parts of its key. 0 for no lanes",
+            error: "lanes is the number of a key's parts that name its lane: 0 to 4",
+        },
+        /// All workers together hold at most this many jobs.
+        max_running: Option<u64> = None, since 4 => {
+            tag: 10, option: "max-running", kind: Kind::Limit(Unit::Count),
+            help: "Run at most this many jobs at once, over all workers; `none` for no limit",
+            error: "max_running is a number from 1 up, or none; to stop a group, pause it",
+        },
+        /// The limit of deliveries, including repeated ones.
+        rate: Option<Rate> = None, since 4 => {
+            tag: 11, option: "rate", kind: Kind::Rate,
+            help: "Start at most this many jobs in a time, over all workers, such as `10/s` or `500/15m`; `none` for no limit",
+            error: RATE_ERROR,
+        },
+        /// Like `max_running`, for each lane.
+        lane_max_running: Option<u64> = None, since 4 => {
+            tag: 12, option: "lane-max-running", kind: Kind::Limit(Unit::Count),
+            help: "Like --max-running, for each lane",
+            error: "lane_max_running is a number from 1 up, or none",
+        },
+        /// Like `rate`, for each lane.
+        lane_rate: Option<Rate> = None, since 4 => {
+            tag: 13, option: "lane-rate", kind: Kind::Rate,
+            help: "Like --rate, for each lane",
+            error: RATE_ERROR,
+        },
     }
 
     /// All settings of a group or a NATS consumer.
@@ -74,6 +105,13 @@ settings! {
         pub created: bool,
         /// The lowest offset that is not acknowledged.
         pub next_offset: u64,
+    }
+}
+
+impl Field {
+    /// Returns whether this setting of a group is about its lanes or limits.
+    pub fn is_about_lanes(&self) -> bool {
+        self.name.starts_with("lane") || matches!(self.name, "max_running" | "rate")
     }
 }
 

@@ -5,10 +5,11 @@ use std::ops::RangeInclusive;
 use bytes::{BufMut, BytesMut};
 use serde_json::Value;
 
-use super::{MAX_BACKOFF_STEPS, MAX_DELAY_MS, Share};
+use super::{MAX_BACKOFF_STEPS, MAX_DELAY_MS, Rate, Share};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_option, put_varint},
     pattern::Pattern,
+    put, quantity,
 };
 
 /// The pattern that stands for all records, also those without a key.
@@ -43,10 +44,18 @@ pub enum Kind {
     Keys,
     /// [`Share`]; its thousandths as a varint.
     Share,
+    /// `Option<Rate>`; a flag and perhaps two varints. Its text is `count/time`.
+    Rate,
+}
+
+fn rate_of(value: &Value) -> Option<Rate> {
+    serde::Deserialize::deserialize(value)
+        .ok()
+        .filter(|_| value.is_object())
 }
 
 impl Kind {
-    pub(crate) fn accepts(&self, value: &Value) -> bool {
+    pub fn accepts(&self, value: &Value) -> bool {
         let is_in =
             |value: &Value, range: &RangeInclusive<u64>| value.as_u64().is_some_and(|n| range.contains(&n));
         match (self, value) {
@@ -55,6 +64,7 @@ impl Kind {
             (Self::Delays, Value::Array(list)) => {
                 list.len() <= MAX_BACKOFF_STEPS && list.iter().all(|ms| is_in(ms, &(0..=MAX_DELAY_MS)))
             }
+            (Self::Rate, _) => value.is_null() || rate_of(value).is_some_and(Rate::is_valid),
             (Self::Flag, _) => value.is_boolean(),
             (Self::Share, _) => value.as_f64().is_some_and(|share| (0.0..=1.0).contains(&share)),
             (Self::Choice(words), Value::String(word)) => words.contains(&word.as_str()),
@@ -69,7 +79,15 @@ impl Kind {
     /// Parses a value without checking its range. `number` parses the numbers in it.
     pub fn parse(&self, text: &str, number: impl Fn(Unit, &str) -> Option<u64>) -> Option<Value> {
         match (self, text) {
-            (Self::Limit(_), "none") => Some(Value::Null),
+            (Self::Limit(_) | Self::Rate, "none") => Some(Value::Null),
+            (Self::Rate, _) => {
+                let (count, time) = text.split_once('/')?;
+                let (count, time) = (number(Unit::Count, count.trim())?, time.trim());
+                let span = quantity::time_span(time).or_else(|| quantity::time_span(&format!("1{time}")));
+                let with_unit = span.and_then(|span| span.as_micros().div_ceil(1_000).try_into().ok());
+                let per_ms = with_unit.or_else(|| number(Unit::Ms, time))?;
+                Some(serde_json::json!(Rate { count, per_ms }))
+            }
             (Self::Number(unit, _) | Self::Limit(unit), _) => number(*unit, text).map(Value::from),
             (Self::Delays, "none") => Some(Value::Array(Vec::new())),
             (Self::Delays, _) => text.split(',').map(|ms| number(Unit::Ms, ms)).collect(),
@@ -97,6 +115,9 @@ impl Kind {
                     .collect::<Vec<_>>()
                     .join(",")
             }
+            (Self::Rate, _) if let Some(rate) = rate_of(value) => {
+                format!("{}/{}", rate.count, number(Unit::Ms, rate.per_ms))
+            }
             (Self::Share, _) if let Some(share) = value.as_f64() => share.to_string(),
             (_, Value::Bool(is_on)) => if *is_on { "yes" } else { "no" }.to_owned(),
             (_, Value::String(text)) => text.clone(),
@@ -108,6 +129,7 @@ impl Kind {
     pub(super) fn put(&self, value: &Value, out: &mut BytesMut) {
         match (self, value) {
             (Self::Limit(_), _) => put_option(out, value.as_u64()),
+            (Self::Rate, _) => put!(out, rate_of(value).map(|rate| (rate.count, rate.per_ms))),
             (Self::Share, _) => put_varint(out, Share::from(value.as_f64().unwrap_or(0.0)).0.into()),
             (Self::Choice(words), _) => put_varint(
                 out,
@@ -131,6 +153,13 @@ impl Kind {
             Self::Limit(_) => reader.option(name)?.into(),
             Self::Delays => reader.list(name, |reader| reader.varint(name))?.into(),
             Self::Share => (f64::from(reader.varint_u32(name)?.min(1_000)) / 1_000.0).into(),
+            Self::Rate => {
+                let rate: Option<(u64, u64)> = reader.get(name)?;
+                serde_json::json!(rate.map(|(count, per_ms)| Rate {
+                    count,
+                    per_ms: per_ms.max(1)
+                }))
+            }
             Self::Flag => reader.flag(name)?.into(),
             Self::Choice(words) => reader.variant(name, words)?.into(),
             Self::Text(_) | Self::Keys => reader.string(name)?.into(),

@@ -21,6 +21,9 @@ fn value(kind: &'static Kind) -> BoxedStrategy<Value> {
         Kind::Share => (0..=1_000)
             .prop_map(|parts| Value::from(f64::from(parts) / 1_000.0))
             .boxed(),
+        Kind::Rate => proptest::option::of((1..=9_999_u64, 1..=MAX_DELAY_MS))
+            .prop_map(|rate| serde_json::json!(rate.map(|(count, per_ms)| Rate { count, per_ms })))
+            .boxed(),
         Kind::Flag => any::<bool>().prop_map_into().boxed(),
         Kind::Choice(words) => select(*words).prop_map_into().boxed(),
         Kind::Text(_) => "none|.{0,9}".prop_map_into().boxed(),

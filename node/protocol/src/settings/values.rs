@@ -50,6 +50,35 @@ impl From<Share> for f64 {
     }
 }
 
+pub(super) const RATE_ERROR: &str =
+    "a rate is 1 to 1000000000 jobs in 1 millisecond to 30 days, such as 10/s, or none";
+
+/// No interval of `per_ms` has more than `count` deliveries.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(
+    feature = "schema",
+    derive(schemars::JsonSchema),
+    schemars(rename = "DeliveryRate")
+)]
+#[serde(deny_unknown_fields)]
+pub struct Rate {
+    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = 1_000_000_000)))]
+    pub count: u64,
+    #[cfg_attr(feature = "schema", schemars(range(min = 1, max = "MAX_DELAY_MS")))]
+    pub per_ms: u64,
+}
+
+impl Rate {
+    /// Returns so many deliveries a second.
+    pub fn per_second(count: u64) -> Self {
+        Self { count, per_ms: 1_000 }
+    }
+
+    pub(super) fn is_valid(self) -> bool {
+        (1..=1_000_000_000).contains(&self.count) && (1..=MAX_DELAY_MS).contains(&self.per_ms)
+    }
+}
+
 /// What deletes the records of a topic that has settings.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(

@@ -6,7 +6,7 @@ use super::{Expiry, Joiner, Letter, Parting, Receipt, Verdict, WorkAction, WorkO
 use crate::{
     codec::{Compact, DecodeError, Reader, Variants, Wire, put_varint},
     put,
-    settings::{GroupPolicy, TAGGED_FORMAT, Values},
+    settings::{GroupPolicy, LaneChanges, LanePolicy, TAGGED_FORMAT, Values},
     wire, wire_with,
     work::{GroupChanges, OnExhausted, Order},
 };
@@ -27,6 +27,7 @@ wire! { Compact:
         9 => Declare(changes),
         10 => Run { offsets, resumes },
         11 => Cancel { offsets },
+        12 => SetLane { lane, changes },
     }
     struct Joiner { token, max_in_flight, limit, extends, address }
     enum Parting { 0 => Left { sent }, 1 => Dismissed { sent }, 2 => Detached { sent }, 3 => Excused }
@@ -43,6 +44,13 @@ wire_with!(
     GroupChanges,
     |changes, out| changes.values().put(out),
     |reader, _| Ok((&Values::read(GroupPolicy::FIELDS, reader)?).into())
+);
+
+wire_with!(
+    Compact,
+    LaneChanges,
+    |changes, out| changes.values().put(out),
+    |reader, _| Ok((&Values::read(LanePolicy::FIELDS, reader)?).into())
 );
 
 impl WorkOp {
@@ -116,6 +124,9 @@ impl Wire for WorkOutcome {
             Self::TooManyMarks => (7, 0),
             Self::TooManyCancelled => (8, 0),
             Self::TooManyRetrying => (9, 0),
+            Self::NeedsLanes => (10, 0),
+            Self::NoLane => (11, 0),
+            Self::TooManyLanes => (12, 0),
         };
         out.put_u8(tag);
         put_varint(out, number);
@@ -134,6 +145,9 @@ impl Wire for WorkOutcome {
             (4, 4) => Self::Expired(Expiry::Cancelled),
             (8, _) => Self::TooManyCancelled,
             (9, _) => Self::TooManyRetrying,
+            (10, _) => Self::NeedsLanes,
+            (11, _) => Self::NoLane,
+            (12, _) => Self::TooManyLanes,
             (5, _) => Self::HoldNeedsOrder,
             (6, _) => Self::TooManyMembers,
             (7, _) => Self::TooManyMarks,
@@ -237,6 +251,9 @@ mod tests {
             WorkOutcome::TooManyMarks,
             WorkOutcome::TooManyCancelled,
             WorkOutcome::TooManyRetrying,
+            WorkOutcome::NeedsLanes,
+            WorkOutcome::NoLane,
+            WorkOutcome::TooManyLanes,
         ];
         for outcome in others.into_iter().chain(expiries.map(WorkOutcome::Expired)) {
             let mut out = BytesMut::new();

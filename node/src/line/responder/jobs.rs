@@ -58,6 +58,17 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
             key = key_of(group);
             session.jobs(&key, query).await.map(WorkReply::Jobs)
         }
+        JobsCommand::Lanes { group, after, limit } => {
+            key = key_of(group);
+            session
+                .lanes(&key, &after.unwrap_or_default(), limit)
+                .await
+                .map(WorkReply::Lanes)
+        }
+        JobsCommand::Lane { group, lane, changes } => {
+            key = key_of(group);
+            session.set_lane(&key, &lane, changes).await.map(WorkReply::Lane)
+        }
         _ => return refusals::written(|out| LineError::Unknown.write(out)),
     };
     refusals::written(|out| match reply {

@@ -106,6 +106,9 @@ impl Consumers {
             WorkAction::Cancel { offsets } => {
                 self.edit_and_dispatch(key, env, |group, context| group.cancel(offsets, context))
             }
+            WorkAction::SetLane { lane, changes } => {
+                self.edit_and_dispatch(key, env, |group, _| group.set_lane(lane, changes))
+            }
             WorkAction::Answer { receipt, verdict } => {
                 let (outcome, is_done) = self.answer(key, *receipt, verdict, env);
                 return (PublishOutcome::Work(outcome), is_done.then_some(receipt.offset));

@@ -11,6 +11,7 @@ impl Consumers {
             let names = [&*key.topic, &key.name];
             Invariant::Schedules.require(consumer.schedules_agree(), &names)?;
             Invariant::Locks.require(consumer.locks_agree(), &names)?;
+            Invariant::Lanes.require(consumer.lanes_agree(), &names)?;
             Invariant::Holders.require(consumer.holders_agree(), &names)?;
         }
         let rebuilt = Self::new(self.all.clone());

@@ -19,6 +19,7 @@ use super::{
     answered::Answered,
     history::History,
     holders::Holders,
+    lanes::{LaneId, Lanes},
     ledger::Ledger,
     letters::Marks,
     locks::Locks,
@@ -103,6 +104,8 @@ pub struct Consumer {
     pub(super) answered: Answered,
     /// `None` before log format 4.
     pub(super) ledger: Option<Box<Ledger>>,
+    /// `None` without lanes and limits.
+    pub(super) lanes: Option<Box<Lanes>>,
 }
 
 /// A counted delivery of one message.
@@ -197,9 +200,16 @@ impl Consumer {
 
     pub fn selector<'a>(&'a self, stream: &'a str) -> Selector<'a> {
         Selector {
+            filters: &self.definition.filters,
+            ..self.selector_without_filters(stream)
+        }
+    }
+
+    pub(super) fn selector_without_filters<'a>(&self, stream: &'a str) -> Selector<'a> {
+        Selector {
             newest_below: self.newest_below,
             needs_key: self.kind == Kind::Group,
-            ..Selector::of(stream, &self.definition.filters)
+            ..Selector::of(stream, &[])
         }
     }
 
@@ -223,6 +233,27 @@ impl Consumer {
         let due_ms = firsts.into_iter().flatten().map(|(due_ms, _)| *due_ms).min();
         let due_ms = due_ms.filter(|_| !self.definition.settings.paused)?;
         Some(self.deferred_until_ms(due_ms).unwrap_or(due_ms))
+    }
+
+    /// Returns when the passing of time can next let a record be delivered.
+    pub fn chance_ms(&self, now_ms: u64) -> Option<u64> {
+        match self.lanes {
+            None => self.deferred_until_ms(now_ms).or(self.due_ms()),
+            // A record that is due waits for a limit.
+            Some(_) => self.later_ms(now_ms),
+        }
+    }
+
+    /// Returns the next time after `now_ms` at which a record is due, a deferral ends or a rate allows more.
+    pub(super) fn later_ms(&self, now_ms: u64) -> Option<u64> {
+        let later = |of: &Schedule| of.range((now_ms + 1, 0)..).next().map(|(due_ms, _)| *due_ms);
+        let times = [
+            self.deferred_until_ms(now_ms),
+            later(&self.by_due),
+            later(&self.isolated),
+            self.lanes_open_ms(now_ms),
+        ];
+        times.into_iter().flatten().min()
     }
 
     /// Replaces the definition. Before log format 3, a consumer searches the records again that its old filters skipped
@@ -252,6 +283,9 @@ impl Consumer {
     pub(super) fn reindex(&mut self, first: u64, change: impl Fn(&mut Pending)) {
         (self.by_due, self.isolated, self.out_of_attempts, self.fated) = Default::default();
         (self.copies, self.parked, self.tally) = Default::default();
+        if let Some(lanes) = &mut self.lanes {
+            lanes.forget_pending();
+        }
         for (offset, pending) in std::mem::take(&mut self.pending).range(first..) {
             let mut pending = pending.clone();
             change(&mut pending);
@@ -261,7 +295,11 @@ impl Consumer {
 
     /// Counts a delivery of the record at `offset`.
     pub fn grant(&mut self, offset: u64, now_ms: u64) -> Grant {
-        let (grant, pending) = self.count_delivery(offset);
+        self.grant_in(0, offset, now_ms)
+    }
+
+    pub(super) fn grant_in(&mut self, lane: LaneId, offset: u64, now_ms: u64) -> Grant {
+        let (grant, pending) = self.count_delivery(offset, lane, now_ms);
         if self.definition.ack_policy == AckPolicy::None {
             self.ack_floor = self.delivered;
             self.count_end(offset, JobState::Done);
@@ -272,13 +310,15 @@ impl Consumer {
         grant
     }
 
-    /// Counts a delivery. The caller must put the record back.
-    pub(super) fn count_delivery(&mut self, offset: u64) -> (Grant, Pending) {
+    /// Counts a delivery. The caller must put the record back. A record that is not pending yet gets this `lane`.
+    pub(super) fn count_delivery(&mut self, offset: u64, lane: LaneId, now_ms: u64) -> (Grant, Pending) {
         let sequence = self.delivered.0 + 1;
         let mut pending = self.take(offset).unwrap_or_else(|| Pending {
             sequence,
+            lane,
             ..Pending::default()
         });
+        self.note_start(pending.lane, now_ms);
         (pending.attempts, pending.failure) = (pending.attempts + 1, None);
         pending.delivery = if self.has_receipts { sequence } else { 0 };
         self.delivered.0 = sequence;
@@ -303,6 +343,8 @@ impl Consumer {
         let mut pending = self.unlist(offset)?;
         if pending.place == Place::Held {
             pending.due_ms = self.holders.release(pending.holder, pending.delivery);
+        }
+        if matches!(pending.place, Place::Held | Place::Due) {
             pending.place = Place::Waiting;
         }
         Some(pending)
@@ -313,10 +355,13 @@ impl Consumer {
         let pending = self.pending.remove(&offset)?;
         self.copies -= u64::from(pending.copy.is_some());
         self.tally.count(&pending, false);
+        if let Some(lanes) = &mut self.lanes {
+            lanes.count(offset, &pending, false);
+        }
         match pending.place {
             Place::Waiting => self.schedule_of(&pending).remove(&(pending.due_ms, offset)),
             Place::Parked => _ = self.parked.remove(&offset),
-            Place::Held | Place::Queued => {}
+            Place::Held | Place::Queued | Place::Due => {}
         }
         Some(pending)
     }
@@ -331,15 +376,21 @@ impl Consumer {
 
     /// Adds a pending record to its place. The caller adds a held record to its holder, and a queued one to its lock.
     pub(super) fn put(&mut self, offset: u64, mut pending: Pending) {
+        if pending.place == Place::Due && (pending.fate.is_some() || self.is_exhausted(&pending)) {
+            pending.place = Place::Waiting;
+        }
         if pending.fate.is_some() && !pending.is_at_worker() && pending.place == Place::Waiting {
             pending.due_ms = 0;
         }
         pending.drop_empty_fields();
         self.tally.count(&pending, true);
+        if let Some(lanes) = &mut self.lanes {
+            lanes.count(offset, &pending, true);
+        }
         match pending.place {
             Place::Waiting => self.schedule_of(&pending).insert((pending.due_ms, offset)),
             Place::Parked => _ = self.parked.insert(offset),
-            Place::Held | Place::Queued => {}
+            Place::Held | Place::Queued | Place::Due => {}
         }
         self.copies += u64::from(pending.copy.is_some());
         self.pending.insert(offset, pending);
@@ -380,8 +431,9 @@ impl Consumer {
             Some((first, pending)) => self.ack_floor = (pending.sequence - 1, first - 1),
             None => self.ack_floor = self.delivered,
         }
-        if let Some(passed) = self.locks.first_ready() {
-            self.ack_floor.1 = self.ack_floor.1.min(passed - 1);
+        let in_lanes = self.lanes.as_ref().and_then(|lanes| lanes.low());
+        if let Some(passed) = self.locks.first_ready().into_iter().chain(in_lanes).min() {
+            self.ack_floor.1 = self.ack_floor.1.min(passed.saturating_sub(1));
         }
     }
 

@@ -21,6 +21,7 @@ use super::{
     Consumer, Failure, Holder, Source, Wanted,
     consumer::LOSSES_TO_ISOLATE,
     holders::Held,
+    lanes::{LaneId, Next},
     pending::{Pending, Place},
     plan::plan_steps,
     room::Room,
@@ -36,6 +37,8 @@ const RECORDS_TO_HANG: u64 = 4;
 const PULL_TIMEOUTS_TO_ISOLATE: u64 = 3;
 /// A worker that extends has this long after the loss of its node to extend its jobs at another one.
 const GRACE_MS: u64 = 3_000;
+/// One dispatch makes at most this many deliveries from lanes.
+const MOST_IN_LANES: usize = 16_384;
 /// Maximum number of skipped ranges that wait for the members. Older ones are joined.
 const MAX_SKIPS: usize = 16;
 
@@ -203,6 +206,8 @@ impl Consumer {
             let has_other_worker =
                 pulled_until_ms.is_some() || self.holders.members().any(|(_, holder)| is_responsive(holder));
             let draining = self.hand_out_isolated(has_other_worker, context);
+            let waiting = draining.and(self.isolated.first()).map(|(_, offset)| *offset);
+            waiting.inspect(|offset| self.reserve_for_isolated(*offset, true));
             for is_silent in [false, true] {
                 let members = self
                     .holders
@@ -231,22 +236,13 @@ impl Consumer {
                 }
                 wakes.extend(pulled_until_ms.filter(|_| is_silent));
             }
-            let later = |schedule: &super::consumer::Schedule| {
-                schedule
-                    .range((now_ms + 1, 0)..)
-                    .next()
-                    .map(|(due_ms, _)| *due_ms)
-            };
-            wakes.extend(later(&self.by_due).into_iter().chain(later(&self.isolated)));
-            wakes.extend(self.deferred_until_ms(now_ms));
+            waiting.inspect(|offset| self.reserve_for_isolated(*offset, false));
+            wakes.extend(self.later_ms(now_ms));
             self.end_silence_if_drained();
         }
         wakes.extend(self.holders.next_deadline().map(|(due_ms, _)| due_ms));
         self.wake_ms = wakes.into_iter().min();
-        self.has_capacity = self
-            .holders
-            .members()
-            .any(|(_, holder)| holder.capacity(u64::MAX) > 0);
+        self.has_capacity = self.holders.members().any(|(_, holder)| holder.has_room());
         self.note_if_idle(context.source);
         self.delivered.0 - before.0 + (self.next - before.1).min(plan_steps() as u64)
     }
@@ -286,7 +282,7 @@ impl Consumer {
         };
         let number = self.holders.add(Holder::new(&joiner, None, context.now_ms));
         match self.next_isolated(context) {
-            Some(offset) => self.give(offset, number, context),
+            Some(offset) => self.give(offset, 0, number, context),
             None => _ = self.hand_out([(number, max)].into(), Wanted::records(0, 0), context),
         }
         let count = self.holders.get(number).map_or(0, |holder| holder.received);
@@ -303,10 +299,11 @@ impl Consumer {
                 .isolated
                 .first()
                 .filter(|(due_ms, _)| *due_ms <= context.now_ms && !self.is_halted(context.now_ms))?;
-            if context.source.size_of(offset, self.copy_of(offset)).is_some() {
-                return Some(offset);
+            if context.source.size_of(offset, self.copy_of(offset)).is_none() {
+                self.abandon(offset, context.source);
+            } else if let Some(may_start) = self.admits_isolated(offset, context) {
+                return may_start.then_some(offset);
             }
-            self.abandon(offset, context.source);
         }
     }
 
@@ -323,12 +320,15 @@ impl Consumer {
             if !holder.held.is_empty() {
                 return Some(number);
             }
-            self.give(offset, number, context);
+            self.give(offset, 0, number, context);
         }
     }
 
     /// Plans for `takers`, and gives them the records in turn. Returns whether another plan could find more.
     fn hand_out(&mut self, mut free: Capacities, wanted: Wanted, context: &mut Context<'_>) -> bool {
+        if self.lanes.is_some() {
+            return self.hand_out_by_lanes(free, wanted, context);
+        }
         let (source, count) = (context.source, free.iter().map(|(_, capacity)| capacity).sum());
         let plan = self.plan(source, context.now_ms, Wanted { count, ..wanted }, context.room);
         let start = source.topic.log_start_offset;
@@ -341,16 +341,41 @@ impl Consumer {
         self.next = self.next.max(start);
         self.delivered.1 = self.delivered.1.max(start - 1);
         for offset in &plan.offsets {
-            // The last holder gets the record again only if no other one can take it.
-            let last = self.pending.get(offset).map(|pending| pending.holder);
-            let at = free.iter().position(|(number, _)| Some(*number) != last);
-            let (number, capacity) = free
-                .remove(at.unwrap_or(0))
-                .expect("the plan has no more records than the holders can take");
-            free.extend((capacity > 1).then(|| (number, capacity - 1)));
-            self.give(*offset, number, context);
+            self.give_in_turn(*offset, 0, &mut free, context);
         }
         !free.is_empty() && (plan.is_unfinished || plan.has_other_effects())
+    }
+
+    fn hand_out_by_lanes(&mut self, mut free: Capacities, wanted: Wanted, context: &mut Context<'_>) -> bool {
+        let (source, mut steps, mut bytes) = (context.source, plan_steps(), 0);
+        self.delivered.1 = self.delivered.1.max(source.topic.log_start_offset - 1);
+        for _ in 0..MOST_IN_LANES {
+            if free.is_empty() || bytes >= wanted.max_bytes {
+                return false;
+            }
+            let (offset, lane) = match self.next_in_lanes(wanted.takes_redeliveries, &mut steps, context) {
+                Next::Job(offset, lane) => (offset, lane),
+                Next::Unfinished => return true,
+                Next::Nothing => return false,
+            };
+            if wanted.max_bytes < u64::MAX {
+                bytes += source.size_of(offset, self.copy_of(offset)).unwrap_or(0);
+            }
+            self.give_in_turn(offset, lane, &mut free, context);
+            self.sort_after_start(lane, &mut steps, source);
+        }
+        true
+    }
+
+    fn give_in_turn(&mut self, offset: u64, lane: LaneId, free: &mut Capacities, context: &mut Context<'_>) {
+        // The last holder gets the record again only if no other one can take it.
+        let last = self.pending.get(&offset).map(|pending| pending.holder);
+        let at = free.iter().position(|(number, _)| Some(*number) != last);
+        let (number, capacity) = free
+            .remove(at.unwrap_or(0))
+            .expect("no more records are chosen than the holders can take");
+        free.extend((capacity > 1).then(|| (number, capacity - 1)));
+        self.give(offset, lane, number, context);
     }
 
     pub(super) fn note_skip(&mut self, first: u64, last: u64) {
@@ -363,7 +388,7 @@ impl Consumer {
         }
     }
 
-    fn give(&mut self, offset: u64, number: u64, context: &mut Context<'_>) {
+    fn give(&mut self, offset: u64, lane: LaneId, number: u64, context: &mut Context<'_>) {
         if let Some(pending) = self.pending.get(&offset).filter(|pending| pending.attempts > 0) {
             let has_left = matches!(pending.failure, None | Some(Failure::MemberLeft)) && pending.holder > 0;
             let event = if has_left {
@@ -373,7 +398,7 @@ impl Consumer {
             };
             self.note(context.date_ms, event, [number, pending.holder], offset);
         }
-        let (grant, pending) = self.count_delivery(offset);
+        let (grant, pending) = self.count_delivery(offset, lane, context.now_ms);
         let held = Held {
             offset,
             due_ms: self.timeout_ms(grant.attempt, context.now_ms),

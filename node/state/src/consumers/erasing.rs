@@ -54,6 +54,11 @@ impl Consumers {
             let traces = consumer.traces(&walk, most, Source::of(env.topics, key, consumer));
             let steps = consumer.outdated_errors(key, env.topics);
             visited += 1 + consumer.pending.len().min(most) + consumer.history.len() / 8;
+            let lanes = consumer
+                .lanes
+                .as_ref()
+                .filter(|_| walk.with_keys && traces.rest.is_none())
+                .map(|lanes| lanes.len());
             let key = key.clone();
             if !(steps.is_empty() && traces.errors.is_empty()) {
                 self.update(&key, |consumer, _| {
@@ -68,6 +73,16 @@ impl Consumers {
                     consumer.drop_keys(&traces, context.source);
                     consumer.schedule_dispatch(context.now_ms);
                 });
+            }
+            if let Some(count) = lanes {
+                // The name of a lane is a part of a key.
+                self.edit(&key, env, |consumer, context| {
+                    consumer
+                        .lanes
+                        .is_some()
+                        .then(|| consumer.review_lanes(0, &mut { usize::MAX }, context.source))
+                });
+                visited += count;
             }
             let (next, offset) = match traces.rest {
                 Some(offset) => (Bound::Included(key), offset),

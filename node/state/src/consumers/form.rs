@@ -11,7 +11,7 @@
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
 //!         · wake_ms option · has_capacity + is_idle + 4 × has_more · count · { skip (3) }* · events · resets · count · { kept offset }*
 //!         · history · [more]
-//! more    = inherited dead letters · ledger · count · { key bytes · passed }*   (log format 4)
+//! more    = inherited dead letters · ledger · count · { key bytes · passed }* · lanes   (log format 4)
 //! ```
 
 use std::sync::Arc;
@@ -42,7 +42,7 @@ use crate::{
 wire! { Compact:
     struct Key { topic, kind, name }
     enum Kind [Group, Nats]
-    enum Place [Waiting, Held, Queued, Parked]
+    enum Place [Waiting, Held, Queued, Parked, Due]
     struct Holder {
         token, joined_ms, max_in_flight, remaining, received, skips_before, last_timed_out,
         node, address, extends, is_alone, silent_since_ms, held,
@@ -121,7 +121,9 @@ impl Consumer {
             + 64 * (items + self.history.len())
             + self.ledger.as_ref().map_or(0, |of| {
                 64 + 8 * (of.cancelled_ahead.len() + of.letters.len() + of.missed.len())
+                    + 32 * of.special_lanes.len()
             })
+            + self.lanes.as_ref().map_or(0, |lanes| lanes.encoded_bytes())
             + 8 * (self.marks.ranges.len() + self.kept.len())) as u64
             + self.tally.error_bytes
     }
@@ -255,12 +257,13 @@ impl Consumer {
                 of.letters_lost_before,
                 of.deferred_until_ms
             );
-            put!(out, of.missed, of.whole_from);
+            put!(out, of.missed, of.whole_from, of.special_lanes);
             let counted = || self.locks.iter().filter(|(_, lock)| lock.passed_count > 0);
             put!(out, counted().count() as u64);
             for (key, lock) in counted() {
                 put!(out, *key, lock.passed_count);
             }
+            self.put_lanes(out);
         }
     }
 
@@ -332,12 +335,14 @@ impl Consumer {
                 deferred_until_ms: reader.get("deferral")?,
                 missed: reader.get("deleted jobs")?,
                 whole_from: reader.get("deleted jobs")?,
+                special_lanes: reader.get("settings of lanes")?,
                 ..Ledger::default()
             }));
             for _ in 0..reader.count("passed keys")? {
                 self.locks
                     .set_passed_count(&reader.get("passed key")?, reader.get("passed records")?);
             }
+            self.read_lanes(reader)?;
         }
         Ok(())
     }

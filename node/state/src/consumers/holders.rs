@@ -88,6 +88,11 @@ impl Holder {
         self.silent_since_ms.is_some()
     }
 
+    /// Returns whether the holder can take another record.
+    pub fn has_room(&self) -> bool {
+        self.capacity(u64::MAX) > 0
+    }
+
     /// Returns how many more records the holder can take if it may hold `most`.
     pub(super) fn capacity(&self, most: u64) -> u64 {
         let free = self

@@ -57,6 +57,7 @@ impl Consumer {
             && !self.definition.filters.is_empty()
             && self.pending.is_empty()
             && self.locks.is_empty()
+            && self.lanes.is_none()
             && self.wake_ms.is_none()
             && self.next == source.topic.high_watermark + 1;
     }

@@ -18,7 +18,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    Consumer, Consumers, Ended, Env, Key, Kind, Source, dispatch::Context, pending::Place, plan::plan_steps,
+    Consumer, Consumers, Ended, Env, Key, Kind, Source, dispatch::Context, lanes::Special, pending::Place,
+    plan::plan_steps,
 };
 use crate::{
     Topic, Topics,
@@ -67,6 +68,7 @@ pub(super) struct Ledger {
     pub whole_from: u64,
     /// The consumer delivers nothing before this time.
     pub deferred_until_ms: u64,
+    pub special_lanes: Special,
     /// What the current change has done, which is nothing between two changes.
     pub news: News,
 }
@@ -177,13 +179,19 @@ impl Consumer {
         if let Some(ledger) = &mut self.ledger {
             (ledger.first, ledger.news) = (first, News::default());
         }
+        self.configure_lanes(false, source);
+        self.flush_lanes();
     }
 
     /// Begins the counters again, after the consumer was moved or has got another filter.
     pub(super) fn restart_counts(&mut self, source: Source<'_>) {
         let position = self.position(source);
+        let cancelled = self
+            .cancelled_ahead(source)
+            .filter(|offset| self.selects(*offset, source))
+            .count() as u64;
         let Some(ledger) = &mut self.ledger else { return };
-        (ledger.jobs, ledger.done, ledger.cancelled, ledger.lost) = (0, 0, 0, 0);
+        (ledger.jobs, ledger.done, ledger.cancelled, ledger.lost) = (0, 0, cancelled, 0);
         (ledger.cursor, ledger.first, ledger.is_quiet) = (position, position, false);
         (ledger.seen, ledger.news.has_other_needs) = (source.topic.lost_and_cancelled(), true);
         let (topic, end) = (source.topic, source.topic.high_watermark + 1);
@@ -484,7 +492,11 @@ impl Consumers {
         let is_due = |consumer: &Consumer| {
             consumer.ledger.as_ref().is_some_and(|ledger| {
                 is_behind(ledger.seen, sums)
-                    && ledger.cancelled_ahead.len() + consumer.locks.passed_count() <= SETTLED_ITEMS
+                    && !consumer.counts_lanes_late()
+                    && ledger.cancelled_ahead.len()
+                        + consumer.locks.passed_count()
+                        + consumer.lanes.as_ref().map_or(0, |lanes| lanes.len())
+                        <= SETTLED_ITEMS
             })
         };
         let few = all().take(if all().nth(SETTLED_CONSUMERS).is_none() {

@@ -366,10 +366,16 @@ impl Consumer {
     /// Makes a record pending from attempt 1.
     pub(super) fn requeue(&mut self, offset: u64, copy: Option<u64>, source: Source<'_>) {
         let key = self.take(offset).and_then(|parked| parked.rare?.key);
+        let own = key.as_ref().or_else(|| source.key_of(offset, copy));
+        let lane = self
+            .lanes
+            .as_mut()
+            .map_or(0, |lanes| lanes.place(own.map(AsRef::as_ref)));
         self.put(
             offset,
             Pending {
                 sequence: self.delivered.0 + 1,
+                lane,
                 rare: Rare {
                     key,
                     error: None,

@@ -80,8 +80,9 @@ impl Consumer {
             let from = self
                 .locks
                 .first_passed()
-                .unwrap_or(u64::MAX)
-                .min(self.position(source));
+                .into_iter()
+                .chain(self.lanes.as_ref().and_then(|lanes| lanes.low()))
+                .fold(self.position(source), u64::min);
             let records = self.selector(source.name).scan(source.topic, from.max(first));
             found.add(records.map(|(offset, size)| {
                 let is_waiting = size.is_some() && self.awaits(offset, source);

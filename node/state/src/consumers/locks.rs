@@ -4,7 +4,7 @@
 //! one. So the state grows with the keys that wait, and not with their backlog. Free keys are served before the search
 //! goes on, so there are never more locks than the consumer may have pending records.
 
-use std::{collections::BTreeSet, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 use super::{Consumer, Source, pending::Place};
 use crate::{
@@ -89,6 +89,11 @@ impl Locks {
         self.ready.iter()
     }
 
+    /// Returns the first ready key whose next record is at `offset` or later.
+    pub(super) fn ready_from(&self, offset: u64) -> Option<&(u64, Arc<str>)> {
+        self.ready.range((offset, Arc::default())..).next()
+    }
+
     pub(super) fn first_ready(&self) -> Option<u64> {
         self.ready.first().map(|(from, _)| *from)
     }
@@ -120,11 +125,12 @@ impl Locks {
 impl Consumer {
     /// Returns the first record of `key` from the offset `from` on that the search has passed, and that is not cancelled.
     pub(super) fn first_passed(&self, key: &str, from: u64, source: Source<'_>) -> Option<u64> {
+        let end = self.reach(Some(key));
         let table = source
             .topic
             .table()
-            .filter(|_| from < self.next && self.selector(source.name).matches(key))?;
-        let passed = table.versions_in(key, from..self.next);
+            .filter(|_| from < end && self.selector(source.name).matches(key))?;
+        let passed = table.versions_in(key, from..end);
         let mut passed = passed.filter(|offset| !self.is_cancelled_ahead(*offset));
         if mutant::is_broken(Mutant::KeyOvertaken) {
             passed.next_back()
@@ -155,12 +161,20 @@ impl Consumer {
 
     /// Removes a lock. Tells the members if retention has deleted records that waited behind it.
     fn take_lock(&mut self, key: &Arc<str>, source: Source<'_>) -> Option<Lock> {
-        let (lock, start) = (self.locks.take(key)?, source.topic.log_start_offset);
-        let is_told = |[_, first, last]: &[u64; 3]| *first <= lock.from && last + 1 >= start;
-        if lock.has_passed && lock.from < start && !self.skips.back().is_some_and(is_told) {
-            self.note_skip(lock.from, start - 1);
+        let lock = self.locks.take(key)?;
+        if lock.has_passed {
+            self.tell_skip(lock.from, source);
         }
         Some(lock)
+    }
+
+    /// Tells the members if retention has deleted the records from `from` on, which had no delivery.
+    pub(super) fn tell_skip(&mut self, from: u64, source: Source<'_>) {
+        let start = source.topic.log_start_offset;
+        let is_told = |[_, first, last]: &[u64; 3]| *first <= from && last + 1 >= start;
+        if from < start && !self.skips.back().is_some_and(is_told) {
+            self.note_skip(from, start - 1);
+        }
     }
 
     /// Returns whether the record at `offset` was delivered or left out for good.
@@ -168,12 +182,12 @@ impl Consumer {
         self.attempts(offset) > 0 || (offset <= self.delivered.1 && !self.is_passed(offset, source))
     }
 
-    /// Returns whether a stored record still waits behind the lock of its key.
+    /// Returns whether a stored record still waits behind the lock of its key, or in its lane.
     pub(super) fn is_passed(&self, offset: u64, source: Source<'_>) -> bool {
         let lock = source
             .key_of(offset, None)
             .and_then(|key| self.locks.by_key.get(key));
-        lock.is_some_and(|lock| offset >= lock.from)
+        lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
     }
 
     /// Locks the key of a record that was just delivered. After the order is turned off, a key keeps its lock until its
@@ -224,7 +238,7 @@ impl Consumer {
         };
         pending.key = Some(key.clone());
         let mut lock = self.locks.take(key).unwrap_or_else(|| Lock {
-            from: self.next,
+            from: self.reach(Some(key)),
             ..Lock::default()
         });
         if std::mem::replace(&mut lock.is_taken, true) {
@@ -275,6 +289,9 @@ impl Consumer {
                 },
             );
             self.count_passed(key, source);
+            if let Some(lanes) = &mut self.lanes {
+                lanes.add_free_key(key, from);
+            }
         }
     }
 
@@ -284,21 +301,20 @@ impl Consumer {
             let first = self
                 .first_passed(key, lock.from, source)
                 .filter(|_| lock.has_passed)
-                .unwrap_or(self.next);
+                .unwrap_or_else(|| self.reach(Some(key)));
             Some(source.topic.table()?.of_key(key)?.count_from(first) + lock.queued.len() as u64)
         };
         self.locks.by_key.get(key).and_then(count).unwrap_or(0)
     }
 
-    fn passed_of(&self, key: &str, from: u64, source: Source<'_>) -> u64 {
+    pub(super) fn passed_of(&self, key: &str, from: u64, source: Source<'_>) -> u64 {
+        let end = self.reach(Some(key));
         let table = source
             .topic
             .table()
-            .filter(|_| from < self.next && self.selector(source.name).matches(key));
+            .filter(|_| from < end && self.selector(source.name).matches(key));
         let versions = table.and_then(|table| table.of_key(key));
-        versions.map_or(0, |versions| {
-            versions.count_from(from) - versions.count_from(self.next)
-        })
+        versions.map_or(0, |versions| versions.count_from(from) - versions.count_from(end))
     }
 
     /// Brings [`Lock::passed_count`] up to date.
@@ -312,10 +328,13 @@ impl Consumer {
 
     /// Counts the records that the search has passed, including cancelled ones. Also returns the lowest offset of the others.
     pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
+        let (mut count, mut lowest) = self.waiting_in_lanes(source);
         if self.ledger.is_some() && self.locks.passed_count() > MOST_COUNTED_KEYS {
-            return (self.locks.passed_sum, self.locks.first_passed());
+            return (
+                count + self.locks.passed_sum,
+                lowest.into_iter().chain(self.locks.first_passed()).min(),
+            );
         }
-        let (mut count, mut lowest) = (0, None);
         for (from, key) in self.locks.passed() {
             count += self.passed_of(key, *from, source);
             lowest = lowest
@@ -336,9 +355,16 @@ pub(super) struct Passed<'a> {
 }
 
 impl<'a> Passed<'a> {
-    /// Notes a passed record of `key`. Sometimes returns an offset above `next`, below which all records have locked keys.
-    /// Adds the work for that to `steps`.
-    pub(super) fn leap(&mut self, topic: &Topic, key: &'a str, next: u64, steps: &mut usize) -> Option<u64> {
+    /// Notes a passed record of `key`. Sometimes returns one of the `later` offsets, below which all records that `count` counts
+    /// have locked keys. Adds the work for that to `steps`.
+    pub(super) fn leap(
+        &mut self,
+        topic: &Topic,
+        key: &'a str,
+        later: Range<u64>,
+        count: impl Fn(Range<u64>) -> u64,
+        steps: &mut usize,
+    ) -> Option<u64> {
         const MOST_KEYS: usize = 64;
         if self.keys.len() < MOST_KEYS {
             self.keys.insert(key);
@@ -356,10 +382,14 @@ impl<'a> Passed<'a> {
                 .map(|versions| versions.count_from(offset))
                 .sum::<u64>()
         };
-        let (locked, last) = (locked_from(next), topic.high_watermark + 1);
+        let Range {
+            start: next,
+            end: last,
+        } = later;
+        let locked = locked_from(next);
         let mut is_locked_up_to = |end: u64| {
             *steps += all.len();
-            locked - locked_from(end) == topic.count(next..end)
+            locked - locked_from(end) == count(next..end)
         };
         // An exponential search, and then a binary one, finds the first record of another key.
         let (mut end, mut distance) = (next, shortest as u64);

@@ -105,7 +105,7 @@ impl Consumer {
     /// Moves the positions up to `first`, below which a purge has left nothing for the consumer. `floor` is the
     /// acknowledgement floor before the purge, with the number of the last purged delivery.
     pub(crate) fn follow_purge(&mut self, first: u64, floor: (u64, u64)) {
-        if self.definition.by_key() || !self.locks.is_empty() || self.copies > 0 {
+        if self.definition.by_key() || !self.locks.is_empty() || self.copies > 0 || self.lanes.is_some() {
             return;
         }
         self.skip_to(first);
@@ -216,9 +216,9 @@ impl Consumer {
         }
     }
 
-    /// Notes that a node has found no new message below `offset`. With order by key, only `apply` may pass messages.
+    /// Notes that a node has found no new message below `offset`. With order by key or lanes, only `apply` may pass messages.
     pub fn skip_to(&mut self, offset: u64) {
-        if !self.definition.by_key() && self.locks.is_empty() {
+        if !self.definition.by_key() && self.locks.is_empty() && self.lanes.is_none() {
             self.next = self.next.max(self.before_cancelled(offset));
         }
     }

@@ -26,11 +26,12 @@ impl Consumer {
                 .map_or_else(|| selector.matches_without_key(), |key| selector.matches(key))
     }
 
-    /// Returns whether the search or the lock of its key has yet to come to a stored record, cancelled or not.
+    /// Returns whether the search, its lane or the lock of its key has yet to come to a stored record, cancelled or not.
     pub(super) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
         let passed_from = || self.locks.passed_from(source.key_of(offset, None)?);
         offset >= self.position(source)
             || (self.locks.passed_count() > 0 && passed_from().is_some_and(|from| offset >= from))
+            || self.waits_in_lane(offset, source)
     }
 
     /// Returns whether a stored record waits for its first delivery.
@@ -81,7 +82,7 @@ impl Consumers {
             match consumer.pending.get(&offset).map(|pending| pending.place) {
                 Some(Place::Held) => true,
                 Some(Place::Parked) => false,
-                Some(Place::Waiting | Place::Queued) => is_stored,
+                Some(Place::Waiting | Place::Queued | Place::Due) => is_stored,
                 None => is_stored && consumer.awaits(offset, Source::of(topics, key, consumer)),
             }
         })

@@ -7,7 +7,7 @@ use std::{
 
 use wiber_protocol::jobs::JobState;
 
-use super::Failure;
+use super::{Failure, lanes::LaneId};
 
 /// Sums over the pending records.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -15,6 +15,8 @@ pub(super) struct Tally {
     states: [u64; 7],
     /// The running jobs that have a holder.
     pub held: u64,
+    /// The jobs that a worker may be processing, including cancelled ones.
+    pub at_workers: u64,
     pub error_bytes: u64,
 }
 
@@ -32,6 +34,7 @@ impl Tally {
             &mut self.held,
             (state == JobState::Running && pending.place == Place::Held).into(),
         );
+        change(&mut self.at_workers, pending.is_at_worker().into());
         let error = pending.error.as_ref();
         change(
             &mut self.error_bytes,
@@ -72,6 +75,8 @@ pub(super) enum Place {
     Queued,
     /// It has become a dead letter, and keeps its key locked.
     Parked,
+    /// Its time has come, and it waits in its lane.
+    Due,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -91,6 +96,8 @@ pub(super) struct Pending {
     /// The number of members that were lost with the record.
     pub losses: u8,
     pub fate: Option<Fate>,
+    /// 0 in a consumer without lanes.
+    pub lane: LaneId,
     /// See [`Rare`]. It is `None` while a pending record has none of these fields.
     pub rare: Option<Box<Rare>>,
 }
@@ -153,7 +160,9 @@ impl Pending {
             (Place::Parked, _) => JobState::Dead,
             (_, Some(fate)) if self.is_cancelled() || !self.is_at_worker() => fate.state(),
             _ if self.is_at_worker() => JobState::Running,
-            (Place::Waiting, _) if self.attempts > 0 || self.failure.is_some() => JobState::Retrying,
+            (Place::Waiting | Place::Due, _) if self.attempts > 0 || self.failure.is_some() => {
+                JobState::Retrying
+            }
             _ => JobState::Waiting,
         }
     }

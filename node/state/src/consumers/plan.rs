@@ -8,7 +8,13 @@ use std::{
 
 use wiber_protocol::{life::LifeStepKind as Step, record::Record, stream_op::AckPolicy};
 
-use super::{Consumer, Delivery, Kind, Source, dispatch::Context, locks::Passed, room::Room};
+use super::{
+    Consumer, Delivery, Grant, Kind, Source,
+    dispatch::Context,
+    lanes::{LaneId, Next},
+    locks::Passed,
+    room::Room,
+};
 use crate::mutant::{self, Mutant};
 
 /// One plan visits at most this many records, so that it holds the lock of the state only briefly.
@@ -58,12 +64,12 @@ pub struct Plan {
     pub is_at_end: bool,
     /// Whether the next plan can continue only after this one is applied: keys may become free meanwhile, so
     /// [`Self::skip_to`] cannot pass their records. Nor does it pass a cancelled job.
-    must_apply: bool,
+    pub(super) must_apply: bool,
     /// The free keys whose passed records are deleted.
     emptied: Vec<Arc<str>>,
     /// The locked keys of which the search has passed records, each with the first of them.
     passed: BTreeMap<Arc<str>, u64>,
-    bytes: u64,
+    pub(super) bytes: u64,
     /// The number of jobs that the search has come to.
     selected: u64,
     /// Where the search stands after the plan.
@@ -76,7 +82,7 @@ impl Plan {
         !self.abandoned.is_empty() || self.must_apply
     }
 
-    fn add(&mut self, offset: u64, size: u64) {
+    pub(super) fn add(&mut self, offset: u64, size: u64) {
         self.offsets.push(offset);
         self.bytes += size;
     }
@@ -84,7 +90,7 @@ impl Plan {
 
 impl Consumer {
     pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: Room) -> Plan {
-        let has_order = self.definition.by_key() || !self.locks.is_empty();
+        let has_order = self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some();
         let next = self.position(source).max(if has_order {
             0
         } else {
@@ -96,6 +102,10 @@ impl Consumer {
             ..Plan::default()
         };
         if self.is_halted(now_ms) {
+            return plan;
+        }
+        if self.lanes.is_some() {
+            self.foresee(&mut plan, source, now_ms, wanted, room);
             return plan;
         }
         let due = self
@@ -159,7 +169,7 @@ impl Consumer {
     ) {
         let (by_key, selector) = (self.definition.by_key(), self.selector(source.name));
         let (mut steps, mut taken, mut passed) = (0, HashSet::new(), Passed::default());
-        let mut records = selector.scan_keys(source.topic, plan.next);
+        let (topic, mut records) = (source.topic, selector.scan_keys(source.topic, plan.next));
         while let Some((offset, key, size)) = records.next() {
             plan.is_unfinished = steps >= most_steps;
             if plan.is_unfinished || is_full(plan) {
@@ -175,7 +185,13 @@ impl Consumer {
                 if !plan.passed.contains_key(key) {
                     plan.passed.insert(key.into(), offset);
                 }
-                if let Some(end) = passed.leap(source.topic, key, plan.next, &mut steps) {
+                if let Some(end) = passed.leap(
+                    topic,
+                    key,
+                    plan.next..topic.high_watermark + 1,
+                    |of| topic.count(of),
+                    &mut steps,
+                ) {
                     plan.selected += source.topic.count(plan.next..end);
                     (plan.next, records) = (end, selector.scan_keys(source.topic, end));
                 }
@@ -218,30 +234,47 @@ impl Consumer {
 
     /// Delivers for the request in `record` to a NATS consumer.
     pub(crate) fn serve(&mut self, wanted: Wanted, record: &Record, context: &Context<'_>) -> Delivery {
-        let (source, now_ms) = (context.source, context.now_ms);
-        let plan = &self.plan(source, now_ms, wanted, context.room);
-        self.turns.note(&record.node, !plan.offsets.is_empty());
-        if !plan.offsets.is_empty() {
+        let (source, mut delivery) = (context.source, Delivery::default());
+        if self.lanes.is_some() {
+            let (mut steps, mut bytes) = (plan_steps(), 0);
+            while (delivery.grants.len() as u64) < wanted.count
+                && bytes < wanted.max_bytes
+                && let Next::Job(offset, lane) = self.next_in_lanes(true, &mut steps, context)
+            {
+                bytes += source.size_of(offset, self.copy_of(offset)).unwrap_or(0);
+                delivery
+                    .grants
+                    .push(self.serve_one(offset, lane, record, context));
+                self.sort_after_start(lane, &mut steps, source);
+            }
+        } else {
+            let plan = &self.plan(source, context.now_ms, wanted, context.room);
+            delivery.exhausted = self.prepare(plan, source);
+            let grants = plan
+                .offsets
+                .iter()
+                .map(|offset| self.serve_one(*offset, 0, record, context));
+            delivery.grants = grants.collect();
+            // A late return of an earlier consumer can lie ahead of the search.
+            self.next = plan.next;
+        }
+        self.turns.note(&record.node, !delivery.grants.is_empty());
+        if !delivery.grants.is_empty() {
             self.delivered_us = Some(record.corrected_us);
         }
-        let exhausted = self.prepare(plan, source);
-        let grant = |offset: &u64| {
-            self.remember_timeout(*offset, context);
-            let grant = self.grant(*offset, now_ms);
-            if let Some(step) = self.remember(Step::Delivered, *offset, context) {
-                step.text = Some(record.node.clone());
-            }
-            self.lock_delivered(*offset, source);
-            grant
-        };
-        let grants = plan.offsets.iter().map(grant).collect();
-        // A late return of an earlier consumer can lie ahead of the search.
-        self.next = plan.next;
         Delivery {
-            grants,
-            exhausted,
             next: self.next,
-            ..Delivery::default()
+            ..delivery
         }
+    }
+
+    fn serve_one(&mut self, offset: u64, lane: LaneId, record: &Record, context: &Context<'_>) -> Grant {
+        self.remember_timeout(offset, context);
+        let grant = self.grant_in(lane, offset, context.now_ms);
+        if let Some(step) = self.remember(Step::Delivered, offset, context) {
+            step.text = Some(record.node.clone());
+        }
+        self.lock_delivered(offset, context.source);
+        grant
     }
 }

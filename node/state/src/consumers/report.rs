@@ -68,10 +68,17 @@ impl Consumer {
             .isolated
             .first()
             .copied()
-            .filter(|_| !self.is_halted(now_ms))
+            .filter(|(_, offset)| {
+                !self.is_halted(now_ms) && (self.allowance(now_ms) > 0 || self.pending[offset].is_at_worker())
+            })
             .into_iter()
             .chain(self.holders.next_deadline());
         firsts.min().is_some_and(|(due_ms, _)| due_ms <= now_ms)
+    }
+
+    /// Returns whether a job that has crashed its workers waits to go alone.
+    pub fn has_isolated(&self) -> bool {
+        !self.isolated.is_empty()
     }
 
     /// Returns whether a waiting pull must make itself known, so that it gets the records of a member that hangs.

@@ -25,7 +25,7 @@ const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Load {
     pub pending: u64,
-    retrying: u64,
+    pub retrying: u64,
     error_bytes: u64,
 }
 
@@ -42,6 +42,8 @@ pub(crate) struct Room {
     pending: u64,
     /// A group with this many retrying jobs delivers no new ones.
     retrying: u64,
+    /// Whether a group with lanes may go on with those that have few retrying jobs.
+    spares_lanes: bool,
     has_error_bytes: bool,
 }
 
@@ -71,6 +73,7 @@ impl Loads {
                 all if all < MAX_RETRYING + MAX_RETRYING / 2 => most(),
                 _ => most().min(ASSURED),
             },
+            spares_lanes: self.sum.retrying < MAX_RETRYING + MAX_RETRYING / 2,
             has_error_bytes: self.sum.error_bytes < MAX_ERROR_BYTES,
         }
     }
@@ -84,6 +87,17 @@ impl Room {
         }
         let shared = self.pending.max(ASSURED.saturating_sub(load.pending));
         max_pending.saturating_sub(load.pending).min(shared)
+    }
+
+    /// Returns whether a group with this `load` is among those that have the most retrying jobs in a full cluster.
+    pub(super) fn is_crowded_by(self, load: Load) -> bool {
+        load.retrying >= self.retrying
+    }
+
+    /// Like [`Self::for_new`], for the lanes that have few retrying jobs.
+    pub(super) fn for_lanes(self, load: Load, max_pending: u64) -> u64 {
+        let retrying = if self.spares_lanes { 0 } else { load.retrying };
+        self.for_new(Load { retrying, ..load }, max_pending)
     }
 
     pub(super) fn has_place_for_error(self, load: Load) -> bool {

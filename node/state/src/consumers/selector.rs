@@ -97,21 +97,33 @@ impl<'a> Selector<'a> {
         from: u64,
     ) -> impl Iterator<Item = (u64, Option<&'t str>, Option<u64>)> + use<'a, 't> {
         topic.records_from(from).map(move |(offset, row)| {
-            let key = row.and_then(|row| row.key());
-            let is_newest = || {
-                let newest = key
-                    .zip(topic.table())
-                    .and_then(|(key, table)| table.versions_in(key, 0..self.newest_below).next_back());
-                newest == Some(offset)
-            };
-            let is_wanted = key.map_or_else(|| self.matches_without_key(), |key| self.matches(key))
-                && (offset >= self.newest_below || is_newest());
-            let bytes = || {
-                row.map(|Row { bytes, .. }| u64::from(bytes))
-                    .or_else(|| topic.average_bytes(offset))
-            };
-            (offset, key, is_wanted.then(|| bytes().unwrap_or(0)))
+            let (key, size) = self.visit(topic, offset, row);
+            (offset, key, size)
         })
+    }
+
+    /// Returns the key of a stored record, and its size if it is wanted.
+    #[inline]
+    pub(super) fn visit<'t>(
+        self,
+        topic: &Topic,
+        offset: u64,
+        row: Option<Row<'t>>,
+    ) -> (Option<&'t str>, Option<u64>) {
+        let key = row.and_then(|row| row.key());
+        let is_newest = || {
+            let newest = key
+                .zip(topic.table())
+                .and_then(|(key, table)| table.versions_in(key, 0..self.newest_below).next_back());
+            newest == Some(offset)
+        };
+        let is_wanted = key.map_or_else(|| self.matches_without_key(), |key| self.matches(key))
+            && (offset >= self.newest_below || is_newest());
+        let bytes = || {
+            row.map(|Row { bytes, .. }| u64::from(bytes))
+                .or_else(|| topic.average_bytes(offset))
+        };
+        (key, is_wanted.then(|| bytes().unwrap_or(0)))
     }
 
     /// Counts the wanted records of one matching key, from the offset `from` on.

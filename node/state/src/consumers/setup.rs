@@ -128,6 +128,7 @@ impl Consumer {
         if !had_order {
             self.lock_all(context.source);
         }
+        self.configure_lanes(has_new_filter, context.source);
         if has_new_filter {
             self.restart_counts(context.source);
         }
@@ -154,6 +155,9 @@ impl Consumer {
         }
         self.reindex(u64::MAX, |_| {});
         (self.next, self.delivered.1, self.locks) = (next, next - 1, Locks::default());
+        if let Some(lanes) = &mut self.lanes {
+            lanes.restart(source.topic, !self.definition.filters.is_empty());
+        }
         for (offset, copy) in redriven {
             self.requeue(offset, Some(copy), source);
         }
@@ -188,6 +192,12 @@ impl Consumers {
         match old {
             _ if key.kind == Kind::Nats => Some(PublishOutcome::NoSuchGroup),
             _ if new.holds() && !new.by_key() => Some(PublishOutcome::Work(WorkOutcome::HoldNeedsOrder)),
+            _ if new.settings.lanes == 0
+                && (changes.lane_rate.flatten().is_some()
+                    || changes.lane_max_running.flatten().is_some()) =>
+            {
+                Some(PublishOutcome::Work(WorkOutcome::NeedsLanes))
+            }
             Some(_) if self.get(key).is_some_and(|group| group.reworks_too_many(&new)) => {
                 Some(PublishOutcome::Work(WorkOutcome::TooManyRetrying))
             }

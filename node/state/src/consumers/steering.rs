@@ -61,6 +61,7 @@ impl Consumer {
             holder,
             delivery,
             attempts,
+            lane,
             ..
         }) = self.pending.get(&offset)
         else {
@@ -76,7 +77,13 @@ impl Consumer {
             (pending.failure, pending.delivery) = (Some(Failure::Deferred), 0);
             (pending.due_ms, pending.losses) = (due_ms, 0);
         });
-        if let Some(ledger) = self.ledger.as_mut().filter(|_| scope == DeferScope::Group) {
+        if let Some(lanes) = self
+            .lanes
+            .as_mut()
+            .filter(|of| scope == DeferScope::Lane && of.parts() > 0)
+        {
+            lanes.defer(lane, due_ms);
+        } else if let Some(ledger) = self.ledger.as_mut().filter(|_| scope != DeferScope::Job) {
             ledger.deferred_until_ms = ledger.deferred_until_ms.max(due_ms);
         }
     }
@@ -86,6 +93,9 @@ impl Consumer {
         if let Some(ledger) = self.ledger.as_mut().filter(|_| resumes) {
             ledger.deferred_until_ms = 0;
         }
+        if let Some(lanes) = self.lanes.as_mut().filter(|_| resumes) {
+            lanes.end_deferrals();
+        }
         let mut count = 0;
         for offset in offsets.iter().collect::<BTreeSet<_>>() {
             let is_retrying = |pending: &Pending| {
@@ -93,7 +103,9 @@ impl Consumer {
                     || (mutant::is_broken(Mutant::RunTakesRunningJob) && pending.place == Place::Held)
             };
             if self.pending.get(offset).is_some_and(is_retrying) {
-                self.change(*offset, |pending| pending.due_ms = pending.due_ms.min(now_ms));
+                if self.pending[offset].place != Place::Due {
+                    self.change(*offset, |pending| pending.due_ms = pending.due_ms.min(now_ms));
+                }
                 count += 1;
             }
         }
@@ -192,7 +204,13 @@ impl Consumer {
             table.flat_map(move |table| table.versions_in(of_key, range.clone()))
         };
         let position = self.position(source);
-        let first_ahead = self.locks.passed_from(of_key).unwrap_or(position);
+        let first_ahead = self.locks.passed_from(of_key).unwrap_or_else(|| {
+            if self.lanes.is_some() {
+                self.reach(Some(of_key))
+            } else {
+                position
+            }
+        });
         let room = MAX_CANCELLED_AHEAD - self.cancelled_ahead(source).count();
         let is_selected = self.selector(source.name).matches(of_key);
         let ahead = versions(first_ahead..if is_selected { u64::MAX } else { first_ahead });

@@ -4,6 +4,7 @@ mod deadlines;
 mod erasing;
 mod fates;
 mod history;
+mod lanes;
 mod letters;
 mod order;
 
@@ -62,6 +63,10 @@ fn group_op(action: GroupAction) -> GroupOp {
         group: "g".to_owned(),
         action,
     }
+}
+
+fn full_key(letter: char) -> String {
+    format!("{}{letter}", if letter.is_ascii_digit() { "n." } else { "" })
 }
 
 fn by_key(changes: &mut GroupChanges) {
@@ -137,13 +142,13 @@ impl Case {
         })
     }
 
-    /// Publishes a record with each letter as its key. `-` stands for no key.
+    /// Publishes a record with each letter as its key. `-` stands for no key, and a digit for `n.` and itself.
     fn fill(&mut self, keys: &str) {
         let keyed = |key: char| {
             record(
                 "t",
                 Extras {
-                    key: (key != '-').then(|| key.to_string()),
+                    key: (key != '-').then(|| full_key(key)),
                     ..Extras::default()
                 },
             )
@@ -210,11 +215,12 @@ impl Case {
     }
 
     fn answer(&mut self, offset: u64, verdict: Verdict) {
+        let timeout_ms = self.group().timeout_ms(1, 0);
         let outcome = self.act(WorkAction::Answer {
             receipt: self.receipt(offset),
             verdict,
         });
-        assert_eq!(outcome, PublishOutcome::Work(WorkOutcome::Done(TIMEOUT_MS)));
+        assert_eq!(outcome, PublishOutcome::Work(WorkOutcome::Done(timeout_ms)));
     }
 
     /// Writes the dead letters that are due, and returns the offsets of their originals.

@@ -28,6 +28,33 @@ pub(super) struct Keys {
 }
 
 impl Versions {
+    pub(super) fn of(newest: u64) -> Self {
+        Self { newest, older: None }
+    }
+
+    pub(super) fn push(&mut self, offset: u64) {
+        self.older
+            .get_or_insert_default()
+            .push([std::mem::replace(&mut self.newest, offset)]);
+    }
+
+    /// Returns false for the last offset, which stays.
+    pub(super) fn remove(&mut self, mut offset: u64) -> bool {
+        let Some(older) = &mut self.older else {
+            return false;
+        };
+        if offset == self.newest
+            && let Some([previous]) = older.within(0..offset).next_back()
+        {
+            (self.newest, offset) = (previous, previous);
+        }
+        older.remove(offset);
+        if older.len() == 0 {
+            self.older = None;
+        }
+        true
+    }
+
     pub fn count(&self) -> u64 {
         1 + self.older.as_deref().map_or(0, List::len)
     }
@@ -90,13 +117,7 @@ impl Keys {
         let id = *self.ids.entry(key).or_insert_with_key(|key| {
             is_known = false;
             self.bytes += key.len() as u64;
-            self.by_id.add((
-                key.clone(),
-                Versions {
-                    newest: offset,
-                    older: None,
-                },
-            ))
+            self.by_id.add((key.clone(), Versions::of(offset)))
         });
         if is_known {
             self.add_version(id, offset);
@@ -105,29 +126,15 @@ impl Keys {
     }
 
     pub(super) fn add_version(&mut self, id: KeyId, offset: u64) {
-        let (_, versions) = self.by_id.get_mut(id);
-        versions
-            .older
-            .get_or_insert_default()
-            .push([std::mem::replace(&mut versions.newest, offset)]);
+        self.by_id.get_mut(id).1.push(offset);
     }
 
-    pub(super) fn remove(&mut self, id: KeyId, mut offset: u64) {
+    pub(super) fn remove(&mut self, id: KeyId, offset: u64) {
         let (key, versions) = self.by_id.get_mut(id);
-        let Some(older) = &mut versions.older else {
+        if !versions.remove(offset) {
             self.ids.remove(key);
             self.bytes -= key.len() as u64;
             self.by_id.remove(id);
-            return;
-        };
-        if offset == versions.newest
-            && let Some([previous]) = older.within(0..offset).next_back()
-        {
-            (versions.newest, offset) = (previous, previous);
-        }
-        older.remove(offset);
-        if older.len() == 0 {
-            versions.older = None;
         }
     }
 }

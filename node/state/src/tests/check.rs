@@ -44,6 +44,7 @@ fn each_broken_invariant_is_named() {
         Schedules,
         Locks,
         Holders,
+        Lanes,
         Consumers,
         Streams,
         LeaderTasks,

@@ -6,7 +6,7 @@ use wiber_protocol::{
     jobs::{DeferScope, QueueChanges},
     pattern::Pattern,
     record::{Batch, Delay, Extras, Record},
-    settings::{Retention, TopicChanges},
+    settings::{LaneChanges, Rate, Retention, TopicChanges},
     stream_op::{
         Ack, AckPolicy, ConsumerDefinition, ConsumerOp, ConsumerStart, DeliveryRequest, Fulfilment, Life,
         Rollup, StreamDefinition, StreamMessage, StreamOp, StreamRules, Timing, WorkRules,
@@ -225,7 +225,22 @@ impl RandomLog {
         let name = self.pick(NAMES)?;
         let key = self.pick([Key::group(topic, name), Key::nats(topic, name)])?;
         let offsets = vec![self.offset(topic), self.offset(topic)];
-        let action = match self.below(8) {
+        let action = match self.below(11) {
+            8 | 9 => {
+                let (start, mut changes) = (None, GroupChanges::default());
+                changes.lanes = self.pick([0, 1, 2, 2]);
+                (changes.max_running, changes.rate) = (Some(self.sometimes(3, 4)), Some(self.rate()));
+                if changes.lanes > Some(0) {
+                    (changes.lane_max_running, changes.lane_rate) =
+                        (Some(self.sometimes(3, 2)), Some(self.rate()));
+                }
+                WorkAction::Define { start, changes }
+            }
+            10 => {
+                let (lane, mut changes) = (self.pick(KEYS)?.to_owned(), LaneChanges::default());
+                (changes.weight, changes.paused) = (self.sometimes(2, 4), Some(self.one_in(4)));
+                WorkAction::SetLane { lane, changes }
+            }
             0 => WorkAction::Declare(QueueChanges::default()),
             1 => {
                 let mut changes = TopicChanges::default();
@@ -253,7 +268,7 @@ impl RandomLog {
                     offset: grant.offset,
                     delivery: grant.sequence,
                 };
-                let (delay_ms, scope) = (self.below(100), self.pick([DeferScope::Job, DeferScope::Group])?);
+                let (delay_ms, scope) = (self.below(100), self.pick(DeferScope::ALL)?.1);
                 WorkAction::Answer {
                     receipt,
                     verdict: Verdict::Defer { delay_ms, scope },
@@ -261,6 +276,14 @@ impl RandomLog {
             }
         };
         Some(work(&key, action))
+    }
+
+    fn rate(&mut self) -> Option<Rate> {
+        let count = self.sometimes(3, 3)?;
+        Some(Rate {
+            count,
+            per_ms: 1 + self.below(300),
+        })
     }
 
     fn topic_change(&mut self, topic: &str) -> Option<Record> {
@@ -450,6 +473,10 @@ impl RandomLog {
                 (settings.ack_timeout_ms, settings.max_deliveries) =
                     (50 + self.below(300), self.sometimes(1, 3)?);
                 definition.inactive_ms = self.sometimes(4, 2_000);
+                if has_rules && self.state.log_format() >= 4 {
+                    (settings.lanes, settings.max_running, settings.rate) =
+                        (self.below(3), self.sometimes(3, 4), self.rate());
+                }
                 if by_key {
                     settings.order = Order::Key;
                 }

@@ -2,10 +2,11 @@
 
 use std::{
     iter::{from_fn, successors},
+    ops::Range,
     sync::Arc,
 };
 
-use wiber_protocol::pattern::Pattern;
+use wiber_protocol::{lanes::NO_KEY_LANE, pattern::Pattern};
 
 use super::Topic;
 use crate::{
@@ -48,6 +49,39 @@ impl Topic {
             .peekable();
         let offsets = self.stored_from(offset).flat_map(|stored| stored.offsets);
         offsets.map(move |offset| (offset, rows.next_if(|row| row.offset == offset)))
+    }
+
+    /// Returns the first stored record of a lane among `offsets`. The index of the lanes must have reached them.
+    pub(crate) fn next_in_lane(&self, parts: u64, lane: &str, offsets: Range<u64>) -> Option<u64> {
+        let next = if parts == 0 {
+            self.next_stored(offsets.start)
+        } else {
+            let rows = self.table().and_then(|table| table.of_lane(parts, lane));
+            let span = (lane == NO_KEY_LANE)
+                .then(|| self.spans_from(offsets.start).next())
+                .flatten();
+            let span = span.map(|span| span.first.max(offsets.start));
+            span.into_iter()
+                .chain(rows.and_then(|rows| rows.within(offsets.clone()).next()))
+                .min()
+        };
+        next.filter(|next| *next < offsets.end)
+    }
+
+    /// Counts the stored records of a lane among `offsets`, like [`Self::next_in_lane`].
+    pub(crate) fn count_in_lane(&self, parts: u64, lane: &str, offsets: Range<u64>) -> u64 {
+        if parts == 0 || offsets.is_empty() {
+            return self.count(offsets);
+        }
+        let rows = self.table().and_then(|table| table.of_lane(parts, lane));
+        let rows = rows.map_or(0, |rows| {
+            rows.count_from(offsets.start) - rows.count_from(offsets.end)
+        });
+        rows + if lane == NO_KEY_LANE {
+            self.count_untracked(offsets)
+        } else {
+            0
+        }
     }
 
     /// Visits the keys that may match `filter` in sorted order, beginning behind the key `after`. Returns each key, and

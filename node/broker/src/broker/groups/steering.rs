@@ -1,8 +1,9 @@
-//! Declares queues, and runs and cancels jobs. A request for many jobs takes several commits.
+//! Declares queues, changes lanes, and runs and cancels jobs. A request for many jobs takes several commits.
 
 use wiber_protocol::{
     jobs::{JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
     rpc::PublishOutcome,
+    settings::{LaneChanges, LaneConfig},
     work_op::{WorkAction, WorkOutcome},
 };
 use wiber_state::{Key, Kind};
@@ -159,6 +160,32 @@ impl Broker {
             .await?;
         }
         Ok(count)
+    }
+
+    pub(crate) async fn set_lane(
+        &self,
+        replica: &Replica,
+        key: Key,
+        lane: &str,
+        changes: LaneChanges,
+    ) -> Result<LaneConfig, GroupRefusal> {
+        let key = self.find_consumer(replica, key).await?;
+        self.change_group(
+            &key,
+            WorkAction::SetLane {
+                lane: lane.to_owned(),
+                changes,
+            },
+        )
+        .await?;
+        replica
+            .await_read_index()
+            .await
+            .map_err(|_| GroupRefusal::Unknown)?;
+        let state = replica.state.read();
+        let mut config = LaneConfig::from(state.consumers.get(&key).ok_or(NO_GROUP)?.lane_settings(lane));
+        lane.clone_into(&mut config.lane);
+        Ok(config)
     }
 
     /// Commits one step of a request, and adds its jobs to `count`.

@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value, json};
 use wiber_protocol::{
     pattern::Pattern,
-    settings::GroupPolicy,
+    settings::{Field, GroupPolicy, Values},
     stream_op::{AckPolicy, ConsumerDefinition, WorkRules},
     work::{OnExhausted, Order},
 };
@@ -81,6 +81,14 @@ pub struct ConsumerConfig {
     unknown: Map<String, Value>,
 }
 
+/// Returns the setting about lanes or limits that a key of the metadata names.
+fn lane_setting(key: &str) -> Option<&'static Field> {
+    let name = key.strip_prefix("wiber.")?;
+    GroupPolicy::FIELDS
+        .iter()
+        .find(|field| field.name == name && field.is_about_lanes())
+}
+
 impl ConsumerConfig {
     pub fn stored(definition: &ConsumerDefinition) -> Self {
         super::stored(&definition.config)
@@ -146,8 +154,23 @@ impl ConsumerConfig {
                 ("wiber.on_exhausted", word) if let Ok(then) = word.parse() => {
                     (settings.on_exhausted, needs_letters) = (then, true);
                 }
+                (key, text) if let Some(field) = lane_setting(key) => {
+                    let parsed = field.kind.parse(text, |_, number| number.trim().parse().ok());
+                    let valid = parsed
+                        .or_else(|| serde_json::from_str(text).ok())
+                        .filter(|value| field.kind.accepts(value));
+                    let refusal = || {
+                        ApiError::new(
+                            INVALID.0,
+                            INVALID.1,
+                            format!("invalid metadata {key}: {text}; {}", field.error),
+                        )
+                    };
+                    settings = settings.with(&Values(vec![(field, valid.ok_or_else(refusal)?)]));
+                }
                 _ => {
-                    let known = "wiber.order (key, none), wiber.dead_letters (true, false) and wiber.on_exhausted (dead_letter, hold)";
+                    let known = "wiber.order (key, none), wiber.dead_letters (true, false), wiber.on_exhausted (dead_letter, hold), \
+                                 wiber.lanes, wiber.max_running, wiber.rate, wiber.lane_max_running and wiber.lane_rate";
                     return Err(ApiError::new(
                         INVALID.0,
                         INVALID.1,
@@ -170,6 +193,19 @@ impl ConsumerConfig {
             is_explicit,
             INVALID,
             "order by key and dead letters need the ack policy explicit",
+        )?;
+        let has_limits = settings.max_running.is_some() || settings.rate.is_some();
+        let text = "lanes and limits need the ack policy explicit";
+        require(
+            self.ack_policy == AckPolicy::Explicit || !(has_limits || settings.lanes > 0),
+            INVALID,
+            text,
+        )?;
+        let text = "wiber.lane_max_running and wiber.lane_rate need wiber.lanes";
+        require(
+            settings.lanes > 0 || (settings.lane_max_running.is_none() && settings.lane_rate.is_none()),
+            INVALID,
+            text,
         )?;
         Ok((settings, has_dead_letters))
     }

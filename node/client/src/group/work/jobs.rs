@@ -1,11 +1,13 @@
-//! What people do with the jobs of a group: list, pause, run and cancel them. All but the list need log format 4.
+//! What people do with the jobs of a group: list, pause, run and cancel them, and steer their lanes. All but the list need log format 4.
 
 use bytes::Bytes;
 use tokio::time::{Instant, timeout_at};
 use wiber_protocol::{
     group_op::nats_consumer,
     jobs::{JobList, JobQuery, JobsToCancel, JobsToRun},
+    lanes::LaneList,
     line::{Consistency, GroupName, JobsCommand, WorkRefusal, WorkReply},
+    settings::{LaneChanges, LaneConfig},
 };
 
 use super::{Group, WorkError};
@@ -103,6 +105,29 @@ impl Group {
         inner
             .retry_until(&command, Repeat::Idempotent, until, judge)
             .await?
+    }
+
+    /// Lists up to `limit` lanes whose names sort after `after`, with their counts and why they wait. `limit` is 1 to 1,000.
+    pub async fn lanes(&self, after: Option<&str>, limit: u64) -> Result<LaneList, WorkError> {
+        let (group, after) = (self.full_name(), after.map(str::to_owned));
+        let result = |reply| match reply {
+            WorkReply::Lanes(list) => Some(list),
+            _ => None,
+        };
+        self.client
+            .list(&JobsCommand::Lanes { group, after, limit }, result)
+            .await
+    }
+
+    /// Gives one lane a weight, limits or a pause of its own. The group must have lanes.
+    pub async fn set_lane(&self, lane: &str, changes: LaneChanges) -> Result<LaneConfig, WorkError> {
+        let (group, lane) = (self.full_name(), lane.to_owned());
+        let command = line_of(&JobsCommand::Lane { group, lane, changes })?;
+        let result = |line: &str| match WorkReply::parse(line)? {
+            WorkReply::Lane(config) => Some(config),
+            _ => None,
+        };
+        self.ask_line(&command, Repeat::Idempotent, result).await
     }
 
     fn full_name(&self) -> GroupName {

@@ -73,6 +73,11 @@ impl JobError {
         Self::deferred(delay, DeferScope::Group)
     }
 
+    /// Like [`Self::defer`], and no other job of its lane starts until then.
+    pub fn defer_lane(delay: Duration) -> Self {
+        Self::deferred(delay, DeferScope::Lane)
+    }
+
     fn deferred(delay: Duration, scope: DeferScope) -> Self {
         Self {
             text: "deferred".to_owned(),

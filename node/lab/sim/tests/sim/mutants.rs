@@ -240,12 +240,47 @@ fn a_delivery_of_a_paused_group_is_detected() {
 
 #[test]
 fn a_redriven_job_that_outlives_a_purge_is_detected() {
-    is_detected_as(Broken::PurgeSparesRedriven, "");
+    is_detected_as(Broken::PurgeSparesRedriven, "queue.");
 }
 
 #[test]
 fn a_job_that_is_taken_from_a_detached_worker_is_detected() {
     is_detected_as(Broken::DetachTakesJobs, "worker");
+}
+
+#[test]
+fn a_group_that_runs_too_many_jobs_is_detected() {
+    is_detected_as(Broken::GroupRunsTooMany, "the group runs as many");
+}
+
+#[test]
+fn a_lane_that_runs_too_many_jobs_is_detected() {
+    is_detected_as(Broken::LaneRunsTooMany, "its lane runs as many");
+}
+
+#[test]
+fn a_rate_in_fixed_windows_is_detected() {
+    is_detected_as(Broken::RateInFixedWindows, "rate is used up");
+}
+
+#[test]
+fn a_rate_that_a_checkpoint_forgets_is_detected() {
+    is_detected_as(Broken::RateNotInCheckpoint, "lanes differ");
+}
+
+#[test]
+fn a_worker_that_idles_beside_a_job_is_detected() {
+    is_detected_as(Broken::RateWakesNobody, "a member is free");
+}
+
+#[test]
+fn a_lane_that_waits_for_more_than_a_round_is_detected() {
+    is_detected_as(Broken::NewLaneWaitsRounds, "more than a round");
+}
+
+#[test]
+fn a_job_that_new_lanes_repeat_is_detected() {
+    is_detected_as(Broken::NewLanesRepeatJobs, "");
 }
 
 #[test]

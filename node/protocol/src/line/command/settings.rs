@@ -50,6 +50,7 @@ fn form(kind: &Kind) -> String {
         Kind::Text(_) => "text|none",
         Kind::Keys => "pattern",
         Kind::Share => "0 to 1",
+        Kind::Rate => "n/ms|none",
     }
     .to_owned()
 }
@@ -74,7 +75,7 @@ pub(super) fn parse_value(field: &Field, word: &str, usage: LineError) -> Result
         (_, "") => Err(usage),
         (Kind::Text(_), NONE) => Ok("".into()),
         (Kind::Text(_) | Kind::Keys, _) => decoded(word).map(Value::from),
-        (Kind::Choice(_), _) => parsed().ok_or(field.refusal().unwrap_or(usage)),
+        (Kind::Choice(_) | Kind::Rate, _) => parsed().ok_or(field.refusal().unwrap_or(usage)),
         _ => parsed().ok_or(usage),
     }
 }

@@ -19,7 +19,7 @@ use crate::{
     jobs::DeferScope,
     line::{DEFAULT_IN_FLIGHT, MAX_IN_FLIGHT},
     pattern::Pattern,
-    settings::{GroupPolicy, Values},
+    settings::{Field, GroupPolicy, Values},
     work::{
         GroupChanges, Letters, MAX_DELAY_MS, MAX_NAMED_LETTERS, MAX_PULL_RECORDS, MAX_PULL_WAIT_MS,
         MAX_RECEIPT_BYTES, stored_error,
@@ -32,7 +32,7 @@ const USAGE_WORK: &str = "WORK <topic> <group> [--max-in-flight <n>]";
 const USAGE_PULL: &str = "PULL <topic> <group> [--max <n>] [--wait <ms>]";
 const USAGE_ACK: &str = "ACK <topic> <group> --receipt <receipt>";
 const USAGE_NACK: &str = "NACK <topic> <group> --receipt <receipt> [--delay <ms>] [--error <text>]";
-const USAGE_DEFER: &str = "DEFER <topic> <group> --receipt <receipt> --delay <ms> [--scope job|group]";
+const USAGE_DEFER: &str = "DEFER <topic> <group> --receipt <receipt> --delay <ms> [--scope job|lane|group]";
 const USAGE_EXTEND: &str = "EXTEND <topic> <group> --receipt <receipt>";
 const USAGE_REJECT: &str = "REJECT <topic> <group> --receipt <receipt> [--error <text>]";
 const USAGE_FINISH: &str = "BATCH <n> --ack <topic> <group> --receipt <receipt>, then n PUBLISH commands";
@@ -181,22 +181,26 @@ impl<'a> Options<'a> {
     }
 
     fn changes(&mut self) -> Result<GroupChanges, LineError> {
+        Ok((&self.values(GroupPolicy::FIELDS)?).into())
+    }
+
+    fn values(&mut self, fields: &'static [Field]) -> Result<Values, LineError> {
         let mut values = Values::default();
-        for field in GroupPolicy::FIELDS {
+        for field in fields {
             if let Some(word) = self.take(&format!("--{}", field.option)) {
                 values.0.push((field, parse_value(field, word, self.usage)?));
             }
         }
         // The conversion would round a share into its range.
-        values.check().map(|()| GroupChanges::from(&values))
+        values.check().map(|()| values)
     }
 
     fn deferral(&mut self) -> Result<Verdict, LineError> {
-        let scope = match self.take("--scope") {
-            None | Some("job") => DeferScope::Job,
-            Some("group") => DeferScope::Group,
-            Some(_) => return Err(self.usage),
-        };
+        let word = self.take("--scope").unwrap_or("job");
+        let (_, scope) = *DeferScope::ALL
+            .iter()
+            .find(|(known, _)| *known == word)
+            .ok_or(self.usage)?;
         let delay_ms = self.millis("--delay")?.ok_or(self.usage)?;
         Ok(Verdict::Defer { delay_ms, scope })
     }
@@ -376,12 +380,10 @@ impl<'a> WorkCommand<'a> {
                 if let Some(ms) = delay_ms {
                     push_option(out, "delay", ms);
                 }
-                if let Verdict::Defer {
-                    scope: DeferScope::Group,
-                    ..
-                } = verdict
+                if let Verdict::Defer { scope, .. } = verdict
+                    && let Some((word, _)) = DeferScope::ALL[1..].iter().find(|(_, wider)| wider == scope)
                 {
-                    push_option(out, "scope", "group");
+                    push_option(out, "scope", word);
                 }
                 if let Some(error) = error.filter(|error| !error.is_empty()) {
                     push_encoded_option(out, "error", stored_error(error));
@@ -442,6 +444,8 @@ mod tests {
             "NACK t g --receipt r --delay 0 --error no%0Away",
             "DEFER t g --receipt r --delay 0",
             "DEFER t g --receipt r --delay 9 --scope group",
+            "DEFER t g --receipt r --delay 9 --scope lane",
+            "GROUP t g --set --lanes 1 --max-running 3 --rate 10/1000 --lane-rate none",
             "EXTEND t g --receipt r",
             "REJECT t g --receipt r --error bad",
             "BATCH 2 --ack t g --receipt r",
@@ -497,8 +501,11 @@ mod tests {
             ("NACK t g --receipt r --delay 2592000001", "delay of a nack"),
             ("GROUP t g --set --jitter 1.5", "0 to 1"),
             ("DEFER t g --receipt r", "--delay <ms>"),
-            ("DEFER t g --receipt r --delay 1 --scope lane", "job|group"),
+            ("DEFER t g --receipt r --delay 1 --scope key", "job|lane|group"),
             ("DEFER t g --receipt r --delay 2592000001", "deferred by"),
+            ("GROUP t g --set --rate 10", "such as 10/s"),
+            ("GROUP t g --set --rate 0/s", "such as 10/s"),
+            ("GROUP t g --set --lanes 5", "0 to 4"),
             ("EXTEND t g", "--receipt"),
             ("REDRIVE t g --all --offsets 1", "REDRIVE|DROP"),
         ] {

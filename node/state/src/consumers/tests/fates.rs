@@ -29,7 +29,7 @@ impl Case {
         case
     }
 
-    fn queue(keep_done_ms: u64, set: impl FnOnce(&mut GroupChanges)) -> Self {
+    pub(super) fn queue(keep_done_ms: u64, set: impl FnOnce(&mut GroupChanges)) -> Self {
         let (mut case, mut changes) = (Self::default(), QueueChanges::default());
         case.switch_to_4(ClusterLimits::default());
         (changes.keep_done_ms, changes.group.ack_timeout_ms) = (Some(keep_done_ms), Some(TIMEOUT_MS));
@@ -76,13 +76,13 @@ impl Case {
         }
     }
 
-    fn pass(&mut self, ms: u64) {
+    pub(super) fn pass(&mut self, ms: u64) {
         self.wait(ms);
         self.rest();
     }
 
     /// Pulls, and returns the offsets.
-    fn take(&mut self, max: u64) -> Vec<u64> {
+    pub(super) fn take(&mut self, max: u64) -> Vec<u64> {
         let token = 1_000 + self.state.next_index();
         self.act(WorkAction::Pull { token, max });
         self.held(token).into_iter().map(|(offset, _)| offset).collect()
@@ -94,13 +94,13 @@ impl Case {
         }
     }
 
-    fn cancel(&mut self, offsets: &[u64]) -> PublishOutcome {
+    pub(super) fn cancel(&mut self, offsets: &[u64]) -> PublishOutcome {
         let offsets = offsets.to_vec();
         self.act(WorkAction::Cancel { offsets })
     }
 
     /// Returns the counts that are not 0.
-    fn counts(&self) -> String {
+    pub(super) fn counts(&self) -> String {
         let counts = self
             .group()
             .counts(&Key::group("t", "g"), &self.state.topics, self.clock_ms, None);
@@ -123,7 +123,7 @@ impl Case {
         jobs.iter().map(|job| (job.offset, job.state)).collect()
     }
 
-    fn stored(&self, name: &str) -> Vec<u64> {
+    pub(super) fn stored(&self, name: &str) -> Vec<u64> {
         let topic = self.state.topics.get(name).into_iter();
         topic
             .flat_map(|topic| topic.records_from(0))
@@ -297,6 +297,10 @@ fn a_dead_job_to_which_the_group_is_moved_back_is_only_waiting() {
     case.work_off(2, &Verdict::Ack);
     case.settle(true, 2, 2);
     assert_eq!(case.counts(), "1 dead, 2 done");
+    case.fill("-");
+    case.cancel(&[4]);
+    case.act_as_released(GroupAction::Seek { next_offset: 3 });
+    assert_eq!(case.counts(), "1 waiting, 1 dead, 1 cancelled");
 }
 
 #[test]
@@ -571,7 +575,7 @@ impl Model {
             .cycle()
             .nth(number.try_into().unwrap())
             .map(|(offset, _)| *offset);
-        let key = ["a", "b", "c", "-"][usize::try_from(number % 4).unwrap()];
+        let key = ["a", "1", "2", "-"][usize::try_from(number % 4).unwrap()];
         let fate = match kind {
             0..6 => is_replacing.then_some(JobState::Cancelled),
             17 | 18 => Some(JobState::Cancelled),
@@ -601,7 +605,7 @@ impl Model {
                 model.fates.remove(&offset);
                 assert_eq!(model.ends.insert(offset, JobState::Cancelled), None);
             }
-            (17, _) => case.purge_key(key),
+            (17, _) => case.purge_key(&key.chars().map(full_key).collect::<String>()),
             (18, _) => case.change_topic(
                 "t",
                 TopicAction::Purge {
@@ -612,6 +616,10 @@ impl Model {
             (19, _) => {
                 case.set_topic(|topic| topic.max_records = Some(Some(number + 1)));
                 case.set_topic(|topic| topic.max_records = Some(None));
+            }
+            (20, _) => {
+                let most = (number > 5).then_some(2);
+                case.set(|group| (group.lanes, group.max_running) = (Some(number % 3), Some(most)));
             }
             _ => {}
         });
@@ -626,7 +634,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(100))]
     #[test]
     fn the_counts_and_the_list_agree_with_the_fate_of_each_job(
-        steps in vec((0_u8..20, 0_u64..8), 1..90),
+        steps in vec((0_u8..21, 0_u64..8), 1..90),
         [is_queue, has_order, is_replacing, keeps] in any::<[bool; 4]>(),
     ) {
         let set = |group: &mut GroupChanges| {

@@ -191,3 +191,36 @@ async fn a_subject_stays_locked_until_its_dead_letter_is_redriven_and_finished()
     take(&ordered_consumer(&context).await, (1, 1)).await;
     assert!(finish(&context, &first).await.unwrap_err().contains("made anew"));
 }
+
+#[tokio::test(flavor = "multi_thread")]
+async fn lanes_and_limits_follow_from_the_metadata() {
+    let cluster = start("lan");
+    let context = connect(&cluster, 0).await;
+    create_orders(&context).await;
+    for subject in ["orders.busy", "orders.busy", "orders.busy", "orders.quiet"] {
+        publish(&context, subject, "job").await;
+    }
+    let config = |rate: &str| pull::Config {
+        metadata: [
+            ("wiber.lanes", "2"),
+            ("wiber.max_running", "1"),
+            ("wiber.rate", rate),
+        ]
+        .map(|(key, value)| (key.to_owned(), value.to_owned()))
+        .into(),
+        ..Default::default()
+    };
+    let refusal = context
+        .create_consumer_on_stream(config("fast"), "ORDERS")
+        .await
+        .unwrap_err();
+    assert!(refusal.to_string().contains("10/s"), "{refusal}");
+    let consumer = create_consumer(&context, config("1/100ms")).await;
+    for (pending, sequence) in [(3, 1), (2, 4), (1, 2), (0, 3)] {
+        let job = take(&consumer, (sequence, 1)).await;
+        assert_eq!(job.info().unwrap().pending, pending);
+        let mut further = consumer.fetch().max_messages(9).messages().await.unwrap();
+        assert!(further.try_next().await.unwrap().is_none());
+        job.double_ack().await.unwrap();
+    }
+}

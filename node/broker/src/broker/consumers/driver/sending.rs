@@ -126,7 +126,11 @@ impl Driver<'_> {
         let offsets = delivery.grants.iter().map(|grant| grant.offset);
         let unread = offsets.filter(|offset| !records.contains_key(offset)).collect();
         records.extend(self.served.load(unread).await?);
-        self.remaining(delivery.next, new).await
+        let in_lanes = self
+            .served
+            .with_state(wiber_state::Consumer::backlog_of_lanes)
+            .unwrap_or(0);
+        Ok(self.remaining(delivery.next, new).await? + in_lanes)
     }
 
     /// Counts the new messages from the offset `from` on. The last count was `taken` messages earlier.

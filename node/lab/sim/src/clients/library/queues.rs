@@ -9,9 +9,9 @@ use std::{
 use tokio::time::{sleep, timeout};
 use wiber_client::{
     DeferScope, Detailed, Group, GroupChanges, GroupOptions, GroupSetup, JobError, JobQuery, JobState,
-    JobsToCancel, JobsToRun, Letters, OnExhausted, Order, Publish, PublishError, QUEUE_GROUP, QueueChanges,
-    RecordDetails, SubscribeStart, TopicAction, TopicChange, TopicChanges, TopicError, WorkError,
-    WorkRefusal,
+    JobsToCancel, JobsToRun, LaneChanges, Letters, OnExhausted, Order, Publish, PublishError, QUEUE_GROUP,
+    QueueChanges, Rate, RecordDetails, SubscribeStart, TopicAction, TopicChange, TopicChanges, TopicError,
+    WorkError, WorkRefusal,
 };
 use wiber_protocol::settings::Retention;
 
@@ -30,7 +30,7 @@ const OLD: &str = QUEUES[1];
 /// The second group of each queue. It has no order by key.
 const AUDIT: &str = "audit";
 const GROUPS: [(&str, &str); 4] = [(NEW, QUEUE_GROUP), (NEW, AUDIT), (OLD, QUEUE_GROUP), (OLD, AUDIT)];
-const KEYS: [&str; 6] = ["a", "a", "b", "c", "d", "e"];
+const KEYS: [&str; 6] = ["a.1", "a.1", "a.2", "b.1", "b.2", "c"];
 const ACK_TIMEOUT_MS: u64 = 300;
 const NEVER: Duration = Duration::from_millis(NEVER_MS);
 
@@ -129,7 +129,8 @@ impl Program {
                     _ if is_stuck => Err(JobError::defer(NEVER)),
                     0..80 => Ok(()),
                     80..90 => Err(JobError::retry("not now")),
-                    90..97 => Err(JobError::defer(Duration::from_millis(whim))),
+                    94..97 => Err(JobError::defer_lane(Duration::from_millis(whim))),
+                    90..94 => Err(JobError::defer(Duration::from_millis(whim))),
                     _ => Err(JobError::defer_group(Duration::from_millis(whim))),
                 }
             }
@@ -191,7 +192,8 @@ impl Program {
         self.allow(match whim {
             _ if is_stuck && can_defer => group.defer(receipt, NEVER, DeferScope::Job).await,
             _ if is_stuck => group.nack(receipt, Some(NEVER), None).await,
-            60..72 if can_defer => group.defer(receipt, delay, DeferScope::Job).await,
+            68..72 if can_defer => group.defer(receipt, delay, DeferScope::Lane).await,
+            60..68 if can_defer => group.defer(receipt, delay, DeferScope::Job).await,
             72..75 if can_defer => group.defer(receipt, delay, DeferScope::Group).await,
             75..85 => {
                 group
@@ -298,13 +300,55 @@ impl Program {
             if self.oracle().log_format() < 4 {
                 self.allow(group.redrive(Letters::All).await);
             } else if !self.clients.is_winding_down() {
+                if self.world().settings().has_lanes && self.dice.permille(300) {
+                    self.change_lanes(&group).await;
+                }
                 self.use_verb(&group, topic, name).await;
             } else if self.oracle().open_job().is_some() {
                 self.allow(group.resume().await);
+                if self.world().settings().has_lanes {
+                    self.lift_limits(&group).await;
+                }
                 self.allow(group.run(JobsToRun::All).await);
                 self.allow(group.redrive(Letters::All).await);
             }
         }
+    }
+
+    async fn change_lanes(&self, group: &Group) {
+        let dice = &self.dice;
+        let most = || Some(dice.pick(&[None, None, Some(1), Some(2)]));
+        let rate = || {
+            Some(dice.permille(400).then(|| Rate {
+                count: dice.between(1, 4),
+                per_ms: dice.pick(&[100, 500]),
+            }))
+        };
+        if dice.permille(600) {
+            let mut changes = GroupChanges::default();
+            (changes.lanes, changes.max_running, changes.rate) =
+                (Some(dice.pick(&[0, 1, 1, 2, 2])), most(), rate());
+            if changes.lanes > Some(0) {
+                (changes.lane_max_running, changes.lane_rate) = (most(), rate());
+            }
+            self.allow(group.set(&changes.into()).await);
+        } else {
+            let mut changes = LaneChanges::default();
+            (changes.weight, changes.paused) = (Some(dice.pick(&[1, 3])), Some(dice.permille(200)));
+            (changes.max_running, changes.rate) = (most(), rate());
+            // The group may have no such lane.
+            match group.set_lane(dice.pick(&["a", "b", "c", "a.1"]), changes).await {
+                Err(WorkError::Refused(WorkRefusal::BadSettings, _)) => {}
+                set => _ = self.allow(set),
+            }
+        }
+        self.allow(group.lanes(None, 9).await);
+    }
+
+    async fn lift_limits(&self, group: &Group) {
+        let mut changes = GroupChanges::default();
+        (changes.lanes, changes.max_running, changes.rate) = (Some(0), Some(None), Some(None));
+        self.allow(group.set(&changes.into()).await);
     }
 
     async fn use_verb(&self, group: &Group, topic: &str, name: &str) {

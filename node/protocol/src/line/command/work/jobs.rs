@@ -14,9 +14,10 @@ use super::{
 };
 use crate::{
     jobs::{JobQuery, JobState, JobsToCancel, JobsToRun, MAX_LISTED_JOBS, MAX_NAMED_JOBS, QueueChanges},
+    lanes::LISTED_LANES,
     line::MAX_LISTED,
     pattern::Pattern,
-    settings::TopicChanges,
+    settings::{LaneChanges, LanePolicy, TopicChanges},
 };
 
 const USAGE_QUEUE: LineError = LineError::Usage("QUEUE <name> [<settings of a group>] [--keep-done <ms>]");
@@ -27,9 +28,16 @@ const USAGE_RUN: LineError =
 const USAGE_CANCEL: LineError =
     LineError::Usage("CANCEL <topic> <group> (--offsets <offset>,... | --key <key>) [--nats]");
 const USAGE_JOBS: LineError = LineError::Usage(
-    "JOBS <topic> <group> [--state <state>] [--after <offset>] [--offset <offset>] [--limit <n>] [--nats]",
+    "JOBS <topic> <group> [--state <state>] [--lane <lane>] [--after <offset>] [--offset <offset>] [--limit <n>] [--nats]",
+);
+const USAGE_LANES: LineError =
+    LineError::Usage("LANES <topic> <group> [--after <lane>] [--limit <n>] [--nats]");
+const USAGE_LANE: LineError = LineError::Usage(
+    "LANE <topic> <group> --lane <lane> [--weight <n>] [--max-running <n|none>] [--rate <n/ms|none>] [--paused yes|no] [--nats]",
 );
 
+const BAD_LANE: LineError = LineError::Usage("a lane is the start of a key, of 1 to 256 bytes");
+const BAD_LANES: LineError = LineError::Usage("the limit of a list is 1 to 1000 lanes");
 const ONE_TOPIC: LineError = LineError::Usage("the name of a queue is a single topic, not a pattern");
 const NO_QUEUES: LineError = LineError::Usage("--limit is a number of queues from 1 up");
 const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of jobs");
@@ -61,6 +69,18 @@ pub enum JobsCommand {
     Run(GroupName, JobsToRun),
     Cancel(GroupName, JobsToCancel),
     Jobs(GroupName, JobQuery),
+    /// Lists the lanes whose names sort after `after`.
+    Lanes {
+        group: GroupName,
+        after: Option<String>,
+        limit: u64,
+    },
+    /// Changes the settings of one lane.
+    Lane {
+        group: GroupName,
+        lane: String,
+        changes: LaneChanges,
+    },
 }
 
 /// A group, or else the NATS consumer of this name.
@@ -98,6 +118,7 @@ impl Options<'_> {
             states.find(|state| state.word() == word).ok_or(BAD_STATE)
         };
         Ok(JobQuery {
+            lane: self.read("--lane", decoded)?,
             state: self.read("--state", state)?,
             after: self.number("--after")?.unwrap_or(0),
             offset: self.number("--offset")?,
@@ -155,6 +176,22 @@ impl JobsCommand {
             }),
             "JOBS" => Self::of_group(rest, USAGE_JOBS, |group, options| {
                 Ok(Self::Jobs(group, options.query()?))
+            }),
+            "LANES" => Self::of_group(rest, USAGE_LANES, |group, options| {
+                let (after, limit) = (
+                    options.read("--after", decoded)?,
+                    options.number("--limit")?.unwrap_or(LISTED_LANES),
+                );
+                Ok(Self::Lanes { group, after, limit })
+            }),
+            "LANE" => Self::of_group(rest, USAGE_LANE, |group, options| {
+                let name = options.read("--lane", decoded)?.ok_or(USAGE_LANE)?;
+                let changes = (&options.values(LanePolicy::FIELDS)?).into();
+                Ok(Self::Lane {
+                    group,
+                    lane: name,
+                    changes,
+                })
             }),
             _ => return None,
         })
@@ -218,7 +255,15 @@ impl JobsCommand {
             Self::Cancel(group, JobsToCancel::Key(key)) => group.check().and(check_key(key)),
             Self::Jobs(group, query) => {
                 group.check()?;
+                query.lane.as_deref().map_or(Ok(()), check_lane)?;
                 check(query.limit <= Some(MAX_LISTED_JOBS), BAD_LIMIT)
+            }
+            Self::Lanes { group, after, limit } => {
+                group.check().and(after.as_deref().map_or(Ok(()), check_lane))?;
+                check((1..=LISTED_LANES).contains(limit), BAD_LANES)
+            }
+            Self::Lane { group, lane, changes } => {
+                group.check().and(check_lane(lane)).and(changes.values().check())
             }
         }
     }
@@ -259,11 +304,30 @@ impl JobsCommand {
                 push_given(out, "after", Some(query.after).filter(|after| *after > 0));
                 push_given(out, "offset", query.offset);
                 push_given(out, "limit", query.limit);
+                if let Some(lane) = &query.lane {
+                    push_encoded_option(out, "lane", lane);
+                }
+            }
+            Self::Lanes { group, after, limit } => {
+                group.write("LANES", out);
+                if let Some(lane) = after {
+                    push_encoded_option(out, "after", lane);
+                }
+                push_option(out, "limit", limit);
+            }
+            Self::Lane { group, lane, changes } => {
+                group.write("LANE", out);
+                push_encoded_option(out, "lane", lane);
+                push_values(out, &changes.values());
             }
         }
         out.push(b'\n');
         Ok(())
     }
+}
+
+fn check_lane(lane: &str) -> Result<(), LineError> {
+    check_key(lane).map_err(|_| BAD_LANE)
 }
 
 fn push_given(out: &mut Vec<u8>, name: &str, value: Option<impl std::fmt::Display>) {
@@ -291,6 +355,9 @@ mod tests {
             "CANCEL t g --offsets 3,1",
             "CANCEL t g --key a%20b",
             "JOBS t g",
+            "JOBS t g --lane a",
+            "LANES t g --after a%20b --limit 5",
+            "LANE t g --nats --lane a --weight 3 --max-running none --rate 5/1000 --paused yes",
             "JOBS t g --state lost --after 7 --offset 9 --limit 0",
         ] {
             let (command, mut written) = (JobsCommand::parse(line.as_bytes()).unwrap(), Vec::new());
@@ -311,6 +378,7 @@ mod tests {
             ("QUEUES --limit 0", "from 1 up"),
             ("PAUSE t g --nats", "NATS client"),
             ("RUN t g", "--all"),
+            ("LANE t g --lane a --weight 0", "1 to 1000"),
             ("RUN t g --offsets none", "1 to 10000"),
             ("CANCEL t g --key a --offsets 1", "CANCEL <topic> <group>"),
             ("JOBS t g --state failed", "retrying"),

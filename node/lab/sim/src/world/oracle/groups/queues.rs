@@ -4,6 +4,7 @@
 //! deliveries. A record may vanish by a purge, a limit or the cluster's retention, and otherwise only when it is done.
 
 mod jobs;
+mod lanes;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -168,6 +169,9 @@ impl Queue {
 
     /// Notes an accepted request to a group, which may create the group and the topic.
     fn work(&mut self, step: Step<'_>, topic: &str, op: &WorkOp, outcome: WorkOutcome) {
+        if matches!(outcome, WorkOutcome::NeedsLanes | WorkOutcome::NoLane) {
+            return;
+        }
         let (start, defaults) = match &op.action {
             WorkAction::Declare(changes) => {
                 step.world.count(Count::QueueDeclared);

@@ -10,12 +10,13 @@ use wiber_protocol::{
         DeferScope, JobCounts,
         JobState::{self, Cancelled, Dead, Done, Lost, Retrying, Running, Waiting},
     },
-    settings::{GroupPolicy, Order},
+    lanes::lane_of,
+    settings::{GroupChanges, GroupPolicy, Order},
     work_op::{Expiry, Letter, Parting, Receipt, Verdict, WorkAction, WorkOutcome},
 };
 use wiber_state::{Consumer, Grant, Holder, Key};
 
-use super::{Records, Step, Stored, is_stored};
+use super::{Records, Step, Stored, is_stored, lanes::Lanes};
 use crate::{count::Count, topic_names::STUCK, world::World};
 
 type States = &'static [JobState];
@@ -33,6 +34,7 @@ pub(super) struct Jobs {
     /// The number of the last checked delivery.
     checked: u64,
     deferred_until_ms: u64,
+    lanes: Lanes,
     /// The counts from each entry on that changed them. They begin with log format 4.
     counts: BTreeMap<u64, JobCounts>,
 }
@@ -97,6 +99,7 @@ impl Jobs {
             unsure: 0,
             checked: 0,
             deferred_until_ms: 0,
+            lanes: Lanes::default(),
             counts: BTreeMap::new(),
         };
         for (offset, record) in records {
@@ -163,13 +166,15 @@ impl Jobs {
     fn note(&mut self, step: Step<'_>, action: &WorkAction, outcome: WorkOutcome, records: &Records) {
         match (action, outcome) {
             (WorkAction::Define { changes, .. }, _) => {
-                self.settings = self.settings.clone().with(&changes.values());
+                self.configure(step.world, changes);
                 if self.settings.paused {
                     step.world.count(Count::GroupPaused);
                 }
             }
-            (WorkAction::Declare(changes), _) => {
-                self.settings = self.settings.clone().with(&changes.group.values());
+            (WorkAction::Declare(changes), _) => self.configure(step.world, &changes.group),
+            (WorkAction::SetLane { lane, changes }, _) => {
+                step.world.count(Count::LaneSet);
+                self.lanes.set_lane(lane, changes);
             }
             (WorkAction::Pull { token, .. }, WorkOutcome::Done(1..)) => {
                 if let Some(group) = step.state.consumers.get(&self.key) {
@@ -209,6 +214,15 @@ impl Jobs {
         }
     }
 
+    fn configure(&mut self, world: &World, changes: &GroupChanges) {
+        let new = self.settings.clone().with(&changes.values());
+        if new.lanes != self.settings.lanes && self.all.values().any(|job| job.states == [Waiting]) {
+            world.count(Count::LanesChanged);
+        }
+        self.lanes.follow_settings(&self.settings, &new);
+        self.settings = new;
+    }
+
     fn answer(&mut self, step: Step<'_>, Receipt { offset, delivery, .. }: Receipt, verdict: &Verdict) {
         let Some(job) = self
             .all
@@ -228,7 +242,11 @@ impl Jobs {
             }
             Verdict::Defer { delay_ms, scope } => {
                 (job.attempts, job.due_ms, job.receipt) = (job.attempts - 1, now_ms + delay_ms, 0);
-                if *scope == DeferScope::Group {
+                if *scope == DeferScope::Lane && self.settings.lanes > 0 {
+                    self.lanes
+                        .defer(lane_of(job.key.as_deref(), self.settings.lanes), job.due_ms);
+                    step.world.count(Count::LaneDeferred);
+                } else if *scope != DeferScope::Job {
                     self.deferred_until_ms = self.deferred_until_ms.max(job.due_ms);
                     step.world.count(Count::GroupDeferred);
                 } else {
@@ -244,7 +262,10 @@ impl Jobs {
 
     /// Like [`Self::cancel`] and [`Self::settle`], returns the least and the most jobs that the request concerns.
     fn run(&mut self, world: &World, offsets: &[u64], resumes: bool, records: &Records) -> (u64, u64) {
-        self.deferred_until_ms *= u64::from(!resumes);
+        if resumes {
+            self.deferred_until_ms = 0;
+            self.lanes.end_deferrals();
+        }
         let (mut least, mut most) = (0, 0);
         for (offset, job) in self
             .all
@@ -326,9 +347,13 @@ impl Jobs {
     ) {
         let (now_ms, checked) = (step.state.clock_ms, self.checked);
         let grants =
-            holders.flat_map(|holder| group.handouts(holder, checked).map(|grant| (holder.token, grant)));
+            holders.flat_map(|holder| group.handouts(holder, checked).map(move |grant| (holder, grant)));
+        let mut grants: Vec<_> = grants.collect();
+        grants.sort_by_key(|(_, grant)| grant.sequence);
+        let waits = |offset| self.all[&offset].states == [Waiting] && !records.may_lack(offset);
+        self.lanes.keep_waiting(waits);
         for (
-            token,
+            holder,
             Grant {
                 offset,
                 attempt,
@@ -336,6 +361,7 @@ impl Jobs {
             },
         ) in grants
         {
+            self.lanes.note_unseen(sequence - self.checked - 1, now_ms);
             if let Some(fault) = self.refusal(offset, attempt, now_ms, records) {
                 return self.fail(
                     step.world,
@@ -347,11 +373,23 @@ impl Jobs {
             (job.states, job.attempts, job.receipt) = (&[Running], attempt, sequence);
             (job.may_be_unsent, job.due_ms) = (false, 0);
             job.hold = Some(Hold {
-                token,
+                token: holder.token,
                 since_ms: now_ms,
                 is_overdue: false,
             });
-            self.checked = self.checked.max(sequence);
+            // A job that has crashed two workers goes out of turn, and a silent member gets no redelivery.
+            let in_turn = attempt < 3 && !holder.is_silent();
+            if let Some(other) = self
+                .lanes
+                .note_start(&self.settings, job.key.as_deref(), now_ms, in_turn)
+            {
+                self.fail(
+                    step.world,
+                    other,
+                    &format!("waits for more than a round, at the delivery of offset {offset}"),
+                );
+            }
+            self.checked = sequence;
             self.deliveries
                 .push((offset, u32::try_from(attempt).unwrap_or(u32::MAX)));
         }
@@ -387,6 +425,79 @@ impl Jobs {
         faults
             .into_iter()
             .find_map(|(is_so, fault)| is_so.then_some(fault))
+            .or_else(|| {
+                let running = self
+                    .all
+                    .values()
+                    .filter(|job| job.hold.is_some_and(|hold| !hold.is_overdue));
+                let running = running.map(|job| job.key.as_deref()).collect();
+                self.lanes
+                    .obstacle(&self.settings, job.key.as_deref(), &running, now_ms, false)
+            })
+    }
+
+    /// Checks that no member idles beside a job that may start, and notes the lanes that wait with nothing running.
+    fn check_lanes(&mut self, Step { world, state }: Step<'_>, group: &Consumer, records: &Records) {
+        let (settings, now_ms) = (&self.settings, state.clock_ms);
+        self.lanes.note_unseen(group.delivered.0 - self.checked, now_ms);
+        self.checked = group.delivered.0;
+        let pending: Vec<_> = group
+            .open_records()
+            .map(|(offset, _)| &self.all[&offset])
+            .collect();
+        let running = pending
+            .iter()
+            .filter(|job| job.states != [Waiting] && job.states != [Retrying]);
+        let running: Vec<_> = running.map(|job| job.key.as_deref()).collect();
+        let is_locked = |key: &str| {
+            settings.order == Order::Key
+                && (pending.iter().any(|job| job.key.as_deref() == Some(key))
+                    || group.parked().any(|(_, parked)| parked == key))
+        };
+        let waiting = self.all.iter().filter(|(offset, job)| {
+            job.states == [Waiting]
+                && job.letter.is_none()
+                && !records.may_lack(**offset)
+                && !job.key.as_deref().is_some_and(is_locked)
+        });
+        let is_at_rest = state.consumers.wake_ms().is_none_or(|wake_ms| wake_ms > now_ms);
+        let is_halted = !is_at_rest
+            || group.has_isolated()
+            || settings.paused
+            || now_ms < self.deferred_until_ms
+            || self.has_unknown_lane(group);
+        let is_free = group
+            .members()
+            .any(|member| member.has_room() && !member.is_silent());
+        let (mut starving, mut of_lanes) = (BTreeMap::new(), settings.clone());
+        (of_lanes.max_running, of_lanes.rate) = (None, None);
+        for (offset, job) in waiting.filter(|_| !is_halted) {
+            let (key, lane) = (job.key.as_deref(), lane_of(job.key.as_deref(), settings.lanes));
+            match self.lanes.obstacle(settings, key, &running, now_ms, true) {
+                None if is_free => return self.fail(world, *offset, "may start, and a member is free"),
+                Some(_) if is_free => world.count(Count::JobHeldByLimit),
+                _ => {}
+            }
+            if settings.lanes > 0
+                && running.iter().all(|key| lane_of(*key, settings.lanes) != lane)
+                && self
+                    .lanes
+                    .obstacle(&of_lanes, key, &running, now_ms, true)
+                    .is_none()
+            {
+                world.count(Count::LaneAwaitsTurn);
+                starving.insert(*offset, lane);
+            }
+        }
+        self.lanes.note_starving(&starving);
+    }
+
+    /// Returns whether a pending job has lost its record, so that a change of the lanes cannot know its key.
+    fn has_unknown_lane(&self, group: &Consumer) -> bool {
+        self.settings.lanes > 0
+            && group
+                .open_records()
+                .any(|(offset, _)| self.all[&offset].fate.is_some() || !self.all[&offset].is_open())
     }
 
     /// Gives a fate to the jobs whose records the entry has purged or `lost`. A group follows the cluster's retention with a
@@ -459,6 +570,7 @@ impl Jobs {
         }
         if step.state.log_format() >= 4 {
             self.check_counts(step, group);
+            self.check_lanes(step, group, records);
         } else {
             let ended = self
                 .all

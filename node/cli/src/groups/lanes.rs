@@ -1,0 +1,125 @@
+//! `wiber groups lanes` and `wiber groups lane`.
+
+use clap::Subcommand;
+use wiber_client::{Client, LanePolicy, ListedLane};
+use wiber_protocol::lanes::LISTED_LANES;
+
+use super::jobs::Consumer;
+use crate::{
+    exit::{one_line, usage},
+    exit_codes,
+    format::{escaped, zoned_time},
+    grid::{Cell, Column},
+    listing::Listing,
+    output::print,
+    settings::{LaneValues, shown},
+    topic,
+};
+
+#[derive(Clone, Debug, Subcommand)]
+pub(super) enum LanesAction {
+    /// List the lanes of a group or a queue: what waits, what runs, and why it waits
+    #[command(after_help = exit_codes!("if the lanes were listed", "if not"))]
+    Lanes(Consumer),
+    /// Give one lane a weight, limits or a pause of its own
+    #[command(after_help = concat!(
+        "Examples:\n  wiber groups lane mails --lane urgent --weight 5\n  wiber groups lane mails --lane acme --paused\n\n",
+        exit_codes!("if the lane has these settings", "if not")
+    ))]
+    Lane {
+        #[command(flatten)]
+        of: Consumer,
+        /// The lane: the start of its jobs' keys. `(none)` has the jobs without a key
+        #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
+        lane: String,
+        #[command(flatten)]
+        settings: LaneValues,
+        /// Make the lane like the others, but for the given settings
+        #[arg(long)]
+        reset: bool,
+    },
+}
+
+const LANES: Listing<ListedLane> = Listing {
+    noun: "lane",
+    columns: &[
+        Column::text("lane"),
+        Column::number("waiting"),
+        Column::number("running"),
+        Column::number("retrying"),
+        Column::number("weight"),
+        Column::number("max running"),
+        Column::number("rate"),
+        Column::text("paused"),
+        Column::text("held by"),
+    ],
+    row,
+};
+
+fn row(lane: &ListedLane) -> Vec<Cell> {
+    let mut cells = vec![Cell::new(one_line(&lane.lane))];
+    cells.extend([lane.waiting, lane.running, lane.retrying].map(|count| Cell::new(count.to_string())));
+    let settings = lane.settings.all().0.into_iter();
+    cells.extend(
+        settings.map(|(field, value)| {
+            Cell::known(Some(value).filter(|of| !of.is_null()), |of| shown(field, &of))
+        }),
+    );
+    let until = lane.until_ms.map(|ms| format!(", until {}", zoned_time(ms)));
+    cells.push(Cell::known(lane.why, |why| {
+        format!("{}{}", why.text(), until.as_deref().unwrap_or_default())
+    }));
+    cells
+}
+
+impl LanesAction {
+    pub(super) async fn apply(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
+        match self {
+            Self::Lanes(of) => {
+                let (group, mut next) = (of.handle(client), Some(None::<String>));
+                let page = async || {
+                    while let Some(after) = next.take() {
+                        let listed = group.lanes(after.as_deref(), LISTED_LANES).await;
+                        let list = listed.map_err(|error| of.explain(error))?;
+                        next = list.next_after.map(Some);
+                        if !list.lanes.is_empty() {
+                            return Ok(Some(list.lanes));
+                        }
+                    }
+                    Ok(None)
+                };
+                LANES.print_pages(page, is_json).await
+            }
+            Self::Lane {
+                of,
+                lane,
+                settings,
+                reset,
+            } => {
+                settings
+                    .0
+                    .check()
+                    .map_err(|error| usage(topic::in_words(error)))?;
+                let values = if *reset {
+                    LanePolicy::DEFAULT.with(&settings.0).all()
+                } else {
+                    settings.0.clone()
+                };
+                let set = of.handle(client).set_lane(lane, (&values).into()).await;
+                let config = set.map_err(|error| of.explain(error))?;
+                let all = config.settings().all().0.into_iter();
+                let all: Vec<_> = all
+                    .map(|(field, value)| {
+                        format!("{} {}", field.option.replace('-', " "), shown(field, &value))
+                    })
+                    .collect();
+                let text = if is_json {
+                    escaped(&serde_json::to_string(&config)?)
+                } else {
+                    format!("set lane {}: {}", one_line(lane), all.join(", "))
+                };
+                print(&(text + "\n")).map(drop)
+            }
+        }
+    }
+}

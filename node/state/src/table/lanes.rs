@@ -1,0 +1,124 @@
+//! Finds the rows of a lane. This index is not saved: it follows from the rows, and from the groups that have lanes.
+
+use std::{
+    hash::{BuildHasher as _, RandomState},
+    sync::Arc,
+};
+
+use hashbrown::HashTable;
+use wiber_protocol::lanes::lane_of;
+
+use super::{Row, Table, Versions};
+
+/// There are several hash tables, so that growing one takes only a moment.
+const TABLES: usize = 32;
+
+/// The offsets of each lane's rows, for the lanes of one number of parts.
+#[derive(Clone, Debug)]
+pub(super) struct LaneIndex {
+    parts: u64,
+    /// It has the rows below this offset.
+    end: u64,
+    hasher: RandomState,
+    tables: [HashTable<(Arc<str>, Versions)>; TABLES],
+}
+
+impl LaneIndex {
+    /// Returns the hash of a lane, and its table. A table does not look at these bits.
+    fn place(&self, lane: &str) -> (u64, usize) {
+        let hash = self.hasher.hash_one(lane);
+        (hash, usize::from(hash.to_le_bytes()[5]) % TABLES)
+    }
+
+    fn get(&self, lane: &str) -> Option<&Versions> {
+        let (hash, at) = self.place(lane);
+        Some(&self.tables[at].find(hash, |(name, _)| **name == *lane)?.1)
+    }
+
+    fn add(&mut self, row: Row<'_>) {
+        let lane = lane_of(row.key(), self.parts);
+        let (hash, at) = self.place(lane);
+        if let Some((_, offsets)) = self.tables[at].find_mut(hash, |(name, _)| **name == *lane) {
+            return offsets.push(row.offset);
+        }
+        let name = row
+            .key
+            .filter(|key| ***key == *lane)
+            .map_or_else(|| lane.into(), Arc::clone);
+        let new = (name, Versions::of(row.offset));
+        self.tables[at].insert_unique(hash, new, |(name, _)| self.hasher.hash_one(&**name));
+    }
+
+    pub(super) fn remove(&mut self, row: Row<'_>) {
+        if row.offset >= self.end {
+            return;
+        }
+        let lane = lane_of(row.key(), self.parts);
+        let (hash, at) = self.place(lane);
+        let table = &mut self.tables[at];
+        if let Ok(mut entry) = table.find_entry(hash, |(name, _)| **name == *lane)
+            && !entry.get_mut().1.remove(row.offset)
+        {
+            entry.remove();
+            if table.capacity() > 8 * table.len().max(8) {
+                table.shrink_to_fit(|(name, _)| self.hasher.hash_one(&**name));
+            }
+        }
+    }
+}
+
+impl Table {
+    /// Returns the rows of a lane, as far as [`Self::index_lanes`] has come.
+    pub(crate) fn of_lane(&self, parts: u64, lane: &str) -> Option<&Versions> {
+        self.lanes.iter().find(|index| index.parts == parts)?.get(lane)
+    }
+
+    /// Makes the index for lanes of so many `parts` reach the offset `end`. No later row may get a lower offset.
+    pub(crate) fn index_lanes(&mut self, parts: u64, end: u64) {
+        let mut all = std::mem::take(&mut self.lanes);
+        let index = match all.iter().position(|index| index.parts == parts) {
+            Some(at) => &mut all[at],
+            None => all.push_mut(LaneIndex {
+                parts,
+                end: 0,
+                hasher: RandomState::new(),
+                tables: Default::default(),
+            }),
+        };
+        for row in self.starting_at(index.end).take_while(|row| row.offset < end) {
+            index.add(row);
+        }
+        index.end = index.end.max(end);
+        self.lanes = all;
+    }
+
+    /// Builds the indexes that `other` has.
+    pub(super) fn index_lanes_like(&mut self, other: &Self) {
+        for index in &other.lanes {
+            self.index_lanes(index.parts, index.end);
+        }
+    }
+
+    /// Removes the indexes that no group needs. Returns them in a table of their own, so that another thread can free them.
+    pub(crate) fn drop_lanes(&mut self, is_needed: impl Fn(u64) -> bool) -> Option<Self> {
+        let lanes: Vec<_> = self
+            .lanes
+            .extract_if(.., |index| !is_needed(index.parts))
+            .collect();
+        (!lanes.is_empty()).then(|| Self {
+            lanes,
+            ..Self::default()
+        })
+    }
+
+    /// Returns all that the indexes have, sorted.
+    pub(super) fn all_lanes(&self) -> Vec<(u64, &str, Vec<u64>)> {
+        let lanes = self.lanes.iter().flat_map(|index| {
+            let lanes = index.tables.iter().flatten();
+            lanes.map(|(name, offsets)| (index.parts, &**name, offsets.within(0..u64::MAX).collect()))
+        });
+        let mut lanes: Vec<_> = lanes.collect();
+        lanes.sort_unstable();
+        lanes
+    }
+}
