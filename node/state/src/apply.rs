@@ -338,7 +338,8 @@ impl State {
         self.lamport = next_lamport(self.lamport, record.lamport);
         self.record_count += 1;
         self.index.growing.rows += usize::from(is_row);
-        self.ids.remember(record, scope, offset, self.clock_ms);
+        self.ids
+            .remember(&self.to_repeat(record), scope, offset, self.clock_ms);
         self.stored_in_stream(record, scope, offset);
         if self.format.at_least(3)
             && let Command::DeadLetter { topic, group, offset } = Command::of(record)
@@ -355,6 +356,7 @@ impl State {
         let scope = self
             .topics
             .open(&record.topic, self.now(), |topic| topic.id_scope());
+        let record = &*self.to_repeat(record);
         let waiting = Waiting {
             due: match delay {
                 Delay::ForMs(ms) => Due::ClockMs(self.clock_ms.saturating_add(ms)),

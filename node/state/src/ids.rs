@@ -13,7 +13,7 @@ pub use self::{
 };
 pub(crate) use self::{
     long::{LongId, LongIds},
-    window::content,
+    window::{content, without_trace},
 };
 use crate::{
     Invariant,

@@ -45,6 +45,26 @@ fn apply(state: &mut State, index: u64, records: Vec<Record>) -> Vec<PublishOutc
 }
 
 #[test]
+fn from_format_4_on_a_retry_may_belong_to_another_trace() {
+    let mut state = schedules::in_format(3);
+    let publish = |state: &mut State, id, trace: &str| {
+        let mut record = record("t", id, "x", 0);
+        record.headers.push(("traceparent".into(), trace.into()));
+        apply(state, state.next_index(), vec![record]).remove(0)
+    };
+    publish(&mut state, "old", "1");
+    assert_eq!(publish(&mut state, "old", "2"), PublishOutcome::Conflict);
+    let (term, index) = (1, state.next_index());
+    let switch = wiber_protocol::upkeep::Upkeep::Format(4, ClusterLimits::default());
+    state.apply(LogId { term, index }, 100, &Change::Upkeep(switch));
+    publish(&mut state, "new", "1");
+    assert_eq!(
+        [publish(&mut state, "old", "1"), publish(&mut state, "new", "2")],
+        [1, 2].map(|offset| PublishOutcome::Duplicate { offset })
+    );
+}
+
+#[test]
 fn a_retry_is_answered_with_the_offset_of_the_stored_record() {
     let mut state = State::default();
     let first = apply(&mut state, 1, vec![record("t", "a", "x", 5)]);

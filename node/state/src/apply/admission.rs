@@ -1,10 +1,16 @@
 //! Decides whether messages may be stored, without changing the state.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::{
+    borrow::Cow,
+    collections::{BTreeMap, BTreeSet},
+};
 
 use wiber_protocol::{record::Record, rpc::PublishOutcome, topic_op::Discard};
 
-use crate::{Command, Key, State, Topic, format_refusal, ids::content};
+use crate::{
+    Command, Key, State, Topic, format_refusal,
+    ids::{content, without_trace},
+};
 
 /// What the earlier records of an atomic batch will take once they are stored.
 #[derive(Default)]
@@ -98,7 +104,24 @@ impl State {
         }
     }
 
+    /// Returns what a retry of `record` must repeat.
+    pub(super) fn to_repeat<'a>(&self, record: &'a Record) -> Cow<'a, Record> {
+        if self.format.at_least(4) {
+            without_trace(record)
+        } else {
+            Cow::Borrowed(record)
+        }
+    }
+
+    /// A message from before the switch to format 4 is remembered with its trace headers.
     fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
+        match self.exact_repetition(record, topic)? {
+            PublishOutcome::Conflict => self.exact_repetition(&self.to_repeat(record), topic),
+            outcome => Some(outcome),
+        }
+    }
+
+    fn exact_repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         if record.extras().delay.is_some()
             && let Some(waiting) = self.delayed.get(&record.topic, &record.id)
         {

@@ -9,7 +9,7 @@
 //! An id that ends with a sequence number is stored as a 64-bit hash and the number, because [`Forgotten`] needs the
 //! number.
 
-use std::collections::VecDeque;
+use std::{borrow::Cow, collections::VecDeque};
 
 use bytes::{BufMut, BytesMut};
 use hashbrown::HashTable;
@@ -311,6 +311,16 @@ pub(crate) fn content(record: &Record) -> u64 {
     }
     hasher.update(&record.body);
     word(&hasher.finalize().as_bytes()[..8])
+}
+
+/// Returns a record without the headers of W3C Trace Context. A program that repeats a message does so in another span.
+pub(crate) fn without_trace(record: &Record) -> Cow<'_, Record> {
+    let is_of_trace = |(name, _): &(String, String)| name == "traceparent" || name == "tracestate";
+    let mut record = Cow::Borrowed(record);
+    if record.headers.iter().any(is_of_trace) {
+        record.to_mut().headers.retain(|header| !is_of_trace(header));
+    }
+    record
 }
 
 fn word(bytes: &[u8]) -> u64 {

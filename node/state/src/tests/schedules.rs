@@ -14,7 +14,7 @@ const CHANGED: PublishOutcome = PublishOutcome::Schedule(ScheduleOutcome::Change
 const OUTDATED: PublishOutcome = PublishOutcome::Schedule(ScheduleOutcome::Outdated);
 const TOO_MANY: PublishOutcome = PublishOutcome::Schedule(ScheduleOutcome::TooMany);
 
-fn in_format(number: u32) -> State {
+pub(super) fn in_format(number: u32) -> State {
     let mut state = State::default();
     let switch = Change::Upkeep(Upkeep::Format(number, ClusterLimits::default()));
     state.apply(LogId { term: 1, index: 0 }, 100, &switch);
