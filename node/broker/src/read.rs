@@ -4,6 +4,7 @@
 pub(crate) mod catch_up;
 pub mod cursor;
 pub mod fetch;
+mod find;
 pub(crate) mod live;
 pub mod own_writes;
 mod read_index;

@@ -110,6 +110,26 @@ pub struct JobQuery {
     pub limit: Option<u64>,
 }
 
+/// Where the newest message with some id is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "is", rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Whereabouts {
+    /// It has got this offset. The record may be deleted by now.
+    Stored {
+        offset: u64,
+    },
+    Delayed,
+    /// It was cancelled while it was delayed.
+    Cancelled,
+    /// The search has reached its limit, and can go on below this offset.
+    Earlier {
+        offset: u64,
+    },
+    /// It was never published, or was deleted long ago.
+    Unknown,
+}
+
 /// Some jobs of a group, sorted by offset.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]

@@ -7,6 +7,7 @@ mod follows;
 mod gaps;
 mod groups;
 mod hostile;
+mod libraries;
 mod orders;
 mod patterns;
 mod pipelines;

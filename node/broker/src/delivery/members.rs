@@ -11,10 +11,11 @@ use std::{
 };
 
 use rand::RngExt as _;
+use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::work_op::{Parting, Receipt, Verdict, WorkAction};
 use wiber_state::{Consumer, Grant, Key};
 
-use super::{Job, OnSend, jobs::JobReader, load::PAGE_RECORDS};
+use super::{Job, OnSend, holding, jobs::JobReader, load::PAGE_RECORDS};
 use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
@@ -47,6 +48,8 @@ pub struct Membership {
     nacked: BTreeSet<u64>,
     /// The number of the last delivery that the client has taken, if it has said so.
     taken: u64,
+    /// The task that extends the member's records, if the client has asked for it.
+    holding: Option<AbortOnDropHandle<()>>,
 }
 
 /// The side of a membership that receives the records.
@@ -80,6 +83,7 @@ impl Membership {
             may_be_known: true,
             nacked: BTreeSet::new(),
             taken: u64::MAX,
+            holding: None,
         }
     }
 
@@ -96,6 +100,12 @@ impl Membership {
             extends: group.holder(self.token)?.extends,
             skips: group.holder(self.token)?.skips_before,
         })
+    }
+
+    /// Extends each of the member's records for up to `longest`, while the membership lasts.
+    pub fn hold(&mut self, longest: Duration) {
+        let holding = holding::hold(self.replica.clone(), self.key.clone(), self.token, longest);
+        self.holding = Some(AbortOnDropHandle::new(runtime::spawn(holding)));
     }
 
     /// Asks for no further records, without waiting for the commit.

@@ -3,7 +3,7 @@
 mod compat;
 mod feed;
 
-use std::{ops::Range, sync::Arc};
+use std::{ops::Range, sync::Arc, time::Duration};
 
 use tokio::time::timeout;
 use wiber_protocol::{
@@ -41,6 +41,15 @@ impl Membership {
             return false;
         };
         membership.drain();
+        true
+    }
+
+    /// Extends each of the member's records for up to `longest`. Returns `false` if the log's format does not allow that.
+    pub fn hold(&mut self, longest: Duration) -> bool {
+        let Side::Member(membership) = &mut self.0 else {
+            return false;
+        };
+        membership.hold(longest);
         true
     }
 

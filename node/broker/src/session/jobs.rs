@@ -1,7 +1,7 @@
 //! Queues, and what people do with jobs: list, run and cancel them, and steer their lanes.
 
 use wiber_protocol::{
-    jobs::{JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
+    jobs::{JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges, Whereabouts},
     lanes::LaneList,
     rpc::PublishOutcome,
     settings::{LaneChanges, LaneConfig},
@@ -65,6 +65,18 @@ impl Session {
         let key = self.broker.find_consumer(&replica, key.clone()).await?;
         let list = replica.jobs(&key, query).await?;
         list.ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))
+    }
+
+    /// Searches a topic for a message id, with a strong read.
+    pub async fn find(
+        &self,
+        topic: &str,
+        id: &str,
+        before: Option<u64>,
+    ) -> Result<Whereabouts, GroupRefusal> {
+        self.authorize(SubjectUse::read(topic, None)).await?;
+        let replica = self.strong_replica().await?;
+        Ok(replica.find_message(topic, id, before).await?)
     }
 
     /// Lists up to `limit` lanes whose names sort after `after`, with a strong read.

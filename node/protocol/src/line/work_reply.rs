@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Reply, push_fmt};
 use crate::{
-    jobs::{JobList, Queue},
+    jobs::{JobList, Queue, Whereabouts},
     lanes::LaneList,
     settings::LaneConfig,
     work::{DelayedRecord, GroupConfig, LastAnswer, Settled},
@@ -45,6 +45,9 @@ pub enum WorkReply {
     Jobs(JobList),
     Lanes(LaneList),
     Lane(LaneConfig),
+    Found(Whereabouts),
+    /// Whether the connection has such a member.
+    Holding(bool),
 }
 
 impl WorkReply {

@@ -111,6 +111,16 @@ impl Responder<'_> {
         Ok(())
     }
 
+    /// Answers `HOLD`.
+    pub(super) fn hold(&mut self, key: &Key, longest: Duration) {
+        match self.membership(&key.topic, &key.name) {
+            Ok(found) => {
+                WorkReply::Holding(found.is_some_and(|found| found.hold(longest))).write(&mut self.out);
+            }
+            Err(error) => refusals::group(error, key, self.session, &mut self.out),
+        }
+    }
+
     /// Answers `RECEIPT`.
     pub(super) async fn receipt(&mut self, key: &Key, receipt: &str) -> Result<(), Disconnected> {
         self.await_member_changes().await?;

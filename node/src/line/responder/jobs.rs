@@ -1,5 +1,7 @@
 //! Answers the commands for queues, and for what people do with jobs.
 
+use std::time::Duration;
+
 use tokio::sync::mpsc;
 use wiber_broker::{AccessError, Key, Kind, Session};
 use wiber_protocol::{
@@ -16,6 +18,10 @@ impl Responder<'_> {
         command: JobsCommand,
         deliveries: &mut mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
+        if let JobsCommand::Hold(group, ms) = command {
+            self.hold(&key_of(group), Duration::from_millis(ms));
+            return Ok(());
+        }
         self.await_member_changes().await?;
         let answer = self
             .wait_delivering(answer(self.session, command), deliveries)
@@ -68,6 +74,10 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
         JobsCommand::Lane { group, lane, changes } => {
             key = key_of(group);
             session.set_lane(&key, &lane, changes).await.map(WorkReply::Lane)
+        }
+        JobsCommand::Find { topic, id, before } => {
+            key = Key::group(topic, QUEUE_GROUP);
+            session.find(&key.topic, &id, before).await.map(WorkReply::Found)
         }
         _ => return refusals::written(|out| LineError::Unknown.write(out)),
     };

@@ -2,7 +2,9 @@
 
 use std::sync::Arc;
 
-use wiber_protocol::{record::Record, rpc::PublishOutcome, settings::TopicPolicy, topic_op::TopicAction};
+use wiber_protocol::{
+    jobs::Whereabouts, record::Record, rpc::PublishOutcome, settings::TopicPolicy, topic_op::TopicAction,
+};
 
 use crate::{
     State, Topic, format_refusal,
@@ -91,6 +93,19 @@ impl State {
             }
         }
         Ok(None)
+    }
+
+    /// Returns where the newest message with this id is, if that is known without reading records.
+    pub fn whereabouts(&self, name: &Arc<str>, id: &str) -> Option<Whereabouts> {
+        if self.delayed.get(name, id).is_some() {
+            return Some(Whereabouts::Delayed);
+        }
+        let (mut record, scope) = self.cancellation(name, id);
+        id.clone_into(&mut record.id);
+        match self.ids.window.find(&record, scope).map(|seen| seen.offset) {
+            Some(offset @ 1..) => Some(Whereabouts::Stored { offset }),
+            _ => self.is_cancelled(name, id).then_some(Whereabouts::Cancelled),
+        }
     }
 
     /// Returns whether a delayed record with this id was cancelled within the dedup window.

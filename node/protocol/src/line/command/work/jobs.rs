@@ -6,8 +6,8 @@ use super::{
         headers::push_encoded_option,
         settings::push_values,
         words::{
-            NATS_CONSUMER, check, check_group, check_key, check_topic, decoded, next_word, push_option,
-            push_words, take_topic, take_word,
+            NATS_CONSUMER, check, check_group, check_id, check_key, check_topic, decoded, next_word,
+            push_option, push_words, take_topic, take_word,
         },
     },
     LineError, Options, list,
@@ -35,6 +35,8 @@ const USAGE_LANES: LineError =
 const USAGE_LANE: LineError = LineError::Usage(
     "LANE <topic> <group> --lane <lane> [--weight <n>] [--max-running <n|none>] [--rate <n/ms|none>] [--paused yes|no] [--nats]",
 );
+const USAGE_FIND: LineError = LineError::Usage("FIND <topic> <message id> [--before <offset>]");
+const USAGE_HOLD: LineError = LineError::Usage("HOLD <topic> <group> --for <ms>");
 
 const BAD_LANE: LineError = LineError::Usage("a lane is the start of a key, of 1 to 256 bytes");
 const BAD_LANES: LineError = LineError::Usage("the limit of a list is 1 to 1000 lanes");
@@ -81,6 +83,14 @@ pub enum JobsCommand {
         lane: String,
         changes: LaneChanges,
     },
+    /// Searches a topic for a message id, from the newest record backwards.
+    Find {
+        topic: String,
+        id: String,
+        before: Option<u64>,
+    },
+    /// Lets the node extend each job of this connection's member for so many milliseconds.
+    Hold(GroupName, u64),
 }
 
 /// A group, or else the NATS consumer of this name.
@@ -193,6 +203,16 @@ impl JobsCommand {
                     changes,
                 })
             }),
+            "FIND" => take_topic(rest, USAGE_FIND).and_then(|(topic, rest)| {
+                let (id, rest) = take_word(rest, USAGE_FIND)?;
+                Self::read(rest, USAGE_FIND, |options| {
+                    let (topic, id, before) = (topic.to_owned(), id.to_owned(), options.number("--before")?);
+                    Ok(Self::Find { topic, id, before })
+                })
+            }),
+            "HOLD" => Self::of_group(rest, USAGE_HOLD, |group, options| {
+                Ok(Self::Hold(group, options.millis("--for")?.ok_or(USAGE_HOLD)?))
+            }),
             _ => return None,
         })
     }
@@ -242,7 +262,8 @@ impl JobsCommand {
                 check(*limit > 0, NO_QUEUES)
             }
             Self::FindQueue(name) => check_topic(name),
-            Self::Pause { group, .. } => {
+            Self::Find { topic, id, .. } => check_topic(topic).and(check_id(id)),
+            Self::Pause { group, .. } | Self::Hold(group, _) => {
                 check(!group.is_nats, NATS_CONSUMER)?;
                 check_topic(&group.topic).and(check_group(&group.group))
             }
@@ -320,6 +341,14 @@ impl JobsCommand {
                 push_encoded_option(out, "lane", lane);
                 push_values(out, &changes.values());
             }
+            Self::Find { topic, id, before } => {
+                push_words(out, &["FIND", topic, id]);
+                push_given(out, "before", *before);
+            }
+            Self::Hold(group, ms) => {
+                group.write("HOLD", out);
+                push_option(out, "for", ms);
+            }
         }
         out.push(b'\n');
         Ok(())
@@ -356,6 +385,8 @@ mod tests {
             "CANCEL t g --key a%20b",
             "JOBS t g",
             "JOBS t g --lane a",
+            "FIND t m-1 --before 7",
+            "HOLD t g --for 500",
             "LANES t g --after a%20b --limit 5",
             "LANE t g --nats --lane a --weight 3 --max-running none --rate 5/1000 --paused yes",
             "JOBS t g --state lost --after 7 --offset 9 --limit 0",
