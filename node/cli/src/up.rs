@@ -7,6 +7,7 @@ mod browser;
 mod claims;
 mod gateway;
 mod setup;
+mod temporary;
 
 use std::{
     ffi::OsString,
@@ -32,7 +33,7 @@ use crate::{
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
-    "Examples:\n  wiber up\n  wiber up --port 3000 --no-open\n\n",
+    "Examples:\n  wiber up\n  wiber up --port 3000 --no-open\n  wiber up --temporary\n\n",
     exit_codes!("the normal way to stop it", "if the gateway or all nodes failed", goes_on)
 ))]
 pub(crate) struct UpOptions {
@@ -52,6 +53,13 @@ pub(crate) struct UpOptions {
     /// Do not open the page in a browser
     #[arg(long)]
     no_open: bool,
+    /// Start a private cluster for tests, on free ports. It prints the lines `WIBER_ADDR=…`, `NATS_URL=…` and `WIBER_URL=…`.
+    /// The cluster and its data are gone when this command or its parent ends
+    #[arg(long, conflicts_with_all = ["config", "node_port"])]
+    temporary: bool,
+    /// Be the process that owns a temporary cluster, until stdin is closed
+    #[arg(long, hide = true)]
+    keeper: bool,
     #[command(flatten)]
     gateway: GatewayArgs,
 }
@@ -103,6 +111,12 @@ impl GatewayArgs {
 
 pub(crate) fn run(options: &UpOptions) -> anyhow::Result<ExitCode> {
     let (binary, mut claims) = (gateway::find().map_err(usage)?, Claims::default());
+    if options.keeper {
+        return runtime::block_on(temporary::keep(&binary, options));
+    }
+    if options.temporary {
+        return runtime::block_on(temporary::run());
+    }
     let (cluster, nats) = prepare(options, &mut claims).map_err(usage)?;
     let port = options.port.unwrap_or_else(|| setup::gateway_port(&mut claims));
     let registration = cluster.register();

@@ -27,7 +27,7 @@ use crate::{
 
 const NAME: &str = "wiber-gateway";
 /// The gateway prints a line with this start when its nodes are ready.
-const READY: &str = "Nodes: ";
+pub(super) const READY: &str = "Nodes: ";
 /// Maximum size of the output that is held back until the nodes are ready. More output is printed at once.
 const MAX_HELD_BYTES: usize = 16 << 10;
 
@@ -43,6 +43,31 @@ pub(super) fn find() -> anyhow::Result<PathBuf> {
     )
 }
 
+pub(super) fn command(
+    binary: &Path,
+    options: &UpOptions,
+    (config, data_root): (&Path, &Path),
+    port: u16,
+) -> Command {
+    let mut command = Command::new(binary);
+    command
+        .args(["--start-nodes", "--until-stdin-closes"])
+        .env("GATEWAY_PORT", port.to_string())
+        .env(
+            wiber_protocol::status::FAULTS_KEY_VARIABLE,
+            format!("{:032x}", rand::random::<u128>()),
+        )
+        .arg("--config")
+        .arg(config)
+        .arg("--data-root")
+        .arg(data_root)
+        .args(options.gateway.words())
+        .stdin(Stdio::piped())
+        .stdout(Stdio::piped())
+        .process_group(0);
+    command
+}
+
 /// Runs the gateway until it ends, or until a signal arrives.
 pub(super) async fn run(
     binary: &Path,
@@ -54,21 +79,7 @@ pub(super) async fn run(
     let mut end = End::new().context("cannot wait for signals")?;
     signals::ignore(SignalKind::user_defined1(), "SIGUSR1", crate::output::warn)?;
     signals::ignore(SignalKind::user_defined2(), "SIGUSR2", crate::output::warn)?;
-    let mut child = Command::new(binary)
-        .args(["--start-nodes", "--until-stdin-closes"])
-        .env("GATEWAY_PORT", port.to_string())
-        .env(
-            wiber_protocol::status::FAULTS_KEY_VARIABLE,
-            format!("{:032x}", rand::random::<u128>()),
-        )
-        .arg("--config")
-        .arg(&cluster.config)
-        .arg("--data-root")
-        .arg(&cluster.data_root)
-        .args(options.gateway.words())
-        .stdin(Stdio::piped())
-        .stdout(Stdio::piped())
-        .process_group(0)
+    let mut child = command(binary, options, (&cluster.config, &cluster.data_root), port)
         .spawn()
         .with_context(|| format!("cannot start {}", binary.display()))?;
     let stdout = child.stdout.take().context("the gateway has no stdout")?;

@@ -10,6 +10,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail};
+use rand::seq::SliceRandom as _;
 use wiber_net::ports::Ports;
 use wiber_protocol::{
     address::DEFAULT_PORT,
@@ -190,6 +191,37 @@ fn free_nodes(firsts: impl IntoIterator<Item = u16>, claims: &mut Claims) -> any
         "ports for the nodes are in use ({}); choose others with --node-port",
         taken.join(", ")
     )
+}
+
+/// Claims three nodes for a temporary cluster, and returns its configuration. Linux gives ports from 61000 on to no outgoing
+/// connection, and no other cluster takes them by itself.
+pub(super) fn temporary_config(claims: &mut Claims) -> anyhow::Result<(String, ConfigFile)> {
+    let starts = [61_000, 61_400, 63_000, 63_400];
+    let mut firsts: Vec<u16> = starts
+        .into_iter()
+        .flat_map(|start| (start..start + 99).step_by(3))
+        .collect();
+    // A client of an earlier test may still try that test's addresses.
+    firsts.shuffle(&mut rand::rng());
+    for first in firsts {
+        let line = |at: u16| {
+            let (number, port, nats) = (at + 1, first + at, first + at + 300);
+            format!("  - {{ id: n{number}, host: {HOST}, port: {port}, nats: {nats} }}\n")
+        };
+        let text = format!("nodes:\n{}", [0, 1, 2].map(line).concat());
+        let file = ConfigFile::parse_bytes(text.as_bytes(), DEFAULT_CONFIG)?;
+        let are_free = |claims: &mut Claims| {
+            claim_all(&file, claims).is_empty()
+                && file.nodes.iter().all(|node| port_in_use(node, false).is_none())
+        };
+        if claims
+            .attempt(|claims| are_free(claims).then_some(()).ok_or(()))
+            .is_ok()
+        {
+            return Ok((text, file));
+        }
+    }
+    bail!("the ports from 61000 to 64500 are in use; stop some of the temporary clusters")
 }
 
 fn nats_ports(node: &NodeEntry) -> impl Iterator<Item = u16> {

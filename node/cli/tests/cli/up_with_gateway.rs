@@ -224,3 +224,53 @@ fn a_folder_whose_ports_another_cluster_has_taken_moves_with_its_data() {
         assert!(up.wait().success());
     }
 }
+
+#[test]
+fn a_temporary_cluster_is_private_and_leaves_nothing_however_it_ends() {
+    let user = User::new();
+    let (tmp, out) = (user.path("tmp"), user.path("out"));
+    let (direct, below_shell) = (
+        [WIBER, "up", "--temporary"],
+        ["/bin/sh", "-c", "\"$0\" up --temporary; exit", WIBER],
+    );
+    for (words, signal) in [
+        (&direct[..], Signal::TERM),
+        (&direct, Signal::KILL),
+        (&below_shell, Signal::KILL),
+    ] {
+        let mut command = user.command("tmp", words);
+        command
+            .env("TMPDIR", &tmp)
+            .env("WIBER_USER", "of-another-cluster");
+        let mut up = Process::spawn(command.stdout(File::create(&out).unwrap()));
+        let printed = || {
+            fs::read_to_string(&out)
+                .ok()
+                .filter(|text| text.contains("WIBER_URL=http"))
+        };
+        let printed = wait_for("the addresses", TIMEOUT, printed);
+        let addresses = printed
+            .lines()
+            .next()
+            .unwrap()
+            .strip_prefix("WIBER_ADDR=")
+            .unwrap();
+        user.check(
+            "elsewhere",
+            &["pub", "t", "x", "--addr", addresses],
+            0,
+            "offset 1",
+        );
+        assert!(!user.path(".local").exists(), "other commands must not find it");
+        up.signal(signal);
+        assert_eq!(up.wait().success(), signal == Signal::TERM);
+        wait_for("the folder is gone", TIMEOUT, || {
+            fs::read_dir(&tmp).unwrap().next().is_none().then_some(())
+        });
+        assert!(
+            addresses
+                .split(',')
+                .all(|address| TcpStream::connect(address).is_err())
+        );
+    }
+}

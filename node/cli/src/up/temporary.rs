@@ -1,0 +1,194 @@
+//! `wiber up --temporary`: a private cluster for tests, which leaves nothing behind.
+//!
+//! A killed process cannot clean up. So the command only watches its parent and its signals. A second process, the *keeper*, owns the
+//! cluster, and discards it when the pipe from the command is closed. If the keeper is killed, too, the next command discards the folder.
+
+use std::{
+    env,
+    fs::{self, DirBuilder, File, TryLockError},
+    io::{self, Write as _},
+    os::unix::{
+        fs::{DirBuilderExt as _, MetadataExt as _},
+        process::parent_id,
+    },
+    path::Path,
+    process::{ExitCode, Stdio},
+    time::Duration,
+};
+
+use anyhow::{Context as _, bail};
+use rustix::process::{Pid, Signal, geteuid, kill_process};
+use tokio::{
+    io::{AsyncBufReadExt as _, BufReader},
+    process::{Child, Command},
+    sync::oneshot,
+    time::sleep,
+};
+use wiber_protocol::{
+    config::NodeEntry,
+    lock::{LOCK_FILE, LockHolder},
+};
+
+use super::{UpOptions, claims::Claims, gateway, setup};
+use crate::{end::End, output::warn};
+
+const PREFIX: &str = "wiber-temporary-";
+const CONFIG: &str = "cluster.yaml";
+const GATEWAY_LOG: &str = "gateway.log";
+const POLL: Duration = Duration::from_millis(20);
+/// These variables describe another cluster.
+const FOREIGN_VARIABLES: &str = "WIBER_USER WIBER_PASSWORD WIBER_PASSWORD_FILE WIBER_TLS_CA WIBER_TLS_CERT WIBER_TLS_KEY \
+                                 WIBER_PUBLIC_URL WIBER_NATS_LISTEN WIBER_RESTART_NODES";
+
+/// Runs the keeper until a signal arrives or the parent ends.
+pub(super) async fn run() -> anyhow::Result<ExitCode> {
+    let (parent, mut end) = (parent_id(), End::new().context("cannot wait for signals")?);
+    let mut keeper = Command::new(env::current_exe().context("cannot find this program")?)
+        .args(["up", "--keeper"])
+        .args(env::args_os().skip_while(|word| word != "up").skip(1))
+        .stdin(Stdio::piped())
+        .process_group(0)
+        .spawn()
+        .context("cannot start the cluster")?;
+    let pipe = keeper.stdin.take();
+    end.unless(async {
+        while parent_id() == parent && matches!(keeper.try_wait(), Ok(None)) {
+            sleep(POLL).await;
+        }
+    })
+    .await;
+    drop(pipe);
+    let status = keeper.wait().await?;
+    discard_abandoned().await;
+    Ok(ExitCode::from(u8::from(!status.success())))
+}
+
+/// Runs a cluster until stdin is closed, and discards it.
+pub(super) async fn keep(binary: &Path, options: &UpOptions) -> anyhow::Result<ExitCode> {
+    let (mut end, mut claims) = (End::new().context("cannot wait for signals")?, Claims::default());
+    let (text, config) = setup::temporary_config(&mut claims)?;
+    let folder = env::temp_dir().join(format!("{PREFIX}{:016x}", rand::random::<u64>()));
+    let cannot_create = || format!("cannot create {}; set TMPDIR to another folder", folder.display());
+    DirBuilder::new()
+        .mode(0o700)
+        .create(&folder)
+        .with_context(cannot_create)?;
+    let start = || {
+        let lock = File::open(&folder)?;
+        lock.lock()?;
+        // The lock comes first, because a folder with this file and without a lock is abandoned.
+        fs::write(folder.join(CONFIG), text)?;
+        let mut command = gateway::command(
+            binary,
+            options,
+            (&folder.join(CONFIG), &folder),
+            options.port.unwrap_or(0),
+        );
+        for name in FOREIGN_VARIABLES.split(' ') {
+            command.env_remove(name);
+        }
+        command
+            .env("WIBER_BIND", "127.0.0.1")
+            .stderr(File::create(folder.join(GATEWAY_LOG))?);
+        io::Result::Ok((lock, command.spawn()?))
+    };
+    let (_lock, mut child) = match start() {
+        Ok(started) => started,
+        Err(error) => {
+            discard(&folder).await;
+            return Err(error).with_context(|| format!("cannot start {}", binary.display()));
+        }
+    };
+    let served = end.unless(async {
+        tokio::select! {
+            () = stdin_closed() => Ok(()),
+            served = announce(&mut child, &config.nodes, &folder) => served,
+        }
+    });
+    let served = served.await.unwrap_or(Ok(()));
+    // An orderly stop would take a second. The gateway stops those nodes that have no lock yet.
+    kill_nodes(&folder).await;
+    let ended = child.wait().await;
+    discard(&folder).await;
+    served.and(
+        ended
+            .map(|_| ExitCode::SUCCESS)
+            .context("cannot wait for the gateway"),
+    )
+}
+
+/// Tokio's own reader would keep the runtime from ending.
+async fn stdin_closed() {
+    let (sender, closed) = oneshot::channel::<()>();
+    std::thread::spawn(move || drop((io::copy(&mut io::stdin(), &mut io::sink()), sender)));
+    drop(closed.await);
+}
+
+/// Prints the addresses when the nodes are ready. Fails when the gateway ends.
+async fn announce(child: &mut Child, nodes: &[NodeEntry], folder: &Path) -> anyhow::Result<()> {
+    let mut lines = BufReader::new(child.stdout.take().context("the gateway has no stdout")?).lines();
+    let mut url = String::new();
+    while let Some(line) = lines.next_line().await? {
+        if let Some(own) = line.strip_prefix("Wiber: ") {
+            own.clone_into(&mut url);
+        } else if line.starts_with(gateway::READY) {
+            let list = |of: fn(&NodeEntry) -> Option<String>| {
+                nodes.iter().filter_map(of).collect::<Vec<_>>().join(",")
+            };
+            let addresses = list(|node| Some(node.address(node.port)));
+            let nats = list(|node| Some(format!("nats://{}", node.address(node.nats?))));
+            let text = format!("WIBER_ADDR={addresses}\nNATS_URL={nats}\nWIBER_URL={url}\n");
+            io::stdout()
+                .write_all(text.as_bytes())
+                .context("cannot print the addresses")?;
+        }
+    }
+    let log = fs::read_to_string(folder.join(GATEWAY_LOG))?;
+    bail!(
+        "the gateway has ended: {}",
+        log.lines().last().unwrap_or("it has logged nothing")
+    )
+}
+
+fn is_locked(path: &Path) -> bool {
+    File::open(path).is_ok_and(|file| matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock)))
+}
+
+/// Kills the nodes that use a folder, and waits for their ends.
+async fn kill_nodes(folder: &Path) {
+    for entry in fs::read_dir(folder).into_iter().flatten().flatten() {
+        let path = entry.path().join(LOCK_FILE);
+        let holder = || serde_json::from_slice::<LockHolder>(&fs::read(&path).ok()?).ok();
+        while is_locked(&path)
+            && let Some(pid) = holder().and_then(|holder| Pid::from_raw(holder.pid.cast_signed()))
+            && kill_process(pid, Signal::KILL).is_ok()
+        {
+            sleep(POLL / 4).await;
+        }
+    }
+}
+
+async fn discard(folder: &Path) {
+    kill_nodes(folder).await;
+    if let Err(error) = fs::remove_dir_all(folder)
+        && error.kind() != io::ErrorKind::NotFound
+    {
+        warn(&format!("cannot delete {}: {error}", folder.display()));
+    }
+}
+
+/// Discards this user's temporary clusters whose keepers were killed.
+async fn discard_abandoned() {
+    for entry in fs::read_dir(env::temp_dir()).into_iter().flatten().flatten() {
+        let path = entry.path();
+        if entry.file_name().to_string_lossy().starts_with(PREFIX)
+            && entry
+                .metadata()
+                .is_ok_and(|found| found.is_dir() && found.uid() == geteuid().as_raw())
+            && path.join(CONFIG).exists()
+            && !is_locked(&path)
+        {
+            discard(&path).await;
+        }
+    }
+}
