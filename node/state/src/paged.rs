@@ -3,7 +3,7 @@
 //! A sealed segment has a clone of each consumer that changed. So that must take neither the time nor the memory of a copy.
 
 use std::{
-    borrow::Borrow,
+    cmp::Ordering,
     collections::VecDeque,
     fmt,
     ops::{Bound, Index, RangeBounds},
@@ -16,6 +16,18 @@ use wiber_protocol::codec::{DecodeError, Reader, Wire, put_varint};
 /// The size of a page decides nothing.
 fn page_items() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 64 }
+}
+
+/// A key, or a borrowed form of it.
+pub(crate) trait Sought<K> {
+    /// Returns how `own` compares to this one.
+    fn seen_from(&self, own: &K) -> Ordering;
+}
+
+impl<K: Ord> Sought<K> for K {
+    fn seen_from(&self, own: &K) -> Ordering {
+        own.cmp(self)
+    }
 }
 
 type Page<K, V> = Arc<VecDeque<(K, V)>>;
@@ -70,34 +82,44 @@ impl<K, V> Paged<K, V> {
 
 impl<K: Ord + Clone, V: Clone> Paged<K, V> {
     /// Returns the page for `key`, and the place where it is or would be.
-    fn find<Q: Ord + ?Sized>(&self, key: &Q) -> (usize, Result<usize, usize>)
-    where
-        K: Borrow<Q>,
-    {
-        let behind = self.pages.partition_point(|(first, _)| first.borrow() <= key);
+    fn find(&self, key: &impl Sought<K>) -> (usize, Result<usize, usize>) {
+        // Most maps are used like queues.
+        if let Some((_, page)) = self.pages.back()
+            && let Some((last, _)) = page.back()
+        {
+            match key.seen_from(last) {
+                Ordering::Less => return (self.pages.len() - 1, Err(page.len())),
+                Ordering::Equal => return (self.pages.len() - 1, Ok(page.len() - 1)),
+                Ordering::Greater
+                    if self
+                        .first()
+                        .is_some_and(|(first, _)| key.seen_from(first).is_eq()) =>
+                {
+                    return (0, Ok(0));
+                }
+                Ordering::Greater => {}
+            }
+        }
+        let behind = self
+            .pages
+            .partition_point(|(first, _)| key.seen_from(first).is_le());
         let number = behind.saturating_sub(1);
         let page = self.pages.get(number);
-        let place = page.map(|(_, page)| page.binary_search_by(|(own, _)| own.borrow().cmp(key)));
+        let place = page.map(|(_, page)| page.binary_search_by(|(own, _)| key.seen_from(own)));
         (number, place.unwrap_or(Err(0)))
     }
 
-    pub(crate) fn get<Q: Ord + ?Sized>(&self, key: &Q) -> Option<&V>
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn get(&self, key: &impl Sought<K>) -> Option<&V> {
         let (number, place) = self.find(key);
         let at = place.ok()?;
         Some(&self.pages[number].1[at].1)
     }
 
-    pub(crate) fn contains_key<Q: Ord + ?Sized>(&self, key: &Q) -> bool
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn contains_key(&self, key: &impl Sought<K>) -> bool {
         self.find(key).1.is_ok()
     }
 
-    pub(crate) fn get_mut(&mut self, key: &K) -> Option<&mut V> {
+    pub(crate) fn get_mut(&mut self, key: &impl Sought<K>) -> Option<&mut V> {
         let (number, place) = self.find(key);
         let at = place.ok()?;
         Some(&mut Arc::make_mut(&mut self.pages[number].1)[at].1)
@@ -107,7 +129,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         &self,
         keys: R,
     ) -> impl DoubleEndedIterator<Item = (&K, &V)> + Clone + use<'_, K, V, R> {
-        let place = |key, is_behind: bool| match self.find(key) {
+        let place = |key: &K, is_behind: bool| match self.find(key) {
             (number, Ok(at)) => (number, at + usize::from(is_behind)),
             (number, Err(at)) => (number, at),
         };
@@ -164,10 +186,7 @@ impl<K: Ord + Clone, V: Clone> Paged<K, V> {
         }
     }
 
-    pub(crate) fn remove<Q: Ord + ?Sized>(&mut self, key: &Q) -> Option<V>
-    where
-        K: Borrow<Q>,
-    {
+    pub(crate) fn remove(&mut self, key: &impl Sought<K>) -> Option<V> {
         let (number, place) = self.find(key);
         let at = place.ok()?;
         let page = Arc::make_mut(&mut self.pages[number].1);
@@ -245,6 +264,16 @@ pub(crate) struct PagedSet<K>(Paged<K, ()>);
 impl<K> Default for PagedSet<K> {
     fn default() -> Self {
         Self(Paged::default())
+    }
+}
+
+impl<T: Ord + Copy, N: Ord + Copy> PagedSet<(T, N)> {
+    /// Like [`crate::sorted::reindex`].
+    pub(crate) fn reindex(&mut self, name: N, old: Option<T>, new: Option<T>) {
+        if old != new {
+            old.inspect(|old| self.remove(&(*old, name)));
+            new.inspect(|new| self.insert((*new, name)));
+        }
     }
 }
 

@@ -78,6 +78,10 @@ impl Table {
         Some(self.row(self.rows.get(offset)?))
     }
 
+    pub(crate) fn has(&self, offset: u64) -> bool {
+        self.rows.get(offset).is_some()
+    }
+
     /// Returns the rows from `offset` on.
     pub fn starting_at(&self, offset: u64) -> impl Iterator<Item = Row<'_>> {
         self.rows

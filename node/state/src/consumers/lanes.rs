@@ -4,6 +4,7 @@
 //! (`sorting.rs`). The topic's index has the further ones, so a lane's size does not depend on its backlog. `turns.rs` chooses
 //! the next lane, and `choice.rs` its job. A group that has only limits is one lane.
 
+mod ahead;
 mod choice;
 mod counting;
 mod form;
@@ -25,6 +26,7 @@ use wiber_protocol::{
 
 pub(super) use self::choice::Next;
 use self::{
+    ahead::Ahead,
     sorting::Sorting,
     turns::{Spot, Turns},
     window::Window,
@@ -100,6 +102,7 @@ struct Lane {
     running: u32,
     retrying: u32,
     spot: Spot,
+    ahead: Ahead,
 }
 
 impl Lane {

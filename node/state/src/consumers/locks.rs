@@ -4,13 +4,13 @@
 //! one. So the state grows with the keys that wait, and not with their backlog. Free keys are served before the search
 //! goes on, so there are never more locks than the consumer may have pending records.
 
-use std::{collections::BTreeSet, ops::Range, sync::Arc};
+use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
 
 use super::{Consumer, Source, pending::Place};
 use crate::{
     Invariant, Topic, Versions,
     mutant::{self, Mutant},
-    paged::{Paged, PagedSet},
+    paged::{Paged, PagedSet, Sought},
 };
 
 /// With more keys that have passed records, a deleted one of these counts as waiting until its key goes on.
@@ -32,12 +32,29 @@ pub(super) struct Lock {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Locks {
-    by_key: Paged<Arc<str>, Lock>,
+    /// The hashes spare a search most comparisons of texts.
+    by_key: Paged<(u64, Arc<str>), Lock>,
     ready: PagedSet<(u64, Arc<str>)>,
     /// The keys with [`Lock::has_passed`], each behind its [`Lock::from`].
     passed: PagedSet<(u64, Arc<str>)>,
     /// The sum of [`Lock::passed_count`].
     passed_sum: u64,
+}
+
+/// A key behind its hash, which is the same on every node.
+struct Hashed<'a>(u64, &'a str);
+
+impl<'a> Hashed<'a> {
+    fn of(key: &'a str) -> Self {
+        let add = |hash: u64, byte| hash.rotate_left(9) ^ u64::from(byte);
+        Self(key.bytes().fold(0, add), key)
+    }
+}
+
+impl Sought<(u64, Arc<str>)> for Hashed<'_> {
+    fn seen_from(&self, (hash, key): &(u64, Arc<str>)) -> Ordering {
+        hash.cmp(&self.0).then_with(|| (**key).cmp(self.1))
+    }
 }
 
 impl Locks {
@@ -46,7 +63,7 @@ impl Locks {
     }
 
     pub(super) fn contains(&self, key: &str) -> bool {
-        self.by_key.contains_key(key)
+        self.by_key.contains_key(&Hashed::of(key))
     }
 
     pub(super) fn len(&self) -> usize {
@@ -54,7 +71,7 @@ impl Locks {
     }
 
     pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Lock)> {
-        self.by_key.iter()
+        self.by_key.iter().map(|((_, key), lock)| (key, lock))
     }
 
     /// Returns the keys of which the search has passed records, each behind the first of them.
@@ -71,7 +88,7 @@ impl Locks {
     }
 
     pub(super) fn set_passed_count(&mut self, key: &Arc<str>, count: u32) {
-        if let Some(lock) = self.by_key.get_mut(key) {
+        if let Some(lock) = self.by_key.get_mut(&Hashed::of(key)) {
             let old = std::mem::replace(&mut lock.passed_count, count);
             self.passed_sum = self.passed_sum + u64::from(count) - u64::from(old);
         }
@@ -79,7 +96,7 @@ impl Locks {
 
     pub(super) fn passed_from(&self, key: &str) -> Option<u64> {
         self.by_key
-            .get(key)
+            .get(&Hashed::of(key))
             .filter(|lock| lock.has_passed)
             .map(|lock| lock.from)
     }
@@ -99,7 +116,7 @@ impl Locks {
     }
 
     fn take(&mut self, key: &Arc<str>) -> Option<Lock> {
-        let lock = self.by_key.remove(key)?;
+        let lock = self.by_key.remove(&Hashed::of(key))?;
         if !lock.is_taken {
             self.ready.remove(&(lock.from, key.clone()));
         }
@@ -118,7 +135,7 @@ impl Locks {
         if !lock.is_taken {
             self.ready.insert((lock.from, key.clone()));
         }
-        self.by_key.insert(key, lock);
+        self.by_key.insert((Hashed::of(&key).0, key), lock);
     }
 }
 
@@ -186,7 +203,7 @@ impl Consumer {
     pub(super) fn is_passed(&self, offset: u64, source: Source<'_>) -> bool {
         let lock = source
             .key_of(offset, None)
-            .and_then(|key| self.locks.by_key.get(key));
+            .and_then(|key| self.locks.by_key.get(&Hashed::of(key)));
         lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
     }
 
@@ -259,7 +276,7 @@ impl Consumer {
 
     /// Notes that the record at `offset`, which has the lock of `key` or waits for it, is done.
     pub(super) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: Source<'_>) {
-        let Some(lock) = self.locks.by_key.get_mut(key) else {
+        let Some(lock) = self.locks.by_key.get_mut(&Hashed::of(key)) else {
             return;
         };
         if lock.queued.remove(&offset) || mutant::breaks(Invariant::Locks) {
@@ -304,7 +321,11 @@ impl Consumer {
                 .unwrap_or_else(|| self.reach(Some(key)));
             Some(source.topic.table()?.of_key(key)?.count_from(first) + lock.queued.len() as u64)
         };
-        self.locks.by_key.get(key).and_then(count).unwrap_or(0)
+        self.locks
+            .by_key
+            .get(&Hashed::of(key))
+            .and_then(count)
+            .unwrap_or(0)
     }
 
     pub(super) fn passed_of(&self, key: &str, from: u64, source: Source<'_>) -> u64 {

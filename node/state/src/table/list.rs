@@ -175,11 +175,23 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
         if self.tail.front().is_some_and(|item| item[0] < key) {
             return (self.pages.len(), self.tail.partition_point(|item| item[0] < key));
         }
-        match self
+        // Without gaps, the key tells its page.
+        let distance = self
             .pages
-            .partition_point(|listed| listed.first < key)
-            .checked_sub(1)
-        {
+            .front()
+            .map_or(0, |listed| key.saturating_sub(listed.first + 1));
+        let guess = usize::try_from(distance).unwrap_or(0) / MAX_ITEMS;
+        let is_below = |number| {
+            self.pages
+                .get(number)
+                .is_some_and(|listed: &Listed<N>| listed.first < key)
+        };
+        let guessed = Some(guess).filter(|guess| is_below(*guess) && !is_below(guess + 1));
+        match guessed.or_else(|| {
+            self.pages
+                .partition_point(|listed| listed.first < key)
+                .checked_sub(1)
+        }) {
             Some(number) => (number, self.pages[number].page.slot_from(key)),
             None => (0, 0),
         }

@@ -140,6 +140,16 @@ impl<const N: usize> Page<N> {
 
     /// Returns the first slot whose first number is at least `key`.
     pub(super) fn slot_from(&self, key: u64) -> usize {
+        if let Column {
+            base,
+            step: 1,
+            bits: 0,
+            ..
+        } = self.columns[0]
+        {
+            return usize::try_from(key.saturating_sub(base))
+                .map_or(self.slots(), |slot| slot.min(self.slots()));
+        }
         partition_point(0..self.slots(), |slot| self.number(slot, 0) < key)
     }
 

@@ -266,15 +266,22 @@ impl Consumer {
             if lane.backlog == 0 || from >= end || *steps == 0 {
                 break None;
             }
-            let Some(offset) = topic.next_in_lane(lanes.parts, &lane.name, from..sorted_to) else {
+            let (parts, Lane { name, ahead, .. }) = (lanes.parts, self.lanes_mut().edit(id));
+            let Some(offset) = ahead.next(topic, parts, name, from..sorted_to) else {
                 self.lanes_mut().shorten(id, u64::MAX, sorted_to);
                 continue;
             };
-            let (is_job, key) = self.is_in_backlog(offset, source);
+            let needs_key =
+                !(self.selects_all() && self.locks.is_empty() && self.lanes().sorting.earlier.is_empty());
+            let (is_job, key) = if needs_key {
+                self.is_in_backlog(offset, source)
+            } else {
+                (true, None)
+            };
             let (mut jobs, mut next) = (u64::from(is_job), offset + 1);
             if let Some(key) = key.filter(|key| is_job && self.locks.contains(key)) {
                 locked.entry(key).or_insert(offset);
-                let count = |offsets| topic.count_in_lane(lanes.parts, &lane.name, offsets);
+                let count = |offsets| topic.count_in_lane(parts, &self.lanes().get(id).name, offsets);
                 if self.has_plain_backlogs()
                     && let Some(behind) = passed.leap(topic, key, next..sorted_to, count, &mut 0)
                 {

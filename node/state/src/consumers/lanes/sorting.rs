@@ -153,7 +153,7 @@ impl Lanes {
 
     /// Forgets all backlogs, because the search is moved. The rates go on.
     pub(in crate::consumers) fn restart(&mut self, topic: &Topic, has_filter: bool) {
-        self.edit_all(|lane| (lane.backlog, lane.has_rest, lane.free_keys) = Default::default());
+        self.edit_all(|lane| (lane.backlog, lane.has_rest, lane.free_keys, lane.ahead) = Default::default());
         self.backlog = 0;
         self.sorting = Sorting {
             is_behind: true,
@@ -180,7 +180,7 @@ impl Lanes {
         (sorting.unsorted, sorting.is_behind, self.backlog) = (waiting.cast_signed(), true, 0);
         if std::mem::replace(&mut self.parts, parts) != parts {
             (sorting.indexed_to, sorting.pending_from, sorting.keys_from) = (0, Some(0), Some(0));
-            self.edit_all(|lane| (lane.free_keys, lane.deferred_until_ms) = Default::default());
+            self.edit_all(|lane| (lane.free_keys, lane.deferred_until_ms, lane.ahead) = Default::default());
         }
     }
 }

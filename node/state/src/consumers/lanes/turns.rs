@@ -6,12 +6,10 @@
 //! rounds later. One rule goes before all that: while a lane *starves*, which is to wait with nothing running, no other one gets
 //! more turns than its weight.
 
-use std::collections::BTreeSet;
-
 use super::{Lane, LaneId, Lanes};
 use crate::{
     mutant::{self, Mutant},
-    sorted::reindex,
+    paged::PagedSet,
 };
 
 /// A round of the virtual clock. All weights up to 16 divide it.
@@ -20,7 +18,7 @@ const ROUNDS_TO_MAKE_UP: u64 = 8;
 /// A worker that may have no redelivery looks at this many lanes.
 const MOST_VISITS: usize = 64;
 
-type Order = BTreeSet<((u64, u64), LaneId)>;
+type Order = PagedSet<((u64, u64), LaneId)>;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Turns {
@@ -39,11 +37,11 @@ pub(super) struct Turns {
     weights: u64,
     running: u64,
     /// Those of both that run no job, by [`Lane::starves_since`].
-    starving: BTreeSet<(u64, LaneId)>,
+    starving: PagedSet<(u64, LaneId)>,
     /// The lanes whose jobs wait for a time.
-    held: BTreeSet<(u64, LaneId)>,
+    held: PagedSet<(u64, LaneId)>,
     /// The lanes without a job that remember something until a time.
-    fading: BTreeSet<(u64, LaneId)>,
+    fading: PagedSet<(u64, LaneId)>,
     /// The number of lanes with retrying jobs.
     pub retrying: u64,
 }
@@ -138,11 +136,11 @@ impl Turns {
         let old = std::mem::replace(&mut lane.spot, new);
         let orders = [&mut self.next, &mut self.above_share, &mut self.with_due];
         for (order, (old, new)) in orders.into_iter().zip(old.ranks().into_iter().zip(new.ranks())) {
-            reindex(order, &id, old, new);
+            order.reindex(id, old, new);
         }
-        reindex(&mut self.starving, &id, old.starves_since, new.starves_since);
-        reindex(&mut self.held, &id, old.held_ms, new.held_ms);
-        reindex(&mut self.fading, &id, old.fades_ms, new.fades_ms);
+        self.starving.reindex(id, old.starves_since, new.starves_since);
+        self.held.reindex(id, old.held_ms, new.held_ms);
+        self.fading.reindex(id, old.fades_ms, new.fades_ms);
         let follow =
             |sum: &mut u64, of: fn(Spot) -> u32| *sum = *sum + u64::from(of(new)) - u64::from(of(old));
         follow(&mut self.weights, |spot| spot.weight);
@@ -167,7 +165,7 @@ impl Turns {
 
     /// Returns the lanes that wait or fade.
     pub(super) fn held(&self) -> impl Iterator<Item = LaneId> {
-        self.held.iter().chain(&self.fading).map(|(_, id)| *id)
+        self.held.iter().chain(self.fading.iter()).map(|(_, id)| *id)
     }
 
     /// Returns the first and the last time for which the jobs of a lane wait.

@@ -1,0 +1,52 @@
+//! Remembers the next few records of a lane, because a lookup in the topic's index misses the processor's caches several times.
+
+use std::{ops::Range, sync::Arc};
+
+use wiber_protocol::lanes::NO_KEY_LANE;
+
+use crate::Topic;
+
+/// It changes no result, so it is not saved, and all of its values are equal.
+#[derive(Clone, Debug, Default)]
+pub(super) struct Ahead {
+    /// The lane has no other record between this offset and the last of `offsets`.
+    from: u64,
+    /// The unused places have 0.
+    offsets: [u64; 7],
+}
+
+impl PartialEq for Ahead {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Ahead {}
+
+impl Ahead {
+    /// Like [`Topic::next_in_lane`]. The lane must be the same at each call.
+    pub(super) fn next(
+        &mut self,
+        topic: &Topic,
+        parts: u64,
+        lane: &Arc<str>,
+        offsets: Range<u64>,
+    ) -> Option<u64> {
+        let table = topic.table();
+        let is_next =
+            |offset: &u64| *offset >= offsets.start.max(1) && table.is_some_and(|table| table.has(*offset));
+        if self.from <= offsets.start
+            && let Some(known) = self.offsets.into_iter().find(is_next)
+        {
+            let known = Some(known).filter(|known| *known < offsets.end);
+            debug_assert_eq!(known, topic.next_in_lane(parts, lane, offsets));
+            return known;
+        }
+        if parts == 0 || &**lane == NO_KEY_LANE {
+            return topic.next_in_lane(parts, lane, offsets);
+        }
+        let mut rows = table?.of_lane(parts, lane)?.within(offsets.clone()).fuse();
+        (self.from, self.offsets) = (offsets.start, std::array::from_fn(|_| rows.next().unwrap_or(0)));
+        Some(self.offsets[0]).filter(|first| *first > 0)
+    }
+}
