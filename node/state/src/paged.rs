@@ -269,11 +269,17 @@ impl<K> Default for PagedSet<K> {
 
 impl<T: Ord + Copy, N: Ord + Copy> PagedSet<(T, N)> {
     /// Like [`crate::sorted::reindex`].
+    #[inline]
     pub(crate) fn reindex(&mut self, name: N, old: Option<T>, new: Option<T>) {
         if old != new {
-            old.inspect(|old| self.remove(&(*old, name)));
-            new.inspect(|new| self.insert((*new, name)));
+            self.shift(name, old, new);
         }
+    }
+
+    #[inline(never)]
+    fn shift(&mut self, name: N, old: Option<T>, new: Option<T>) {
+        old.inspect(|old| self.remove(&(*old, name)));
+        new.inspect(|new| self.insert((*new, name)));
     }
 }
 

@@ -79,7 +79,7 @@ impl Table {
     }
 
     pub(crate) fn has(&self, offset: u64) -> bool {
-        self.rows.get(offset).is_some()
+        self.rows.contains(offset)
     }
 
     /// Returns the rows from `offset` on.

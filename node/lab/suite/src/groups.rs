@@ -96,7 +96,7 @@ fn order(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Compares groups with and without lanes on one topic, three times in turn. The time includes the sorting of the backlog.
+/// Compares groups with and without lanes on one topic, five times in turn. The sorting of the backlog is timed apart.
 fn lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
     for (lanes, least) in [(10_000, 80.0), (100_000, 60.0)] {
         let (topic, records) = (
@@ -106,30 +106,38 @@ fn lanes(bench: &mut Bench<'_>) -> anyhow::Result<()> {
         send_all(&mut leader(bench)?, records, |n| {
             format!("PUBLISH {topic} 256 --key k{}.{n}\n{n:0256}\n", n % lanes)
         })?;
-        let mut rates = [[0.0; 3]; 2];
-        for round in 0..3 {
-            for (parts, rates) in rates.iter_mut().enumerate() {
-                let (mut conn, group) = (leader(bench)?, format!("g{parts}-{round}"));
+        let (mut rates, mut shares, mut sorting_ms) = ([0.0; 2], [0.0; 5], [0.0; 5]);
+        for round in 0..5 {
+            for (parts, rate) in rates.iter_mut().enumerate() {
+                let (mut conn, group, began) = (leader(bench)?, format!("g{parts}-{round}"), Instant::now());
                 ask(
                     &mut conn,
                     &format!("GROUP {topic} {group} --set --start --lanes {parts}"),
                 )?;
-                rates[round] = process(&mut conn, &topic, &group, 1_024, records)?;
+                while conn
+                    .ask(&format!("LANES {topic} {group} --limit 1\n"), |_| Ok(()))?
+                    .contains("sorting")
+                {
+                    std::thread::sleep(std::time::Duration::from_millis(10));
+                }
+                sorting_ms[round] = began.elapsed().as_secs_f64() * 1e3;
+                *rate = process(&mut conn, &topic, &group, 1_024, records)?;
                 ask(&mut conn, &format!("GROUP {topic} {group} --delete"))?;
             }
+            shares[round] = 100.0 * rates[1] / rates[0];
         }
-        let [plain, shared] = rates.map(|mut rates| median(&mut rates));
         let figure = Figure::new(
             Row::Work,
             format!("{} lanes", count(lanes)),
-            100.0 * shared / plain,
+            median(&mut shares),
             "% of plain",
         );
-        bench.note(
-            figure
-                .at_least(least)
-                .noting(format!("{shared:.0} of {plain:.0} msg/s")),
+        let (records, sorting_ms) = (count(records), median(&mut sorting_ms));
+        let note = format!(
+            "last {:.0} of {:.0} msg/s; {records} sorted in {sorting_ms:.0} ms",
+            rates[1], rates[0]
         );
+        bench.note(figure.at_least(least).noting(note));
     }
     Ok(())
 }

@@ -14,10 +14,11 @@ mod turns;
 mod window;
 
 use std::{
-    collections::{BTreeMap, BTreeSet, HashMap, VecDeque},
+    collections::{BTreeMap, BTreeSet, VecDeque},
     sync::Arc,
 };
 
+use hashbrown::HashMap;
 use wiber_protocol::{
     jobs::JobState,
     lanes::{MAX_LANES, NO_KEY_LANE, REST_LANE, lane_of},
@@ -243,8 +244,8 @@ impl Lanes {
 
     /// Moves the changed lanes to their spots, and forgets those of which nothing is left.
     pub(super) fn flush(&mut self) {
-        let mut changed = std::mem::take(&mut self.changed);
-        for id in changed.drain(..) {
+        for at in 0..self.changed.len() {
+            let id = self.changed[at];
             if let Some(lane) = self.all.get_mut(id as usize).and_then(Option::as_mut) {
                 self.turns.follow(id, lane);
                 // A heavy lane keeps its turns.
@@ -253,8 +254,8 @@ impl Lanes {
                 }
             }
         }
-        changed.shrink_to(64);
-        self.changed = changed;
+        self.changed.clear();
+        self.changed.shrink_to(64);
     }
 
     /// Counts a pending record in its lane, or takes it out.

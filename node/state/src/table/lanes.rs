@@ -1,11 +1,8 @@
 //! Finds the rows of a lane. This index is not saved: it follows from the rows, and from the groups that have lanes.
 
-use std::{
-    hash::{BuildHasher as _, RandomState},
-    sync::Arc,
-};
+use std::{hash::BuildHasher as _, sync::Arc};
 
-use hashbrown::HashTable;
+use hashbrown::{DefaultHashBuilder, HashTable};
 use wiber_protocol::lanes::lane_of;
 
 use super::{Row, Table, Versions};
@@ -19,7 +16,7 @@ pub(super) struct LaneIndex {
     parts: u64,
     /// It has the rows below this offset.
     end: u64,
-    hasher: RandomState,
+    hasher: DefaultHashBuilder,
     tables: [HashTable<(Arc<str>, Versions)>; TABLES],
 }
 
@@ -81,7 +78,7 @@ impl Table {
             None => all.push_mut(LaneIndex {
                 parts,
                 end: 0,
-                hasher: RandomState::new(),
+                hasher: DefaultHashBuilder::default(),
                 tables: Default::default(),
             }),
         };

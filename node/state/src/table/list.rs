@@ -71,6 +71,16 @@ impl<const N: usize, const RANKED: bool> List<N, RANKED> {
         self.find(key).map(|(.., item)| item)
     }
 
+    pub(super) fn contains(&self, key: u64) -> bool {
+        let (number, after) = self.place(key.saturating_add(1));
+        after
+            .checked_sub(1)
+            .is_some_and(|slot| match self.pages.get(number) {
+                Some(Listed { page, .. }) => page.is_live(slot) && page.number(slot, 0) == key,
+                None => self.tail[slot][0] == key,
+            })
+    }
+
     pub(super) fn within(&self, keys: Range<u64>) -> impl DoubleEndedIterator<Item = [u64; N]> {
         let (start, end) = (self.place(keys.start), self.place(keys.end));
         (start.0..=end.0).flat_map(move |number| {

@@ -111,8 +111,12 @@ impl<const N: usize> Page<N> {
             .wrapping_add(distance & (u64::MAX >> (64 - column.bits)))
     }
 
+    pub(super) fn is_live(&self, slot: usize) -> bool {
+        self.live[slot / 64] >> (slot % 64) & 1 == 1
+    }
+
     pub(super) fn get(&self, slot: usize) -> Option<[u64; N]> {
-        (self.live[slot / 64] >> (slot % 64) & 1 == 1)
+        self.is_live(slot)
             .then(|| std::array::from_fn(|column| self.number(slot, column)))
     }
 

@@ -66,6 +66,7 @@ fn stride(weight: u64) -> u64 {
 }
 
 impl Spot {
+    #[inline]
     fn of(lane: &Lane) -> Self {
         let (has_job, held_ms) = (lane.has_job(), Some(lane.held_until_ms()).filter(|ms| *ms > 0));
         let window_ms = || lane.window.end_ms(lane.settings.rate).filter(|_| lane.is_empty());
@@ -89,14 +90,17 @@ impl Spot {
         }
     }
 
-    /// Returns its ranks in [`Turns::next`], [`Turns::above_share`] and [`Turns::with_due`].
-    fn ranks(self) -> [Option<(u64, u64)>; 3] {
-        let above = self.turn.filter(|_| self.is_above_share);
-        [
-            self.turn.filter(|_| !self.is_above_share),
-            above.map(|(_, count)| (u64::from(self.running) * stride(self.weight.into()), count)),
-            self.turn.filter(|_| self.has_due),
-        ]
+    fn rank_in_next(&self) -> Option<(u64, u64)> {
+        self.turn.filter(|_| !self.is_above_share)
+    }
+
+    fn rank_above_share(&self) -> Option<(u64, u64)> {
+        let (_, count) = self.turn.filter(|_| self.is_above_share)?;
+        Some((u64::from(self.running) * stride(self.weight.into()), count))
+    }
+
+    fn rank_with_due(&self) -> Option<(u64, u64)> {
+        self.turn.filter(|_| self.has_due)
     }
 }
 
@@ -132,20 +136,19 @@ impl Turns {
     }
 
     pub(super) fn index(&mut self, id: LaneId, lane: &mut Lane) {
-        let new = Spot::of(lane);
-        let old = std::mem::replace(&mut lane.spot, new);
-        let orders = [&mut self.next, &mut self.above_share, &mut self.with_due];
-        for (order, (old, new)) in orders.into_iter().zip(old.ranks().into_iter().zip(new.ranks())) {
-            order.reindex(id, old, new);
-        }
+        let (old, new) = (&lane.spot, Spot::of(lane));
+        self.next.reindex(id, old.rank_in_next(), new.rank_in_next());
+        self.above_share
+            .reindex(id, old.rank_above_share(), new.rank_above_share());
+        self.with_due
+            .reindex(id, old.rank_with_due(), new.rank_with_due());
         self.starving.reindex(id, old.starves_since, new.starves_since);
         self.held.reindex(id, old.held_ms, new.held_ms);
         self.fading.reindex(id, old.fades_ms, new.fades_ms);
-        let follow =
-            |sum: &mut u64, of: fn(Spot) -> u32| *sum = *sum + u64::from(of(new)) - u64::from(of(old));
-        follow(&mut self.weights, |spot| spot.weight);
-        follow(&mut self.running, |spot| spot.running);
-        follow(&mut self.retrying, |spot| spot.has_retries.into());
+        self.weights = self.weights + u64::from(new.weight) - u64::from(old.weight);
+        self.running = self.running + u64::from(new.running) - u64::from(old.running);
+        self.retrying = self.retrying + u64::from(new.has_retries) - u64::from(old.has_retries);
+        lane.spot = new;
     }
 
     /// Returns whether a lane runs less than its share, if one more job starts.
