@@ -98,6 +98,10 @@ impl MemberTask {
             self.unanswered.clear();
             if joined {
                 backoff.reset();
+                // The extensions must not wait for this node, too.
+                if self.client.preferred() == node {
+                    self.client.prefer(self.client.after(node));
+                }
                 self.leases.hurry();
                 self.was_member = true;
             }

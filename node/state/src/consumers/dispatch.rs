@@ -37,6 +37,8 @@ const RECORDS_TO_HANG: u64 = 4;
 const PULL_TIMEOUTS_TO_ISOLATE: u64 = 3;
 /// A worker that extends has this long after the loss of its node to extend its jobs at another one.
 const GRACE_MS: u64 = 3_000;
+/// The same from log format 4 on. A worker needs up to four seconds to notice that its node is frozen.
+const LONG_GRACE_MS: u64 = 6_000;
 /// One dispatch makes at most this many deliveries from lanes.
 const MOST_IN_LANES: usize = 16_384;
 /// Maximum number of skipped ranges that wait for the members. Older ones are joined.
@@ -101,7 +103,11 @@ impl Consumer {
             .deadlines()
             .filter(|(delivery, _)| !keeps || *delivery > sent)
             .collect();
-        let grace_ms = if holder.extends { GRACE_MS } else { 0 };
+        let grace_ms = match (holder.extends, context.is_format_4) {
+            (false, _) => 0,
+            (true, false) => GRACE_MS,
+            (true, true) => LONG_GRACE_MS,
+        };
         if holder.node.is_some() {
             let mut offsets: Vec<_> = held.iter().map(|(_, held)| held.offset).collect();
             offsets.sort_unstable();
