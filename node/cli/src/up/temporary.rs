@@ -40,9 +40,20 @@ const POLL: Duration = Duration::from_millis(20);
 const FOREIGN_VARIABLES: &str = "WIBER_USER WIBER_PASSWORD WIBER_PASSWORD_FILE WIBER_TLS_CA WIBER_TLS_CERT WIBER_TLS_KEY \
                                  WIBER_PUBLIC_URL WIBER_NATS_LISTEN WIBER_RESTART_NODES";
 
+/// Returns the id of the parent. `npx` puts a shell in between, which outlives it, so there the next ancestor counts, too.
+fn parent_ids() -> (u32, Option<String>) {
+    let next = || {
+        let status = fs::read_to_string(format!("/proc/{}/status", parent_id())).ok()?;
+        Some(status.lines().find(|line| line.starts_with("PPid:"))?.to_owned())
+    };
+    let is_below_npx =
+        env::var_os("npm_lifecycle_script").is_some_and(|script| script.to_string_lossy().contains("wiber"));
+    (parent_id(), is_below_npx.then(next).flatten())
+}
+
 /// Runs the keeper until a signal arrives or the parent ends.
 pub(super) async fn run() -> anyhow::Result<ExitCode> {
-    let (parent, mut end) = (parent_id(), End::new().context("cannot wait for signals")?);
+    let (parents, mut end) = (parent_ids(), End::new().context("cannot wait for signals")?);
     let mut keeper = Command::new(env::current_exe().context("cannot find this program")?)
         .args(["up", "--keeper"])
         .args(env::args_os().skip_while(|word| word != "up").skip(1))
@@ -52,7 +63,7 @@ pub(super) async fn run() -> anyhow::Result<ExitCode> {
         .context("cannot start the cluster")?;
     let pipe = keeper.stdin.take();
     end.unless(async {
-        while parent_id() == parent && matches!(keeper.try_wait(), Ok(None)) {
+        while parent_ids() == parents && matches!(keeper.try_wait(), Ok(None)) {
             sleep(POLL).await;
         }
     })
