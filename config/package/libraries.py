@@ -1,0 +1,102 @@
+"""Makes the wheels and the npm packages `wiber` and `wiber-server`: `libraries.py PROGRAMS OUT VERSION`.
+
+It needs no build tool from the network. The TypeScript library must be compiled already.
+"""
+
+import base64
+import hashlib
+import io
+import json
+import platform
+import re
+import subprocess
+import sys
+import tarfile
+import tomllib
+import zipfile
+from pathlib import Path
+
+ROOT = Path(__file__).parents[2]
+PYTHON, TYPESCRIPT = ROOT / "node/sdk/python", ROOT / "node/sdk/typescript"
+LICENSE = "MIT OR Apache-2.0"
+SERVER = "The programs wiber, wiber-node and wiber-gateway of Wiber, a replicated job queue and message log"
+Files = dict[str, bytes]
+
+
+def read(folder: Path, pattern: str, prefix: str = "") -> Files:
+    return {f"{prefix}{path.relative_to(folder)}": path.read_bytes() for path in sorted(folder.glob(pattern))}
+
+
+def mode_of(name: str) -> int:
+    return 0o755 if Path(name).parent.name in ("bin", "scripts") else 0o644
+
+
+def write_wheel(
+    out: Path, name: str, version: str, tag: str, metadata: str, files: Files, entry_points: str = ""
+) -> None:
+    stem = f"{name.replace('-', '_')}-{version}"
+    info = f"{stem}.dist-info"
+    head = f"Metadata-Version: 2.4\nName: {name}\nVersion: {version}\nLicense-Expression: {LICENSE}\n"
+    is_pure = str(tag == "any").lower()
+    files = files | read(ROOT, "LICENSE-*", f"{info}/licenses/")
+    files[f"{info}/METADATA"] = (head + metadata).encode()
+    files[f"{info}/WHEEL"] = f"Wheel-Version: 1.0\nRoot-Is-Purelib: {is_pure}\nTag: py3-none-{tag}\n".encode()
+    if entry_points:
+        files[f"{info}/entry_points.txt"] = entry_points.encode()
+    record = ""
+    for path, content in files.items():
+        digest = base64.urlsafe_b64encode(hashlib.sha256(content).digest()).decode().rstrip("=")
+        record += f"{path},sha256={digest},{len(content)}\n"
+    files[f"{info}/RECORD"] = f"{record}{info}/RECORD,,\n".encode()
+    out.mkdir(parents=True, exist_ok=True)
+    with zipfile.ZipFile(out / f"{stem}-py3-none-{tag}.whl", "w") as wheel:
+        for path, content in files.items():
+            entry = zipfile.ZipInfo(path)
+            entry.external_attr = (0o100000 | mode_of(path)) << 16
+            wheel.writestr(entry, content, zipfile.ZIP_DEFLATED)
+
+
+def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> None:
+    files = files | read(ROOT, "LICENSE-*") | {"package.json": json.dumps(manifest, indent=2).encode()}
+    out.mkdir(parents=True, exist_ok=True)
+    with tarfile.open(out / f"{manifest['name']}-{manifest['version']}.tgz", "w:gz", compresslevel=6) as package:
+        for path, content in files.items():
+            entry = tarfile.TarInfo(f"package/{path}")
+            entry.size, entry.mode = len(content), mode_of(path)
+            package.addfile(entry, io.BytesIO(content))
+
+
+def platform_tag(programs: Path) -> str:
+    """Names the oldest system that runs the programs."""
+    if sys.platform == "darwin":
+        return f"macosx_11_0_{platform.machine()}"
+    needs = subprocess.check_output(["objdump", "-p", *programs.iterdir()], text=True)
+    return f"manylinux_2_{max(map(int, re.findall(r'GLIBC_2[.]([0-9]+)', needs)))}_{platform.machine()}"
+
+
+def main(programs: Path, out: Path, version: str) -> None:
+    project = tomllib.loads((PYTHON / "pyproject.toml").read_text())["project"]
+    manifest = json.loads((TYPESCRIPT / "package.json").read_text())
+    if {project["version"], manifest["version"]} != {version}:
+        sys.exit(f"The libraries in node/sdk must have the version of the programs, {version}.")
+
+    metadata = f"Summary: {project['description']}\nRequires-Python: {project['requires-python']}\n"
+    metadata += f"Description-Content-Type: text/markdown\n\n{(PYTHON / 'README.md').read_text()}"
+    plugin = f"[pytest11]\nwiber = {project['entry-points']['pytest11']['wiber']}\n"
+    sources = read(PYTHON, "wiber/*.py") | read(PYTHON, "wiber/py.typed")
+    write_wheel(out / "python", "wiber", version, "any", metadata, sources, plugin)
+    scripts = read(programs, "*", f"wiber_server-{version}.data/scripts/")
+    write_wheel(out / "python", "wiber-server", version, platform_tag(programs), f"Summary: {SERVER}\n", scripts)
+
+    if not (TYPESCRIPT / "dist").exists():
+        return print("No npm packages: they need Node.")
+    del manifest["scripts"]
+    write_npm_package(out / "npm", manifest, read(TYPESCRIPT, "dist/*") | read(TYPESCRIPT, "README.md"))
+    files = read(programs, "*", "bin/")
+    server = {"name": "wiber-server", "version": version, "description": SERVER, "license": LICENSE}
+    system = {"os": [sys.platform], "cpu": ["x64" if platform.machine() == "x86_64" else "arm64"]}
+    write_npm_package(out / "npm", {**server, **system, "bin": {Path(path).name: path for path in files}}, files)
+
+
+if __name__ == "__main__":
+    main(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3])

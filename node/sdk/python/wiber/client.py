@@ -1,0 +1,201 @@
+"""The client: topics, keys and batches."""
+
+from __future__ import annotations
+
+import os
+import re
+import ssl
+from collections.abc import Iterable, Sequence
+from dataclasses import dataclass
+from datetime import datetime
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Literal
+
+from . import threads
+from .cluster import Cluster
+from .errors import OutcomeUnknown, Refused, Seconds, seconds
+from .message import Message, Options, Record, escaped, line, new_id, one_topic, required, word
+from .subscription import Subscription
+from .threads import blocking, on_loop
+
+if TYPE_CHECKING:
+    from typing_extensions import Self, Unpack
+
+VARIABLES = ("WIBER_ADDR", "WIBER_TLS_CA", "WIBER_USER", "WIBER_PASSWORD", "WIBER_PASSWORD_FILE")
+_DEFAULT_ADDRESSES = "127.0.0.1:9101,127.0.0.1:9102,127.0.0.1:9103"
+_MAX_BATCH = 1_000
+
+
+@dataclass(frozen=True)
+class Published:
+    """A stored message. A delayed one has no offset yet."""
+
+    id: str
+    offset: int | None
+
+
+def _address(text: str) -> str:
+    found = re.fullmatch(r"(\[[0-9a-fA-F:.]+\]|[\w.-]+)(?::(\d{1,5}))?", text.strip())
+    if not found or not 0 < int(found[2] or 9101) < 65_536:
+        raise ValueError(f"an address is host:port, such as 127.0.0.1:9101, not {text!r}")
+    return f"{found[1]}:{found[2] or 9101}"
+
+
+def batch_of(first: bytes, messages: Sequence[Message], ids: Iterable[str | None]) -> bytes:
+    if len(messages) > _MAX_BATCH:
+        raise Refused(f"too_large: a batch has at most {_MAX_BATCH} messages, not {len(messages)}")
+    return first + b"".join(map(Message.encode, messages, ids))
+
+
+def needs_of(messages: Iterable[Message]) -> set[bytes]:
+    return {message.declaration for message in messages if message.declaration}
+
+
+class Client:
+    """Talks to one cluster. It connects at its first use, and threads, event loops and forked children can share it.
+
+    What is not given comes from `WIBER_ADDR`, `WIBER_TLS_CA`, `WIBER_USER`, and `WIBER_PASSWORD_FILE` or
+    `WIBER_PASSWORD`. `tls` is the file of the CA, or `True` for the system's. A request tries the nodes for `timeout`.
+    """
+
+    def __init__(
+        self,
+        addresses: str | Sequence[str] | None = None,
+        *,
+        tls: bool | str | os.PathLike[str] | ssl.SSLContext | None = None,
+        user: str | None = None,
+        password: str | None = None,
+        timeout: Seconds = 10,
+    ) -> None:
+        variable = os.environ.get
+        addresses = addresses or variable("WIBER_ADDR") or _DEFAULT_ADDRESSES
+        texts = addresses.split(",") if isinstance(addresses, str) else addresses
+        self._addresses = list(dict.fromkeys(map(_address, texts)))
+        tls = tls or variable("WIBER_TLS_CA") or None
+        if tls is not None and not isinstance(tls, ssl.SSLContext):
+            tls = ssl.create_default_context(cadata=None if tls is True else Path(tls).read_text("utf-8-sig"))
+        self._tls, self._login, self._timeout = tls, b"", seconds(timeout)
+        if user := user or variable("WIBER_USER"):
+            file = variable("WIBER_PASSWORD_FILE")
+            password = password or (Path(file).read_text("utf-8-sig") if file else variable("WIBER_PASSWORD"))
+            password = (password or "").strip()
+            if not password or "\n" in password:
+                raise ValueError(f"the user {user} needs a password of one line")
+            self._login = line("AUTH", word(user, "a user"), password)
+        self._clusters: dict[object, Cluster] = {}
+
+    @property
+    def _cluster(self) -> Cluster:
+        if threads.process not in self._clusters:
+            self._clusters[threads.process] = Cluster(self._addresses, self._tls, self._login, self._timeout)
+        return self._clusters[threads.process]
+
+    @on_loop
+    async def apublish(self, topic: str, data: Any = None, **options: Unpack[Options]) -> Published:
+        """Stores a message once, and returns when a majority has it on disk."""
+        return (await self._store([Message(topic, data, **options)]))[0]
+
+    publish = blocking(apublish)
+
+    async def abatch(self, messages: Iterable[Message]) -> list[Published]:
+        """Stores up to 1,000 messages or jobs, of any topics: all or none."""
+        return await self._store(list(messages))
+
+    def batch(self, messages: Iterable[Message]) -> list[Published]:
+        """The plain form of `abatch`."""
+        return blocking(self._store)(list(messages))
+
+    @on_loop
+    async def _store(self, messages: list[Message]) -> list[Published]:
+        if not messages:
+            return []
+        ids = tuple(message.id or new_id() for message in messages)
+        first = line("BATCH", len(ids)) if len(ids) > 1 else b""
+        commands, count = batch_of(first, messages, ids), len(ids) + bool(first)
+        try:
+            answer = await self._cluster.ask(commands, count, changes=True, needs=needs_of(messages))
+        except OutcomeUnknown as error:
+            error.ids = ids
+            raise
+        offsets = (int(f"{text} 0".split()[3]) or None for text in answer.lines[bool(first) :])
+        return list(map(Published, ids, offsets))
+
+    @on_loop
+    async def aread(self, topic: str, *, start: int | None = None, limit: int = 100) -> list[Record]:
+        """Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early."""
+        where = {"last": int(limit)} if start is None else {"from": int(start), "limit": int(limit)}
+        return (await self._cluster.ask(line("READ", one_topic(topic), **where))).records
+
+    read = blocking(aread)
+
+    @on_loop
+    async def aget(self, topic: str, key: str | int) -> Record | None:
+        """Returns the value of a key."""
+        answer = await self._cluster.ask(line("READ", one_topic(topic), key=required(key, "a key")))
+        return answer.records[-1] if answer.records else None
+
+    get = blocking(aget)
+
+    @on_loop
+    async def atable(self, topic: str) -> dict[str, Record]:
+        """Returns the values of all keys."""
+        values, start, cluster = dict[str, Record](), None, ""
+        while True:
+            command = line("READ", one_topic(topic), table=True, limit=1_000, **{"from": start})
+            answer = await self._cluster.ask(command, cluster=cluster)
+            values.update((record.key, record) for record in answer.records if record.key)
+            start, cluster = int(answer.words[5]), self._cluster.id
+            if start > int(answer.words[2]):
+                return {key: record for key, record in values.items() if not record.ends_key}
+
+    table = blocking(atable)
+
+    @on_loop
+    async def asubscribe(
+        self,
+        topic: str,
+        *,
+        start: int | datetime | Literal["new", "oldest"] = "new",
+        key: str | int | None = None,
+        table: bool = False,
+    ) -> Subscription:
+        """Follows a topic or a pattern, through failovers. With `table`, begins with the value of each key.
+
+        To go on where another run has stopped, `start` at the last record's `offset` + 1; in a pattern, its
+        `logical_time` + 1.
+        """
+        subscription = Subscription(self._cluster, word(topic, "a topic"), start, escaped(key, "a key"), table)
+        await subscription._start()
+        return subscription
+
+    subscribe = blocking(asubscribe)
+
+    @on_loop
+    async def aclose(self) -> None:
+        """Closes the connections and subscriptions. A program need not do that before it ends."""
+        for following in list(self._cluster.subscriptions):
+            following.cancel()
+        self._cluster.close()
+
+    close = blocking(aclose)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.close()
+
+    async def __aenter__(self) -> Self:
+        return self
+
+    async def __aexit__(self, *_: object) -> None:
+        await self.aclose()
+
+
+_defaults: dict[tuple[str | None, ...], Client] = {}
+
+
+def default_client() -> Client:
+    """Returns the client for the current environment variables. A queue without a client uses it."""
+    values = tuple(map(os.environ.get, VARIABLES))
+    return _defaults.get(values) or _defaults.setdefault(values, Client())

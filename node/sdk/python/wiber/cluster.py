@@ -1,0 +1,232 @@
+"""Reaches the nodes of one cluster, and of no other, and repeats a command until a node has decided it.
+
+A node of another cluster can take the address of a stopped one. After a restore, the same addresses rightly lead to a
+new cluster. So the addresses vote, and only a majority makes the client change its cluster.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import random
+import ssl
+import time
+from collections import Counter
+from collections.abc import Awaitable, Callable, Collection
+from typing import TypeVar
+
+from . import threads
+from .connection import Answer, Connection, NodeFailed
+from .errors import Denied, OutcomeUnknown, Refused, Unavailable
+
+T = TypeVar("T")
+log = logging.getLogger("wiber")
+_REFRESH_SECONDS = 5
+
+
+class Cluster:
+    def __init__(self, given: list[str], tls: ssl.SSLContext | None, login: bytes, timeout: float) -> None:
+        self.id = ""
+        self.timeout = timeout
+        self.subscriptions: set[asyncio.Task[None]] = set()
+        self._given, self._tls, self._login = given, tls, login
+        #: The given addresses, and those of further members that have answered. `_next` is the one in use.
+        self._addresses = list(given)
+        self._next = random.choice(given)
+        self._has_majority = False
+        self._connections: set[Connection] = set()
+        self._link: asyncio.Task[Connection] | None = None
+        self._census: asyncio.Task[None] | None = None
+        self._declared: dict[bytes, asyncio.Task[Answer]] = {}
+
+    async def ask(
+        self,
+        commands: bytes,
+        count: int = 1,
+        *,
+        changes: bool = False,
+        needs: Collection[bytes] = (),
+        cluster: str = "",
+        final: Collection[str] = (),
+    ) -> Answer:
+        """Sends commands that are safe to repeat. First declares the queues that they need.
+
+        If they make `changes`, an attempt without an answer may still take effect. Only the refusals in `final` rule
+        that out. With `cluster`, no other one gets the commands.
+        """
+        is_open = False
+
+        async def attempt() -> Answer:
+            nonlocal is_open
+            try:
+                for declaration in needs:
+                    await self.declare(declaration)
+            except OutcomeUnknown as error:
+                raise Unavailable(f"cannot declare the queue: {error}") from None
+            link = await self._shared_link()
+            if cluster not in ("", link.cluster):
+                raise Unavailable("the cluster was replaced during this request")
+            if any(declaration not in self._declared for declaration in needs):
+                raise NodeFailed("the cluster was replaced")
+            try:
+                return await link.ask(commands, count)
+            except NodeFailed as failure:
+                is_open |= changes and failure.may_be_done
+                self.avoid(link.address)
+                link.is_retired = True
+                raise
+
+        try:
+            return await self.retry(attempt)
+        except (Refused, Unavailable) as error:
+            code = error.code if isinstance(error, Refused) else ""
+            if (is_open and code not in final) or code == "id_expired":
+                raise OutcomeUnknown(f"the request may or may not have taken effect: {error}") from None
+            raise
+
+    async def retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
+        """Repeats `attempt` until the timeout. After each round of the nodes, pauses a little longer."""
+        until, count = time.monotonic() + self.timeout, 0
+        reasons: dict[str, None] = {}
+        while True:
+            try:
+                return await attempt()
+            except NodeFailed as failure:
+                reasons[str(failure)] = None
+            count += 1
+            rounds, rest = divmod(count, len(self._addresses))
+            if time.monotonic() > until:
+                hint = "" if self.id else ". Start a cluster with `wiber up`, or set WIBER_ADDR"
+                raise Unavailable(f"no node could serve the request: {'; '.join(reasons)}{hint}")
+            if rest == 0:
+                await asyncio.sleep(min(0.5, 0.01 * 2 ** min(rounds, 6)) * random.uniform(0.5, 1))
+
+    async def declare(self, declaration: bytes) -> None:
+        """Declares a queue once in each cluster. Otherwise its first job would create a topic that keeps done jobs."""
+
+        async def send() -> Answer:
+            try:
+                answer = await self.ask(declaration, changes=True)
+            except BaseException:
+                self._declared.pop(declaration, None)
+                raise
+            if notice := answer.document.get("notice"):
+                log.warning("%s", notice)
+            return answer
+
+        if declaration not in self._declared:
+            self._declared[declaration] = threads.shared(send())
+        await asyncio.shield(self._declared[declaration])
+
+    def forget(self, declaration: bytes) -> None:
+        self._declared.pop(declaration, None)
+
+    async def open(self) -> Connection:
+        """Makes one attempt to open a connection of its own."""
+        if not self.id:
+            await self._count_votes()
+        address = self._next
+        try:
+            connection = await Connection.open(address, self._tls, self._login)
+            try:
+                if connection.cluster != self.id:
+                    await self._count_votes()
+                if connection.cluster != self.id:
+                    raise NodeFailed(f"{address}: it is in the cluster {connection.cluster}, not in {self.id}")
+            except BaseException:
+                connection.close()
+                raise
+        except NodeFailed as failure:
+            self.avoid(address)
+            raise NodeFailed(str(failure)) from None
+        except Refused as error:
+            self.avoid(address)
+            # This raises `Denied` if no node accepts this client.
+            await self._count_votes()
+            raise NodeFailed(f"{address}: {error}") from None
+        self._connections.add(connection)
+        connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
+        return connection
+
+    def avoid(self, address: str) -> None:
+        if address == self._next:
+            at = self._addresses.index(address) + 1 if address in self._addresses else 0
+            self._next = self._addresses[at % len(self._addresses)]
+
+    def close(self, reason: str = "closed") -> None:
+        for connection in list(self._connections):
+            connection.close(reason)
+
+    async def _shared_link(self) -> Connection:
+        link = self._link
+        if link is None or (link.done() and (link.exception() or link.result().is_retired)):
+            link = self._link = threads.shared(self._open_link())
+        return link.result() if link.done() else await asyncio.shield(link)
+
+    async def _open_link(self) -> Connection:
+        link = await self.open()
+        threads.spawn(self._follow_members(link))
+        return link
+
+    async def _follow_members(self, link: Connection) -> None:
+        """Learns the other members, so that one given address is enough for a failover."""
+        try:
+            while not link.is_retired:
+                self._addresses = [known for known in self._addresses if known in self._given + link.members]
+                for address in set(link.members).difference(self._addresses):
+                    vote = await self._vote(address)
+                    if isinstance(vote, Connection) and vote.cluster == self.id and address not in self._addresses:
+                        self._addresses.append(address)
+                await asyncio.wait([link.closed], timeout=_REFRESH_SECONDS)
+                await link.ask_members()
+                if not self._has_majority:
+                    await self._count_votes()
+        except (NodeFailed, Refused) as error:
+            log.debug("the connection has ended: %s", error)
+            link.close(str(error))
+
+    async def _vote(self, address: str) -> Connection | NodeFailed | Refused:
+        try:
+            connection = await Connection.open(address, self._tls, self._login)
+        except (NodeFailed, Refused) as error:
+            return error
+        connection.close()
+        return connection
+
+    async def _count_votes(self) -> None:
+        if self._census is None or self._census.done():
+            self._census = threads.shared(self._choose_cluster())
+        await asyncio.shield(self._census)
+
+    async def _choose_cluster(self) -> None:
+        voters, votes, errors = list(self._addresses), list[Connection](), list[Exception]()
+        for asked in asyncio.as_completed([threads.spawn(self._vote(address)) for address in voters]):
+            vote = await asked
+            if isinstance(vote, Exception):
+                errors.append(vote)
+                continue
+            votes.append(vote)
+            if 2 * Counter(other.cluster for other in votes)[vote.cluster] > len(voters):
+                self._has_majority = True
+                return self._change_to(vote)
+        if not votes:
+            denials = [error for error in errors if isinstance(error, Denied)]
+            raise denials[0] if denials else NodeFailed("; ".join(sorted(map(str, errors))))
+        if self.id:
+            return
+        if len({vote.cluster for vote in votes}) > 1:
+            raise NodeFailed("the addresses lead to two clusters, and neither has a majority; correct them")
+        members = set(votes[0].members)
+        own = members.intersection(voters)
+        if own and own != members and 2 * len(own.union(vote.address for vote in votes)) < len(voters):
+            raise NodeFailed(f"{votes[0].address} seems to be in another cluster, whose members are {sorted(members)}")
+        self._change_to(votes[0])
+
+    def _change_to(self, voter: Connection) -> None:
+        if self.id == voter.cluster:
+            return
+        if self.id:
+            log.warning("the cluster %s was replaced by %s, which may lack earlier messages", self.id, voter.cluster)
+            self._declared.clear()
+            self.close("the cluster was replaced")
+        self.id, self._next = voter.cluster, voter.address

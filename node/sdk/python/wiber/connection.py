@@ -1,0 +1,192 @@
+"""One connection to one node."""
+
+from __future__ import annotations
+
+import asyncio
+import json
+import ssl
+from collections import deque
+from collections.abc import Awaitable, Callable
+from dataclasses import dataclass, field
+from typing import Any
+
+from . import threads
+from .errors import Conflict, Denied, Refused
+from .message import Record
+
+#: Silence is counted in ticks and not by the clock, so that a pause of this process is not blamed on the node.
+TICK = 0.25
+PATIENT_TICKS = 8
+_BYTES_PER_TICK = 25_000
+_MAX_LINE_BYTES = 16 << 20
+_PUSHED = ("RECORD ", "LIVE ", "LAG ", "ENDED ", "SKIPPED ")
+_PASSING = ("ERR not_leader", "ERR unavailable", "ERR cannot_read", "REDIRECT ")
+_HINTS = {
+    "unknown": "the node does not know this command; upgrade the cluster",
+    "id_conflict": "within the last ten minutes, this id was used for another message, or cancelled",
+    "too_large": "a message has at most so many bytes; store the data elsewhere, and send its name",
+    "offset_mismatch": "the topic ends at this offset",
+    "key_mismatch": "the key's value has this offset",
+}
+
+
+class NodeFailed(Exception):
+    """This node has not served a command, but another one may."""
+
+    def __init__(self, text: str, may_be_done: bool = False) -> None:
+        super().__init__(text)
+        self.may_be_done = may_be_done
+
+
+@dataclass
+class Answer:
+    """The final lines of some commands, and the records before them."""
+
+    lines: list[str] = field(default_factory=list)
+    records: list[Record] = field(default_factory=list)
+
+    @property
+    def words(self) -> list[str]:
+        return self.lines[0].split()
+
+    @property
+    def document(self) -> Any:
+        return json.loads(self.lines[0].split(" ", 2)[2])
+
+
+def refusal(text: str) -> Refused:
+    code = text.split()[0].rstrip(":")
+    text += f": {_HINTS[code]}" if code in _HINTS else ""
+    if code in ("unauthorized", "forbidden"):
+        return Denied(text)
+    return Conflict(text) if code.endswith(("_conflict", "_mismatch", "already_stored")) else Refused(text)
+
+
+class Connection:
+    def __init__(self, address: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
+        self.address, self._writer = address, writer
+        self.cluster = ""
+        self.members: list[str] = []
+        #: Takes the lines of a subscription or a membership. Nothing is read while it waits.
+        self.on_push: Callable[[str], Awaitable[None]] | None = None
+        self.closes_when_silent = True
+        #: It gets no further commands, and is closed when it has answered the earlier ones.
+        self.is_retired = False
+        #: The tasks of the jobs that a member has received here.
+        self.leases: set[asyncio.Task[None]] = set()
+        self.silent_ticks = 0
+        self._is_pushing = False
+        self.closed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
+        self._waiting: deque[tuple[int, int, Answer, asyncio.Future[Answer | None]]] = deque()
+        self._socket = writer.get_extra_info("socket")
+        threads.process.sockets.add(self._socket)
+        self._tasks = threads.spawn(self._read(reader)), threads.spawn(self._watch())
+
+    @classmethod
+    async def open(cls, address: str, tls: ssl.SSLContext | None, login: bytes) -> Connection:
+        """Connects, logs in, and asks the node for its cluster."""
+        host, _, port = address.rpartition(":")
+        opening = asyncio.open_connection(host.strip("[]"), int(port), ssl=tls, limit=_MAX_LINE_BYTES)
+        try:
+            connection = cls(address, *await asyncio.wait_for(opening, TICK * PATIENT_TICKS))
+        except ssl.SSLError as error:
+            raise Denied(f"untrusted: {address}: {error}; check the CA, and that the node has TLS") from None
+        except ConnectionRefusedError:
+            raise NodeFailed(f"{address}: connection refused") from None
+        except (OSError, asyncio.TimeoutError) as error:
+            raise NodeFailed(f"{address}: {str(error) or 'no answer'}") from None
+        try:
+            if login:
+                await connection._log_in(login)
+            await connection.ask_members()
+        except BaseException:
+            connection.close()
+            raise
+        return connection
+
+    async def _log_in(self, login: bytes) -> None:
+        try:
+            await self.ask(login)
+        except Refused as error:
+            raise error if error.code != "unknown" else Denied("unauthorized: this node has no users") from None
+
+    async def ask_members(self) -> None:
+        _, _, self.cluster, *members = (await self.ask(b"NODES\n")).words
+        self.members = [member.partition("=")[2] for member in members]
+
+    async def ask(self, commands: bytes, count: int = 1) -> Answer:
+        """Sends commands that get `count` final lines. Raises the first of them that is no success."""
+        if self.closed.done():
+            raise NodeFailed(self.closed.result())
+        answered: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
+        self._waiting.append((count, len(commands), Answer(), answered))
+        self._writer.write(commands)
+        answer = await answered
+        if answer is None:
+            raise NodeFailed(self.closed.result(), may_be_done=True)
+        failures = [text for text in answer.lines if not text.startswith(("OK ", "PONG"))]
+        causes = [text for text in failures if not text.startswith("ERR batch_refused")]
+        if not failures:
+            return answer
+        if not causes:
+            duplicate = next((text for text in answer.lines[1:] if text.startswith("OK ")), "OK duplicate -")
+            raise refusal(f"already_stored {duplicate.split()[2]} is a duplicate, so the batch was not stored")
+        if causes[0].startswith(_PASSING):
+            raise NodeFailed(f"{self.address}: {causes[0]}")
+        if causes[0].startswith("ERR timeout_waiting_commit") or not causes[0].startswith("ERR "):
+            raise NodeFailed(f"{self.address}: {causes[0][:200]}", may_be_done=True)
+        error = refusal(causes[0].removeprefix("ERR "))
+        error.index = answer.lines.index(causes[0]) - 1 if answer.lines[0].startswith("OK batch") else None
+        raise error
+
+    def close(self, reason: str = "closed") -> None:
+        if self.closed.done():
+            return
+        self.is_retired = True
+        self.closed.set_result(f"{self.address}: {reason}")
+        threads.process.sockets.discard(self._socket)
+        self._writer.transport.abort()
+        for task in self._tasks:
+            task.cancel()
+        for *_, answered in self._waiting:
+            if not answered.done():
+                answered.set_result(None)
+
+    async def _read(self, reader: asyncio.StreamReader) -> None:
+        try:
+            while True:
+                text = (await reader.readuntil()).decode(errors="replace").rstrip("\r\n")
+                self.silent_ticks = 0
+                if self.on_push and text.startswith(_PUSHED):
+                    self._is_pushing = True
+                    await self.on_push(text)
+                    self._is_pushing = False
+                elif self._waiting:
+                    self._take(text)
+                else:
+                    return self.close(text[:200])
+        except asyncio.IncompleteReadError:
+            self.close("the node has closed the connection")
+        except (OSError, ValueError, LookupError, asyncio.LimitOverrunError) as error:
+            self.close(repr(error))
+
+    def _take(self, text: str) -> None:
+        count, _, answer, answered = self._waiting[0]
+        if text.startswith("RECORD "):
+            return answer.records.append(Record(json.loads(text[7:])))
+        answer.lines.append(text)
+        # After a refused `BATCH` line, the node ends the connection.
+        if len(answer.lines) == count or (len(answer.lines) == 1 and text.startswith("ERR usage: BATCH")):
+            self._waiting.popleft()
+            if not answered.done():
+                answered.set_result(answer)
+
+    async def _watch(self) -> None:
+        while True:
+            await asyncio.sleep(TICK)
+            self.silent_ticks = self.silent_ticks + 1 if self._waiting and not self._is_pushing else 0
+            sending_ticks = self._waiting[0][1] // _BYTES_PER_TICK if self._waiting else 0
+            if self.closes_when_silent and self.silent_ticks > PATIENT_TICKS + sending_ticks:
+                self.close("no answer")
+            if self.is_retired and not self._waiting:
+                self.close()

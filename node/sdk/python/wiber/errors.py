@@ -1,0 +1,97 @@
+"""What can go wrong, and the exceptions with which a handler steers its job."""
+
+from datetime import timedelta
+from typing import Literal
+
+Seconds = float | timedelta
+
+
+def seconds(time: Seconds) -> float:
+    number = time.total_seconds() if isinstance(time, timedelta) else float(time)
+    if not 0 <= number < float("inf"):
+        raise ValueError(f"a time is a number of seconds from 0 up, not {time!r}")
+    return number
+
+
+class WiberError(Exception):
+    """The base of all errors."""
+
+
+class Unavailable(WiberError):
+    """No node has served the request in time. It has had no effect."""
+
+
+class OutcomeUnknown(WiberError):
+    """The request may have taken effect, or may still do so. A repeat with the same `ids` is stored once."""
+
+    ids: tuple[str, ...] = ()
+
+
+class Refused(WiberError):
+    """The cluster has refused the request, which has had no effect."""
+
+    #: In a batch, the place of the message that is the cause.
+    index: int | None = None
+
+    @property
+    def code(self) -> str:
+        """The first word of the refusal, such as `too_large` or `topic_full`."""
+        return str(self).split()[0].rstrip(":")
+
+
+class Denied(Refused):
+    """A password, a certificate or a right is missing or wrong."""
+
+
+class Conflict(Refused):
+    """The id was used for another message, or `expect` or `expect_key` does not hold."""
+
+
+class Restarted(WiberError):
+    """The cluster was restored, or the topic began at offset 1 again. The subscription can go on."""
+
+
+class Skipped(WiberError):
+    """Records were deleted before the subscription came to them. It can go on."""
+
+
+class JobFailed(WiberError):
+    """The job is a dead letter. The text is its last error."""
+
+
+class JobCancelled(WiberError):
+    """The job was cancelled or purged."""
+
+
+class JobLost(WiberError):
+    """A limit has deleted the job. In a handler: the job is no longer this worker's, and may run elsewhere."""
+
+
+class ResultMissing(WiberError):
+    """The job is unknown or has ended, and its result is not stored."""
+
+
+class TimedOut(WiberError, TimeoutError):
+    """A wait has ended, but the job goes on. In a handler: the job has run for `max_run`."""
+
+
+class Retry(Exception):
+    """Fails this attempt like any exception, and sets the delay of the next one."""
+
+    def __init__(self, delay: Seconds, reason: str = "") -> None:
+        super().__init__(reason)
+        self.delay = seconds(delay)
+
+
+class Defer(Exception):
+    """Runs the job again after `delay`, without counting this attempt. The scope says what else waits until then."""
+
+    def __init__(self, delay: Seconds, scope: Literal["job", "lane", "queue"] = "job") -> None:
+        super().__init__(delay, scope)
+        if scope not in ("job", "lane", "queue"):
+            raise ValueError(f"the scope is job, lane or queue, not {scope!r}")
+        self.delay, self.scope = seconds(delay), scope
+
+
+class Reject(Exception):
+    """Makes the job a dead letter now."""

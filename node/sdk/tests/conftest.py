@@ -1,0 +1,57 @@
+import os
+import subprocess
+import sys
+from collections.abc import Callable, Iterator
+from pathlib import Path
+
+import pytest
+from nodes import BINARIES, PATIENCE, SDK, Nodes, wait_for
+
+sys.path.insert(0, str(SDK / "python"))
+os.environ["PYTHONPATH"] = str(SDK / "python")
+os.environ["PATH"] = f"{BINARIES}:{os.environ['PATH']}"
+pytest_plugins = ["wiber.fixtures"]
+
+
+class Program:
+    """A running process, and the lines that it has printed."""
+
+    def __init__(self, command: list[str], out: Path, variables: dict[str, str]) -> None:
+        self._out = out
+        with out.open("w") as file:
+            self.process = subprocess.Popen(command, stdout=file, env={**os.environ, **variables}, cwd=out.parent)
+
+    def said(self, start: str) -> list[str]:
+        lines = self._out.read_text().split("\n")[:-1]
+        return [line.removeprefix(start).strip() for line in lines if line.startswith(start)]
+
+    def await_line(self, start: str) -> str:
+        return wait_for(f"the line {start}", lambda: self.said(start))[0]
+
+    def await_end(self) -> int:
+        return self.process.wait(PATIENCE)
+
+
+Start = Callable[..., Program]
+
+
+@pytest.fixture
+def start(tmp_path: Path) -> Iterator[Start]:
+    programs: list[Program] = []
+
+    def start(*command: str, **variables: str) -> Program:
+        programs.append(Program(list(command), tmp_path / f"{len(programs)}.out", variables))
+        return programs[-1]
+
+    yield start
+    for program in programs:
+        program.process.kill()
+        program.process.wait()
+
+
+@pytest.fixture
+def nodes(tmp_path: Path) -> Iterator[Nodes]:
+    """Three nodes that are not started yet."""
+    nodes = Nodes(tmp_path)
+    yield nodes
+    nodes.end()

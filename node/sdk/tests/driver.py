@@ -1,0 +1,89 @@
+"""What `test_scenarios.py` asks of the Python library. With `async` as its first word, it uses that form."""
+
+import asyncio
+import contextlib
+import ctypes
+import itertools
+import sys
+import time
+from pathlib import Path
+
+import wiber
+
+jobs = wiber.Queue("jobs")
+deferred: set[str] = set()
+
+
+def say(*words: object) -> None:
+    sys.stdout.write(" ".join(map(str, words)) + "\n")
+    sys.stdout.flush()
+
+
+def begin(job: wiber.Job) -> float:
+    say("start", job.id, job.attempt)
+    kind, ms = job.text.split()
+    job.publish("effects", job.id, key=job.key)
+    if kind == "fail" and job.attempt == 1:
+        raise ValueError("the first attempt fails")
+    if kind == "reject":
+        raise wiber.Reject("hopeless")
+    if kind == "defer" and job.id not in deferred:
+        deferred.add(job.id)
+        raise wiber.Defer(0.05)
+    if kind == "block":
+        # This keeps the interpreter's lock, so no other thread runs.
+        ctypes.PyDLL(None).sleep(int(ms) // 1000)
+    return int(ms) / 1000 if kind == "sleep" else 0
+
+
+def plain(job: wiber.Job) -> str:
+    try:
+        job.sleep(begin(job))
+    except wiber.WiberError as reason:
+        say("stopped", job.id, type(reason).__name__)
+        raise
+    return f"did {job.id}"
+
+
+async def awaited(job: wiber.Job) -> str:
+    try:
+        await asyncio.sleep(begin(job))
+    except asyncio.CancelledError:
+        say("stopped", job.id, type(job.stopped).__name__)
+        raise
+    return f"did {job.id}"
+
+
+def produce(end: Path, is_async: bool) -> None:
+    handles: list[wiber.JobHandle] = []
+    for _ in itertools.takewhile(lambda _: not end.exists(), itertools.count()):
+        number = len(handles)
+        data, key = ("fail 0" if number % 7 == 0 else "sleep 5"), f"k{number % 4}"
+        with contextlib.suppress(wiber.OutcomeUnknown, wiber.Unavailable):
+            if is_async:
+                handles.append(asyncio.run(jobs.aenqueue(data, id=number, key=key)))
+            else:
+                handles.append(jobs.enqueue(data, id=number, key=key))
+        time.sleep(0.02)
+    for handle in handles:
+        say("result", asyncio.run(handle.aresult()) if is_async else handle.result())
+
+
+def follow(topic: str) -> None:
+    records = wiber.Client().subscribe(topic, start="oldest")
+    while True:
+        try:
+            for record in records:
+                say("record", record.text)
+        except wiber.Restarted:
+            say("restarted")
+
+
+if __name__ == "__main__":
+    form, command, argument = sys.argv[1:]
+    if command == "work":
+        wiber.run(wiber.Worker(jobs, awaited if form == "async" else plain, concurrency=int(argument)))
+    elif command == "produce":
+        produce(Path(argument), form == "async")
+    else:
+        follow(argument)

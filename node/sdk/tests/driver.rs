@@ -1,0 +1,97 @@
+//! What `test_scenarios.py` asks of the Rust library.
+
+use std::{collections::BTreeSet, error::Error, path::Path, sync::Mutex, time::Duration};
+
+use tokio::{
+    signal::unix::{SignalKind, signal},
+    time::sleep,
+};
+use wiber_client::{Client, JobError, JobResults, Publish, PublishError, RecordDetails, SubscriptionEvent};
+
+static DEFERRED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
+
+/// Says so if the handler is dropped while it sleeps.
+struct Sleeping<'a>(&'a str);
+
+impl Drop for Sleeping<'_> {
+    fn drop(&mut self) {
+        println!("stopped {} JobCancelled", self.0);
+    }
+}
+
+async fn handle(job: RecordDetails) -> Result<JobResults, JobError> {
+    let attempt = job.delivery.unwrap_or(0);
+    println!("start {} {attempt}", job.id);
+    let (kind, ms) = job.text.split_once(' ').unwrap_or_default();
+    let time = Duration::from_millis(ms.parse()?);
+    match kind {
+        "fail" if attempt == 1 => return Err(JobError::retry("the first attempt fails")),
+        "reject" => return Err(JobError::reject("hopeless")),
+        "defer" if DEFERRED.lock()?.insert(job.id.clone()) => {
+            return Err(JobError::defer(Duration::from_millis(50)));
+        }
+        "block" => tokio::task::block_in_place(|| std::thread::sleep(time)),
+        "sleep" => {
+            let sleeping = Sleeping(&job.id);
+            sleep(time).await;
+            std::mem::forget(sleeping);
+        }
+        _ => {}
+    }
+    let effect = job
+        .key
+        .iter()
+        .fold(Publish::new("effects", job.id.clone()), Publish::key);
+    Ok(JobResults::from(effect).value(format!("did {}", job.id)))
+}
+
+async fn produce(client: &Client, end: &Path) -> Result<(), Box<dyn Error>> {
+    let (jobs, mut all) = (client.queue("jobs"), Vec::new());
+    while !end.exists() {
+        let number = all.len();
+        let options = |job: Publish| {
+            job.id(number.to_string())
+                .key(format!("k{}", number % 4))
+                .ask_result()
+        };
+        match jobs
+            .enqueue_with(if number % 7 == 0 { "fail 0" } else { "sleep 5" }, options)
+            .await
+        {
+            Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
+            stored => all.push(stored?),
+        }
+        sleep(Duration::from_millis(20)).await;
+    }
+    for job in &all {
+        println!(
+            "result {}",
+            jobs.result_of(job).wait(Duration::from_mins(1)).await?.text
+        );
+    }
+    Ok(())
+}
+
+#[tokio::main]
+async fn main() -> Result<(), Box<dyn Error>> {
+    let client = Client::connect(&std::env::var("WIBER_ADDR")?).await?;
+    let words: Vec<String> = std::env::args().skip(1).collect();
+    match words[0].as_str() {
+        "work" => {
+            let (mut term, worker) = (signal(SignalKind::terminate())?, client.queue("jobs").worker());
+            let stop = async { _ = term.recv().await };
+            Ok(worker.parallel(words[1].parse()?).run_until(stop, handle).await?)
+        }
+        "produce" => produce(&client, Path::new(&words[1])).await,
+        _ => {
+            let mut records = client.subscribe(&words[1], Some(1))?;
+            loop {
+                match records.next().await {
+                    SubscriptionEvent::Record(record) => println!("record {}", record.text),
+                    SubscriptionEvent::Skipped { from: None, .. } => println!("restarted"),
+                    _ => {}
+                }
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+"""Real nodes that a test can kill, pause, cut off and restore. It talks to them without the libraries."""
+
+import json
+import os
+import random
+import signal
+import socket
+import subprocess
+import time
+import urllib.request
+from collections.abc import Callable
+from pathlib import Path
+from typing import Any, TypeVar
+
+T = TypeVar("T")
+SDK = Path(__file__).parent.parent
+ROOT = SDK.parent.parent
+BINARIES = Path(os.environ.get("WIBER_BINARIES", ROOT / "target/release"))
+PATIENCE = 60
+
+
+def wait_for(what: str, look: Callable[[], T | None]) -> T:
+    until, cause = time.monotonic() + PATIENCE, None
+    while time.monotonic() < until:
+        try:
+            if found := look():
+                return found
+        except OSError as error:
+            cause = error
+        time.sleep(0.03)
+    raise AssertionError(f"waited in vain: {what}") from cause
+
+
+class Nodes:
+    def __init__(self, folder: Path, count: int = 3, first_port: int = 0) -> None:
+        self.folder, self.config = folder, folder / "cluster.yaml"
+        self.processes: dict[int, subprocess.Popen[bytes]] = {}
+        # Like `wiber up`, a cluster claims its ports by the first UDP port.
+        self._claim = socket.socket(type=socket.SOCK_DGRAM)
+        while not first_port:
+            first_port = random.choice([6_000, 6_300, 6_600]) + random.randrange(0, 96, 3)
+            try:
+                self._claim.bind(("127.0.0.1", first_port))
+                for port in (first_port + at + gap for at in range(3) for gap in (0, 100, 200, 1_000)):
+                    socket.create_server(("127.0.0.1", port)).close()
+            except OSError:
+                self._claim.close()
+                self._claim, first_port = socket.socket(type=socket.SOCK_DGRAM), 0
+        self.ports = [first_port + at for at in range(count)]
+        self.addresses = ",".join(f"127.0.0.1:{port}" for port in self.ports)
+        folder.mkdir(exist_ok=True)
+        nodes = [{"id": f"n{at}", "host": "127.0.0.1", "port": port} for at, port in enumerate(self.ports)]
+        self.config.write_text(f"nodes: {json.dumps(nodes)}\n")
+
+    def start(self, *which: int) -> None:
+        for at in which or range(len(self.ports)):
+            command = [BINARIES / "wiber-node", f"--id=n{at}", "--config", self.config, "--allow-faults"]
+            with (self.folder / f"n{at}.log").open("ab") as log:
+                self.processes[at] = subprocess.Popen(list(map(str, command)), cwd=self.folder, stdout=log, stderr=log)
+
+    def kill(self, *which: int) -> None:
+        for at in which or list(self.processes):
+            self.processes[at].kill()
+            self.processes.pop(at).wait()
+
+    def end(self) -> None:
+        self.kill()
+        self._claim.close()
+
+    def pause(self, at: int, is_paused: bool) -> None:
+        self.processes[at].send_signal(signal.SIGSTOP if is_paused else signal.SIGCONT)
+
+    def cut_off(self, at: int, is_cut: bool) -> None:
+        """Cuts the links to the other nodes. Clients still reach the node."""
+        for other in set(range(len(self.ports))) - {at}:
+            for sender, receiver in (at, other), (other, at):
+                fault = {"kind": "cut", "node": f"n{sender}", "to": f"n{receiver}", "amount": int(is_cut)}
+                url = f"http://127.0.0.1:{self.ports[sender] + 100}/faults/set"
+                request = urllib.request.Request(url, json.dumps(fault).encode(), {"content-type": "application/json"})
+                wait_for("a fault", lambda request=request: urllib.request.urlopen(request).read())  # type: ignore[misc]
+
+    def wiber(self, command: str, *words: str) -> str:
+        program = [str(BINARIES / "wiber"), command, "--config", str(self.config), *words]
+        return subprocess.run(program, cwd=self.folder, check=True, stdout=subprocess.PIPE, text=True).stdout
+
+    def ask(self, command: str) -> list[str]:
+        """Repeats a command at any node until it succeeds, and returns the lines of its answer."""
+
+        def attempt() -> list[str] | None:
+            port = self.ports[random.choice(list(self.processes))]
+            with socket.create_connection(("127.0.0.1", port), timeout=1) as connection:
+                connection.sendall(f"{command}\nQUIT\n".encode())
+                lines = connection.makefile().read().splitlines()[:-1]
+            return lines if lines and lines[-1].startswith("OK ") else None
+
+        return wait_for(command, attempt)
+
+    def records(self, topic: str) -> list[dict[str, Any]]:
+        return [json.loads(line[7:]) for line in self.ask(f"READ {topic} --from 1 --limit 10000")[:-1]]
+
+    def jobs(self, queue: str) -> dict[str, Any]:
+        return dict(json.loads(self.ask(f"JOBS {queue} workers")[0].split(" ", 2)[2]))

@@ -1,0 +1,101 @@
+"""Runs the examples of the manual as a new user would: from the packages, in an empty folder, on the default ports.
+
+A block whose first line names a file is written to that file. The other blocks of a language form one program. A
+`console` block has commands, each followed by lines that its output must contain; `…` stands for any text.
+"""
+
+import os
+import re
+import subprocess
+import sys
+import sysconfig
+import tempfile
+from pathlib import Path
+
+import pytest
+from nodes import PATIENCE, ROOT, SDK, wait_for
+
+#: Each page runs in a network of its own.
+ISOLATED = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "--map-current-user", "--keep-caps"]
+PREPARATIONS = {
+    "python": 'python3 -m venv .venv\npip install "$PACKAGES"/python/*.whl',
+    "npm": 'npm init -y && npm install "$PACKAGES"/npm/*.tgz',
+}
+PAGES = {
+    "README.md": PREPARATIONS["python"],
+    "docs/tutorial.md": "",
+    "docs/python.md": PREPARATIONS["python"] + "\nwiber up &",
+    "docs/typescript.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
+}
+
+
+def run(command: str, expected: list[str]) -> None:
+    print(f"$ {command}", flush=True)
+    patterns = [".*".join(map(re.escape, line.split("…"))) for line in expected]
+    out = Path(tempfile.mkstemp(dir="..")[1])
+
+    def attempt() -> bool:
+        with out.open("w") as file:
+            process = subprocess.Popen(["bash", "-ec", command.removesuffix("&")], stdout=file, stderr=file)
+        if command.endswith("&"):
+            return wait_for("its output", lambda: is_expected() and process.poll() is None)
+        return process.wait(PATIENCE) == 0 and is_expected()
+
+    def is_expected() -> bool:
+        return all(re.search(pattern, out.read_text()) for pattern in patterns)
+
+    try:
+        # These two depend on a program that has just begun in the background.
+        assert wait_for(command, attempt) if command.startswith(("curl", "wiber groups jobs")) else attempt()
+    finally:
+        print(out.read_text())
+    if "venv" in command:
+        # The manual has the user install these from the registry.
+        [packages] = Path().glob(".venv/lib/*/site-packages")
+        (packages / "tools.pth").write_text(sysconfig.get_path("purelib"))
+
+
+def follow(page: str) -> None:
+    programs = {"python": "", "ts": ""}
+    for command in PAGES[page].splitlines():
+        run(command, [])
+    for language, text in re.findall(r"^```(\w+)\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE):
+        if file := re.match(r"(#|//) (\S+\.\w+)\n", text):
+            Path(file[2]).write_text(text)
+        elif language == "console":
+            for step in re.split(r"^\$ ", text, flags=re.MULTILINE)[1:]:
+                run(step.splitlines()[0], step.splitlines()[1:])
+        elif language != "bash":
+            programs[language] += text
+    if programs["python"]:
+        Path("page.py").write_text(programs["python"])
+        run("python page.py", [])
+    if programs["ts"]:
+        Path("page.mts").write_text(programs["ts"])
+        run("npx tsc --strict --module nodenext --target es2022 page.mts && node page.mjs", ["sent"])
+
+
+@pytest.mark.parametrize("page", PAGES)
+def test_the_examples_run(page: str, tmp_path: Path) -> None:
+    if (
+        not os.environ.get("CI")
+        and subprocess.run(["sh", "-c", " ".join([*ISOLATED, "ip link"])], check=False).returncode
+    ):
+        pytest.skip("it needs Linux with namespaces, and ip")
+    (tmp_path / "node_modules").symlink_to(SDK / "node_modules")
+    (tmp_path / "new").mkdir()
+    path = [folder for folder in os.environ["PATH"].split(":") if not (Path(folder) / "wiber").exists()]
+    variables = {
+        "PATH": ":".join([f"{tmp_path}/new/.venv/bin", *path]),
+        "HOME": str(tmp_path),
+        "PACKAGES": str(ROOT / "target/package"),
+        "PIP_NO_INDEX": "1",
+        "npm_config_offline": "true",
+        "NO_COLOR": "1",
+    }
+    subprocess.run([*ISOLATED, sys.executable, "-B", __file__, page], cwd=tmp_path / "new", env=variables, check=True)
+
+
+if __name__ == "__main__":
+    subprocess.run(["ip", "link", "set", "lo", "up"], check=True)
+    follow(sys.argv[1])

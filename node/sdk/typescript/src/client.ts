@@ -1,0 +1,138 @@
+/** The client: topics, keys and batches. */
+
+import { readFileSync } from "node:fs";
+import { Cluster } from "./cluster.js";
+import { milliseconds, OutcomeUnknown } from "./errors.js";
+import { line, newId, oneTopic, refuseOthers, required, word } from "./line.js";
+import { Message, type MessageOptions, StoredRecord } from "./message.js";
+import { type SubscribeOptions, Subscription } from "./subscription.js";
+
+/** @internal */
+export const VARIABLES = ["WIBER_ADDR", "WIBER_TLS_CA", "WIBER_USER", "WIBER_PASSWORD", "WIBER_PASSWORD_FILE"];
+const DEFAULT_ADDRESSES = "127.0.0.1:9101,127.0.0.1:9102,127.0.0.1:9103";
+
+export interface ClientOptions {
+  /** Some nodes, as `host:port`, in a list or with commas. The default is `WIBER_ADDR`, or else those of `wiber up`. */
+  addresses?: string | string[];
+  /** The file of the cluster's CA, its bytes, `true` for the system's, or options for `tls.connect`. The default is `WIBER_TLS_CA`. */
+  tls?: boolean | string | object;
+  /** The default is `WIBER_USER`. */
+  user?: string;
+  /** The default is the content of `WIBER_PASSWORD_FILE`, or else `WIBER_PASSWORD`. */
+  password?: string;
+  /** For how long a request tries the nodes. The default is 10 seconds. */
+  timeoutMs?: number;
+}
+
+/** A stored message. A delayed one has no offset yet. */
+export interface Published {
+  id: string;
+  offset: number | undefined;
+}
+
+function addressOf(text: string): string {
+  const [, host, port = "9101"] = /^(\[[\da-f:.]+\]|[\w.-]+)(?::(\d+))?$/i.exec(text.trim()) ?? [];
+  if (host && Number(port) > 0 && Number(port) < 65_536) return `${host}:${port}`;
+  throw new RangeError(`an address is host:port, such as 127.0.0.1:9101, not "${text}"`);
+}
+
+function tlsOptions(tls: true | string | object): object {
+  if (typeof tls === "string") return tlsOptions(readFileSync(tls));
+  return tls instanceof Uint8Array ? { ca: Buffer.from(tls).toString().trim() } : tls === true ? {} : tls;
+}
+
+/** Talks to one cluster. It connects at its first use, and keeps no idle process alive. */
+export class Client {
+  /** @internal */
+  readonly cluster: Cluster;
+
+  constructor(options: ClientOptions | string = {}) {
+    const { env } = process;
+    const given: ClientOptions = typeof options === "string" ? { addresses: options } : options;
+    const { addresses, tls = env.WIBER_TLS_CA, user = env.WIBER_USER, password, timeoutMs = 10_000, ...others } = given;
+    refuseOthers(others, "a client");
+    const texts = (String(addresses ?? "") || env.WIBER_ADDR || DEFAULT_ADDRESSES).split(",");
+    const file = env.WIBER_PASSWORD_FILE;
+    const secret = user && (password || (file ? readFileSync(file, "utf8") : env.WIBER_PASSWORD))?.trim();
+    if (user && (!secret || secret.includes("\n")))
+      throw new RangeError(`the user ${user} needs a password of one line`);
+    const access = {
+      tls: tls ? tlsOptions(tls) : undefined,
+      login: secret ? line(["AUTH", word(user, "a user"), secret]) : "",
+    };
+    this.cluster = new Cluster([...new Set(texts.map(addressOf))], access, milliseconds(timeoutMs));
+  }
+
+  /** Stores a message once, and resolves when a majority has it on disk. */
+  async publish(topic: string, data?: unknown, options?: MessageOptions): Promise<Published> {
+    const [published] = await this.batch([new Message(topic, data, options)]);
+    return published as Published;
+  }
+
+  /** Stores up to 1,000 messages or jobs, of any topics: all or none. */
+  async batch(messages: Message[]): Promise<Published[]> {
+    if (messages.length === 0) return [];
+    const ids = messages.map((message) => message.id ?? newId());
+    const first = ids.length > 1 ? line(["BATCH", ids.length]) : "";
+    const asking = { count: ids.length + (first ? 1 : 0), changes: true, needs: messages.map((of) => of.declaration) };
+    const { lines } = await this.cluster.ask(Message.batch(first, messages, ids), asking).catch((error) => {
+      throw error instanceof OutcomeUnknown ? Object.assign(error, { ids }) : error;
+    });
+    return ids.map((id, at) => ({ id, offset: Number(lines.at(at - ids.length)?.split(" ")[3]) || undefined }));
+  }
+
+  /** Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early. */
+  async read<Data = unknown>(
+    topic: string,
+    { start, limit = 100, ...others }: { start?: number; limit?: number } = {},
+  ): Promise<StoredRecord<Data>[]> {
+    refuseOthers(others, "a read");
+    const where = start === undefined ? { last: Number(limit) } : { from: Number(start), limit: Number(limit) };
+    const { records } = await this.cluster.ask(line(["READ", oneTopic(topic)], where));
+    return records.map((fields) => new StoredRecord(fields));
+  }
+
+  /** Returns the value of a key. */
+  async get<Data = unknown>(topic: string, key: string | number): Promise<StoredRecord<Data> | undefined> {
+    const command = line(["READ", oneTopic(topic)], { key: required(key, "a key") });
+    const [fields] = (await this.cluster.ask(command)).records;
+    return fields && new StoredRecord(fields);
+  }
+
+  /** Returns the values of all keys. */
+  async table<Data = unknown>(topic: string): Promise<Map<string, StoredRecord<Data>>> {
+    const values = new Map<string, StoredRecord<Data>>();
+    for (let from: number | undefined, cluster = ""; ; cluster = this.cluster.id) {
+      const page = await this.cluster.ask(line(["READ", oneTopic(topic)], { table: true, limit: 1_000, from }), {
+        cluster,
+      });
+      for (const fields of page.records) {
+        if (fields.key && fields.ends_key) values.delete(fields.key);
+        else if (fields.key) values.set(fields.key, new StoredRecord(fields));
+      }
+      from = Number(page.word(5));
+      if (from > Number(page.word(2))) return values;
+    }
+  }
+
+  /** Follows a topic or a pattern, through failovers. It keeps the process alive until it is closed. */
+  async subscribe<Data = unknown>(topic: string, options: SubscribeOptions = {}): Promise<Subscription<Data>> {
+    return new Subscription<Data>(this.cluster, word(topic, "a topic"), options).start();
+  }
+
+  /** Closes the connections and subscriptions. A program need not do that before it ends. */
+  close(): void {
+    for (const subscription of this.cluster.subscriptions) subscription.close();
+    this.cluster.close();
+  }
+}
+
+const defaults = new Map<string, Client>();
+
+/** Returns the client for the current environment variables. A queue without a client uses it. */
+export function defaultClient(): Client {
+  const values = VARIABLES.map((name) => process.env[name]).join("\n");
+  const client = defaults.get(values) ?? new Client();
+  defaults.set(values, client);
+  return client;
+}

@@ -1,0 +1,197 @@
+/** One connection to one node. */
+
+import net from "node:net";
+import tls from "node:tls";
+import { Conflict, codeOf, Denied, Refused } from "./errors.js";
+import type { Fields } from "./message.js";
+import { Latch } from "./time.js";
+
+/** Silence is counted in ticks and not by the clock, so that a blocked event loop is not blamed on the node. */
+const TICK_MS = 250;
+export const PATIENT_TICKS = 8;
+const BYTES_PER_TICK = 25_000;
+const MAX_LINE_LENGTH = 16 << 20;
+const HINTS: Record<string, string> = {
+  unknown: "the node does not know this command; upgrade the cluster",
+  id_conflict: "within the last ten minutes, this id was used for another message, or cancelled",
+  too_large: "a message has at most so many bytes; store the data elsewhere, and send its name",
+  offset_mismatch: "the topic ends at this offset",
+  key_mismatch: "the key's value has this offset",
+};
+
+/** This node has not served a command, but another one may. */
+export class NodeFailed extends Error {
+  constructor(
+    text: string,
+    readonly mayBeDone = false,
+  ) {
+    super(text);
+  }
+}
+
+/** The final lines of some commands, and the records before them. */
+export class Answer {
+  readonly lines: string[] = [];
+  readonly records: Fields[] = [];
+
+  word(at: number): string {
+    return this.lines[0]?.split(" ")[at] ?? "";
+  }
+
+  document<T>(): T {
+    return JSON.parse(this.lines[0]?.replace(/^OK \S+ /, "") ?? "");
+  }
+}
+
+function refusal(text: string): Refused {
+  const { code } = new Refused(text);
+  const Type = /^(unauthorized|forbidden)$/.test(code)
+    ? Denied
+    : /_(conflict|mismatch|stored)$/.test(code)
+      ? Conflict
+      : Refused;
+  return new Type(HINTS[code] ? `${text}: ${HINTS[code]}` : text);
+}
+
+export interface Access {
+  tls: tls.ConnectionOptions | undefined;
+  login: string;
+}
+
+export class Connection {
+  cluster = "";
+  members: string[] = [];
+  /** Takes the lines of a subscription or a membership. Nothing is read while it waits. */
+  onPush: ((text: string) => Promise<void> | undefined) | undefined;
+  closesWhenSilent = true;
+  /** It gets no further commands, and is closed when it has answered the earlier ones. */
+  isRetired = false;
+  silentTicks = 0;
+  readonly closed = new Latch();
+  #failure: NodeFailed | Denied | undefined;
+  #isPushing = false;
+  readonly #socket: net.Socket;
+  readonly #waiting = new Set<{ count: number; bytes: number; answer: Answer; end(isWhole: boolean): void }>();
+  // Only a waiting command keeps the process alive.
+  readonly #watch = setInterval(() => this.#tick(), TICK_MS).unref();
+
+  private constructor(
+    readonly address: string,
+    options: tls.ConnectionOptions | undefined,
+  ) {
+    const at = address.lastIndexOf(":");
+    const [host, port] = [address.slice(0, at).replace(/[[\]]/g, ""), Number(address.slice(at + 1))];
+    const servername = net.isIP(host) ? undefined : host;
+    this.#socket = options ? tls.connect({ host, port, servername, ...options }) : net.connect({ host, port });
+    void this.#read(this.#socket.setNoDelay().setEncoding("utf8").unref());
+  }
+
+  /** Connects, logs in, and asks the node for its cluster. */
+  static async open(address: string, access: Access): Promise<Connection> {
+    const connection = new Connection(address, access.tls);
+    try {
+      if (access.login) await connection.ask(access.login);
+      await connection.askMembers();
+      return connection;
+    } catch (error) {
+      connection.close();
+      throw access.login && codeOf(error) === "unknown" ? new Denied("unauthorized: this node has no users") : error;
+    }
+  }
+
+  async askMembers(): Promise<void> {
+    const [, , cluster = "", ...members] = (await this.ask("NODES\n")).lines.join().split(" ");
+    this.cluster = cluster;
+    this.members = members.map((member) => member.slice(member.indexOf("=") + 1));
+  }
+
+  /** Sends commands that get `count` final lines. Throws the first of them that is no success. */
+  async ask(commands: string | Buffer, count = 1): Promise<Answer> {
+    if (this.#failure) throw new NodeFailed(this.#failure.message);
+    const answer = new Answer();
+    if (!this.#socket.writableCorked) {
+      this.#socket.cork();
+      process.nextTick(() => this.#socket.uncork());
+    }
+    this.#socket.write(commands);
+    this.#watch.ref();
+    if (!(await new Promise((end) => this.#waiting.add({ count, bytes: commands.length, answer, end }))))
+      throw this.#failure;
+    const failures = answer.lines.filter((text) => !/^(OK |PONG)/.test(text));
+    if (failures.length === 0) return answer;
+    const cause = failures.find((text) => !text.startsWith("ERR batch_refused"));
+    if (!cause) {
+      const id = answer.lines.findLast((text) => text.startsWith("OK "))?.split(" ")[2];
+      throw refusal(`already_stored ${id} is a duplicate, so the batch was not stored`);
+    }
+    if (/^(ERR (not_leader|unavailable|cannot_read)|REDIRECT )/.test(cause))
+      throw new NodeFailed(`${this.address}: ${cause}`);
+    const index = answer.word(1) === "batch" ? answer.lines.indexOf(cause) - 1 : undefined;
+    if (/^ERR (?!timeout_waiting_commit)/.test(cause)) throw Object.assign(refusal(cause.slice(4)), { index });
+    throw new NodeFailed(`${this.address}: ${cause.slice(0, 200)}`, true);
+  }
+
+  close(reason = "closed"): void {
+    this.#failure ??= new NodeFailed(`${this.address}: ${reason}`, true);
+    this.isRetired = true;
+    clearInterval(this.#watch);
+    this.#socket.destroy();
+    this.closed.set();
+    for (const { end } of this.#waiting) end(false);
+    this.#waiting.clear();
+  }
+
+  async #read(chunks: AsyncIterable<string>): Promise<void> {
+    let rest = "";
+    try {
+      for await (const chunk of chunks) {
+        const [first = "", ...later] = chunk.split("\n");
+        const lines = [rest + first, ...later];
+        rest = lines.pop() ?? "";
+        this.silentTicks = 0;
+        if (rest.length > MAX_LINE_LENGTH) return this.close("a line is too long");
+        for (const text of lines) {
+          if (this.closed.isSet) return;
+          const pushing = this.#take(text);
+          this.#isPushing = pushing !== undefined;
+          if (pushing) await pushing;
+          this.#isPushing = false;
+        }
+      }
+      this.close("the node has closed the connection");
+    } catch (error) {
+      const { code = "", message } = error as NodeJS.ErrnoException;
+      if (!this.cluster && /CERT|_SIGNATURE|ERR_(SSL|TLS)|EPROTO/.test(code)) {
+        this.#failure ??= new Denied(
+          `untrusted: ${this.address}: ${message.trim()}; check the CA, and that the node has TLS`,
+        );
+      }
+      this.close(code === "ECONNREFUSED" ? "connection refused" : message || code);
+    }
+  }
+
+  #take(text: string): Promise<void> | undefined {
+    if (this.onPush && /^(RECORD|LIVE|LAG|ENDED|SKIPPED) /.test(text)) return this.onPush(text);
+    const [first] = this.#waiting;
+    if (!first) {
+      this.close(text.slice(0, 200));
+    } else if (text.startsWith("RECORD ")) {
+      first.answer.records.push(JSON.parse(text.slice(7)));
+    } else {
+      const count = first.answer.lines.push(text);
+      // After a refused `BATCH` line, the node ends the connection.
+      if (count < first.count && !(count === 1 && text.startsWith("ERR usage: BATCH"))) return;
+      this.#waiting.delete(first);
+      if (this.#waiting.size === 0) this.#watch.unref();
+      first.end(true);
+    }
+  }
+
+  #tick(): void {
+    const [first] = this.#waiting;
+    this.silentTicks = first && !this.#isPushing ? this.silentTicks + 1 : 0;
+    if (this.closesWhenSilent && this.silentTicks > PATIENT_TICKS + (first?.bytes ?? 0) / BYTES_PER_TICK)
+      this.close("no answer");
+    if (this.isRetired && !first) this.close();
+  }
+}

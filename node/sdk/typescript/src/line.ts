@@ -1,0 +1,71 @@
+/** Writes the commands of the line protocol. */
+
+import { randomBytes } from "node:crypto";
+import { inspect } from "node:util";
+
+export const GROUP = "workers";
+
+const producer = randomBytes(8).toString("hex");
+let lastNumber = 0;
+
+/** Returns an id of the form that the cluster never stores twice. */
+export function newId(): string {
+  return `${producer}-${++lastNumber}`;
+}
+
+function isName(value: unknown): boolean {
+  return typeof value === "string" ? value !== "" : typeof value === "bigint" || Number.isFinite(value);
+}
+
+export function word(value: unknown, what: string): string {
+  if (isName(value) && /^[^\s\p{Cc}]{1,256}$/u.test(String(value))) return String(value);
+  throw new RangeError(`${what} has 1 to 256 characters, without white space or control characters: ${inspect(value)}`);
+}
+
+export function isPattern(topic: string): boolean {
+  return topic.split(".").some((part) => part === "*" || part === ">");
+}
+
+export function oneTopic(topic: string): string {
+  if (isPattern(word(topic, "a topic"))) throw new RangeError(`${topic} is a pattern, which only subscribe takes`);
+  return topic;
+}
+
+export function required(text: unknown, what: string): string {
+  if (isName(text)) return encodeURIComponent(Buffer.from(String(text)).toString());
+  throw new RangeError(`${what} is a number or a text that is not empty, not ${inspect(text)}`);
+}
+
+export function escaped(text: unknown, what: string): string | undefined {
+  return text === undefined || text === null ? undefined : required(text, what);
+}
+
+export function unix(time: Date | undefined): string | undefined {
+  if (time === undefined) return undefined;
+  if (time instanceof Date && !Number.isNaN(time.getTime())) return (time.getTime() / 1000).toFixed(3);
+  throw new RangeError(`expected a valid Date, not ${time}`);
+}
+
+/** Returns a command. `aB: 1` becomes `--a-b 1`; `true` is an option without a value, and `undefined` none at all. */
+export function line(words: (string | number)[], options: Record<string, unknown> = {}): string {
+  let command = words.join(" ");
+  for (const [name, value] of Object.entries(options)) {
+    if (value === undefined || value === false) continue;
+    command += ` --${name.replace(/[A-Z]/g, (letter) => `-${letter.toLowerCase()}`)}`;
+    if (value !== true) command += ` ${value}`;
+  }
+  return `${command}\n`;
+}
+
+export function headerOptions(headers: Record<string, string>): string[] {
+  return Object.entries(headers).map(([name, value]) => {
+    if (/^[\w.-]{1,64}$/.test(name)) return `--header ${name}=${escaped(`${value}` || undefined, "") ?? ""}`;
+    throw new RangeError(`the name of a header has 1 to 64 of A-Z a-z 0-9 . _ -, not "${name}"`);
+  });
+}
+
+/** Fails if a program without type checks has misspelled an option. */
+export function refuseOthers(others: object, what: string): void {
+  const [name] = Object.keys(others);
+  if (name) throw new TypeError(`${what} has no option ${name}; times are milliseconds, with names such as delayMs`);
+}

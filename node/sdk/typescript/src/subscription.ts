@@ -1,0 +1,195 @@
+/** Follows a topic or a pattern, and goes on at another node where it was. */
+
+import type { Cluster } from "./cluster.js";
+import { type Connection, NodeFailed } from "./connection.js";
+import { codeOf, Restarted, Skipped, Unavailable } from "./errors.js";
+import { escaped, isPattern, line, refuseOthers, unix } from "./line.js";
+import { log } from "./log.js";
+import { type Fields, StoredRecord } from "./message.js";
+import { Latch } from "./time.js";
+
+/** With so many unread records, the node waits. */
+const BUFFERED_RECORDS = 32;
+const PROBE_MS = 2_000;
+
+export interface SubscribeOptions {
+  /**
+   * The default is "new". To go on where another run has stopped, start at the last record's `offset` + 1; in a pattern,
+   * at its `logicalTime` + 1.
+   */
+  start?: number | Date | "new" | "oldest";
+  /** Only the records of this key. */
+  key?: string | number;
+  /** Begins with the value of each key. */
+  table?: boolean;
+}
+
+/** Yields each record once, in order, to `for await`. After `Skipped` or `Restarted`, a new loop can go on. */
+export class Subscription<Data = unknown> implements AsyncIterableIterator<StoredRecord<Data>> {
+  readonly #cluster: Cluster;
+  readonly #topic: string;
+  readonly #options: { key: string | undefined; table: boolean };
+  readonly #isPattern: boolean;
+  /** The next offset or logical time. Until a node has named it, `#first` has the options for the start. */
+  #next: number | undefined;
+  #first: object;
+  /** What the position refers to: the cluster, the log entries that created and last showed the topic, and a time. */
+  #origin = { cluster: "", created: 0, seenIndex: 0, seenTime: 0 };
+  #connection: Connection | undefined;
+  #events: (StoredRecord<Data> | Error)[] = [];
+  #changed = new Latch();
+  #hasEnded = false;
+
+  /** @internal */
+  constructor(cluster: Cluster, topic: string, { start = "new", key, table = false, ...others }: SubscribeOptions) {
+    refuseOthers(others, "a subscription");
+    [this.#cluster, this.#topic, this.#options] = [cluster, topic, { key: escaped(key, "a key"), table }];
+    this.#isPattern = isPattern(topic);
+    this.#next = typeof start === "number" ? Math.max(start, 1) : undefined;
+    const isDate = !(typeof start === "number" || start === "new" || start === "oldest");
+    this.#first = isDate ? { since: unix(start) } : { start: start === "oldest" };
+  }
+
+  async next(): Promise<IteratorResult<StoredRecord<Data>, undefined>> {
+    while (this.#events.length === 0 && !this.#hasEnded) await this.#changed.wait();
+    const value = this.#events.shift();
+    this.#tell();
+    if (value instanceof Error) throw value;
+    return value ? { value } : { done: true, value };
+  }
+
+  /** Leaving a `for await` early closes the subscription. */
+  async return(): Promise<IteratorResult<StoredRecord<Data>, undefined>> {
+    this.close();
+    return { done: true, value: undefined };
+  }
+
+  close(): void {
+    [this.#hasEnded, this.#events] = [true, []];
+    this.#connection?.close();
+    this.#tell();
+  }
+
+  [Symbol.asyncIterator](): this {
+    return this;
+  }
+
+  /** @internal */
+  async start(): Promise<this> {
+    await this.#cluster.retry(() => this.#connect());
+    this.#cluster.subscriptions.add(this);
+    void this.#follow().then(() => this.#cluster.subscriptions.delete(this));
+    return this;
+  }
+
+  #tell(...events: (StoredRecord<Data> | Error)[]): void {
+    if (!this.#hasEnded) this.#events.push(...events);
+    this.#changed.set();
+    this.#changed = new Latch();
+  }
+
+  async #follow(): Promise<void> {
+    while (!this.#hasEnded && this.#connection) {
+      const connection = this.#connection;
+      try {
+        if (await connection.closed.wait(PROBE_MS)) await this.#cluster.retry(() => this.#connect());
+        // A node that is cut off sends no records, but it also fails a strong read.
+        else await connection.ask(line(["READ", this.#topic], { last: 0, key: this.#options.key }));
+      } catch (error) {
+        if (error instanceof NodeFailed || !connection.closed.isSet) {
+          this.#cluster.avoid(connection.address);
+          connection.close();
+        } else if (error instanceof Unavailable) {
+          log.warn(`the subscription to ${this.#topic} waits: ${error.message}`);
+        } else {
+          this.#tell(error as Error);
+          this.#hasEnded = true;
+        }
+      }
+    }
+    this.#connection?.close();
+  }
+
+  async #connect(): Promise<void> {
+    if (this.#hasEnded) return;
+    const connection = await this.#cluster.open();
+    this.#connection = connection;
+    try {
+      await this.#checkOrigin(connection);
+      connection.onPush = (text) => this.#take(connection, text);
+      await this.#subscribe(connection, false);
+    } catch (error) {
+      connection.close();
+      if (error instanceof NodeFailed) this.#cluster.avoid(connection.address);
+      throw error;
+    }
+  }
+
+  async #subscribe(connection: Connection, kept: boolean): Promise<void> {
+    const [next, first] = [this.#next, this.#options.table ? {} : this.#first];
+    const where = next === undefined ? first : this.#isPattern ? { after: next - 1, kept } : { from: next };
+    try {
+      const answer = await connection.ask(line(["SUBSCRIBE", this.#topic], { ...where, ...this.#options }));
+      this.#next ??= this.#isPattern ? Number(answer.word(4)) + 1 : Number(answer.word(3));
+    } catch (error) {
+      if (codeOf(error) !== "offset_out_of_range") throw error;
+      const oldest = Number((error as Error).message.split(" ")[1]) + Number(this.#isPattern);
+      if (oldest <= (next ?? 0) && !this.#isPattern) throw new NodeFailed(`${connection.address}: ${error}`);
+      this.#tell(new Skipped(`records of ${this.#topic} before ${oldest} were deleted unread`));
+      this.#next = this.#isPattern ? (next ?? 1) : oldest;
+      await this.#subscribe(connection, true);
+    }
+  }
+
+  /** Finds out whether the position still has its meaning. */
+  async #checkOrigin(connection: Connection): Promise<void> {
+    const answer = await connection.ask(line(["ORIGIN", this.#topic]));
+    const [created = 0, applied = 0, now = 0] = [2, 3, 4].map((at) => Number(answer.word(at)));
+    const { cluster, seenIndex } = this.#origin;
+    if (cluster && cluster !== connection.cluster) {
+      await this.#enterNewCluster(now);
+      this.#restart(`the cluster ${cluster} was replaced by ${connection.cluster}`);
+    } else if (created < this.#origin.created) {
+      throw new NodeFailed(`${connection.address}: it still has an earlier topic of this name`);
+    } else if (seenIndex > 0 && (Number.isNaN(created) ? applied >= seenIndex : created > seenIndex)) {
+      [this.#next, this.#first] = [undefined, { start: true }];
+      this.#restart(`the topic ${this.#topic} was deleted, and begins again`);
+    }
+    const origin = this.#origin;
+    [origin.cluster, origin.created] = [connection.cluster, created || origin.created];
+    [origin.seenIndex, origin.seenTime] = [Math.max(origin.seenIndex, origin.created), Math.max(origin.seenTime, now)];
+  }
+
+  /** Goes on with the restored records that are unread, or else with the first one of the new cluster. */
+  async #enterNewCluster(now: number): Promise<void> {
+    const [since, earlier] = [(this.#origin.seenTime + 1e-6).toFixed(6), this.#next];
+    if (now <= this.#origin.seenTime || this.#options.table || earlier === undefined) {
+      [this.#next, this.#first] = [undefined, { start: true }];
+    } else if (this.#isPattern) {
+      [this.#next, this.#first] = [undefined, { since }];
+    } else {
+      const page = await this.#cluster.ask(line(["READ", this.#topic], { since, limit: 1 }));
+      this.#next = Math.min(earlier, page.records[0]?.offset ?? Number(page.word(2)) + 1);
+    }
+  }
+
+  #restart(cause: string): void {
+    this.#origin = { cluster: "", created: 0, seenIndex: 0, seenTime: 0 };
+    this.#tell(new Restarted(`${cause}; earlier offsets may name other records now`));
+  }
+
+  #take(connection: Connection, text: string): Promise<void> | undefined {
+    if (text.startsWith("ENDED ")) connection.close(text);
+    if (!text.startsWith("RECORD ")) return;
+    const fields: Fields = JSON.parse(text.slice(7));
+    this.#tell(new StoredRecord(fields));
+    this.#next = (this.#isPattern ? fields.logical_time : fields.offset) + 1;
+    this.#origin.seenTime = Math.max(this.#origin.seenTime, fields.corrected_ts);
+    if (!this.#isPattern) this.#origin.seenIndex = Math.max(this.#origin.seenIndex, fields.log_index);
+    return this.#events.length < BUFFERED_RECORDS ? undefined : this.#awaitRoom();
+  }
+
+  async #awaitRoom(): Promise<void> {
+    while (this.#events.length >= BUFFERED_RECORDS) await this.#changed.wait();
+  }
+}

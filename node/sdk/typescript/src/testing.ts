@@ -1,0 +1,73 @@
+/** A private cluster for tests with `node:test`, Vitest or any other runner. */
+
+import { spawn } from "node:child_process";
+import { once } from "node:events";
+import { createInterface } from "node:readline";
+import { type Client, defaultClient, VARIABLES } from "./client.js";
+import { WiberError } from "./errors.js";
+import { running } from "./worker.js";
+
+/** Three nodes and a gateway. */
+export interface TemporaryCluster {
+  client: Client;
+  addresses: string;
+  natsUrl: string;
+  /** The page and the HTTP API. */
+  url: string;
+  /** Stops the workers that use `client`, discards the cluster, and restores the environment variables. */
+  stop(): Promise<void>;
+}
+
+/** The context of a test of `node:test` or Vitest. */
+export interface TestContext {
+  after?(end: () => Promise<void>): void;
+  onTestFinished?(end: () => Promise<void>): void;
+}
+
+function program(): string {
+  try {
+    return require.resolve("wiber-server/bin/wiber", { paths: [process.cwd(), __dirname] });
+  } catch {
+    return "wiber";
+  }
+}
+
+/**
+ * Runs `wiber up --temporary`, until `stop` or the end of `test`. Meanwhile `WIBER_ADDR` names it, so queues without a
+ * client use it. A worker starts at once, so import a module that has one only after this call.
+ */
+export async function temporaryCluster(test?: TestContext): Promise<TemporaryCluster> {
+  const up = spawn(program(), ["up", "--temporary"], { stdio: ["ignore", "pipe", "inherit"] });
+  await once(up, "spawn").catch((cause) => {
+    throw new WiberError("cannot start the program `wiber`; install the package wiber-server", { cause });
+  });
+  const [exited, printed] = [once(up, "exit"), new Map(VARIABLES.map((name) => [name, ""]))];
+  for await (const text of createInterface(up.stdout)) {
+    const [name = "", value = ""] = text.split("=");
+    if (printed.set(name, value).has("WIBER_URL")) break;
+  }
+  const [addresses = "", natsUrl = "", url] = ["WIBER_ADDR", "NATS_URL", "WIBER_URL"].map((name) => printed.get(name));
+  if (!url) throw new WiberError("`wiber up --temporary` has failed; the cause is on stderr");
+  // The cluster ends with this process, so a forgotten `stop` need not keep that alive.
+  up.stdout.destroy();
+  up.unref();
+  const earlier = [...printed.keys()].map((name) => [name, process.env[name]] as const);
+  Object.assign(process.env, Object.fromEntries(printed));
+  const client = defaultClient();
+  const stop = async () => {
+    await Promise.allSettled(
+      [...running].filter((worker) => worker.cluster === client.cluster).map((worker) => worker.stop()),
+    );
+    client.close();
+    for (const [name, value] of earlier.splice(0)) {
+      if (value === undefined) delete process.env[name];
+      else process.env[name] = value;
+    }
+    up.ref();
+    up.kill();
+    await exited;
+  };
+  if (test?.after) test.after(stop);
+  else test?.onTestFinished?.(stop);
+  return { client, addresses, natsUrl, url, stop };
+}

@@ -1,0 +1,65 @@
+/** Waiting. */
+
+/** A timer of Node fires at once beyond this time. */
+const LONGEST_MS = 2 ** 31 - 1;
+
+export function sleep(ms: number): Promise<void> {
+  return new Promise((resolve) => setTimeout(resolve, ms));
+}
+
+/** Something that happens once. Unlike a promise in a race, it keeps nothing of the waits that have ended. */
+export class Latch {
+  isSet = false;
+  readonly #waiting = new Set<() => void>();
+
+  set(): void {
+    this.isSet = true;
+    for (const wake of this.#waiting) wake();
+    this.#waiting.clear();
+  }
+
+  /** Calls `wake` when it has happened. Returns a function that takes that back. */
+  listen(wake: () => void): () => void {
+    if (this.isSet) wake();
+    else this.#waiting.add(wake);
+    return () => this.#waiting.delete(wake);
+  }
+
+  /** Waits for `work`, or until it has happened. */
+  race(work: Promise<unknown>): Promise<unknown> {
+    return new Promise((resolve, reject) => work.then(resolve, reject).finally(this.listen(() => resolve(undefined))));
+  }
+
+  /** Returns whether it has happened within `ms`. */
+  async wait(ms = Number.POSITIVE_INFINITY, keepsProcess = true): Promise<boolean> {
+    for (; ms > LONGEST_MS; ms -= LONGEST_MS) if (await this.wait(LONGEST_MS, keepsProcess)) return true;
+    let timer: NodeJS.Timeout | undefined;
+    let forget = () => {};
+    await new Promise<void>((resolve) => {
+      timer = setTimeout(resolve, ms);
+      if (!keepsProcess) timer.unref();
+      forget = this.listen(resolve);
+    });
+    clearTimeout(timer);
+    forget();
+    return this.isSet;
+  }
+}
+
+/** Lets a number of tasks run at once, in the order of their arrival. */
+export class Places {
+  readonly #waiting = new Set<() => void>();
+
+  constructor(private free: number) {}
+
+  async during<T>(work: () => Promise<T>): Promise<T> {
+    if (this.free-- <= 0) await new Promise<void>((resolve) => this.#waiting.add(resolve));
+    try {
+      return await work();
+    } finally {
+      this.free++;
+      const [next] = this.#waiting;
+      if (next && this.#waiting.delete(next)) next();
+    }
+  }
+}
