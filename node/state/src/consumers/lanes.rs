@@ -97,10 +97,11 @@ struct Lane {
     settings: Arc<LanePolicy>,
     /// The pending records in [`Place::Due`].
     due: BTreeSet<u64>,
-    /// The numbers of all pending records, and of those that are waiting, at a worker and retrying.
+    /// The numbers of all pending records, and of those that are waiting, at a worker, with a holder and retrying.
     pending: u32,
     waiting: u32,
     running: u32,
+    held: u32,
     retrying: u32,
     spot: Spot,
     ahead: Ahead,
@@ -268,6 +269,10 @@ impl Lanes {
                 state == JobState::Waiting && (adds || !mutant::breaks(Invariant::Lanes)),
             ),
             (&mut lane.running, pending.is_at_worker()),
+            (
+                &mut lane.held,
+                state == JobState::Running && pending.place == Place::Held,
+            ),
             (&mut lane.retrying, state == JobState::Retrying),
         ] {
             *sum = if adds {
@@ -286,7 +291,14 @@ impl Lanes {
     /// Takes all pending records out of their lanes.
     pub(super) fn forget_pending(&mut self) {
         self.edit_all(|lane| {
-            (lane.pending, lane.waiting, lane.running, lane.retrying, lane.due) = Default::default();
+            (
+                lane.pending,
+                lane.waiting,
+                lane.running,
+                lane.held,
+                lane.retrying,
+                lane.due,
+            ) = Default::default();
         });
     }
 

@@ -16,7 +16,7 @@ use super::{
 };
 use crate::{
     consumers::{
-        Consumer,
+        Consumer, Kind,
         pending::{Pending, Place},
     },
     mutant::{self, Mutant},
@@ -122,6 +122,7 @@ impl Consumer {
 
     /// Adds what follows from the saved fields of `lanes`, the pending records and the settings.
     fn completed(&self, mut lanes: Lanes) -> Lanes {
+        lanes.turns.has_holders = self.kind == Kind::Group;
         if let Some(ledger) = &self.ledger {
             lanes.resolve(&self.definition.settings, &ledger.special_lanes);
         }
@@ -157,6 +158,7 @@ impl Consumer {
         let (mut saved, mut restored) = (
             BytesMut::new(),
             Self {
+                kind: self.kind,
                 definition: self.definition.clone(),
                 pending: self.pending.clone(),
                 ledger: self.ledger.clone(),

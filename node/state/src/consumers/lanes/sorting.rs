@@ -224,9 +224,11 @@ impl Consumer {
             let narrow = |count| u32::try_from(count).expect("the number of pending records has a limit");
             let first = lanes.edit(0);
             (first.pending, first.running) = (narrow(self.pending.len() as u64), narrow(tally.at_workers));
+            first.held = narrow(tally.held);
             [first.waiting, first.retrying] =
                 [JobState::Waiting, JobState::Retrying].map(|of| narrow(tally.of(of)));
             lanes.sorting.keys_from = Some(0);
+            lanes.turns.has_holders = self.kind == Kind::Group;
         }
         if has_new_filter || settings.lanes != lanes.parts {
             lanes.split(settings.lanes, self.next, waiting);

@@ -2,8 +2,8 @@
 //!
 //! Each lane that may start a job has a *turn* on a virtual clock. A delivery moves it on by a round divided by the lane's weight,
 //! and the earliest turn is next: self-clocked fair queueing (Golestani, 1994). That shares the deliveries, so a lane with slow
-//! jobs would collect the workers. Therefore a lane is passed over while it runs its share of the jobs. It makes up for a few missed
-//! rounds later. One rule goes before all that: while a lane *starves*, which is to wait with nothing running, no other one gets
+//! jobs would collect the workers. Therefore a lane is passed over while it runs its share of the jobs. It makes up for missed
+//! rounds later, within that share. One rule goes before all that: while a lane *starves*, which is to wait with nothing running, no other one gets
 //! more turns than its weight.
 
 use super::{Lane, LaneId, Lanes};
@@ -14,7 +14,7 @@ use crate::{
 
 /// A round of the virtual clock. All weights up to 16 divide it.
 const ROUND: u64 = 720_720;
-const ROUNDS_TO_MAKE_UP: u64 = 8;
+const ROUNDS_TO_MAKE_UP: u64 = 1_024;
 /// A worker that may have no redelivery looks at this many lanes.
 const MOST_VISITS: usize = 64;
 
@@ -27,6 +27,8 @@ pub(super) struct Turns {
     /// The number of turns that were given. It orders those of the same time.
     pub count: u64,
 
+    /// A NATS consumer has none.
+    pub has_holders: bool,
     /// The lanes that may start a job and are within their shares, by their turns.
     next: Order,
     /// The others that may start a job, by their running jobs for each weight.
@@ -67,7 +69,7 @@ fn stride(weight: u64) -> u64 {
 
 impl Spot {
     #[inline]
-    fn of(lane: &Lane) -> Self {
+    fn of(lane: &Lane, running: u32) -> Self {
         let (has_job, held_ms) = (lane.has_job(), Some(lane.held_until_ms()).filter(|ms| *ms > 0));
         let window_ms = || lane.window.end_ms(lane.settings.rate).filter(|_| lane.is_empty());
         let waiting = Self {
@@ -82,9 +84,9 @@ impl Spot {
         Self {
             turn: Some(lane.turn),
             weight: lane.settings.weight.try_into().unwrap_or(u32::MAX),
-            running: lane.running,
+            running,
             is_above_share: lane.is_above_share,
-            starves_since: (lane.running == 0).then_some(lane.starves_since),
+            starves_since: (running == 0).then_some(lane.starves_since),
             has_due: !lane.due.is_empty(),
             ..waiting
         }
@@ -111,6 +113,11 @@ impl Turns {
         (time, self.count)
     }
 
+    /// Returns the jobs that count for a lane's share. One whose worker has lost its node takes no member's place.
+    fn running_of(&self, lane: &Lane) -> u32 {
+        if self.has_holders { lane.held } else { lane.running }
+    }
+
     /// Gives a new lane a turn behind all that wait. It may have had turns under the same name.
     pub(super) fn admit(&self, lane: &mut Lane) {
         let rounds = if mutant::is_broken(Mutant::NewLaneWaitsRounds) {
@@ -128,7 +135,7 @@ impl Turns {
                 let earliest = (self.time + stride(lane.settings.weight)).saturating_sub(ROUND);
                 (lane.turn, lane.is_above_share) = (self.at(lane.turn.0.max(earliest)), false);
             }
-            if lane.running == 0 && lane.spot.starves_since.is_none() {
+            if self.running_of(lane) == 0 && lane.spot.starves_since.is_none() {
                 lane.starves_since = self.at(0).1;
             }
         }
@@ -136,7 +143,7 @@ impl Turns {
     }
 
     pub(super) fn index(&mut self, id: LaneId, lane: &mut Lane) {
-        let (old, new) = (&lane.spot, Spot::of(lane));
+        let (old, new) = (&lane.spot, Spot::of(lane, self.running_of(lane)));
         self.next.reindex(id, old.rank_in_next(), new.rank_in_next());
         self.above_share
             .reindex(id, old.rank_above_share(), new.rank_above_share());

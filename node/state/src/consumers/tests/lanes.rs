@@ -159,6 +159,28 @@ fn a_heavy_lane_gets_its_share_among_more_lanes_than_workers() {
 }
 
 #[test]
+fn a_job_whose_node_is_lost_does_not_use_up_the_share_of_its_lane() {
+    let mut case = Case::with_lanes("b", |_| {});
+    case.act(WorkAction::Join(Joiner {
+        token: 9,
+        max_in_flight: 1,
+        limit: 1,
+        extends: true,
+        address: None,
+    }));
+    case.act(WorkAction::Leave {
+        token: 9,
+        parting: Parting::Dismissed { sent: u64::MAX },
+    });
+    case.set_lane("a", |lane| lane.weight = Some(3));
+    for key in ["b", "a"] {
+        case.fill_quickly(key, 400);
+    }
+    let sums = case.work(3, 400, |_, random| 1 + random % 9);
+    assert!((96..105).contains(&sums["b"].0), "{sums:?}");
+}
+
+#[test]
 fn a_heavy_lane_need_not_wait_for_the_rest_of_a_round() {
     let mut case = Case::with_lanes("abcdabcd", |_| {});
     case.set_lane("u", |lane| lane.weight = Some(2));
