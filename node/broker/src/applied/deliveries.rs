@@ -85,7 +85,7 @@ impl Deliveries {
         for delivery in deliveries {
             match self.receivers.lock().get(&mailbox_of(delivery.receiver)) {
                 Some(sender) => drop(sender.try_send(delivery)),
-                None => self.recent.lock().add(delivery),
+                None => self.recent.lock().add(clock_ms, delivery),
             }
         }
     }

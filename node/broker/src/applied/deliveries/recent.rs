@@ -10,13 +10,15 @@ use super::mailbox_of;
 /// The maximum total weight of the remembered results, which is about 6 MB. Beyond it, the oldest are forgotten, and
 /// their nodes must apply them to learn the grants.
 const MAX_WEIGHT: usize = 1 << 18;
+/// A node asks within seconds. Without this limit, the results of ended tasks would pile up for hours.
+const MAX_AGE_MS: u64 = 120_000;
 
 #[derive(Default)]
 pub(super) struct Recent {
     /// The key in `by_age` of each mailbox's newest result. A task waits for one result at a time.
     newest: BTreeMap<u64, u64>,
-    /// The receiver and the grants of each result, oldest first.
-    by_age: BTreeMap<u64, (u64, Vec<Grant>)>,
+    /// The time, the receiver and the grants of each result, oldest first.
+    by_age: BTreeMap<u64, (u64, u64, Vec<Grant>)>,
     added: u64,
     weight: usize,
 }
@@ -27,26 +29,27 @@ fn weight(grants: &[Grant]) -> usize {
 }
 
 impl Recent {
-    pub(super) fn add(&mut self, delivery: Delivery) {
+    pub(super) fn add(&mut self, clock_ms: u64, delivery: Delivery) {
         self.added += 1;
         if let Some(age) = self.newest.insert(mailbox_of(delivery.receiver), self.added)
-            && let Some((_, replaced)) = self.by_age.remove(&age)
+            && let Some((.., replaced)) = self.by_age.remove(&age)
         {
             self.weight -= weight(&replaced);
         }
         self.weight += weight(&delivery.grants);
         self.by_age
-            .insert(self.added, (delivery.receiver, delivery.grants));
-        while self.weight > MAX_WEIGHT
-            && let Some((_, (receiver, oldest))) = self.by_age.pop_first()
+            .insert(self.added, (clock_ms, delivery.receiver, delivery.grants));
+        while let Some(first) = self.by_age.first_entry()
+            && (self.weight > MAX_WEIGHT || first.get().0 + MAX_AGE_MS < clock_ms)
         {
+            let (_, receiver, oldest) = first.remove();
             self.newest.remove(&mailbox_of(receiver));
             self.weight -= weight(&oldest);
         }
     }
 
     pub(super) fn grants(&self, receiver: u64) -> Option<&[Grant]> {
-        let (known, grants) = self.by_age.get(self.newest.get(&mailbox_of(receiver))?)?;
+        let (_, known, grants) = self.by_age.get(self.newest.get(&mailbox_of(receiver))?)?;
         (*known == receiver).then_some(grants)
     }
 }
@@ -65,13 +68,18 @@ mod tests {
         };
         let receivers = [1 << 32, 2 << 32, (1 << 32) + 1, (1 << 32) + 2, 3 << 32];
         for receiver in receivers {
-            recent.add(Delivery {
-                receiver,
-                grants: vec![grant; MAX_WEIGHT / 3],
-                ..Delivery::default()
-            });
+            recent.add(
+                0,
+                Delivery {
+                    receiver,
+                    grants: vec![grant; MAX_WEIGHT / 3],
+                    ..Delivery::default()
+                },
+            );
         }
         let known = receivers.map(|receiver| recent.grants(receiver).is_some());
         assert_eq!(known, [false, false, false, true, true]);
+        recent.add(MAX_AGE_MS + 1, Delivery::default());
+        assert_eq!((recent.newest.len(), recent.by_age.len()), (1, 1));
     }
 }
