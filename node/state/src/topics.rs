@@ -262,11 +262,13 @@ impl Topics {
         }
         let (start, deleted) = (topic.log_start_offset, topic.deleted());
         let (result, dropped) = self.summary.edit(name, topic, |topic| {
+            let oldest = topic.oldest_of_spans();
             let result = change(topic);
             let (dropped, displaced) = (topic.take_dropped(), topic.take_displaced());
             let removed = topic.deleted().saturating_sub(deleted);
             if self.notes_causes && removed > 0 {
                 topic.note_deletion(cause, [removed, displaced], start, !dropped.is_empty());
+                topic.follow_oldest(oldest);
             }
             (result, dropped)
         });

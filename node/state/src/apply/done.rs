@@ -156,7 +156,6 @@ impl State {
             return;
         }
         self.topics.consume(name, |topic| {
-            let oldest = topic.oldest_of_spans();
             for (offset, can_go) in verdicts {
                 if can_go == Some(true) {
                     topic.remove_done(offset);
@@ -167,7 +166,6 @@ impl State {
                     topic.revisit(offset, lead_ms);
                 }
             }
-            topic.follow_oldest(oldest, lead_ms);
         });
     }
 
@@ -206,12 +204,10 @@ impl State {
                 }
             }
             self.topics.consume(&name, |topic| {
-                let oldest = topic.oldest_of_spans();
                 for offset in unneeded {
                     topic.remove_done(offset);
                 }
                 topic.move_cursor(next, lead_ms);
-                topic.follow_oldest(oldest, lead_ms);
             });
         }
     }

@@ -280,16 +280,17 @@ impl Topic {
         }
     }
 
-    /// Returns the oldest record, if the topic has records without a row.
+    /// Returns the oldest record, if the topic deletes done records and has some without a row.
     pub(crate) fn oldest_of_spans(&self) -> Option<u64> {
-        self.spans.front().and_then(|_| self.next_stored(0))
+        (self.deletes_done() && !self.spans.is_empty()).then(|| self.next_stored(0))?
     }
 
     /// Makes the cursor visit the oldest record again, if that is another one than `before` and may have waited for it.
-    pub(crate) fn follow_oldest(&mut self, before: Option<u64>, lead_ms: u64) {
+    pub(crate) fn follow_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {
-            self.revisit(oldest, lead_ms);
+            // With the largest lead, the cursor comes too early rather than too late.
+            self.revisit(oldest, u64::MAX);
         }
     }
 }

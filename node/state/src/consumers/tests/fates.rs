@@ -235,6 +235,18 @@ fn a_converted_topic_lets_go_of_what_a_group_has_done_and_of_nothing_else() {
 }
 
 #[test]
+fn old_done_records_without_a_key_go_when_a_purge_takes_the_job_before_them() {
+    let mut case = Case::in_format_4("a--", |_| {});
+    case.work_off(1, &LATER);
+    case.work_off(2, &Verdict::Ack);
+    case.set_topic(|topic| (topic.retention, topic.keep_done_ms) = (Some(Retention::Done), Some(0)));
+    assert_eq!(case.stored("t"), [1, 2, 3]);
+    case.purge_key("a");
+    case.pass(1_000);
+    assert_eq!(case.stored("t"), [0; 0]);
+}
+
+#[test]
 fn a_declaration_leaves_an_existing_topic_alone() {
     let mut case = Case::in_format_4("-", |_| {});
     case.delete_group("g");
