@@ -26,11 +26,11 @@ use crate::{
 };
 
 const COLUMNS: Columns = &[
-    ("m", "client"),
-    ("", "node"),
-    ("", "port"),
+    ("m client", "client"),
+    ("nw", "node"),
+    ("nw", "port"),
     ("", "user"),
-    ("m", "since"),
+    ("m nw", "since"),
     ("m", "subscriptions"),
     ("num", "sends"),
     ("num", "receives"),

@@ -1,17 +1,23 @@
-//! Consumer groups: the page of one group, and the figures about groups on the page of a topic.
+//! Consumer groups: the board of one group, and the figures about groups on the page of a topic.
 
-mod counts;
-mod dead_letters;
+mod actions;
+mod charts;
+mod editing;
+mod errors;
 mod events;
 mod headline;
+mod jobs;
+mod lanes;
 mod life;
 pub mod list;
 mod members;
 mod moving;
 mod nats;
 pub mod page;
+mod parked;
 mod readers;
 pub(crate) mod scale;
+mod schedules;
 mod settings;
 mod states;
 #[cfg(test)]
@@ -29,11 +35,11 @@ use crate::{
 };
 
 pub use self::{
-    dead_letters::redrive_button,
     headline::{messages, trouble},
     life::past,
     nats::stream_note,
     page::GroupPage,
+    parked::redrive_button,
     readers::readers,
     states::{squares, states},
 };

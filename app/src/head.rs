@@ -3,7 +3,7 @@
 mod zone;
 
 use leptos::prelude::*;
-use leptos_router::components::A;
+use leptos_router::hooks::use_location;
 
 use crate::{
     keys::KeysButton,
@@ -15,14 +15,32 @@ use crate::{
     ui::stale::{Cause, StaleBand, to_the_second},
 };
 
+/// Returns the path of the navigation's place to which a page belongs.
+fn place_of(path: &str) -> &str {
+    let parts: Vec<_> = path.split('/').filter(|part| !part.is_empty()).collect();
+    match parts[..] {
+        [] | ["nodes", _] => "/",
+        ["topics", _, "groups", _] => "/groups",
+        ["dm", _] => "/topics",
+        [first, ..] => PAGES
+            .iter()
+            .map(|page| page.1)
+            .find(|href| href[1..] == *first)
+            .unwrap_or_default(),
+    }
+}
+
 #[component]
 pub fn Head() -> impl IntoView {
+    let (path, prefix) = (use_location().pathname, prefixed(""));
+    let place =
+        derived(move || path.with(|path| place_of(path.strip_prefix(&prefix).unwrap_or(path)).to_owned()));
     view! {
         <div class="head-wrap">
             <header class="head">
                 {brand(prefixed("/"))}
                 <nav class="places" aria-label="Pages">
-                    {PAGES.map(|(_, href, name)| view! { <A href=prefixed(href) exact=href == "/">{name}</A> })}
+                    {PAGES.map(|(_, href, name)| view! { <a href=prefixed(href) aria-current=derived(move || (place.get() == href).then_some("page"))>{name}</a> })}
                 </nav>
                 <div class="head-end">
                     <Freshness />

@@ -58,6 +58,12 @@ pub async fn get<T: DeserializeOwned>(path: &str) -> Result<T, ApiError> {
     send("GET", path, None).await
 }
 
+/// The answer to [`listing_of`].
+#[derive(serde::Deserialize)]
+pub struct Listing {
+    pub topics: Vec<wiber_protocol::line::TopicDetails>,
+}
+
 /// Returns the path of the shortest list of topics that contains `topic`. Unlike the route for one topic, a list needs no
 /// majority and causes no messages between the nodes.
 pub fn listing_of(topic: &str) -> String {

@@ -5,13 +5,24 @@ use wiber_api::role::UserRole;
 
 use crate::prefix::prefixed;
 
-/// Passes the [`UserRole`] context from the server to the browser. A user who needs no token has no such context.
+/// A context: whether `wiber up` has started the gateway, so that its cluster is for trying things.
+#[derive(Clone, Copy)]
+pub struct IsPlayground(pub bool);
+
+/// Passes the [`UserRole`] and [`IsPlayground`] contexts from the server to the browser. A user who needs no token has no role.
 pub fn share_role() {
     // A function pointer lets this call share its wasm code with the one in `share_prefix`.
     let name: fn() -> String = || use_context().map_or("", UserRole::name).to_owned();
     if let Some(role) = UserRole::from_name(&SharedValue::new_str(name).into_inner()) {
         provide_context(role);
     }
+    let mark: fn() -> String = || {
+        use_context()
+            .filter(|IsPlayground(is)| *is)
+            .map_or("", |_| "up")
+            .to_owned()
+    };
+    provide_context(IsPlayground(!SharedValue::new_str(mark).into_inner().is_empty()));
 }
 
 /// Returns whether the user has at least the role `needed`.

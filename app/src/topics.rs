@@ -74,7 +74,7 @@ pub fn TopicsPage() -> impl IntoView {
     let stale = stale_note(overview.error, memo(move || list.read(|_| true)));
     view! {
         <Title text="Topics · Wiber" />
-        <div class="topics-page">{vec![lede::lede(list), stale, finder::finder(list), table::table(list), paging(list), crate::ui::trend::trend(memo(String::new), None)]}</div>
+        <div class="topics-page">{vec![lede::lede(list), stale, finder::finder(list), table::table(list), paging(list), crate::ui::trend::trend(memo(String::new))]}</div>
     }
 }
 

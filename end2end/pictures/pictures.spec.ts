@@ -44,13 +44,16 @@ test('screenshots of the Cluster and Timeline pages', async ({ cluster, dashboar
 });
 
 test('screenshots of a stuck order', async ({ cluster, dashboard, page }) => {
+  test.setTimeout(90_000);
   await cluster.startNodes();
   await dashboard.open();
   await dashboard.press('Start sample traffic');
   await dashboard.attention.getByRole('link', { name: 'parked key' }).click();
-  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText('5 messages', { timeout: 40_000 });
-  await page.screenshot({ path: `${FOLDER}/group-light.png` });
-  await page.getByRole('link', { name: 'offset 12' }).first().click();
+  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/1[4-9]\smessages/, { timeout: 55_000 });
+  const lanes = (await page.getByRole('region', { name: 'Who gets the workers' }).boundingBox())!;
+  const clip = { x: 0, y: 0, width: 1440, height: lanes.y + lanes.height + 16 };
+  await page.screenshot({ path: `${FOLDER}/group-light.png`, fullPage: true, clip });
+  await page.getByRole('link', { name: 'job 12' }).first().click();
   await expect(page.getByText('It holds up')).toBeVisible();
   await page.screenshot({ path: `${FOLDER}/life-light.png`, fullPage: true });
 });

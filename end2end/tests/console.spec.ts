@@ -1,4 +1,4 @@
-// Daily work on the page: the first minute, a stuck order, dead letters in bulk, clients, and fields of messages.
+// Daily work on the page: the first minute, a stuck order, clients, and fields of messages.
 import { execFileSync, spawn, spawnSync } from 'node:child_process';
 import { appendFileSync, readdirSync, readFileSync, statfsSync, writeFileSync } from 'node:fs';
 import { join } from 'node:path';
@@ -20,7 +20,7 @@ test('after wiber up, the page says how to connect, and switches faults on', asy
   await leaderOf(cluster.ports.nodes);
   await dashboard.open();
   await expect(page.getByRole('button', { name: 'Start sample traffic', exact: true })).toBeVisible();
-  await expect(page.locator('.clock-axis').first()).toContainText('log scale');
+  await expect(page.locator('.clock-axis').first()).toContainText('Lamport time');
   await expectGoodLooks(page, 'empty');
   execFileSync(WIBER, (await page.locator('.addresses code').innerText()).split(' ').slice(1));
   await expect(dashboard.message('hello')).toBeVisible();
@@ -101,7 +101,7 @@ test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, 
   const follow = (name: string | RegExp) => page.getByRole('link', { name, exact: true }).first().click();
   await dashboard.open();
   await dashboard.press('Start sample traffic');
-  await expect(dashboard.attention).toContainText(/shipping on sample.orders has.*parked key/);
+  await expect(dashboard.attention).toContainText(/shipping on sample.orders: 1\sparked key.*why is order 4711 not shipped/);
   await expectGoodLooks(page, 'five-nodes');
   for (const part of [dashboard.row('n5'), page.getByRole('button', { name: 'Publish' })]) await expect.soft(part).toBeInViewport({ ratio: 1 });
 
@@ -109,14 +109,13 @@ test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, 
   await expect(dashboard.headline).toContainText(/1\sgroup · 1\sneeds attention/);
   await expectGoodLooks(page, 'groups');
   await follow('shipping');
-  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/customer-8offset 12out of stock.*\d\smessages/);
-  await expect(page.getByRole('region', { name: 'Lag over time' })).toContainText('in the last');
-  expect(await (await request.get(page.url())).text()).toMatch(/From \d+ to \d+ in the last/);
-  await expect(page.getByRole('button', { name: 'publish again' })).toHaveCount(0);
+  await expect(dashboard.headline).toContainText(/1\sparked key: out of stock/);
+  await expect(page.getByRole('region', { name: 'Parked keys' })).toContainText(/megamart.store-8job 12\d+\smessages/);
+  await expect(page.getByRole('region', { name: 'Who gets the workers' })).toContainText(/bakery.*megamart/);
   await expectGoodLooks(page, 'parked');
 
   await expect(await request.post(`/api/nodes/${leader}/kill`)).toBeOK();
-  await follow('offset 12');
+  await follow('job 12');
   const detail = page.getByRole('region', { name: 'Selected message' });
   await expect(detail).toContainText(/4711.*delivery 1, to member \d.*out of stock.*delivery 3.*became a dead letter.*holds up/s);
   await expectGoodLooks(page, 'life');
@@ -138,34 +137,17 @@ test('order 4711 is found, explained and shipped', async ({ cluster, dashboard, 
   await expect(detail).toContainText(/4711.*shipping produced it from offset 12 of sample.orders/s);
 
   await follow('Cluster');
-  await expect(dashboard.attention).toContainText('remove the sample traffic');
+  await expect(dashboard.attention).toContainText('Solved: order 4711 is shipped');
   await expect(dashboard.attention).not.toContainText(/shipping|not known/);
   await dashboard.press('remove the sample traffic');
   await expect(page.getByRole('button', { name: 'Start sample traffic', exact: true })).toBeVisible();
 });
 
-test('dead letters are settled by error, and a history says where it ends', async ({ cluster, dashboard, page, request }) => {
+test('a history says where it ends', async ({ cluster, dashboard, page, request }) => {
   await cluster.startNodes();
   const messages = Array.from({ length: 1_000 }, (_, at) => ({ topic: 'jobs', text: `job ${at + 1}` }));
   await expect(await request.put('/api/groups/jobs/work', { data: { start: true, ack_timeout_ms: 120_000 } })).toBeOK();
   await expect(await request.post('/api/batch', { data: { messages } })).toBeOK();
-  const call = async (verb: string, data: object) => (await request.post(`/api/groups/jobs/work/${verb}`, { data })).json();
-  for (const { receipt, offset } of (await call('pull', { max: 9 })).records) {
-    await call('reject', { receipt, error: offset < 8 ? '<b>no address</b>' : 'card refused' });
-  }
-  await dashboard.open('/topics/jobs/groups/work');
-  const causes = page.locator('.dead-cause h3');
-  await expect(causes).toHaveText(['2 × card refused', '7 × <b>no address</b>']);
-  await page.getByRole('button', { name: 'select these' }).last().click();
-  await page.getByLabel('select offset 7').click();
-  await dashboard.press('Drop 6 selected');
-  await expectGoodLooks(page, 'dead-letters');
-  await dashboard.press('Yes, never deliver them');
-  await expect(causes).toHaveText(['2 × card refused', '1 × <b>no address</b>']);
-  await dashboard.press('Redrive all 3');
-  await expect(causes).toHaveCount(0);
-  expect((await call('pull', { max: 4 })).records).toMatchObject([7, 8, 9, 10].map((number) => ({ text: `job ${number}` })));
-
   const options = ['--config', cluster.config, '--group', 'work', '--max-in-flight', '1', '--count', '900'];
   execFileSync(WIBER, ['sub', 'jobs', ...options], { stdio: 'pipe', timeout: 40_000 });
   await dashboard.open('/topics/jobs?offset=11');

@@ -39,13 +39,13 @@ test('the list puts trouble first, filters, pages and creates', async ({ cluster
   (await join(port, 'orders.us', 'export')).crash();
 
   await expect(dashboard.headline).toContainText(/1,005\stopics.*2\sneed attention/);
-  await expect(page.locator('.gloss')).toContainText('uploads is full and refuses messages. export has no member on orders.us');
+  await expect(page.locator('.gloss')).toContainText('uploads is full and refuses messages. export on orders.us: no worker for 100 jobs');
   await expect(page.locator('.gloss')).toContainText('The cluster allows');
   const names = page.locator('tbody tr:not(.rest) th a');
   await expect(names).toContainText(['uploads', 'orders.us', 'orders.eu']);
   await expect(names.nth(1)).toHaveText('orders.us');
   await dashboard.open();
-  await expect(dashboard.attention).toContainText(/uploads is full.*export on orders.us has no member/);
+  await expect(dashboard.attention).toContainText(/uploads is full.*export on orders.us: no worker/);
   expect(await (await request.get('/topics?filter=orders.*')).text()).toContain('export 100, no member');
   await dashboard.open('/topics');
   await expectGoodLooks(page, 'topics');
@@ -72,7 +72,7 @@ test('the list puts trouble first, filters, pages and creates', async ({ cluster
   await expect(dashboard.headline).toHaveText(`${odd} on ${odd} · up to date`);
 });
 
-test('a group tells where the messages of a lost member went', async ({ cluster, dashboard, page, request }) => {
+test('a group tells where the messages of a lost member went', async ({ cluster, dashboard, page, request, expectedConsole }) => {
   const port = cluster.port(await cluster.startNodes());
   await publish(request, 40, () => 'orders');
   const lost = await join(port, 'orders', 'shipping', '--limit 30');
@@ -82,8 +82,7 @@ test('a group tells where the messages of a lost member went', async ({ cluster,
   const members = page.getByRole('region', { name: 'What its members hold' });
   await expect(members).toContainText(/member 1.*127\.0\.0\.1.*offsets 27–30/);
   lost.crash();
-  await expect(dashboard.headline).toContainText('no member');
-  await expect(members).toContainText('Waiting for a free member: offsets 27–30');
+  await expect(dashboard.headline).toContainText(/no worker for 14\sjobs/);
   const heir = await join(port, 'orders', 'shipping', '--max-in-flight 6 --max-deliveries 2');
   await expect(page.locator('.gloss')).toContainText('Member 1 left while it held 4 messages, which went to member 2.');
   await expect(page.locator('.group-events li')).toContainText([
@@ -91,7 +90,8 @@ test('a group tells where the messages of a lost member went', async ({ cluster,
     'left without acknowledging offsets 27–30',
   ]);
   heir.send('NACK', '28');
-  await expect(page.locator('.dead-cause')).toContainText(/returned by its member, after 2\sdeliveries.*<b>order 28<\/b>/);
+  await page.getByRole('link', { name: '1 dead' }).first().click();
+  await expect(page.locator('.board-jobs')).toContainText(/<b>order 28<\/b>failed without an error text2 of 2/);
 
   await page.locator('.pickable').click({ position: { x: 1, y: 10 } });
   await expect(page.locator('#move')).toContainText('Offsets 1–33 will be delivered again');
@@ -102,6 +102,7 @@ test('a group tells where the messages of a lost member went', async ({ cluster,
   await expect(members).toContainText('offsets 39–40');
   await expect(page.getByLabel('move to')).toBeFocused();
 
+  expectedConsole.push(/status of 404/);
   await page.getByText('Delete this group…').click();
   await page.getByRole('button', { name: 'Delete for good' }).click();
   await expect(dashboard.headline).toContainText('deleted');
@@ -117,20 +118,19 @@ test('a dead letter is published again exactly and once', async ({ cluster, dash
   const member = await join(cluster.port(leader), 'jobs', 'work', '--max-deliveries 1');
   await member.received(2);
   member.send('NACK', '2');
-  for (const answer of ['Published as offset 3', 'Already published as offset 3']) {
-    await dashboard.open('/topics/jobs/groups/work');
-    await page.getByRole('button', { name: 'publish again' }).dblclick();
-    await expect(page.locator('.group-dead')).toContainText(answer);
-  }
+  const html = async (role: 'look' | 'publish') =>
+    (await request.get('/topics/jobs/groups/work?state=dead', { headers: { authorization: `Bearer ${cluster.token(role)}` } })).text();
+  await expect.poll(() => html('publish')).toContain('(binary)');
+  expect(await html('look')).not.toContain('(binary)');
+  await expect(await request.post('/api/topics/dead.jobs.work/republish', { data: { offset: 1 } })).toBeOK();
+  await dashboard.open('/topics/jobs/groups/work?state=dead');
+  await dashboard.press('edit job 2');
+  await expect(page.locator('.board-editor')).toContainText('The body is no text');
+  await dashboard.press('Publish again');
+  await expect(page.locator('.board-jobs')).toContainText('Already published as offset 3');
   const { records } = await (await request.get('/api/topics/jobs/records?from=3')).json();
   expect(records).toEqual([expect.objectContaining({ data: bytes.toString('base64'), key: 'k', headers: { source: 'shop' } })]);
   expect((await request.post('/api/topics/jobs/republish', { data: { offset: 1 } })).status()).toBe(404);
-
-  const html = async (role: 'look' | 'publish') =>
-    (await request.get('/topics/jobs/groups/work', { headers: { authorization: `Bearer ${cluster.token(role)}` } })).text();
-  expect(await html('publish')).toContain('(binary)');
-  expect(await html('look')).toContain('returned by its member');
-  expect(await html('look')).not.toContain('(binary)');
 
   expectedConsole.push(/status of 503/);
   const [second, last] = cluster.ids.filter((id) => id !== leader);
@@ -151,11 +151,11 @@ test('a redriven dead letter is no trouble any more', async ({ cluster, dashboar
   await expect(dashboard.headline).toContainText(/2\sdead letters/);
   await call('redrive', { offsets: [1] });
   await expect(dashboard.headline).toContainText(/1\sdead letter/);
-  await expect(page.locator('.dead-cause h3')).toContainText(['rejected by its member, after 1 delivery']);
+  await expect(dashboard.headline).toContainText('rejected without an error text');
   await expect(page.locator('.gloss')).toContainText('Its workers pull');
   await expectGoodLooks(page, 'pulled-group');
   await call('drop', { all: true });
-  await expect(dashboard.headline).toContainText('to go');
+  await expect(dashboard.headline).toContainText('jobs wait');
 });
 
 test('a queue shows its counts, its pause and its lost jobs', async ({ cluster, dashboard, page, request }) => {
@@ -168,10 +168,10 @@ test('a queue shows its counts, its pause and its lost jobs', async ({ cluster, 
   await expect(page.getByRole('region', { name: 'Settings' })).toContainText(/keep done jobs for\s*1 h/);
   await dashboard.open('/topics/mail/groups/workers');
   await expect(dashboard.headline).toHaveText('workers on mail · paused');
-  const counts = page.getByRole('region', { name: 'Jobs by state' }).locator('td');
-  await expect(counts).toHaveText(['4', '–', '–', '–', '–', '1', '–']);
+  const counts = page.getByRole('navigation', { name: 'Jobs by state' }).locator('b');
+  await expect(counts).toHaveText(['4', '0', '0', '0', '0', '1', '0']);
   await expect(await request.patch('/api/topics/mail', { data: { max_records: 3 } })).toBeOK();
-  await expect(counts).toHaveText(['2', '–', '–', '–', '–', '1', '2']);
+  await expect(counts).toHaveText(['2', '0', '0', '0', '0', '1', '2']);
   await expect(dashboard.headline).toContainText(/2\slost jobs, paused/);
   await expectGoodLooks(page, 'queue');
 });
@@ -187,7 +187,7 @@ test('a topic with eight groups shows those in trouble first', async ({ cluster,
   await dashboard.open('/topics/orders');
   const names = page.locator('.group-readers .row-name');
   await expect(names).toHaveText(['warehouse', 'audit', 'billing', 'fraud', 'ledger', 'mail']);
-  await expect(dashboard.headline).toContainText('warehouse has no member');
+  await expect(dashboard.headline).toContainText('warehouse: no worker');
   await expect(page.getByRole('img', { name: /1\sgroup: done, 1\sgroup: in flight, 6\sgroups: not/ }).last()).toBeVisible();
   await page.getByRole('button', { name: 'show all 8 groups' }).click();
   await expect(names).toHaveCount(8);

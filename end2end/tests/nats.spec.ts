@@ -4,7 +4,9 @@ import { expectGoodLooks } from '../fixtures/looks.ts';
 import { startWithNats } from '../fixtures/nats.ts';
 import { expect, test } from '../fixtures/test.ts';
 
-test('a stream shows how far its consumers are, by their filters', async ({ cluster, dashboard, page }) => {
+test('a stream shows how far its consumers are, by their filters', async ({ cluster, dashboard, page, expectedConsole }) => {
+  // The list of jobs can be the first to learn that its consumer is deleted.
+  expectedConsole.push(/status of 404/);
   const { ask } = await startWithNats(cluster);
   await ask([['$JS.API.STREAM.CREATE.ORDERS', '{"name":"ORDERS","subjects":["orders.>"]}']]);
   for (const config of [{ durable_name: 'europe', filter_subject: 'orders.eu', max_ack_pending: 4 }, { durable_name: 'export' }]) {
@@ -40,7 +42,9 @@ test('a stream shows how far its consumers are, by their filters', async ({ clus
   await expect(page.locator('main')).not.toContainText('No leader answers');
 });
 
-test('a consumer is moved and deleted like a group, and says what it gave up on', async ({ cluster, dashboard, page }) => {
+test('a consumer is moved and deleted like a group, and says what it gave up on', async ({ cluster, dashboard, page, expectedConsole }) => {
+  // The list of jobs can be the first to learn that its consumer is deleted.
+  expectedConsole.push(/status of 404/);
   const { ask, addStream } = await startWithNats(cluster);
   await addStream('JOBS', { retention: 'workqueue' });
   const config = { durable_name: 'c', ack_policy: 'explicit', max_deliver: 1 };
@@ -60,7 +64,7 @@ test('a consumer is moved and deleted like a group, and says what it gave up on'
   await expect(detail).toContainText(/dead letter.*delivery 1, to a client of n1.*returned.*given up/);
 
   await detail.getByRole('link', { name: 'c (NATS)' }).click();
-  await expect(page.getByRole('region', { name: 'Dead letters' }).getByRole('link')).toHaveText('offset 1');
+  await expect(page.locator('.board-jobs tbody').getByRole('link')).toHaveText('1');
   await page.getByLabel('move to').fill('10m ago');
   await page.keyboard.press('Enter');
   await expect(page.locator('#move')).toContainText('Moved to offset 1.');

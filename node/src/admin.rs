@@ -10,6 +10,7 @@
 //! /topics   an overview of the topics
 //! /groups   the consumer groups of a topic, with their members
 //! /group-list  the groups of all topics
+//! /progress how the 100 worst off or busiest groups get on
 //! /life     what the groups have done with one message
 //! /clients  who is connected
 //! /nats/tail, /nats/request  POST: subscribe and ask like a NATS client
@@ -121,6 +122,7 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
         .route("/topics", get(topics::overview))
         .route("/groups", get(topics::groups))
         .route("/group-list", get(topics::group_list))
+        .route("/progress", get(topics::progress))
         .route("/life", get(topics::life))
         .route("/faults/allow", post(faults::allow))
         .route("/events", get(events::handle))

@@ -8,6 +8,7 @@ mod access;
 mod answer_body;
 pub(crate) mod audit;
 mod batch;
+mod board;
 mod body;
 mod clients;
 mod compat;
@@ -91,6 +92,7 @@ pub(crate) fn router(
         .merge(jobs::routes())
         .merge(steering::routes())
         .merge(lanes::routes())
+        .merge(board::routes(gateway.clone()))
         .merge(queues::routes())
         .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())

@@ -49,6 +49,7 @@ mod openapi;
 mod own_cluster;
 mod program;
 mod reach;
+mod reports;
 mod request;
 mod sample;
 

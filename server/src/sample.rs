@@ -1,7 +1,13 @@
-//! Sample traffic for an empty cluster: a shop with one order a second and two workers. Order 4711 fails until somebody
-//! restocks its item, and holds up the later orders of its customer.
+//! Sample traffic for an empty cluster: a shop with two workers, a customer who orders in bursts, and a quiet one. Order 4711
+//! fails until somebody restocks its item, and holds up the later orders of its store.
 
-use std::time::Duration;
+use std::{
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    time::Duration,
+};
 
 use anyhow::ensure;
 use parking_lot::Mutex;
@@ -25,7 +31,10 @@ const FIRST_ORDER: usize = 4_700;
 const FAILING_ORDER: usize = 4_711;
 /// This many orders are there at once.
 const EARLY_ORDERS: usize = 30;
-const CUSTOMERS: usize = 8;
+/// The busy customer has this many stores, and sends so many orders at once every tenth second. The quiet one orders every other second.
+const STORES: usize = 8;
+const BURST: usize = 24;
+const SHIPPING_TIME: Duration = Duration::from_millis(500);
 const ITEMS: [&str; 3] = ["chair", "desk", "shelf"];
 const SOLD_OUT: &str = "lamp";
 
@@ -34,7 +43,8 @@ pub(crate) struct Sample {
     /// Stops the traffic, and is cancelled if that fails.
     stop: Mutex<Option<CancellationToken>>,
     /// Taken by a removal, and by the traffic from its start to its end.
-    turn: std::sync::Arc<tokio::sync::Semaphore>,
+    turn: Arc<tokio::sync::Semaphore>,
+    is_shipped: Arc<AtomicBool>,
 }
 
 impl Sample {
@@ -42,12 +52,18 @@ impl Sample {
         Self {
             closing,
             stop: Mutex::default(),
+            is_shipped: Arc::default(),
             turn: tokio::sync::Semaphore::new(1).into(),
         }
     }
 
     pub(crate) fn is_running(&self) -> bool {
         self.stop.lock().as_ref().is_some_and(|stop| !stop.is_cancelled())
+    }
+
+    /// While the traffic runs, returns whether the failing order is shipped.
+    pub(crate) fn is_solved(&self) -> Option<bool> {
+        self.is_running().then(|| self.is_shipped.load(Ordering::Relaxed))
     }
 
     /// Asks no majority.
@@ -63,15 +79,16 @@ impl Sample {
         };
         let stop = self.stop.lock().insert(self.closing.child_token()).clone();
         let ends = stop.clone().drop_guard();
+        self.is_shipped.store(false, Ordering::Relaxed);
         prepare(client).await?;
-        let client = client.clone();
+        let (client, is_shipped) = (client.clone(), self.is_shipped.clone());
         tokio::spawn(async move {
             let (_turn, _ends) = (turn, ends);
             let group = client.group(ORDERS, GROUP);
             let work = || {
-                group
-                    .worker()
-                    .run_until(stop.cancelled(), |job| ship(client.clone(), job))
+                group.worker().run_until(stop.cancelled(), |job| {
+                    ship(client.clone(), job, is_shipped.clone())
+                })
             };
             let workers = async {
                 if let Err(error) = tokio::try_join!(Box::pin(work()), Box::pin(work())) {
@@ -140,6 +157,7 @@ async fn prepare(client: &Client) -> anyhow::Result<()> {
     let mut rules = GroupChanges::default();
     (rules.order, rules.on_exhausted) = (Some(Order::Key), Some(OnExhausted::Hold));
     (rules.max_deliveries, rules.backoff_ms) = (Some(3), Some(vec![500]));
+    rules.lanes = Some(1);
     client
         .group(ORDERS, GROUP)
         .set(&GroupSetup::from(rules).start(SubscribeStart::Beginning))
@@ -148,31 +166,40 @@ async fn prepare(client: &Client) -> anyhow::Result<()> {
 }
 
 async fn order(client: &Client, stop: &CancellationToken) {
-    for number in (FIRST_ORDER..).take_while(|_| !stop.is_cancelled()) {
-        let item = if number == FAILING_ORDER {
-            SOLD_OUT
-        } else {
-            ITEMS[number % ITEMS.len()]
+    let mut numbers = FIRST_ORDER..;
+    for second in (0_u64..).take_while(|_| !stop.is_cancelled()) {
+        let busy = match second {
+            0 => EARLY_ORDERS,
+            _ if second % 10 == 0 => BURST,
+            _ => 0,
         };
-        let text = format!(
-            r#"{{"order":{number},"item":"{item}","count":{},"currency":"EUR"}}"#,
-            1 + number % 5
-        );
-        // A publish that is cut short could create the topic again after its removal.
-        if let Err(error) = client
-            .send(&Publish::new(ORDERS, text).key(format!("customer-{}", 1 + number % CUSTOMERS)))
-            .await
-        {
-            tracing::debug!("cannot publish a sample order: {error}");
+        for (at, number) in (0..busy + usize::from(second % 2 == 1)).zip(&mut numbers) {
+            let item = if number == FAILING_ORDER {
+                SOLD_OUT
+            } else {
+                ITEMS[number % ITEMS.len()]
+            };
+            let text = format!(
+                r#"{{"order":{number},"item":"{item}","count":{},"currency":"EUR"}}"#,
+                1 + number % 5
+            );
+            let key = if at < busy {
+                format!("megamart.store-{}", 1 + number % STORES)
+            } else {
+                "bakery.shop".to_owned()
+            };
+            // A publish that is cut short could create the topic again after its removal.
+            if let Err(error) = client.send(&Publish::new(ORDERS, text).key(key)).await {
+                tracing::debug!("cannot publish a sample order: {error}");
+                break;
+            }
         }
-        if number >= FIRST_ORDER + EARLY_ORDERS {
-            stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(1)))
-                .await;
-        }
+        stop.run_until_cancelled(tokio::time::sleep(Duration::from_secs(1)))
+            .await;
     }
 }
 
-async fn ship(client: Client, job: RecordDetails) -> Result<Publish, JobError> {
+async fn ship(client: Client, job: RecordDetails, is_shipped: Arc<AtomicBool>) -> Result<Publish, JobError> {
     let order: Value =
         serde_json::from_str(&job.text).map_err(|_| JobError::reject("an order must be JSON"))?;
     let item = order["item"]
@@ -188,7 +215,8 @@ async fn ship(client: Client, job: RecordDetails) -> Result<Publish, JobError> {
             "out of stock: the key {item} in the topic {STOCK} is not above 0"
         )));
     }
-    tokio::time::sleep(Duration::from_millis(100)).await;
+    tokio::time::sleep(SHIPPING_TIME).await;
+    is_shipped.fetch_or(order["order"] == FAILING_ORDER, Ordering::Relaxed);
     Ok(Publish::new(
         SHIPMENTS,
         json!({ "order": order["order"], "shipped": item }).to_string(),

@@ -1,5 +1,5 @@
 //! Keeps an hour of rates and lags, from the leader's status. That names the topics that were written last, and the groups with
-//! the most lag.
+//! the most lag. Also keeps an hour of the progress of the groups that are worst off, busiest or looked at.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,13 +9,23 @@ use std::{
 
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
-use wiber_api::{console::Trend, words::real};
-use wiber_protocol::status::{NodeStatus, Role};
+use wiber_api::{board::Charts, console::Trend, words::real};
+use wiber_protocol::{
+    group_report::GroupSummary,
+    status::{NodeStatus, Role},
+};
 
-use crate::cluster::Cluster;
+use crate::{cluster::Cluster, reports::ask};
 
 const STEP_MS: u64 = 5_000;
 const STEPS: u64 = 720;
+/// Rates and lags of this many names are kept. Beyond that, those go that no status has had for the longest time.
+const MAX_NAMES: usize = 512;
+/// The progress of this many groups is kept. A further one displaces the one that was noted longest ago.
+const CHARTED_GROUPS: usize = 256;
+
+/// The figures of [`Charts`], in their order. One that is not known is not a number.
+type Figures = [f32; 5];
 
 /// A topic and a group. Without a group, it stands for the topic's rate, and without both for that of the cluster.
 type Name = (String, String);
@@ -23,12 +33,13 @@ type Name = (String, String);
 #[derive(Clone, Default)]
 pub(crate) struct Trends(Arc<Mutex<Samples>>);
 
-/// Its size is bounded by [`STEPS`] times the names in one status.
+/// Its size is bounded by [`STEPS`] times [`MAX_NAMES`] and [`CHARTED_GROUPS`].
 #[derive(Default)]
 struct Samples {
     step: u64,
     /// The step and the value of each sample. For a rate, the value counts messages.
     series: BTreeMap<Name, VecDeque<(u64, u64)>>,
+    progress: BTreeMap<Name, VecDeque<(u64, Figures)>>,
 }
 
 impl Trends {
@@ -46,15 +57,52 @@ impl Trends {
                     .iter()
                     .filter(|node| node.live && !node.deposed && !is_late)
                     .filter_map(|node| node.status.as_ref());
-                samples.lock().add(
-                    statuses
-                        .find(|status| status.role == Role::Leader)
-                        .into_iter()
-                        .flat_map(values),
-                );
+                let leader = statuses.find(|status| status.role == Role::Leader);
+                samples.lock().add(leader.into_iter().flat_map(values));
+                if leader.is_some_and(|status| !status.groups.is_empty()) {
+                    // Without an answer, the charts have a gap.
+                    let busiest =
+                        ask::<Vec<GroupSummary>>(&cluster, "/progress", Duration::from_secs(1)).await;
+                    for group in busiest.into_iter().flatten().flatten() {
+                        samples.lock().note(&group);
+                    }
+                }
             }
         }));
         trends
+    }
+
+    /// Adds the progress of a group to the current step.
+    pub(crate) fn note(&self, group: &GroupSummary) {
+        self.0.lock().note(group);
+    }
+
+    pub(crate) fn charts(&self, name: &Name) -> Charts {
+        let samples = self.0.lock();
+        let known: BTreeMap<_, _> = samples
+            .progress
+            .get(name)
+            .into_iter()
+            .flatten()
+            .copied()
+            .collect();
+        // The current step may not have its sample yet.
+        let last = samples.step - u64::from(!known.contains_key(&samples.step) && samples.step > 0);
+        let [done_per_s, failed_per_s, waited_ms, ran_ms, oldest_ms] = [0, 1, 2, 3, 4].map(|at| {
+            let steps = known.keys().take(1).flat_map(|first| *first..=last);
+            let value = |step| Some(f64::from(known.get(&step)?[at])).filter(|value| value.is_finite());
+            steps
+                .map(|step| value(step).map(|value| (value * 100.0).round() / 100.0))
+                .collect()
+        });
+        Charts {
+            step_ms: STEP_MS,
+            done_per_s,
+            failed_per_s,
+            waited_ms,
+            ran_ms,
+            oldest_ms,
+        }
     }
 
     pub(crate) fn of(&self, name: &Name) -> Trend {
@@ -76,16 +124,47 @@ fn values(status: &NodeStatus) -> impl Iterator<Item = (Name, u64)> {
         .chain([(Name::default(), status.record_count)])
 }
 
+/// Removes the samples that are an hour old at `step`, and all but the `most` series that have got one last.
+fn forget<T>(all: &mut BTreeMap<Name, VecDeque<(u64, T)>>, step: u64, most: usize) {
+    all.retain(|_, samples| {
+        samples.pop_front_if(|(old, _)| *old + STEPS <= step);
+        !samples.is_empty()
+    });
+    if all.len() > most {
+        let mut kept = Vec::from_iter(std::mem::take(all));
+        kept.sort_by_key(|(_, samples)| std::cmp::Reverse(samples.back().map(|(last, _)| *last)));
+        all.extend(kept.into_iter().take(most));
+    }
+}
+
 impl Samples {
     fn add(&mut self, values: impl IntoIterator<Item = (Name, u64)>) {
         self.step += 1;
         for (name, value) in values {
             self.series.entry(name).or_default().push_back((self.step, value));
         }
-        self.series.retain(|_, samples| {
-            samples.pop_front_if(|(step, _)| *step + STEPS <= self.step);
-            !samples.is_empty()
-        });
+        forget(&mut self.series, self.step, MAX_NAMES);
+        forget(&mut self.progress, self.step, CHARTED_GROUPS);
+    }
+
+    #[expect(clippy::cast_possible_truncation, reason = "figures for a chart")]
+    fn note(&mut self, group: &GroupSummary) {
+        let Some(of) = &group.progress else { return };
+        let name = (group.topic.clone(), group.group.clone());
+        if self.progress.len() >= 2 * CHARTED_GROUPS {
+            forget(&mut self.progress, self.step, CHARTED_GROUPS);
+        }
+        let [waited, ran] = [of.waited_ms, of.ran_ms].map(|ms| ms.map_or(f64::NAN, real));
+        let figures = [
+            of.done_per_s,
+            of.failed_per_s,
+            waited,
+            ran,
+            real(of.oldest_ms.unwrap_or(0)),
+        ];
+        let samples = self.progress.entry(name).or_default();
+        samples.pop_back_if(|(step, _)| *step == self.step);
+        samples.push_back((self.step, figures.map(|figure| figure as f32)));
     }
 
     fn trend(&self, name: &Name) -> Trend {
@@ -122,5 +201,18 @@ mod tests {
         );
         (0..STEPS).for_each(|_| samples.add([]));
         assert!(samples.series.is_empty());
+    }
+
+    #[test]
+    fn names_that_come_and_go_displace_each_other_and_not_a_lasting_one() {
+        let mut samples = Samples::default();
+        for step in 0..100 {
+            let passing = (0..50).map(|at| ((format!("{step}.{at}"), String::new()), 0));
+            samples.add(passing.chain([(Name::default(), step)]));
+        }
+        assert_eq!(
+            (samples.series.len(), samples.trend(&Name::default()).values.len()),
+            (MAX_NAMES, 99)
+        );
     }
 }

@@ -23,7 +23,7 @@ use crate::{
     },
     prefix::prefixed,
     reactive::{Call, call, derived, memo},
-    role::may,
+    role::{IsPlayground, may},
     ui::ErrorNote,
 };
 
@@ -119,6 +119,7 @@ pub fn ClusterControls(facts: Facts) -> impl IntoView {
     let urgent = move || summary.with(|summary| !summary.has_quorum() && !summary.startable.is_empty());
     let error_of = |call: Call| call.value().get().and_then(Result::err);
     let error = move || error_of(start).or_else(|| error_of(stop));
+    let asks = !use_context().is_some_and(|IsPlayground(is)| is);
     let from_form = error_of_form(&[StartCluster::PATH, StopCluster::PATH, ActOnNode::PATH]);
     view! {
         <div class="actions">
@@ -143,6 +144,8 @@ pub fn ClusterControls(facts: Facts) -> impl IntoView {
             <form method="post" action=prefixed(StopCluster::url())>
                 <button
                     class="btn"
+                    type=if asks { "button" } else { "submit" }
+                    popovertarget=asks.then_some("stop-all")
                     disabled=forbidden
                     data-tip=move || {
                         summary
@@ -159,14 +162,34 @@ pub fn ClusterControls(facts: Facts) -> impl IntoView {
                     aria-disabled=move || (nothing_to_stop() || stop.pending().get()).then_some("true")
                     aria-busy=move || stop.pending().get().to_string()
                     on:click=move |event| {
-                        event.prevent_default();
-                        if !nothing_to_stop() && !stop.pending().get() {
+                        let can_stop = !nothing_to_stop() && !stop.pending().get();
+                        if !(asks && can_stop) {
+                            event.prevent_default();
+                        }
+                        if can_stop && !asks {
                             stop.dispatch(());
                         }
                     }
                 >
                     {derived(move || if stop.pending().get() { "Stopping" } else { "Stop all" })}
                 </button>
+                <div id="stop-all" popover="auto" role="alertdialog" aria-label="Stop all nodes?">
+                    <p><b>"Stop all nodes? "</b>"Nothing is stored or delivered until they run again."</p>
+                    <button type="button" class="btn" popovertarget="stop-all" autofocus>"Keep them running"</button>
+                    <button
+                        class="btn alarm"
+                        on:click=move |event| {
+                            event.prevent_default();
+                            stop.dispatch(());
+                            if let Some(question) = document().get_element_by_id("stop-all") {
+                                // A popover closes when its attribute changes.
+                                _ = question.remove_attribute("popover").and(question.set_attribute("popover", "auto"));
+                            }
+                        }
+                    >
+                        "Yes, stop them"
+                    </button>
+                </div>
             </form>
         </div>
         <ErrorNote error=derived(move || error().or_else(|| from_form.clone())) />

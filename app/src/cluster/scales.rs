@@ -67,7 +67,7 @@ fn clock_agreement(clock: &ClockStatus, is_outvoted: bool) -> &'static str {
 pub fn ClockAxis() -> impl IntoView {
     view! {
         <div class="scale-axis clock-axis">
-            <span class="axis-name">{explained_text("[Lamport]; [clock], log scale", &[Word::Lamport, Word::ClusterTime])}</span>
+            <span class="axis-name">{explained_text("[Lamport time]; [clock] error", &[Word::Lamport, Word::ClusterTime])}</span>
             <div class="clock-ticks" aria-hidden="true">
                 {[(-1_000.0, "−s"), (-1.0, "−ms"), (0.0, "0"), (1.0, "ms"), (1_000.0, "s")]
                     .map(|(ms, text)| {
@@ -108,6 +108,14 @@ pub fn LatencyAxis() -> impl IntoView {
     }
 }
 
+/// Explains a Lamport time that is high because its node has restarted.
+pub fn lamport_jump(clock: &wiber_protocol::status::ClockStatus) -> Option<String> {
+    let start = grouped(clock.lamport_start.filter(|start| *start > 0)?);
+    Some(format!(
+        "The Lamport time jumped to {start} at this node’s restart, so that no number is used twice. The other nodes then jump, too."
+    ))
+}
+
 /// The cell with a node's Lamport time and the offset of its clock from cluster time. The cell shows no offset until
 /// one has been measured.
 #[component]
@@ -127,6 +135,7 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
                 .map_or("offline", |clock| clock_agreement(clock, is_outvoted))
         })
     });
+    let jump = derived(move || clock.read().as_ref().and_then(lamport_jump));
     let word = derived(move || match agreement.get() {
         "outvoted" => "! wrong clock, outvoted",
         other => other,
@@ -134,7 +143,7 @@ pub fn ClockCell(node: Memo<NodeView>, outvoted: Memo<Vec<String>>) -> impl Into
     view! {
         <div class="cell clock" data-clock-state=agreement>
             <span class="lab">"Lamport"</span>
-            <span class="num lamport" hidden=move || clock.read().is_none()>{derived(move || clock.read().as_ref().map(|clock| grouped(clock.lamport)))}</span>
+            <span class="num lamport" title=jump hidden=move || clock.read().is_none()>{derived(move || clock.read().as_ref().map(|clock| grouped(clock.lamport)))}</span>
             <span class="track" hidden=move || interval.get().is_none() aria-hidden="true">
                 <i class="track-zero"></i>
                 <i

@@ -2,7 +2,11 @@
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
-use wiber_api::{console::Attention, role::UserRole};
+use wiber_api::{
+    attention::Attention,
+    role::UserRole,
+    words::{grouped, roughly},
+};
 
 use crate::{
     markup::{Markup, markup, shown},
@@ -13,7 +17,7 @@ use crate::{
     ui::{
         addresses::addresses,
         controls::{button, text},
-        parts::{Operation, text_if},
+        parts::{Operation, span, text_if},
         sheet::anchor,
     },
 };
@@ -26,13 +30,27 @@ fn items(attention: &Attention) -> Markup {
         .iter()
         .map(|item| markup!("{}. ", anchor(&prefixed(&item.path), &item.text)));
     let first: Markup = links.by_ref().take(SHOWN_ITEMS).collect();
+    let age = attention.age_ms.filter(|ms| *ms >= 10_000 && attention.count > 1);
+    let age = age
+        .map(|ms| format!(" (topics and groups as of {} ago)", roughly(ms)))
+        .unwrap_or_default();
     match (attention.items.len(), links.len()) {
         (0, _) => Markup::default(),
-        (_, 0) => markup!("<b>Needs attention:</b> {first}"; first),
-        (_, more) => {
-            markup!("<b>Needs attention:</b> {first}<details><summary>{more} more</summary>{}</details>", links.collect::<Markup>(); first, more)
+        (_, 0) => markup!("<b>Needs attention{age}:</b> {first}"; first, age),
+        _ => {
+            let more = grouped(attention.count.saturating_sub(SHOWN_ITEMS as u64));
+            markup!("<b>Needs attention{age}:</b> {first}<details><summary>{more} more</summary>{}</details>", links.collect::<Markup>(); first, more, age)
         }
     }
+}
+
+fn riddle(attention: &Attention) -> String {
+    match attention.is_sample_solved {
+        None => "",
+        Some(false) => "The sample asks: why is order 4711 not shipped?",
+        Some(true) => "Solved: order 4711 is shipped.",
+    }
+    .to_owned()
 }
 
 pub(super) fn attention() -> AnyView {
@@ -59,6 +77,7 @@ pub(super) fn attention() -> AnyView {
     };
     let controls = vec![
         changing.note(),
+        span("riddle", memo(move || riddle(&known.read()))),
         control("btn primary", "POST", |known| {
             text_if(known.is_empty, "Start sample traffic")
         }),

@@ -220,7 +220,7 @@ fn stored_view(stored: &Stored, convo: &str) -> AnyView {
             <span class="text">{body(view, message)}</span>
             <span class="state">
                 {status.step.map(squares)}
-                <a class="place" href=pages::message(convo, view.offset)>{status.place}</a>
+                <a class="place" title="The Lamport time orders events, and is no position in the log. It jumps when a node restarts." href=pages::message(convo, view.offset)>{status.place}</a>
                 <span class="how">
                     <time class="m" title=move || live.time_of_day(at_ms)>
                         {move || live.time_of_day(at_ms).get(..8).map(str::to_owned)}

@@ -1,23 +1,29 @@
-//! The state of a group in a clause, and its explanation.
+//! What happens in a group and why: a clause for the headline, and the sentences below it.
 
 use wiber_api::{
-    console::lost_jobs,
-    words::{counted, grouped},
+    attention::{backlog, clause, harms, jobs},
+    words::{counted, grouped, list, roughly},
 };
-use wiber_protocol::group_report::{GroupEventKind, GroupReport, Health, TopicGroups};
+use wiber_protocol::{
+    group_report::{GroupEventKind, GroupReport, TopicGroups},
+    lanes::LaneWait,
+    progress::{Harm, Progress},
+    settings::Values,
+};
 
-use super::{Groups, events, nats, track::pending_count};
-use crate::ui::parts::text_if;
+use super::{Groups, events, nats};
+use crate::ui::{
+    parts::text_if,
+    values::{label, shown},
+};
 
-pub(super) fn health(topic: &TopicGroups, group: &GroupReport) -> Health {
-    Health::of(&group.summary, topic.records_per_s)
-}
-
-pub(super) fn has_dead_letters(group: &GroupReport) -> bool {
-    group.open_letters.map_or_else(
-        || group.dead.as_ref().is_none_or(|letters| !letters.is_empty()),
-        |count| count > 0,
-    )
+/// What the other answers of the page add to a group's report. Each is empty while it is not known.
+#[derive(Clone, Debug, Default, PartialEq)]
+pub(super) struct Causes {
+    /// The most common error.
+    pub error: String,
+    /// The limits of the topic.
+    pub limits: String,
 }
 
 pub fn messages(count: u64) -> String {
@@ -27,120 +33,184 @@ pub fn messages(count: u64) -> String {
 /// Returns a clause about the group that is worst off, if any group needs attention.
 pub fn trouble(groups: Groups) -> Option<String> {
     groups.read(|topic| {
-        let group = topic
+        let worst = topic
             .groups
             .iter()
-            .max_by_key(|group| (health(topic, group), has_dead_letters(group), group.summary.lag))?;
-        let verb = if health(topic, group) == Health::Behind && group.parked.is_empty() {
-            "is"
-        } else {
-            "has"
-        };
+            .map(|group| &group.summary)
+            .max_by_key(|of| of.progress().rank())?;
+        let progress = worst.progress();
         Some(format!(
-            "{} {verb} {}",
-            group.summary.group,
-            problem(topic, group)?
+            "{}: {}",
+            worst.group,
+            clause(*progress.harms.first()?, &progress)
         ))
     })
 }
 
-pub(super) fn problem(topic: &TopicGroups, group: &GroupReport) -> Option<String> {
-    match health(topic, group) {
-        Health::Lost => Some(lost_jobs(group.summary.newly_lost)),
-        _ if !group.parked.is_empty() => Some(
-            counted(group.parked.len() as u64, "parked key", "parked keys")
-                + if group.parked.len() >= 100 { " or more" } else { "" },
-        ),
-        Health::NoMember => Some("no member".to_owned()),
-        Health::Behind => Some(format!("{} behind", messages(group.summary.lag))),
-        Health::Fine => has_dead_letters(group).then(|| {
-            let settled = group
-                .settled
-                .iter()
-                .map(|range| range.last - range.first + 1)
-                .sum();
-            let listed = group.dead.as_ref().map_or(0, |letters| letters.len() as u64);
-            counted(
-                group
-                    .open_letters
-                    .unwrap_or(group.summary.dead_letters.saturating_sub(settled).max(listed)),
-                "dead letter",
-                "dead letters",
-            )
-        }),
+/// Returns the group's progress with the report's counts, which are newer.
+fn progress(group: &GroupReport) -> Progress {
+    let mut progress = group.summary.progress().into_owned();
+    if let Some(counts) = group.counts.filter(|_| progress.harms.is_empty()) {
+        progress.counts = counts;
     }
+    progress
 }
 
-/// Returns the clause that follows the [`problem`] of a group, or stands in its place.
-pub(super) fn normal_state(topic: &TopicGroups, group: &GroupReport) -> String {
-    match (problem(topic, group), group.summary.paused, group.summary.lag) {
-        (Some(_), is_paused, _) => text_if(is_paused, ", paused"),
-        (None, true, _) => "paused".to_owned(),
-        (None, false, 0) => "up to date".to_owned(),
-        (None, false, lag) => format!("{} to go", messages(lag)),
-    }
-}
-
-pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport) -> String {
-    if let Some(consumer) = &group.nats {
-        return nats::explanation(&group.summary, consumer);
-    }
-    let (summary, pending) = (&group.summary, pending_count(group));
-    let state = match summary.members {
-        None => {
-            "No leader answers, so nothing is delivered. The group’s position is safe in the log.".to_owned()
-        }
-        Some(_) if summary.paused => format!(
-            "It delivers nothing until it is resumed, and has {} to go. Running jobs end as usual.",
-            messages(summary.lag)
-        ),
-        Some(0) if summary.lag == 0 => "No member is connected, and no message waits.".to_owned(),
-        Some(0) => format!(
-            "The topic keeps {} for the next member that joins.",
-            messages(summary.lag)
-        ),
-        Some(_) if !topic.is_detailed => "The members share the topic’s messages.".to_owned(),
-        Some(_) if group.members.is_empty() && group.config.is_some() => {
-            format!("Its workers pull, and have {} to acknowledge.", messages(pending))
-        }
-        Some(members) => {
-            let who = if members == 1 {
-                "Its only member has".to_owned()
-            } else {
-                format!("Its {} members have", grouped(members))
-            };
-            format!(
-                "{who} {} to acknowledge.{}",
-                messages(pending),
-                advice(topic, group)
-            )
-        }
+/// Returns what needs a person, and the state that follows it or stands in its place.
+pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
+    let (of, because) = (
+        progress(group),
+        text_if(!causes.error.is_empty(), format!(": {}", causes.error)),
+    );
+    let counts = &of.counts;
+    let Some(worst) = of.harms.first() else {
+        let state = match (counts.waiting, counts.running, counts.retrying) {
+            _ if group.summary.paused => "paused".to_owned(),
+            (0, 0, 0) if counts.dead + counts.lost > 0 => "no job is open".to_owned(),
+            (0, 0, 0) => "up to date".to_owned(),
+            (waiting, _, retrying @ 1..) if waiting == 0 || of.done_per_s == 0.0 => {
+                counted(retrying, "job waits", "jobs wait") + " for another attempt" + &because
+            }
+            (0, running, _) => counted(running, "job runs", "jobs run"),
+            _ => backlog(&of),
+        };
+        return [String::new(), state];
     };
-    let lost = group
+    let has_error = matches!(
+        worst,
+        Harm::Failing | Harm::Parked | Harm::Unreliable | Harm::Poison | Harm::Dead
+    );
+    [
+        clause(*worst, &of) + &text_if(has_error, because),
+        text_if(group.summary.paused, ", paused"),
+    ]
+}
+
+/// Names the settings among `values` whose names are `wanted`.
+pub(super) fn named(values: &Values, wanted: impl Fn(&str) -> bool) -> String {
+    let chosen = values.0.iter().filter(|(setting, _)| wanted(setting.name));
+    list(
+        &chosen
+            .map(|(setting, value)| format!("{} {}", label(setting), shown(setting, value)))
+            .collect::<Vec<_>>(),
+    )
+}
+
+fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
+    match of.harms.first() {
+        Some(Harm::Lost) if causes.limits.is_empty() => {
+            "A time to live, the retention or an earlier limit has deleted them before this group had done them.".to_owned()
+        }
+        Some(Harm::Lost) => format!("They were deleted before this group had done them. Raise the topic’s limit ({}), or add workers.", causes.limits),
+        Some(Harm::Hung) if of.timeouts > 0 => "The list of running jobs names the worker: restart it, or raise the timeout.".to_owned(),
+        Some(Harm::Hung) => "The job has not timed out, but is slower than expected. If it is stuck, cancel it or restart its worker.".to_owned(),
+        Some(Harm::NoWorker) if group.nats.is_some() => "No client has asked for them lately.".to_owned(),
+        Some(Harm::NoWorker) => {
+            "No member is connected, and nobody has pulled lately. The jobs wait for the next worker."
+                .to_owned()
+        }
+        Some(Harm::Poison) => {
+            "The fault is probably in that job: cancel it, or mend its cause and run it now.".to_owned()
+        }
+        Some(Harm::Parked | Harm::Dead) => {
+            "Mend the cause and redrive the dead jobs, or drop them.".to_owned()
+        }
+        _ => String::new(),
+    }
+}
+
+/// Says what the waiting jobs wait for, and for how long.
+fn pace(group: &GroupReport, of: &Progress) -> String {
+    if of.counts.waiting == 0 {
+        return String::new();
+    }
+    let limit = match of.held_by {
+        Some(LaneWait::Rate) => "rate",
+        Some(LaneWait::LaneRate) => "lane_rate",
+        Some(LaneWait::MaxRunning) => "max_running",
+        Some(LaneWait::LaneMaxRunning) => "lane_max_running",
+        _ => "",
+    };
+    let limit = group
+        .config
+        .as_ref()
+        .map(|config| named(&config.settings().chosen(), |name| name == limit));
+    let capacity: u64 = group.members.iter().map(|member| member.max_in_flight).sum();
+    let cause = match limit.filter(|limit| !limit.is_empty()) {
+        Some(limit) => format!("The setting {limit} holds the jobs back. "),
+        None => text_if(
+            of.held_by.is_none() && of.parked_keys == 0 && capacity > 0 && of.counts.running >= capacity,
+            "All workers are busy, so another one would help. ",
+        ),
+    };
+    let left = of.left_ms.filter(|ms| *ms >= 5_000 && of.stalled_ms < 30_000);
+    let left = left.map(|ms| format!("At the recent pace, the backlog takes {}.", roughly(ms)));
+    cause + &left.unwrap_or_default()
+}
+
+pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Causes) -> String {
+    let (of, summary) = (progress(group), &group.summary);
+    if summary.members.is_none() && group.nats.is_none() {
+        return "No leader answers, so nothing is delivered. The group’s position is safe in the log."
+            .to_owned();
+    }
+    let others = |harms: Vec<Harm>, lead| {
+        let text = self::harms(&Progress {
+            harms,
+            ..summary.progress().into_owned()
+        });
+        text_if(!text.is_empty(), format!("{lead}: {text}."))
+    };
+    let next = of.next_attempt_in_ms.filter(|ms| *ms >= 1_000 && !summary.paused);
+    let left = group
         .events
         .iter()
         .rfind(|event| event.kind == GroupEventKind::Left && event.count > 0);
-    match lost {
-        Some(left) => format!("{state} {}", events::loss(group, left)),
-        None => state,
-    }
+    let workers = match (&group.nats, summary.members) {
+        (Some(consumer), _) => nats::explanation(consumer),
+        (None, Some(0)) => text_if(!of.harms.contains(&Harm::NoWorker), "No worker is connected."),
+        _ if group.members.is_empty() && topic.is_detailed => "Its workers pull.".to_owned(),
+        (None, members) => format!(
+            "{} connected.",
+            counted(members.unwrap_or(0), "worker is", "workers are")
+        ),
+    };
+    let sentences = [
+        next.map(|ms| format!("Next attempt in {}.", roughly(ms)))
+            .unwrap_or_default(),
+        advice(group, &of, causes),
+        others(of.harms.iter().skip(1).copied().collect(), "Also"),
+        if summary.paused {
+            format!("It starts none of its {} until it is resumed.", jobs(summary.lag))
+        } else {
+            pace(group, &of)
+        },
+        workers,
+        text_if(
+            topic.delayed > 0,
+            format!(
+                "{} scheduled for later.",
+                counted(topic.delayed, "more job is", "more jobs are")
+            ),
+        ),
+        left.filter(|left| topic.at_ms - left.at_ms < 600_000)
+            .map(|left| events::loss(group, left))
+            .unwrap_or_default(),
+        text_if(
+            group.config.is_none() && group.nats.is_none() && summary.outstanding >= OLD_WINDOW,
+            format!(
+                "No further message is delivered until offset {} is done.",
+                grouped(summary.next_offset)
+            ),
+        ),
+        others(of.dismissed.clone(), "Dismissed"),
+    ];
+    sentences
+        .into_iter()
+        .filter(|sentence| !sentence.is_empty())
+        .collect::<Vec<_>>()
+        .join(" ")
 }
 
-fn advice(topic: &TopicGroups, group: &GroupReport) -> String {
-    /// Before log format 3, the nodes deliver this many messages from the oldest unacknowledged one on.
-    const WINDOW: u64 = 1_024;
-    let capacity: u64 = group.members.iter().map(|member| member.max_in_flight).sum();
-    if health(topic, group) != Health::Behind {
-        String::new()
-    } else if group.config.is_none() && group.summary.outstanding >= WINDOW {
-        format!(
-            " No further message is delivered until offset {} is done.",
-            grouped(group.summary.next_offset)
-        )
-    } else {
-        text_if(
-            pending_count(group) >= capacity,
-            " No member takes more at once, so another member would help.",
-        )
-    }
-}
+/// Before log format 3, the nodes deliver this many messages from the oldest unacknowledged one on.
+const OLD_WINDOW: u64 = 1_024;

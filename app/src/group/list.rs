@@ -1,23 +1,26 @@
-//! The page `/groups`: the groups and NATS consumers of all topics, those in trouble first.
+//! The page `/groups`: the groups and NATS consumers of all topics, the worst off first, and the schedules.
 
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
 use wiber_api::{
-    console::troubles,
-    words::{counted, encoded, grouped},
+    attention::harms,
+    role::UserRole,
+    words::{counted, encoded, grouped, per_second},
 };
 use wiber_protocol::group_report::{GroupList, ListedGroup};
 
+use super::{page::dismiss, schedules::schedules};
 use crate::{
     markup::{Markup, markup},
     pages,
     reactive::memo,
     rest::{self, Refresh},
+    role::may,
     ui::{
         controls::named_field,
-        parts::{NONE, count_or_none, paragraph, parameter, span, stale_note, text_if},
-        sheet::{Columns, Row, anchor, sheet},
+        parts::{NONE, Operation, count_or_none, paragraph, parameter, span, stale_note, text_if},
+        sheet::{Columns, Row, action, anchor, sheet},
     },
 };
 
@@ -25,34 +28,51 @@ const COLUMNS: Columns = &[
     ("", "group"),
     ("", "topic"),
     ("alarm", "needs attention"),
-    ("num", "lag"),
-    ("num", "members"),
-    ("num", "redelivered"),
+    ("num", "waiting"),
+    ("num", "running"),
+    ("num", "retrying"),
+    ("num", "dead"),
+    ("num", "done"),
+    ("num", "workers"),
+    ("acts", "actions"),
 ];
 
-fn row(group: &ListedGroup) -> Row {
-    let line = &group.summary;
-    let href = pages::group(&line.topic, &line.group);
+fn api_path(group: &ListedGroup) -> String {
+    format!(
+        "/api/groups/{}/{}",
+        encoded(&group.summary.topic),
+        encoded(&group.summary.group)
+    )
+}
+
+fn row(group: &ListedGroup, may_operate: bool) -> Row {
+    let (line, progress) = (&group.summary, group.summary.progress());
+    let (counts, name) = (progress.counts, format!("{} on {}", line.group, line.topic));
     let names = [
         markup!(
             "{}<em>{}</em>",
-            anchor(&href, &line.group),
+            anchor(&pages::group(&line.topic, &line.group), &line.group),
             text_if(line.paused, " paused")
         ),
         anchor(&pages::topic(&line.topic), &line.topic),
+        Markup::of(&harms(&progress)),
     ];
-    let figures = [
-        troubles(group),
-        grouped(line.lag),
-        line.members.map_or(NONE.to_owned(), grouped),
-        count_or_none(line.redelivered),
-    ];
+    let figures = [counts.waiting, counts.running, counts.retrying, counts.dead]
+        .map(count_or_none)
+        .into_iter()
+        .chain([
+            if progress.done_per_s < 0.05 {
+                NONE.to_owned()
+            } else {
+                per_second(progress.done_per_s)
+            },
+            line.members.map_or(NONE.to_owned(), grouped),
+        ]);
+    let dismissal = (may_operate && line.is_in_trouble()).then(|| action("dismiss", &name));
+    let cells = names.into_iter().chain(figures.map(|text| Markup::of(&text)));
     (
-        href,
-        names
-            .into_iter()
-            .chain(figures.map(|text| Markup::of(&text)))
-            .collect(),
+        api_path(group),
+        cells.chain([dismissal.unwrap_or_default()]).collect(),
     )
 }
 
@@ -76,10 +96,27 @@ pub fn GroupListPage() -> impl IntoView {
             format!(" · {} attention", counted(list.trouble_count, "needs", "need")),
         )
     });
-    let rows = memo(move || list.read(|list| list.groups.iter().map(row).collect()));
+    let (may_operate, dismissing) = (may(UserRole::Operate), Operation::default());
+    let rows =
+        memo(move || list.read(|list| list.groups.iter().map(|group| row(group, may_operate)).collect()));
+    let act = Callback::new(move |(_, path): (String, String)| {
+        let of = list.read(|list| {
+            Some(
+                list.groups
+                    .iter()
+                    .find(|of| api_path(of) == path)?
+                    .summary
+                    .progress()
+                    .into_owned(),
+            )
+        });
+        if let Some(of) = of {
+            dismissing.start(dismiss(path, [of.harms, of.dismissed].concat()));
+        }
+    });
     let nothing = text(|list| {
         if list.count == 0 {
-            "No group yet. Try: wiber sub --group mine lobby"
+            "No group yet. Try: wiber work mails -- cat"
         } else {
             "No group matches."
         }
@@ -95,15 +132,20 @@ pub fn GroupListPage() -> impl IntoView {
             ),
         )
     });
-    let parts = vec![sheet(COLUMNS, rows, nothing, None), paragraph("small q", extent)];
+    let parts = vec![
+        dismissing.note(),
+        sheet(COLUMNS, rows, nothing, Some(act)),
+        paragraph("small q", extent),
+    ];
     view! {
         <Title text="Groups · Wiber" />
         <div class="lede">
             <h1>{span("", count)}{span("alarm", trouble)}</h1>
-            <p class="gloss">"The members of a group share the messages of a topic. NATS consumers are listed, too."</p>
+            <p class="gloss">"The workers of a group share the jobs of a topic. Queues and NATS consumers are groups, too."</p>
         </div>
         {stale_note(list.error, memo(move || list.value.read().is_some()))}
         <form class="sheet-form" role="search">{named_field(Some("filter"), "find", "a group or a topic", RwSignal::new(filter.get_untracked()))}</form>
         <div class="sheet-page">{parts}</div>
+        {schedules(move |of| [&of.name, &of.topic].iter().any(|name| name.contains(filter.read().trim())))}
     }
 }

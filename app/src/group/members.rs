@@ -72,17 +72,12 @@ fn note(topic: &TopicGroups, group: &GroupReport) -> String {
     if let Some(reason) = unknown_reason(topic, group) {
         return reason.to_owned();
     }
-    let waiting: Vec<_> = group.pending.iter().filter(|run| run.has_failed).collect();
     let left_out = group.members.len().saturating_sub(MAX_ROWS) as u64;
     [
         text_if(group.members.is_empty(), "No member is connected. "),
         text_if(
             left_out > 0,
             format!("Not shown: {}. ", counted(left_out, "member", "members")),
-        ),
-        text_if(
-            !waiting.is_empty(),
-            format!("Waiting for a free member: {}.", named(&waiting)),
         ),
     ]
     .concat()

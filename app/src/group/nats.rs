@@ -4,7 +4,6 @@ use leptos::prelude::*;
 use wiber_api::words::{counted, grouped, list};
 use wiber_protocol::{
     group_report::{GroupReport, NatsConsumer},
-    line::GroupLine,
     pattern::Pattern,
 };
 
@@ -68,7 +67,7 @@ pub(super) fn may_be_unlisted(group: &GroupReport, offset: u64) -> bool {
         && unlisted(group) > 0
 }
 
-pub(super) fn explanation(summary: &GroupLine, consumer: &NatsConsumer) -> String {
+pub(super) fn explanation(consumer: &NatsConsumer) -> String {
     let kind = if consumer.is_push { "push" } else { "pull" };
     let wanted = match &consumer.filters[..] {
         [] => "all subjects".to_owned(),
@@ -80,10 +79,6 @@ pub(super) fn explanation(summary: &GroupLine, consumer: &NatsConsumer) -> Strin
         text_if(
             is_blocked,
             " It has reached max_ack_pending, so it delivers no new message until a client acknowledges one.",
-        ),
-        text_if(
-            summary.dead_letters > 0,
-            format!(" So far, it gave up on {}.", messages(summary.dead_letters)),
         ),
     ]
     .concat()
@@ -155,5 +150,5 @@ pub(super) fn settings(group: Group) -> AnyView {
             messages(max_pending)
         )
     });
-    settings_section("NATS clients change them.", text)
+    settings_section("NATS clients change them.", text, None)
 }

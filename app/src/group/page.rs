@@ -1,30 +1,45 @@
-//! The page `/topics/:topic/groups/:group`.
+//! The board of a group: the page `/topics/:topic/groups/:group`.
 
 use leptos::prelude::*;
 use leptos_meta::Title;
 use leptos_router::hooks::use_location;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use wiber_api::{board::Errors, role::UserRole};
+use wiber_protocol::{jobs::JobState, progress::Harm};
 
 use super::{
     Group, Groups,
-    counts::counts,
-    dead_letters::{dead_letters, parked},
+    actions::Actions,
+    charts::charts,
+    errors,
     events::events,
-    headline,
+    headline::{self, Causes, named},
+    jobs::jobs,
+    lanes::lanes,
     members::members,
     moving::position,
     nats,
+    parked::parked,
+    schedules::schedules,
     settings::{deletion, settings},
 };
 use crate::{
+    api::ApiError,
     pages,
     reactive::memo,
+    rest::{self, Body, Listing, Loaded, Refresh},
+    role::may,
     ui::{
+        controls::{button, text},
         headline::separator,
-        parts::{Operation, link, paragraph, parameter, span, stale_note},
+        parts::{Operation, link, paragraph, parameter, span, stale_note, text_if},
         title_text,
-        trend::trend,
     },
 };
+
+/// The headline has this many characters of an error.
+const ERROR_CHARS: usize = 90;
 
 #[component]
 pub fn GroupPage() -> impl IntoView {
@@ -35,6 +50,9 @@ pub fn GroupPage() -> impl IntoView {
         name,
     };
     let (exists, deleting) = (memo(move || group.read(|_, _| true)), Operation::default());
+    let (errors, actions) = (errors::load(group), Actions::new(group));
+    // Another group begins with its own list.
+    let shown = memo(move || exists.get().then(|| group.api_path()));
     Effect::new(move |_| {
         if exists.get() {
             deleting.result.set(None);
@@ -43,9 +61,9 @@ pub fn GroupPage() -> impl IntoView {
     view! {
         <Title text=title_text(move || format!("{} on {} · Wiber", name.get(), topic.get())) />
         <div class="group-page">
-            {lede(group, exists, deleting)}
+            {lede(group, exists, deleting, errors)}
             {stale_note(group.all.report.error, exists)}
-            {move || exists.get().then(|| untrack(|| figures(group, deleting)))}
+            {move || shown.get().map(|_| untrack(|| figures(group, errors, actions, deleting)))}
         </div>
     }
 }
@@ -59,7 +77,103 @@ fn names_in(path: &str) -> [String; 2] {
     [topic, group].map(|part| parameter(&format!("={}", part.replace('+', "%2B").replace('&', "%26")), ""))
 }
 
-fn lede(group: Group, exists: Memo<bool>, deleting: Operation) -> AnyView {
+fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
+    let worst = memo(move || group.read(|_, group| group.summary.progress().harms.first().copied()));
+    let listing = rest::load::<Listing>(Refresh::Seconds(5), move || {
+        text_if(
+            worst.get() == Some(Harm::Lost),
+            rest::listing_of(&group.all.topic.get()),
+        )
+    });
+    memo(move || {
+        let state = match worst.get() {
+            Some(Harm::Dead | Harm::Parked) => JobState::Dead,
+            _ => JobState::Retrying,
+        };
+        let error = errors.read(|errors| {
+            let count = |of: &&wiber_api::board::ErrorKind| {
+                if state == JobState::Dead {
+                    of.dead
+                } else {
+                    of.retrying
+                }
+            };
+            let most = errors.kinds.iter().rev().max_by_key(count)?;
+            let (text, all) = (&most.text, errors.kinds.iter().map(|of| count(&of)).sum::<u64>());
+            let text = text
+                .char_indices()
+                .nth(ERROR_CHARS)
+                .map_or(text.clone(), |(end, _)| format!("{}…", &text[..end]));
+            Some(text + &text_if(count(&most) < all, ", among other errors"))
+        });
+        let limits = listing.read(|listing| {
+            let topic = listing
+                .topics
+                .iter()
+                .find(|of| of.topic == group.all.topic.get())?;
+            Some(named(&topic.policy.as_ref()?.chosen(), |name| {
+                name.starts_with("max_")
+            }))
+        });
+        Causes {
+            error: error.unwrap_or_default(),
+            limits: limits.unwrap_or_default(),
+        }
+    })
+}
+
+/// Replaces the dismissed harms of the group at `path`.
+pub(super) async fn dismiss(path: String, harms: Vec<Harm>) -> Result<String, ApiError> {
+    let words: Vec<_> = harms.into_iter().map(Harm::word).collect();
+    let body = Body::json(&json!({ "harms": words.join(",") }));
+    rest::send::<IgnoredAny>("POST", &format!("{path}/dismiss"), Some(body)).await?;
+    Ok(String::new())
+}
+
+/// The buttons beside the headline.
+fn controls(group: Group) -> AnyView {
+    let (may_operate, changing) = (may(UserRole::Operate), Operation::default());
+    let is_paused = move || group.read(|_, group| group.summary.paused);
+    let harms = move || {
+        let of = group.read(|_, group| group.summary.progress().into_owned());
+        (of.harms, of.dismissed)
+    };
+    let label = move |word: &str| text_if(may_operate && group.read(|_, _| true), word);
+    let hide = move || match harms() {
+        (shown, _) if !shown.is_empty() => label("Dismiss"),
+        (_, dismissed) => text_if(!dismissed.is_empty(), label("Undo the dismissal")),
+    };
+    let buttons = vec![
+        changing.note(),
+        button("btn", text(hide), move || {
+            let (shown, dismissed) = harms();
+            let all = if shown.is_empty() {
+                shown
+            } else {
+                [shown, dismissed].concat()
+            };
+            changing.start(dismiss(group.api_path(), all));
+        }),
+        button(
+            "btn",
+            text(move || label(if is_paused() { "Resume" } else { "Pause" })),
+            move || {
+                let (path, body) = (
+                    group.api_path() + "/pause",
+                    Body::json(&json!({ "resume": is_paused() })),
+                );
+                changing.start(async move {
+                    rest::send::<IgnoredAny>("POST", &path, Some(body)).await?;
+                    group.all.report.reload();
+                    Ok(String::new())
+                });
+            },
+        ),
+    ];
+    view! { <div class="actions">{buttons}</div> }.into_any()
+}
+
+fn lede(group: Group, exists: Memo<bool>, deleting: Operation, errors: Loaded<Errors>) -> AnyView {
     let Groups { topic, report } = group.all;
     let absence = move || {
         if report.error.read().is_some() {
@@ -87,50 +201,58 @@ fn lede(group: Group, exists: Memo<bool>, deleting: Operation) -> AnyView {
             )
         }
     };
+    let causes = causes(group, errors);
+    let told = memo(move || group.read(|_, group| headline::clauses(group, &causes.read())));
     let state = memo(move || {
         if exists.get() {
-            group.read(headline::normal_state)
+            told.read()[1].clone()
         } else {
             absence().0.to_owned()
         }
     });
     let gloss = memo(move || {
         if exists.get() {
-            group.read(headline::explanation)
+            group.read(|topic, group| headline::explanation(topic, group, &causes.read()))
         } else {
             absence().1.to_owned()
         }
     });
-    let problem = memo(move || group.read(headline::problem).unwrap_or_default());
+    let problem = memo(move || told.read()[0].clone());
     view! {
         <div class="lede">
             <h1>
                 {group.name}<span class="qq">" on "</span>{link("", memo(move || pages::topic(&topic.get())), topic)}
                 {separator()}{span("alarm", problem)}{span("", state)}
             </h1>
+            {controls(group)}
             {paragraph("gloss", gloss)}
         </div>
     }
     .into_any()
 }
 
-fn figures(group: Group, deleting: Operation) -> AnyView {
-    let lag = trend(group.all.topic, Some(group.name));
+fn figures(group: Group, errors: Loaded<Errors>, actions: Actions, deleting: Operation) -> AnyView {
     let (left, rules) = if group.is_nats() {
         (vec![nats::pending(group)], nats::settings(group))
     } else {
         (vec![members(group), events(group)], settings(group))
     };
-    let (right, settling) = (vec![lag, rules, deletion(group, deleting)], Operation::default());
+    let [states, list] = jobs(group, actions);
+    let beside = vec![errors::errors(group, errors, actions), charts(group)];
+    let below = vec![
+        lanes(group, actions),
+        parked(group, actions),
+        schedules(move |of| of.topic == group.all.topic.get()),
+    ];
     view! {
-        {counts(group)}
-        {position(group)}
-        {parked(group, settling)}
-        {dead_letters(group, settling)}
+        {states}
+        <div class="board">{list}<div>{beside}</div></div>
+        {below}
         <div class="two">
             <div>{left}</div>
-            <div>{right}</div>
+            <div>{vec![rules, deletion(group, deleting)]}</div>
         </div>
+        {position(group)}
     }
     .into_any()
 }

@@ -6,14 +6,9 @@ use wiber_api::{
     sort::sort_by_key,
     words::{counted, grouped},
 };
-use wiber_protocol::group_report::{GroupReport, Health, TopicGroups};
+use wiber_protocol::group_report::{GroupReport, TopicGroups};
 
-use super::{
-    Group, Groups,
-    headline::{has_dead_letters, health},
-    scale::Scale,
-    track,
-};
+use super::{Group, Groups, scale::Scale, track};
 use crate::{
     pages,
     reactive::{each_name, memo},
@@ -79,9 +74,7 @@ pub fn readers(groups: Groups, shown: Signal<Option<(u64, u64)>>) -> AnyView {
 fn worst_first(topic: &TopicGroups, shows_all: bool) -> Vec<String> {
     let mut groups: Vec<_> = topic.groups.iter().collect();
     if groups.len() > FIRST_ROWS {
-        sort_by_key(&mut groups, |group| {
-            (health(topic, group) == Health::Fine, !has_dead_letters(group))
-        });
+        sort_by_key(&mut groups, |group| !group.summary.progress().rank().0);
     }
     let count = if shows_all { groups.len() } else { FIRST_ROWS };
     groups
@@ -157,14 +150,9 @@ pub(super) fn row(group: Group) -> AnyView {
             ))
         }),
     ];
-    let trouble = group.text(|topic, group| {
-        match health(topic, group) {
-            Health::Fine => "",
-            Health::Lost => "lost jobs",
-            Health::Behind => "behind",
-            Health::NoMember => "no member",
-        }
-        .to_owned()
+    let trouble = group.text(|_, group| {
+        let worst = group.summary.progress().harms.first().copied();
+        worst.map_or(String::new(), |harm| harm.word().replace('_', " "))
     });
     let paused = group.text(|_, group| text_if(group.summary.paused, " paused"));
     view! {

@@ -2,18 +2,23 @@
 
 use leptos::prelude::*;
 use serde::de::IgnoredAny;
+use serde_json::{Map, Value};
 use wiber_api::{role::UserRole, words::counted};
 use wiber_protocol::{
-    settings::Share,
+    group_report::GroupReport,
+    settings::{Field, Share},
     work::{GroupConfig, OnExhausted, Order},
 };
 
 use super::{Group, headline::messages};
 use crate::{
-    rest,
+    api::ApiError,
+    reactive::memo,
+    rest::{self, Body},
     role::may,
+    ui::controls::field,
     ui::parts::{Operation, paragraph, section, setting_ms, text_if},
-    ui::values::{exact_span, further},
+    ui::values::{exact_span, further, label, parse_setting, shown},
 };
 
 fn backoff(config: &GroupConfig) -> String {
@@ -71,11 +76,88 @@ pub(super) fn settings(group: Group) -> AnyView {
             group.config.as_ref().map(rules).unwrap_or_default()
         )
     });
-    settings_section("Change them with wiber groups set.", text)
+    settings_section(
+        "They hold for all workers.",
+        text,
+        may(UserRole::Operate).then(|| form(group)),
+    )
 }
 
-pub(super) fn settings_section(hint: &'static str, text: Memo<String>) -> AnyView {
-    let body = vec![paragraph("set small padded", text)];
+/// Returns the settings that the form offers, with their values as text.
+fn texts(group: &GroupReport) -> Vec<(&'static Field, String)> {
+    let all = group.config.iter().flat_map(|config| config.settings().all().0);
+    let text = |setting: &Field, value: &Value| match (setting.name, value) {
+        ("keys", Value::Null) => ">".to_owned(),
+        _ => shown(setting, value),
+    };
+    all.filter(|(setting, _)| setting.name != "paused")
+        .map(|(setting, value)| (setting, text(setting, &value)))
+        .collect()
+}
+
+/// Sends only the fields that the user has changed, so that it undoes no change of somebody else.
+fn form(group: Group) -> AnyView {
+    let (first, saving) = (
+        untrack(|| group.read(|_, group| texts(group))),
+        Operation::default(),
+    );
+    // Each setting with its field, and the text that the field began with.
+    let fields: Vec<_> = first
+        .into_iter()
+        .map(|(of, text)| (of, RwSignal::new(text.clone()), RwSignal::new(text)))
+        .collect();
+    let inputs = fields
+        .iter()
+        .map(|(of, typed, _)| view! { <div title=of.help>{field(label(of), "the default", *typed)}</div> });
+    let (inputs, fields) = (inputs.collect_view(), StoredValue::new(fields));
+    let stored = memo(move || {
+        group.read(|_, group| texts(group).into_iter().map(|(_, text)| text).collect::<Vec<_>>())
+    });
+    Effect::new(move |_| {
+        for ((_, typed, before), text) in fields.get_value().into_iter().zip(stored.get()) {
+            if typed.get_untracked() == before.get_untracked() {
+                typed.set(text.clone());
+            }
+            before.set(text);
+        }
+    });
+    let save = move |event: leptos::ev::SubmitEvent| {
+        event.prevent_default();
+        let edited = fields
+            .get_value()
+            .into_iter()
+            .filter(|(_, typed, before)| typed.get() != before.get());
+        let changes: Result<Map<_, _>, _> = edited
+            .map(|(of, typed, _)| match typed.get().trim() {
+                "" => Ok((of.name.to_owned(), Value::Null)),
+                text => Ok((of.name.to_owned(), parse_setting(of, text)?)),
+            })
+            .collect::<Result<_, String>>();
+        let path = group.api_path();
+        saving.start(async move {
+            let body = Body::json(&changes.map_err(ApiError::new)?);
+            rest::send::<IgnoredAny>("PATCH", &path, Some(body)).await?;
+            for (_, typed, before) in fields.try_get_value().unwrap_or_default() {
+                before.set(typed.get_untracked());
+            }
+            group.all.report.reload();
+            Ok("Saved.".to_owned())
+        });
+    };
+    view! {
+        <details class="needs-wasm" hidden=move || stored.read().is_empty()>
+            <summary>"Change the settings…"</summary>
+            <form on:submit=save>
+                <div class="sheet-form board-settings">{inputs}</div>
+                <button class="btn">"Save"</button>" "{saving.note()}
+            </form>
+        </details>
+    }
+    .into_any()
+}
+
+pub(super) fn settings_section(hint: &'static str, text: Memo<String>, form: Option<AnyView>) -> AnyView {
+    let body = vec![view! { <div class="set padded">{paragraph("small", text)}{form}</div> }.into_any()];
     section("", "Settings", hint.into_any(), body)
 }
 

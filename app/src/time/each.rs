@@ -53,7 +53,12 @@ fn row(node: &NodeView, time_of_day: impl Fn(i64) -> String) -> Row {
             (Some(us), None) => format!("{}, unbounded", precise(us)),
             (None, _) => "unknown".to_owned(),
         },
-        lamport: grouped(clock.lamport),
+        lamport: grouped(clock.lamport)
+            + if clock.lamport_start > Some(0) {
+                ", after jumps at restarts"
+            } else {
+                ""
+            },
         drift: drift_words(clock.drift_ppm, None).unwrap_or_else(|| "unknown".to_owned()),
         steps: format!(
             "{}, cluster time {}",

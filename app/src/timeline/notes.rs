@@ -160,7 +160,7 @@ pub fn legend() -> AnyView {
             &[Word::Leader, Word::Follower, Word::Candidate],
         ),
         explained_text(
-            "The numbers at an arrow are the [Lamport times] of its two ends.",
+            "The numbers after t= are the [Lamport times] of an arrow’s two ends, and no log indexes.",
             &[Word::Lamport],
         ),
         explained_text(

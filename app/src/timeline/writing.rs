@@ -114,8 +114,8 @@ pub fn arrow_words(layout: &mut LabelLayout, arrows: &[DrawnArrow]) -> Vec<Label
                 short_lamport(arrow.receive_lamport),
             );
             let wordings = [
-                (arrow.word.to_owned(), format!("{sent}→{received}")),
-                (arrow.word.to_owned(), sent),
+                (arrow.word.to_owned(), format!("t={sent}→{received}")),
+                (arrow.word.to_owned(), format!("t={sent}")),
                 (arrow.word.to_owned(), String::new()),
             ];
             let (from, to) = (arrow.line.from, arrow.line.to);

@@ -78,7 +78,7 @@ pub(super) fn overview(topic: Topic) -> AnyView {
             is_missing,
             view! { <dl class="topic-facts">{facts}</dl> }.into_any(),
         ),
-        crate::ui::trend::trend(memo(move || topic.name.get_value()), None),
+        crate::ui::trend::trend(memo(move || topic.name.get_value())),
         view! { <div class="needs-wasm">{section("Delete", is_missing, deleting.into_any())}</div> }
             .into_any(), view! { <details class="small"><summary>"From a terminal"</summary>{note("topic-commands", commands(&topic.name.get_value()).into())}</details> }.into_any(),
     ]

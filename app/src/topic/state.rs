@@ -5,7 +5,6 @@ use leptos_router::{
     hooks::{use_location, use_navigate},
     location::Url,
 };
-use serde::Deserialize;
 use wiber_api::words::encoded;
 use wiber_protocol::line::TopicDetails;
 
@@ -15,13 +14,8 @@ use crate::{
     live::{Live, use_live},
     pages,
     reactive::memo,
-    rest::{Loaded, Refresh, listing_of, load},
+    rest::{Listing, Loaded, Refresh, listing_of, load},
 };
-
-#[derive(Deserialize)]
-pub(super) struct Listing {
-    topics: Vec<TopicDetails>,
-}
 
 #[derive(Clone, Copy)]
 pub(super) struct Topic {

@@ -90,12 +90,9 @@ fn trouble(list: List, name: String) -> AnyView {
     let group = memo(move || told().0);
     let parts = vec![
         link("", memo(move || pages::group(&name.get(), &group.get())), group),
-        span("", memo(move || told().1)),
+        span("", memo(move || text_if(!group.read().is_empty(), " on "))),
         link("", memo(move || pages::topic(&name.get())), name),
-        span(
-            "",
-            memo(move || text_if(group.read().is_empty(), " is full and refuses messages") + ". "),
-        ),
+        span("", memo(move || told().1)),
     ];
     view! { <span>{parts}</span> }.into_any()
 }

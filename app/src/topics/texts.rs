@@ -2,10 +2,11 @@
 
 use wiber_api::words::{bytes, compact, counted, duration, grouped, per_second};
 use wiber_protocol::{
-    group_report::{Health, nats_consumer},
+    group_report::nats_consumer,
     line::check_topic,
     overview::{Overview, TopicFamily, TopicOrder, TopicRow, TopicTotals},
     pattern::Pattern,
+    progress::Harm,
     topic_op::{Discard, TopicSettings},
 };
 
@@ -41,21 +42,15 @@ pub(super) fn rate(per_s: f64) -> String {
     per_second(if per_s < 0.05 { 0.0 } else { per_s }).replace("/s", "")
 }
 
-/// Returns the group in trouble, and the words between its name and the topic's name. A full topic has neither.
+/// Returns the group that is worst off, and the words after the topic's name. A full topic has no such group.
 pub(super) fn trouble(row: &TopicRow) -> (String, String) {
-    let Some(group) = row.groups.first().filter(|_| !row.is_full) else {
-        return Default::default();
-    };
-    let words = match Health::of(group, row.details.records_per_s) {
-        Health::Lost => format!(" lost {} of ", counted(group.newly_lost, "job", "jobs")),
-        Health::NoMember => " has no member on ".to_owned(),
-        Health::Behind => " is behind on ".to_owned(),
-        Health::Fine => format!(
-            " gave up on {} of ",
-            counted(group.dead_letters, "message", "messages")
+    match row.groups.first().filter(|_| !row.is_full) {
+        Some(group) => (
+            group.group.clone(),
+            format!(": {}. ", wiber_api::attention::harms(&group.progress())),
         ),
-    };
-    (group.group.clone(), words)
+        None => (String::new(), " is full and refuses messages. ".to_owned()),
+    }
 }
 
 pub(super) fn remarks(overview: &Overview) -> String {
@@ -172,7 +167,7 @@ fn joined(parts: Vec<Option<String>>) -> String {
 pub(super) fn lags(row: &TopicRow) -> bool {
     row.groups
         .iter()
-        .any(|group| Health::of(group, row.details.records_per_s) != Health::Fine)
+        .any(|group| group.progress().harms.iter().any(|harm| *harm != Harm::Dead))
 }
 
 /// Names the group that is worst off, with its lag.
@@ -197,10 +192,10 @@ pub(super) fn lag_label(row: &TopicRow) -> String {
 
 pub(super) fn lag_dots(row: &TopicRow) -> Markup {
     let dots = row.groups.iter().rev().map(|group| {
-        let class = match Health::of(group, row.details.records_per_s) {
-            Health::Fine => "",
-            Health::Behind | Health::Lost => "is-behind",
-            Health::NoMember => "is-unread",
+        let class = match group.progress().harms.first() {
+            None | Some(Harm::Dead) => "",
+            Some(Harm::NoWorker) => "is-unread",
+            Some(_) => "is-behind",
         };
         markup!(r#"<i class="{class}" style="left:{:.0}%"></i>"#,
             position(group.lag, LAG_SPAN); class)

@@ -45,7 +45,7 @@ words! {
     Phi, "φ (phi)": "How strongly a node suspects that another has failed. It rises during silence. A healthy node \
         reaches 1 in one of 10 pauses, and 3 in one of 1,000.";
     Lamport, "Lamport time": "A counter that orders events without a clock: a cause always has a smaller number than \
-        its effect. It jumps after a restart, so that no number is used twice.";
+        its effect. It is no position in the log, and jumps after a restart, so that no number is used twice.";
     ClusterTime, "Cluster time": "The time on which a majority of the nodes’ clocks agree. Each clock is shown as its \
         distance from that time, ± the possible error. A clock that disagrees is outvoted.";
     Percentile, "p50 and p99": "Half of the measurements are at most p50, and 99 of 100 are at most p99.";

@@ -5,7 +5,7 @@ use leptos::{ev::MouseEvent, prelude::*, web_sys::Element};
 use crate::{
     markup::{Markup, markup, shown},
     reactive::{each_name, memo},
-    ui::parts::{paragraph, relation, text_if},
+    ui::parts::{NONE, paragraph, relation, text_if},
 };
 
 /// A unique key, and the cells.
@@ -42,7 +42,7 @@ pub(crate) fn sheet(
                     .map(|row| row.1[at].clone())
                     .unwrap_or_default()
             });
-            view! { <td class=class data-label=title inner_html=shown(move || content.get())></td> }
+            view! { <td class=class data-label=title data-none=move || content.read().as_str() == NONE inner_html=shown(move || content.get())></td> }
         });
         let clicked = move |event: MouseEvent| {
             // After the first click of a double click, another row may be under the pointer.

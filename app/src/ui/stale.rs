@@ -1,8 +1,8 @@
 //! Marks every page as out of date while the gateway is lost or the page is paused: in a band below the header, in the
-//! window title, and with the attribute `data-stale` on `<main>` (see `stale.css`).
+//! window title, and with the attribute `data-stale` on `<main>` (see `stale.css`). The same band names an outage of the cluster.
 
 use leptos::prelude::*;
-use wiber_api::words::duration;
+use wiber_api::{attention::outage, node_state::ClusterSummary, words::duration};
 
 use crate::{
     live::{Connection, Live, use_live},
@@ -81,7 +81,19 @@ pub fn StaleBand() -> impl IntoView {
         let kept = before.copied().flatten().filter(|_| live.paused());
         Some(kept.unwrap_or_else(|| untrack(|| live.heard_at_ms())))
     });
+    let outage = memo(move || {
+        let nodes = live.nodes();
+        outage(&ClusterSummary::of_nodes(&nodes).verdict).filter(|_| !nodes.is_empty())
+    });
+    let cause = derived(move || {
+        Cause::of(live)
+            .map(Cause::name)
+            .or(outage.get().map(|_| "outage"))
+    });
     let words = memo(move || {
+        if Cause::of(live).is_none() {
+            return Some(format!("T{}.", &outage.get()?[1..]));
+        }
         let as_of = to_the_second(live, since_ms.get()?);
         Some(match Cause::of(live)? {
             Cause::Lost => format!("Gateway lost, reconnecting. Shown as of {as_of}"),
@@ -95,7 +107,7 @@ pub fn StaleBand() -> impl IntoView {
     });
     // The age is outside the live region, because screen readers would announce it every second.
     view! {
-        <p class="stale-band" data-cause=derived(move || Cause::of(live).map(Cause::name))>
+        <p class="stale-band" data-cause=cause>
             <span role="status">{words}</span>
             <span class="stale-age">{age}</span>
         </p>

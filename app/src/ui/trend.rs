@@ -1,4 +1,4 @@
-//! The last hour of a rate or a lag, as the gateway has kept it.
+//! The last hour of a rate, as the gateway has kept it.
 
 use leptos::prelude::*;
 use wiber_api::{
@@ -17,26 +17,31 @@ fn highest(trend: &Trend) -> f64 {
     trend.values.iter().flatten().copied().fold(0.0, f64::max)
 }
 
-fn chart(trend: &Trend) -> Markup {
-    let (top, width) = (highest(trend).max(f64::MIN_POSITIVE), trend.values.len().max(1));
-    let steps = trend.values.iter().enumerate().filter_map(|(at, value)| {
-        let pen = if trend.values[..at].last().is_some_and(Option::is_some) {
+/// Returns the path of a line with one unit of width for each value. `top` is at 1 and zero at 99.
+pub(crate) fn line(values: &[Option<f64>], top: f64) -> Markup {
+    let steps = values.iter().enumerate().filter_map(|(at, value)| {
+        let pen = if values[..at].last().is_some_and(Option::is_some) {
             "L"
         } else {
             "M"
         };
         Some(markup!("{pen}{} {:.0}h1", real(at), 99.0 - 98.0 * ((*value)? / top); pen))
     });
-    markup!(r#"<svg viewBox="0 0 {width} 100" preserveAspectRatio="none"><path d="{}"/></svg>"#, steps.collect::<Markup>(); width)
+    steps.collect()
 }
 
-fn caption(trend: &Trend, unit: &str) -> String {
+fn chart(trend: &Trend) -> Markup {
+    let (top, width) = (highest(trend).max(f64::MIN_POSITIVE), trend.values.len().max(1));
+    markup!(r#"<svg viewBox="0 0 {width} 100" preserveAspectRatio="none"><path d="{}"/></svg>"#, line(&trend.values, top); width)
+}
+
+fn caption(trend: &Trend) -> String {
     let known = || trend.values.iter().flatten().copied();
     let Some((first, last)) = known().next().zip(known().next_back()) else {
         return "The gateway has no figures for this yet.".to_owned();
     };
     let [first, last, most] =
-        [first, last, highest(trend)].map(|value| per_second(value).replace(".0/", "/").replace("/s", unit));
+        [first, last, highest(trend)].map(|value| per_second(value).replace(".0/", "/"));
     let span = |steps: usize| duration(trend.step_ms * steps as u64);
     match trend
         .values
@@ -56,28 +61,19 @@ fn caption(trend: &Trend, unit: &str) -> String {
     }
 }
 
-/// Shows the lag of a group, or without one the rate of the topic. The empty topic stands for the cluster.
-pub(crate) fn trend(topic: Memo<String>, group: Option<Memo<String>>) -> AnyView {
+/// Shows the rate of a topic. The empty topic stands for the cluster.
+pub(crate) fn trend(topic: Memo<String>) -> AnyView {
     let loaded = rest::load::<Trend>(Refresh::Seconds(5), move || {
-        format!(
-            "/api/trend?topic={}&group={}",
-            encoded(&topic.get()),
-            encoded(&group.map(|name| name.get()).unwrap_or_default())
-        )
+        format!("/api/trend?topic={}", encoded(&topic.get()))
     });
-    let (title, unit) = if group.is_some() {
-        ("Lag over time", "")
-    } else {
-        ("Rate over time", "/s")
-    };
     let trend = move || loaded.value.get().unwrap_or_default();
     section(
         "trend",
-        title,
+        "Rate over time",
         "Up to an hour.".into_any(),
         vec![
             drawing("set", memo(move || chart(&trend()))),
-            paragraph("small q", memo(move || caption(&trend(), unit))),
+            paragraph("small q", memo(move || caption(&trend()))),
         ],
     )
 }
@@ -94,6 +90,6 @@ pub(crate) fn spark(topic: String) -> AnyView {
             .filter(|trend| highest(trend) > 0.0)
             .unwrap_or_default()
     });
-    let title = memo(move || caption(&trend.read(), "/s"));
+    let title = memo(move || caption(&trend.read()));
     view! { <span class="spark" aria-hidden="true" title=title inner_html=shown(move || chart(&trend.read()))></span> }.into_any()
 }

@@ -6,6 +6,7 @@
 
 pub mod compat;
 pub(crate) mod dead_letters;
+mod describing;
 mod holding;
 mod jobs;
 mod letter;

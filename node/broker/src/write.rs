@@ -78,6 +78,7 @@ pub fn weight(record: &Record) -> usize {
             WorkAction::Declare(_)
             | WorkAction::Define { .. }
             | WorkAction::SetLane { .. }
+            | WorkAction::Dismiss { .. }
             | WorkAction::Join(_)
             | WorkAction::Leave { .. } => 16,
         },

@@ -1,5 +1,6 @@
 //! `wiber status`: the status of every node as a table with one line per node, like `etcdctl endpoint status -w table`.
 
+mod attention;
 mod configuration;
 mod patience;
 mod ready;
@@ -11,6 +12,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use clap::Args;
 use serde::Serialize;
+use wiber_api::attention::{Attention, AttentionItem};
 use wiber_net::admin::host_and_port;
 use wiber_protocol::{
     census::{Census, Doubt},
@@ -207,13 +209,15 @@ impl<'a> Report<'a> {
 }
 
 /// Formats the nodes as a table or as a JSON document. The text ends in a line end.
-fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String> {
+fn write(report: &Report<'_>, attention: &Attention, json: bool, style: Style) -> anyhow::Result<String> {
     #[derive(Serialize)]
     struct Document<'a> {
         leader: Option<&'a str>,
         verdict: &'a Verdict,
         members: Option<&'a [MemberStatus]>,
         nodes: &'a [NodeRow<'a>],
+        #[serde(skip_serializing_if = "<[_]>::is_empty")]
+        attention: &'a [AttentionItem],
     }
     Ok(if json {
         let document = Document {
@@ -221,6 +225,7 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
             verdict: &report.verdict,
             members: report.members.as_ref().map(|members| &members.0[..]),
             nodes: &report.rows,
+            attention: &attention.items,
         };
         escaped(&serde_json::to_string(&document)?) + "\n"
     } else {
@@ -235,7 +240,11 @@ fn write(report: &Report<'_>, json: bool, style: Style) -> anyhow::Result<String
             .filter(|status| status.configuration.is_some());
         let informed = known.max_by_key(|status| (status.term, status.role == Role::Leader));
         let settings = informed.and_then(configuration::lines).unwrap_or_default();
-        table::table(&report.rows, &report.verdict, style) + &settings + &nats + &hint.unwrap_or_default()
+        table::table(&report.rows, &report.verdict, style)
+            + &settings
+            + &nats
+            + &hint.unwrap_or_default()
+            + &attention::lines(attention)
     })
 }
 
@@ -258,9 +267,16 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
     // With `--addr`, the names of the nodes are not known, so the board cannot check who answers.
     let is_configured = options.nodes.config_file().is_some();
     let mut board = StatusBoard::new(specs, is_configured);
-    let text = |answers: &[NodeAnswer<NodeStatus>]| write(&Report::new(answers), options.json, style);
+    let attention = attention::Watcher::default();
+    let text = |answers: &[NodeAnswer<NodeStatus>]| {
+        let report = Report::new(answers);
+        write(&report, &attention.newest(&report), options.json, style)
+    };
     if options.watch {
-        watch::watch(&mut board, !options.json, text).await?;
+        tokio::select! {
+            watched = watch::watch(&mut board, !options.json, text) => watched?,
+            never = attention.follow() => match never {},
+        }
         return Ok(Vec::new());
     }
     let since = Instant::now();
@@ -285,6 +301,8 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
             .as_mut()
             .is_none_or(|patience| patience.is_over(&statuses, since.elapsed()));
         if problems.is_empty() || is_denied || is_over {
+            attention.aim(&report);
+            attention.refresh().await;
             print(&text(board.nodes())?)?;
             return Ok(problems);
         }
@@ -428,7 +446,13 @@ mod tests {
     #[test]
     fn the_document_has_an_error_or_a_status_for_each_node() {
         let answer = [gone("n1"), answer("n2", Role::Leader, 3, Some("n2"))];
-        let text = write(&Report::new(&answer), true, Style::default()).unwrap();
+        let text = write(
+            &Report::new(&answer),
+            &Attention::default(),
+            true,
+            Style::default(),
+        )
+        .unwrap();
         assert!(text.ends_with("}\n") && text.lines().count() == 1);
         let document: serde_json::Value = serde_json::from_str(&text).unwrap();
         assert_eq!(document["leader"], "n2");

@@ -88,11 +88,12 @@ pub use wiber_protocol::{
         DeferScope, JobCounts, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, ListedJob, QUEUE_GROUP,
         Queue, QueueChanges,
     },
-    lanes::{LaneList, LaneWait, ListedLane},
+    lanes::{LaneList, LaneRun, LaneWait, ListedLane},
     line::{
         Consistency, GroupDetails, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine,
         RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
+    progress::Harm,
     record::Delay,
     schedule::{Overlap, RunOutcome, Schedule, ScheduleDetails, SchedulePage, Times},
     settings::{GroupPolicy, LaneChanges, LaneConfig, LanePolicy, Rate, TopicChanges, TopicPolicy},

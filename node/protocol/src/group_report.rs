@@ -1,7 +1,10 @@
 //! The document `/groups` of the admin port: how far the consumer groups of a topic have read, and what their members
 //! hold. It contains no message. Times are cluster time, in milliseconds since the Unix epoch.
 
-use std::ops::{Deref, DerefMut};
+use std::{
+    borrow::Cow,
+    ops::{Deref, DerefMut},
+};
 
 use serde::{Deserialize, Serialize};
 
@@ -9,15 +12,12 @@ pub use crate::group_op::{nats_consumer, nats_group};
 use crate::{
     jobs::JobCounts,
     line::{GroupDetails, GroupLine},
+    progress::{Harm, Progress},
     work::GroupConfig,
 };
 
 /// Maximum number of groups in a report. The groups with the smallest lag are left out.
 pub const MAX_REPORTED_GROUPS: usize = 100;
-/// A group is behind if more than this many records wait for their first delivery…
-const BEHIND_RECORDS: u64 = 100;
-/// …and the topic needs more than this many seconds to receive as many.
-const BEHIND_SECONDS: f64 = 10.0;
 
 /// The consumer groups of a topic.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
@@ -29,6 +29,9 @@ pub struct TopicGroups {
     pub log_start_offset: u64,
     pub high_watermark: u64,
     pub records_per_s: f64,
+    /// The number of delayed messages, which become jobs when they are due.
+    #[serde(default)]
+    pub delayed: u64,
     /// If the topic is a NATS stream, the subjects that it stores.
     pub nats_subjects: Option<Vec<String>>,
     /// When some records were published: those at round distances from the newest, and the groups' oldest open ones.
@@ -48,16 +51,45 @@ pub struct RecordTime {
 }
 
 /// A consumer group of a topic, with the facts that decide whether it needs a person.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct GroupSummary {
     #[serde(flatten)]
     pub line: GroupLine,
     #[serde(default)]
     pub paused: bool,
-    /// The number of jobs that the group has lost since its last 24 hours without a loss, as far as the node has seen.
+    /// `null` from older nodes, and in the first seconds after a node's start.
     #[serde(default)]
-    pub newly_lost: u64,
+    pub progress: Option<Box<Progress>>,
+}
+
+impl GroupSummary {
+    /// Returns the node's judgement, or else what the line tells if its `dead_letters` are the open ones.
+    pub fn progress(&self) -> Cow<'_, Progress> {
+        let of_line = || Cow::Owned(self.plain_progress(self.dead_letters));
+        self.progress.as_deref().map_or_else(of_line, Cow::Borrowed)
+    }
+
+    /// Returns what the line tells, for nodes that are too old to judge progress.
+    pub fn plain_progress(&self, open_letters: u64) -> Progress {
+        let harms = [
+            (self.members == Some(0) && self.lag > 0).then_some(Harm::NoWorker),
+            (open_letters > 0).then_some(Harm::Dead),
+        ];
+        Progress {
+            harms: harms.into_iter().flatten().collect(),
+            counts: JobCounts {
+                waiting: self.lag,
+                dead: open_letters,
+                ..JobCounts::default()
+            },
+            ..Progress::default()
+        }
+    }
+
+    pub fn is_in_trouble(&self) -> bool {
+        !self.progress().harms.is_empty()
+    }
 }
 
 impl From<GroupLine> for GroupSummary {
@@ -120,6 +152,9 @@ pub struct GroupReport {
     /// The settings of a group in log format 3.
     #[serde(default)]
     pub config: Option<GroupConfig>,
+    /// Whether the jobs are shared between lanes.
+    #[serde(default)]
+    pub has_lanes: bool,
     /// The keys that wait for a person to redrive or drop their dead letters. At most 100 are listed.
     #[serde(default)]
     pub parked: Vec<ParkedKey>,
@@ -267,18 +302,6 @@ pub struct DeadLetter {
     pub preview: String,
 }
 
-/// Whether a group keeps up with its topic. Later variants are worse.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Health {
-    Fine,
-    /// Many records wait for their first delivery.
-    Behind,
-    /// Records wait, and no member is connected.
-    NoMember,
-    /// Records were deleted lately before the group had ended them.
-    Lost,
-}
-
 /// A key whose messages wait from the offset `from` on.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -296,7 +319,7 @@ pub struct GroupList {
     pub trouble_count: u64,
     /// The number of groups that match the filter.
     pub matching: u64,
-    /// Up to 100 of them, those in trouble first.
+    /// Up to 100 of them, the worst off first.
     pub groups: Vec<ListedGroup>,
 }
 
@@ -308,41 +331,6 @@ pub struct ListedGroup {
     pub parked_keys: u64,
     /// The rate of the topic.
     pub records_per_s: f64,
-}
-
-impl ListedGroup {
-    pub fn health(&self) -> Health {
-        Health::of(&self.summary, self.records_per_s)
-    }
-
-    pub fn is_in_trouble(&self) -> bool {
-        self.health() != Health::Fine || self.parked_keys + self.summary.dead_letters > 0
-    }
-}
-
-impl Health {
-    pub fn of(group: &GroupSummary, records_per_s: f64) -> Self {
-        if group.newly_lost > 0 {
-            Self::Lost
-        } else {
-            Self::of_pace(group, records_per_s)
-        }
-    }
-
-    /// Judges only the records that wait. Those of a paused group are meant to wait.
-    #[expect(clippy::cast_precision_loss, reason = "compared with an estimate")]
-    pub fn of_pace(group: &GroupSummary, records_per_s: f64) -> Self {
-        let waiting = group.lag.saturating_sub(group.outstanding);
-        if group.paused {
-            Self::Fine
-        } else if group.members == Some(0) && group.lag > 0 {
-            Self::NoMember
-        } else if waiting > BEHIND_RECORDS && waiting as f64 > records_per_s * BEHIND_SECONDS {
-            Self::Behind
-        } else {
-            Self::Fine
-        }
-    }
 }
 
 impl OffsetRange {
@@ -362,9 +350,10 @@ impl OffsetRange {
     }
 }
 
-/// Keeps [`MAX_REPORTED_GROUPS`] groups, sorted by name: those with new losses, and then those with the largest lag.
+/// Keeps [`MAX_REPORTED_GROUPS`] groups, sorted by name: those that are worst off, and then those with the largest lag.
 pub fn keep_most_lagging(groups: &mut Vec<GroupSummary>) {
-    groups.sort_by_key(|group| std::cmp::Reverse((group.newly_lost > 0, group.lag)));
+    let harm = |group: &GroupSummary| group.progress.as_ref().map(|progress| progress.rank().0);
+    groups.sort_by_key(|group| std::cmp::Reverse((harm(group), group.lag)));
     groups.truncate(MAX_REPORTED_GROUPS);
     groups.sort_by(|a, b| a.group.cmp(&b.group));
 }

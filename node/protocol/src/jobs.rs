@@ -16,6 +16,8 @@ pub const LISTED_JOBS: u64 = 100;
 pub const MAX_LISTED_JOBS: u64 = 1_000;
 /// Maximum number of offsets that one request to run or cancel jobs names.
 pub const MAX_NAMED_JOBS: usize = 10_000;
+/// Maximum length of [`JobQuery::find`], in bytes.
+pub const MAX_FIND_BYTES: usize = 256;
 /// Maximum number of cancelled jobs that a group has not reached yet.
 pub const MAX_CANCELLED_AHEAD: usize = 65_536;
 
@@ -104,6 +106,12 @@ pub struct JobQuery {
     pub state: Option<JobState>,
     /// Only jobs with a higher offset.
     pub after: u64,
+    /// Instead of `state` and `after`, the dead jobs in the order of their dead letters, from behind this offset of the dead-letter
+    /// topic on. This finds all of them, also those from before log format 4. [`JobList::next_after`] continues this field.
+    pub after_letter: Option<u64>,
+    /// Only the jobs whose id, key, error or body contains this text, in any case of ASCII letters. A page may then be
+    /// short or empty although more follow.
+    pub find: Option<String>,
     /// Only the job with this offset.
     pub offset: Option<u64>,
     /// Up to [`MAX_LISTED_JOBS`]. The default is [`LISTED_JOBS`]; 0 asks for the counts alone.
@@ -167,6 +175,16 @@ pub struct ListedJob {
     pub worker: Option<String>,
     /// For a dead job, the offset of its dead letter.
     pub dead_offset: Option<u64>,
+    /// How the last attempt of a retrying or dead job has ended: `nack`, `reject`, `ack_timeout`, `member_left`,
+    /// `not_acknowledged` or `deferred`.
+    #[serde(default)]
+    pub reason: Option<String>,
+    /// The first 200 characters of the body, with `…` if it is longer. `(binary)` stands for one that is no text.
+    #[serde(default)]
+    pub preview: Option<String>,
+    /// When the record was published, or has become a dead letter, in milliseconds since the Unix epoch.
+    #[serde(default)]
+    pub at_ms: Option<i64>,
 }
 
 /// The retrying jobs to make due now.

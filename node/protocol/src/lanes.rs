@@ -92,6 +92,20 @@ pub struct LaneList {
     pub lane_count: u64,
     /// If more lanes follow, the value of `after` for the next request.
     pub next_after: Option<String>,
+    /// On the first page, up to 256 of the newest attempts that the node has seen, oldest first.
+    #[serde(default)]
+    pub runs: Vec<LaneRun>,
+}
+
+/// One attempt of a job. Its times are milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct LaneRun {
+    pub lane: String,
+    pub start_ms: i64,
+    /// `null` while it runs.
+    pub end_ms: Option<i64>,
+    pub has_failed: bool,
 }
 
 /// One lane of a group.

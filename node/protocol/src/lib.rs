@@ -27,6 +27,7 @@ pub mod membership;
 pub mod overview;
 pub mod pattern;
 pub mod probe;
+pub mod progress;
 pub mod quantity;
 pub mod record;
 pub mod reorder;

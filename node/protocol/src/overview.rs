@@ -74,6 +74,9 @@ pub struct Overview {
     pub age_ms: u64,
     /// The number of topics that are full, or have dead letters, newly lost jobs or a group that does not keep up.
     pub trouble_count: u64,
+    /// How many of these are full.
+    #[serde(default)]
+    pub full_count: u64,
     /// The worst of these topics.
     pub trouble: Vec<TopicRow>,
     /// The number of topics that match the filter.

@@ -72,6 +72,10 @@ pub enum WorkAction {
         lane: String,
         changes: LaneChanges,
     },
+    /// Replaces the harms that nobody wants to be shown.
+    Dismiss {
+        harms: Vec<crate::progress::Harm>,
+    },
 }
 
 /// A new member.
@@ -144,6 +148,20 @@ pub struct Letter {
     pub offset: u64,
 }
 
+impl Letter {
+    /// Names a message that a NATS consumer has given up without a dead letter. That needs log format 4.
+    pub fn given_up(offset: u64) -> Self {
+        Self {
+            dead_offset: u64::MAX,
+            offset,
+        }
+    }
+
+    pub fn is_given_up(self) -> bool {
+        self.dead_offset == u64::MAX
+    }
+}
+
 /// The result of a [`WorkOp`]. Only the first four change anything.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum WorkOutcome {
@@ -193,7 +211,9 @@ impl WorkOp {
     pub(crate) fn log_format(&self) -> u32 {
         match &self.action {
             WorkAction::Define { changes, .. } => changes.values().log_format().max(3),
+            WorkAction::Settle { letters, .. } if letters.iter().any(|letter| letter.is_given_up()) => 4,
             WorkAction::Declare(_)
+            | WorkAction::Dismiss { .. }
             | WorkAction::Run { .. }
             | WorkAction::Cancel { .. }
             | WorkAction::SetLane { .. }

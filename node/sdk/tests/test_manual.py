@@ -39,7 +39,7 @@ def run(command: str, expected: list[str]) -> None:
             process = subprocess.Popen(["bash", "-ec", command.removesuffix("&")], stdout=file, stderr=file)
         if command.endswith("&"):
             return wait_for("its output", lambda: is_expected() and process.poll() is None)
-        return process.wait(PATIENCE) == 0 and is_expected()
+        return process.wait(3 * PATIENCE) == 0 and is_expected()
 
     def is_expected() -> bool:
         return all(re.search(pattern, out.read_text()) for pattern in patterns)

@@ -4,7 +4,7 @@ use axum::{Json, extract::Query, http::StatusCode};
 use serde::Deserialize;
 use wiber_broker::AccessError;
 use wiber_protocol::{
-    group_report::{GroupList, TopicGroups},
+    group_report::{GroupList, GroupSummary, TopicGroups},
     life::Life,
     overview::{Overview, OverviewQuery},
 };
@@ -53,6 +53,10 @@ pub(super) async fn group_list(
     Query(query): Query<OverviewQuery>,
 ) -> Answer<GroupList> {
     answer(report.group_list(&query.filter).await)
+}
+
+pub(super) async fn progress(Monitor(report): Monitor) -> Json<Vec<GroupSummary>> {
+    Json(report.troubles().busiest.clone())
 }
 
 pub(super) async fn life(Monitor(report): Monitor, Query(query): Query<LifeQuery>) -> Answer<Life> {

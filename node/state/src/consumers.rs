@@ -12,6 +12,7 @@ mod answers;
 mod changes;
 mod check;
 mod consumer;
+mod dismissal;
 mod dispatch;
 mod erasing;
 mod filters;
@@ -26,6 +27,7 @@ mod letters;
 mod listing;
 mod locks;
 mod losses;
+mod meter;
 mod nats;
 mod needs;
 mod pending;
@@ -60,6 +62,7 @@ pub use self::{
     consumer::{Consumer, Delivery, Grant},
     holders::{Holder, MAX_MEMBERS},
     letters::{DueLetter, Failure, dead_letter_topic},
+    meter::{Attempts, Signs},
     nats::AdvisoryKind,
     plan::{Plan, Wanted},
     selector::Selector,
@@ -497,6 +500,7 @@ impl Consumers {
                     .set(key, &consumer.definition.filters, consumer.is_quiet());
             }
             consumer.history.trim(count);
+            consumer.trim_meter(count);
             if consumer.is_idle {
                 self.idle.set(key, &consumer.definition.filters, true);
             }

@@ -64,8 +64,8 @@ pub use command::Command;
 pub use committed::{Committed, Directory, Outline, Piece, Pieces, expand, expand_each};
 pub use compat::format_refusal;
 pub use consumers::{
-    AdvisoryKind, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder, Key, Kind, MAX_CONSUMERS,
-    MAX_MEMBERS, Plan, Selector, Wanted, dead_letter_topic,
+    AdvisoryKind, Attempts, Consumer, Consumers, Delivery, DueLetter, Failure, Grant, Holder, Key, Kind,
+    MAX_CONSUMERS, MAX_MEMBERS, Plan, Selector, Signs, Wanted, dead_letter_topic,
 };
 pub use delayed::{Delayed, Due, Waiting};
 pub use delta::{Delta, Purpose};

@@ -111,6 +111,8 @@ pub enum Mutant {
     DeferCostsAttempt,
     /// Running a job now takes it from its worker.
     RunTakesRunningJob,
+    /// A restart forgets which harms are dismissed.
+    DismissalNotInCheckpoint,
     /// A job that is cancelled before its first delivery is delivered.
     CancelledJobDelivered,
     /// A purge leaves the redriven jobs that it selects.

@@ -1,33 +1,7 @@
-//! The answers of the routes for daily work: what needs a person, clients, trends and current values.
+//! The answers of the routes for daily work: clients, trends and current values.
 
 use serde::{Deserialize, Serialize};
-use wiber_protocol::{
-    clients::NodeClients,
-    group_report::{Health, ListedGroup},
-};
-
-use crate::words::{counted, list};
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct Attention {
-    /// The most urgent first.
-    pub items: Vec<AttentionItem>,
-    /// Whether the cluster is known to have no topic.
-    pub is_empty: bool,
-    /// Whether the topics of the sample traffic exist.
-    pub has_sample: bool,
-    /// Whether the sample traffic is stopped, and the cluster has few topics.
-    pub can_start_sample: bool,
-}
-
-#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
-#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
-pub struct AttentionItem {
-    pub text: String,
-    /// The page that says more.
-    pub path: String,
-}
+use wiber_protocol::clients::NodeClients;
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -68,26 +42,4 @@ pub struct KeyValue {
 pub struct StoredFile {
     pub name: String,
     pub bytes: u64,
-}
-
-pub fn lost_jobs(count: u64) -> String {
-    counted(count, "lost job", "lost jobs")
-}
-
-/// Says what a group has that needs a person, such as "no member and 2 dead letters". Empty if there is nothing.
-pub fn troubles(group: &ListedGroup) -> String {
-    let (parked, dead) = (group.parked_keys, group.summary.dead_letters);
-    let lost = group.summary.newly_lost;
-    let health = match Health::of_pace(&group.summary, group.records_per_s) {
-        Health::Fine | Health::Lost => None,
-        Health::NoMember => Some("no member".to_owned()),
-        Health::Behind => Some(counted(group.summary.lag, "message waiting", "messages waiting")),
-    };
-    let parts = [
-        (lost > 0).then(|| lost_jobs(lost)),
-        (parked > 0).then(|| counted(parked, "parked key", "parked keys")),
-        health,
-        (dead > 0).then(|| counted(dead, "dead letter", "dead letters")),
-    ];
-    list(&parts.into_iter().flatten().collect::<Vec<_>>())
 }

@@ -2,6 +2,8 @@
 //! No Leptos and no I/O; also compiles to wasm.
 
 pub mod activity;
+pub mod attention;
+pub mod board;
 pub mod console;
 pub mod election;
 pub mod faults;

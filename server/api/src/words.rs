@@ -43,6 +43,13 @@ pub fn duration(ms: u64) -> String {
     text
 }
 
+/// Formats a duration in its largest unit: `40 s`, `3 min`.
+pub fn roughly(ms: u64) -> String {
+    let mut text = duration(ms);
+    text.truncate(text.find(' ').unwrap_or(text.len()));
+    text
+}
+
 /// Formats an age. Below ten seconds it has tenths of a second. Otherwise it is formatted like [`duration`].
 pub fn age(ms: u64) -> String {
     if ms < 10_000 {

@@ -50,7 +50,7 @@ pub(super) type GroupPath = PathOf<(String, String)>;
 pub(super) struct Changed {
     topic: String,
     group: String,
-    /// `acked`, `nacked`, `deferred`, `extended`, `rejected`, `moved` or `deleted`.
+    /// `acked`, `nacked`, `deferred`, `extended`, `rejected`, `moved`, `paused`, `resumed`, `dismissed` or `deleted`.
     action: &'static str,
     /// After a seek, the next offset that the group delivers. After an answer, the offset of its last record.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -247,7 +247,7 @@ async fn seek(
 
 #[derive(JsonSchema)]
 struct DeadLetters {
-    /// 1 to 10,000 offsets of the dead-letter topic.
+    /// 1 to 10,000 offsets of the dead-letter topic. For a NATS consumer without one, those of the messages that it gave up.
     offsets: Option<Vec<u64>>,
     /// Instead of `offsets`, all dead letters of the group that are neither redriven nor dropped.
     #[schemars(with = "Option<bool>")]

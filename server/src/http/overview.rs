@@ -10,11 +10,9 @@ mod groups;
 
 use std::{sync::Arc, time::Duration};
 
-use axum::{Json, extract::State, http::StatusCode};
-use serde::de::DeserializeOwned;
+use axum::{Json, extract::State};
 use tokio::{sync::Semaphore, time::Instant};
-use wiber_api::{service::ServiceError, words::encoded};
-use wiber_net::admin;
+use wiber_api::words::encoded;
 use wiber_protocol::{
     group_report::DeadLetter,
     overview::{Overview, OverviewQuery, Scan, TopicOrder},
@@ -23,7 +21,7 @@ use wiber_protocol::{
 use self::cache::Cache;
 use crate::{
     openapi::{Routes, Section},
-    own_cluster::members_from_leader,
+    reports::ask,
     request::{ApiError, GatewayState, QueryOf, TextRule, from_params},
 };
 
@@ -49,6 +47,8 @@ struct Reports {
     scans: Arc<Semaphore>,
     /// Limits the tasks of `/api/attention`.
     attention_tasks: Arc<Semaphore>,
+    /// What it has last found out about the topics and groups, and when.
+    last_attention: Arc<parking_lot::Mutex<Option<(wiber_api::attention::Attention, Instant)>>>,
     group_lists: Arc<Cache<wiber_protocol::group_report::GroupList>>,
     reads: Arc<Semaphore>,
 }
@@ -58,6 +58,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         gateway,
         overviews: Arc::default(),
         attention_tasks: Semaphore::new(32 * MAX_AT_ONCE).into(),
+        last_attention: Arc::default(),
         group_lists: Arc::default(),
         dead_letters: Arc::default(),
         scans: Semaphore::new(MAX_AT_ONCE).into(),
@@ -84,7 +85,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .summary("republish_dead_letter", "Publish a dead letter again")
         .details(
             "`topic` is a dead-letter topic. The message goes to its original topic, with its bytes, key and \
-                     own headers. Repeating the request within ten minutes stores nothing.",
+                     own headers, or with `text` as its body. Repeating the request within ten minutes stores nothing.",
         )
         .errors(&[409, 410, 504, 507])
 }
@@ -115,7 +116,7 @@ async fn overview(
         return Ok(Json(Overview { age_ms, ..overview }));
     }
     let (reuse, overview) =
-        if let Some(overview) = ask::<Overview>(&reports.gateway, &path, SCAN_TIMEOUT).await? {
+        if let Some(overview) = ask::<Overview>(&reports.gateway.cluster, &path, SCAN_TIMEOUT).await? {
             (
                 Duration::from_micros(overview.all.topics * REUSE_US_PER_TOPIC),
                 overview,
@@ -146,38 +147,4 @@ async fn from_listings(gateway: &GatewayState, query: OverviewQuery) -> Result<O
         is_partial: true,
         ..scan.finish()
     })
-}
-
-/// Gets a report from the leader, or else from another member. Returns `None` if the nodes give no such report.
-async fn ask<T: DeserializeOwned>(
-    gateway: &GatewayState,
-    path: &str,
-    timeout: Duration,
-) -> Result<Option<T>, ApiError> {
-    let mut failure = None;
-    for member in members_from_leader(&gateway.cluster.view()) {
-        let node = match member {
-            Ok(node) => node,
-            Err(error) => {
-                failure = Some(error.detail().to_owned());
-                continue;
-            }
-        };
-        let mut request = admin::get("/");
-        *request.uri_mut() = path
-            .parse()
-            .map_err(|_| ApiError::invalid("The query is too long."))?;
-        let reason = match admin::fetch(&node, request, timeout).await {
-            Ok((StatusCode::OK, body)) => match serde_json::from_slice(&body) {
-                Ok(report) => return Ok(Some(report)),
-                Err(error) => error.to_string(),
-            },
-            Ok((StatusCode::NOT_FOUND | StatusCode::FORBIDDEN, _)) => return Ok(None),
-            Err(error) if error.is_denied() => return Ok(None),
-            Ok((status, _)) => status.to_string(),
-            Err(error) => error.to_string(),
-        };
-        failure = Some(format!("{} gave no report: {reason}.", node.id));
-    }
-    failure.map_or(Ok(None), |reason| Err(ServiceError::Unavailable(reason).into()))
 }

@@ -46,10 +46,10 @@ async fn start(
         .iter()
         .filter(|node| node.live)
         .filter_map(|node| node.status.as_ref());
-    if statuses.any(|status| status.record_count > 0 && status.log_format < Some(3)) {
+    if statuses.any(|status| status.record_count > 0 && status.log_format < Some(4)) {
         return Err(ApiError::new(
             StatusCode::CONFLICT,
-            "The sample needs log format 3, which older versions cannot read. See `wiber switch-format`.",
+            "The sample needs log format 4, which older versions cannot read. See `wiber switch-format`.",
         ));
     }
     answer(&gateway, gateway.sample.start(client).await)

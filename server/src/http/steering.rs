@@ -9,7 +9,7 @@ use wiber_protocol::{
     line::check_key,
 };
 
-use super::{body::JsonBody, groups::GroupPath};
+use super::{board, body::JsonBody, groups::GroupPath};
 use crate::{
     openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
@@ -19,7 +19,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
     Routes::new(Section::Groups)
         .for_look("GET /api/groups/{topic}/{group}/jobs", list)
         .summary("list_jobs", "Count and list jobs")
-        .details("The role `look` gets no ids, keys and errors.")
+        .details("The role `look` gets no ids, keys, bodies and errors.")
         .for_operate("POST /api/groups/{topic}/{group}/run", run)
         .summary("run_jobs", "Make retrying jobs due now")
         .errors(&[504])
@@ -33,8 +33,15 @@ pub(super) fn routes() -> Routes<GatewayState> {
 struct JobsQuery {
     /// Lists only the jobs in this state.
     state: Option<JobState>,
-    /// Lists only the jobs of this lane. The role `look` may not use it.
+    /// Lists only the jobs of this lane. The role `look` may not use this, `find` and `kind`.
     lane: Option<String>,
+    /// Lists only the jobs whose id, key, error or body contains this text. A page may then be short although more follow.
+    find: Option<String>,
+    /// Lists only the jobs with this kind of error, from `…/errors`. A page may be short, too.
+    kind: Option<String>,
+    /// Instead of `after`, lists the dead jobs in the order of their dead letters, from behind this offset of the dead-letter
+    /// topic on. This also finds those from before log format 4.
+    after_letter: Option<u64>,
     /// Lists only the jobs with a higher offset.
     after: Option<u64>,
     /// Lists only the job with this offset.
@@ -46,6 +53,9 @@ struct JobsQuery {
 from_params!(JobsQuery {
     state: one_of(&JobState::ALL.map(|state| (state.word(), state))),
     lane: checked(check_key),
+    find: text_that(board::FIND),
+    kind: text(),
+    after_letter: number(),
     after: number(),
     offset: number(),
     limit: number().map(|limit: u64| limit.min(MAX_LISTED_JOBS)),
@@ -57,18 +67,18 @@ async fn list(
     PathOf((topic, group)): GroupPath,
     QueryOf(asked): QueryOf<JobsQuery>,
 ) -> Result<Json<JobList>, ApiError> {
-    if role == UserRole::Look && asked.lane.is_some() {
+    if role == UserRole::Look && (asked.lane.is_some() || asked.find.is_some() || asked.kind.is_some()) {
         return Err(ApiError::new(StatusCode::FORBIDDEN, role.explanation()));
     }
     let mut query = JobQuery::default();
-    query.lane = asked.lane;
+    (query.lane, query.find, query.after_letter) = (asked.lane, asked.find, asked.after_letter);
     (query.state, query.after) = (asked.state, asked.after.unwrap_or(0));
     (query.offset, query.limit) = (asked.offset, asked.limit);
     let group = gateway.messages.group(&topic, &group)?;
-    let mut list = group.jobs(query).await?;
+    let mut list = board::search(&group, query, asked.kind.as_deref()).await?;
     if role == UserRole::Look {
         for job in &mut list.jobs {
-            (job.id, job.key, job.error) = (None, None, None);
+            (job.id, job.key, job.error, job.preview) = Default::default();
         }
     }
     Ok(Json(list))

@@ -40,8 +40,9 @@ impl Broker {
             adjust(line, key, state);
             let consumer = state.consumers.get(key);
             summaries.lock().push(GroupSummary {
-                paused: consumer.is_some_and(|consumer| consumer.definition.settings.paused),
-                newly_lost: findings.newly_lost(line),
+                paused: consumer
+                    .is_some_and(|consumer| consumer.is_paused(replica.deliveries.clock_ms(state.clock_ms))),
+                progress: findings.progress(line),
                 line: line.clone(),
             });
         };
@@ -54,13 +55,7 @@ impl Broker {
     /// Lists the groups whose name or topic contains `filter`.
     pub(crate) async fn group_list(&self, replica: &Replica, filter: &str) -> GroupList {
         let mut list = GroupList::default();
-        let rank = |group: &ListedGroup| {
-            (
-                group.parked_keys > 0,
-                group.health(),
-                group.summary.dead_letters > 0,
-            )
-        };
+        let rank = |group: &ListedGroup| group.summary.progress().rank();
         for summary in self.summaries(replica, None, count_open_letters).await {
             let parked_keys = replica
                 .state
@@ -74,7 +69,7 @@ impl Broker {
                 summary,
             };
             list.count += 1;
-            list.trouble_count += u64::from(group.is_in_trouble());
+            list.trouble_count += u64::from(group.summary.is_in_trouble());
             if group.summary.topic.contains(filter) || group.summary.group.contains(filter) {
                 list.matching += 1;
                 list.groups.insert(
@@ -140,6 +135,7 @@ impl Broker {
             log_start_offset,
             high_watermark,
             records_per_s: replica.rates.of([topic])[0].records_per_s,
+            delayed: replica.state.read().delayed.count_in(topic),
             nats_subjects,
             times: Vec::new(),
             group_count,

@@ -4,20 +4,31 @@ use std::{ops::Bound, sync::Arc, time::Duration};
 
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep, timeout};
-use wiber_protocol::line::GroupLine;
-use wiber_state::{Key, State};
+use wiber_protocol::{
+    lanes::{LaneWait, ListedLane},
+    line::GroupLine,
+};
+use wiber_state::{Key, Kind, State, Topic};
 
 use super::Broker;
 use crate::{
-    observe::troubles::{Losses, Sample, Watch},
-    platform::runtime,
-    replica::Replica,
+    observe::{
+        progress::Facts,
+        troubles::{Losses, Sample, Watch},
+    },
+    platform::{pauses::share_thread, runtime},
+    replica::{Replica, leader::Leader},
 };
 
 /// The shortest and the longest pause between two rounds. An idle node waits for the longest.
 const PAUSES: [Duration; 2] = [Duration::from_secs(1), Duration::from_secs(15)];
 /// Within these limits, the pause is this many times as long as the last round took.
 const PAUSE_FACTOR: u32 = 100;
+/// A round of the leader reads at most this many records for their times, and for about this long.
+const MOST_READS: usize = 128;
+const READ_TIME: Duration = Duration::from_millis(20);
+/// A round looks at this many lanes of a group.
+const SAMPLED_LANES: usize = 1_000;
 
 /// Counts the jobs that were lost before this start. The first round would be too late: records that have reached their age
 /// during an outage are deleted as soon as there is a leader.
@@ -33,6 +44,109 @@ fn earlier_losses(replica: &Replica) -> Losses {
     losses.collect()
 }
 
+/// Returns `None` for a group that has had nothing to do since the node's start.
+fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Option<Sample> {
+    let (mut facts, mut pending) = (
+        Facts {
+            oldest: line.next_offset,
+            ..Facts::default()
+        },
+        line.outstanding,
+    );
+    let mut has_worked = false;
+    if let Some(consumer) = state.consumers.get(key) {
+        let now_ms = state.clock_ms.max(replica.deliveries.clock_ms(state.clock_ms));
+        let (signs, date_ms) = (
+            consumer.signs(now_ms),
+            replica.cluster_clock.moment().corrected_us / 1_000,
+        );
+        (has_worked, pending) = (
+            signs.is_some(),
+            consumer.pending_count() - consumer.parked_count(),
+        );
+        (facts.counts, facts.signs) = (replica.job_counts(state, key)?, signs.unwrap_or_default());
+        (facts.parked_keys, facts.is_paused) = (consumer.parked_count(), consumer.is_paused(now_ms));
+        facts.has_worker = (key.kind == Kind::Group).then(|| consumer.workers(now_ms) > 0);
+        facts.is_full = pending >= consumer.definition.max_pending;
+        facts.next_attempt_in_ms = facts
+            .signs
+            .next_attempt_ms
+            .map(|due_ms| due_ms.saturating_sub(now_ms));
+        (facts.dismissed, facts.undismissed_lost) =
+            consumer.dismissed(facts.counts.lost, date_ms.cast_unsigned());
+        facts.held_by = consumer.deferred_until_ms(now_ms).map(|_| LaneWait::Deferred);
+        if facts.counts.waiting > 0 {
+            note_limits(&mut facts, &state.lanes(key, now_ms, "", SAMPLED_LANES)?.lanes);
+        }
+    } else {
+        facts.has_worker = Some(line.members != Some(0));
+        facts.counts.waiting = line.lag;
+        facts.counts.dead =
+            (line.dead_letters).min(state.topics.get(&key.dead_topic()).map_or(0, Topic::records));
+    }
+    let has_jobs = line.lag + line.dead_letters + facts.parked_keys + facts.counts.lost > 0;
+    (has_jobs || has_worked).then(|| Sample {
+        line: line.clone(),
+        pending,
+        facts,
+    })
+}
+
+/// Leaves out the jobs of paused lanes, and finds the limit that holds back the longest lane.
+fn note_limits(facts: &mut Facts, lanes: &[ListedLane]) {
+    let (paused, others): (Vec<_>, Vec<_>) = lanes.iter().partition(|lane| lane.settings.paused);
+    facts.in_paused_lanes = facts
+        .counts
+        .waiting
+        .min(paused.iter().map(|lane| lane.waiting).sum());
+    facts.counts.waiting -= facts.in_paused_lanes;
+    let why = others
+        .iter()
+        .max_by_key(|lane| lane.waiting)
+        .and_then(|lane| lane.why);
+    let is_limit = |why: &LaneWait| {
+        !matches!(
+            why,
+            LaneWait::Turn | LaneWait::NoWorker | LaneWait::Order | LaneWait::Backoff | LaneWait::Paused
+        )
+    };
+    facts.held_by = facts.held_by.or(why.filter(is_limit));
+}
+
+/// Reads when the oldest jobs and the newest started ones were published, beginning with the sample `first`. Returns the sample with
+/// which the next round begins.
+async fn read_times(replica: &Replica, watch: &Watch, samples: &mut [Sample], first: usize) -> usize {
+    let (mut reads, until) = (0, Instant::now() + READ_TIME);
+    for at in (first..samples.len()).chain(0..first.min(samples.len())) {
+        if reads >= MOST_READS || Instant::now() >= until {
+            return at;
+        }
+        let [wants_oldest, wants_newest] = watch.wants_times(&samples[at]);
+        let Sample { line, facts, .. } = &mut samples[at];
+        let mut age = async |offset, at_ms: i64| {
+            reads += 1;
+            // A record that cannot be read leaves the time unknown. Reading has reported that.
+            let found = replica.fetch(&line.topic, offset, 1, 1).await.ok()?.pop()?;
+            Some((
+                found.offset,
+                (at_ms - found.record.corrected_us / 1_000).max(0).cast_unsigned(),
+            ))
+        };
+        if wants_oldest {
+            let now_ms = replica.cluster_clock.moment().corrected_us / 1_000;
+            facts.oldest_ms = age(facts.oldest, now_ms).await.map(|(_, age_ms)| age_ms);
+        }
+        if let Some((offset, start_ms)) = facts.signs.newest_start.filter(|_| wants_newest) {
+            let found = age(offset, start_ms.cast_signed()).await;
+            facts.waited_ms = found
+                .filter(|(found, _)| *found == offset)
+                .map(|(_, age_ms)| age_ms);
+        }
+        share_thread().await;
+    }
+    0
+}
+
 impl Broker {
     /// Keeps the list of the groups in trouble up to date. Runs as long as the runtime.
     pub async fn watch_groups(self: Arc<Self>) {
@@ -44,44 +158,39 @@ impl Broker {
         }
         // A node without groups may just have copied the whole history.
         let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)));
-        let mut applied = replica.watermarks.applied();
+        let (mut applied, mut first_read) = (replica.watermarks.applied(), 0);
         loop {
             applied.mark_unchanged();
-            let (began, samples) = (Instant::now(), self.samples(&replica).await);
+            let (began, mut samples) = (Instant::now(), self.samples(&replica).await);
+            let took = began.elapsed();
+            if matches!(replica.leader(), Leader::Own { .. }) {
+                first_read = read_times(&replica, &watch, &mut samples, first_read).await;
+            }
+            let read = Instant::now();
             let compared = runtime::blocking(move || (watch.next(&samples, began), watch));
-            let Ok((troubles, kept)) = compared.await else {
+            let Ok((findings, kept)) = compared.await else {
                 return;
             };
-            (*self.troubles.lock(), watch) = (troubles.into(), kept);
-            let pause = (began.elapsed() * PAUSE_FACTOR).clamp(shortest, longest);
+            let is_moving = findings.is_moving;
+            (*self.troubles.lock(), watch) = (findings.into(), kept);
+            let pause = ((took + read.elapsed()) * PAUSE_FACTOR).clamp(shortest, longest);
             sleep(pause).await;
-            // A worker that has stopped pulling causes no entry.
-            drop(timeout(longest.saturating_sub(pause), applied.changed()).await);
+            if !is_moving {
+                drop(timeout(longest.saturating_sub(pause), applied.changed()).await);
+            }
         }
     }
 
     async fn samples(&self, replica: &Replica) -> Vec<Sample> {
         let samples = Mutex::new(Vec::new());
-        let sample = |line: &mut GroupLine, key: &Key, state: &State| {
-            let consumer = state.consumers.get(key);
-            let lost = replica.job_counts(state, key).map_or(0, |counts| counts.lost);
-            let (parked_keys, pending) = consumer.map_or((0, line.outstanding), |consumer| {
-                (
-                    consumer.parked_count(),
-                    consumer.pending_count() - consumer.parked_count(),
-                )
-            });
-            if line.lag > 0 || line.dead_letters > 0 || parked_keys > 0 || lost > 0 {
-                samples.lock().push(Sample {
-                    line: line.clone(),
-                    parked_keys,
-                    pending,
-                    lost,
-                    is_paused: consumer.is_some_and(|consumer| consumer.definition.settings.paused),
-                });
+        let is_out = matches!(replica.leader(), Leader::Unknown);
+        let add = |line: &mut GroupLine, key: &Key, state: &State| {
+            if let Some(mut sample) = sample(replica, line, key, state) {
+                sample.facts.is_out = is_out;
+                samples.lock().push(sample);
             }
         };
-        self.adjusted_lines(replica, "", |_| true, sample).await;
+        self.adjusted_lines(replica, "", |_| true, add).await;
         samples.into_inner()
     }
 }

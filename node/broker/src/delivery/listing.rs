@@ -3,21 +3,14 @@
 use std::ops::Bound;
 
 use wiber_protocol::{
-    jobs::{
-        JobCounts, JobList, JobQuery, JobState, LISTED_JOBS, ListedJob, MAX_LISTED_JOBS, QUEUE_GROUP, Queue,
-    },
+    jobs::{JobCounts, JobList, JobQuery, LISTED_JOBS, MAX_LISTED_JOBS, QUEUE_GROUP, Queue},
     lanes::LaneList,
-    record::Record,
     settings::{Retention, TopicPolicy},
 };
-use wiber_state::{Key, Query, Selector, Start, State, Topic};
+use wiber_state::{Consumer, Key, Selector, State, Topic};
 
-use super::letter;
 use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Replica};
 
-/// A list ends early when the records that were read for it have this size.
-const READ_BYTES: usize = 32 << 20;
-const PAGE_BYTES: usize = 1 << 20;
 /// So many consumers or jobs are visited under one lock of the state.
 const STEP: usize = 512;
 
@@ -93,19 +86,17 @@ impl Replica {
 
     /// Returns `None` if there is no such consumer.
     pub(crate) async fn jobs(&self, key: &Key, query: JobQuery) -> Result<Option<JobList>, FetchError> {
-        let Some((mut list, counts)) = self
-            .find_jobs(key, query)
-            .await
-            .zip(self.current_counts(key).await)
-        else {
+        let has_letters = |of: &Consumer| of.definition.rules.has_dead_letters;
+        let found = match query.after_letter {
+            Some(after) if self.state.read().consumers.get(key).is_some_and(has_letters) => {
+                Some(self.dead_jobs(key, after, &query).await?)
+            }
+            _ => self.described_jobs(key, query).await?,
+        };
+        let Some((mut list, counts)) = found.zip(self.current_counts(key).await) else {
             return Ok(None);
         };
         list.counts = counts;
-        let described = self.describe(key, &mut list.jobs).await?;
-        if described < list.jobs.len() {
-            list.next_after = Some(list.jobs[described].offset - 1);
-            list.jobs.truncate(described);
-        }
         let state = self.state.read();
         let now_ms = self.deliveries.clock_ms(state.clock_ms);
         let shift_ms = self.cluster_clock.moment().corrected_us / 1_000 - now_ms.cast_signed();
@@ -117,7 +108,7 @@ impl Replica {
             *due_ms = (*due_ms).max(now_ms.cast_signed()) + shift_ms;
         }
         if let Some(consumer) = state.consumers.get(key) {
-            list.paused = consumer.definition.settings.paused;
+            list.paused = consumer.is_paused(now_ms);
             let until_ms = consumer.deferred_until_ms(now_ms);
             list.deferred_until_ms = until_ms.map(|ms| ms.cast_signed() + shift_ms);
         }
@@ -133,61 +124,10 @@ impl Replica {
         for until_ms in list.lanes.iter_mut().filter_map(|lane| lane.until_ms.as_mut()) {
             *until_ms += shift_ms;
         }
-        Some(list)
-    }
-
-    /// Adds what only the records know to the first jobs, and returns their number.
-    async fn describe(&self, key: &Key, jobs: &mut [ListedJob]) -> Result<usize, FetchError> {
-        let offsets: Vec<_> = jobs.iter().map(|job| job.offset).collect();
-        let (mut at, mut bytes) = (0, 0);
-        while at < jobs.len() && bytes < READ_BYTES {
-            for original in self.load_each(key, &offsets[at..], PAGE_BYTES).await? {
-                if bytes >= READ_BYTES {
-                    break;
-                }
-                // A job that cannot be read is listed without its id and key.
-                let original = original.ok().flatten();
-                let (job, mut record) = (&mut jobs[at], original.map(|original| original.record));
-                if let Some(offset) = job.dead_offset.filter(|_| job.state == JobState::Dead) {
-                    record = self.describe_dead(key, offset, job).await?.or(record);
-                }
-                if let Some(record) = record {
-                    bytes += record.size_bytes();
-                    (job.key, job.id) = (record.extras().key.clone(), Some(record.id));
-                }
-                at += 1;
-            }
-            share_thread().await;
+        if after.is_empty() {
+            list.runs = state.consumers.get(key)?.lane_runs();
         }
-        Ok(at)
-    }
-
-    /// Adds the attempts and the error from the dead letter at `offset`, and returns its original.
-    async fn describe_dead(
-        &self,
-        key: &Key,
-        offset: u64,
-        job: &mut ListedJob,
-    ) -> Result<Option<Record>, FetchError> {
-        let topic = key.dead_topic();
-        let query = Query {
-            end: offset + 1,
-            ..Query::new(&topic, Start::AtLeast(offset))
-        };
-        let found = match self.query(&query, 1).await {
-            // Reading has reported the damage, and the list can do without this letter.
-            Err(FetchError::Io(_)) => None,
-            page => page?.0.pop(),
-        };
-        let Some(dead) = found else { return Ok(None) };
-        let header = |name| letter::header(&dead.record, name);
-        job.error = header("dead-error").map(str::to_owned);
-        job.attempt = header("dead-deliveries")
-            .and_then(|count| count.parse().ok())
-            .unwrap_or(0);
-        // A listing can do without the id and the key.
-        let original = letter::restored(dead, key).ok().flatten();
-        Ok(original.map(|original| original.record))
+        Some(list)
     }
 
     /// Describes the queue `name`, if its topic has the group of a queue.

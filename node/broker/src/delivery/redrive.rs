@@ -3,7 +3,7 @@
 use std::ops::Range;
 
 use wiber_protocol::work_op::Letter;
-use wiber_state::{Filter, Key, Query, Start};
+use wiber_state::{Committed, Filter, Key, Query, Start};
 
 use super::letter::original_offset;
 use crate::{read::fetch::FetchError, replica::Replica};
@@ -29,6 +29,17 @@ impl Replica {
         within: &mut Range<u64>,
         named: Option<&[u64]>,
     ) -> Result<Vec<Found>, FetchError> {
+        let read = self.read_letters(key, within, named).await?;
+        Ok(read.into_iter().map(|(found, _)| found).collect())
+    }
+
+    /// Like [`Self::next_letters`], with the records.
+    pub(super) async fn read_letters(
+        &self,
+        key: &Key,
+        within: &mut Range<u64>,
+        named: Option<&[u64]>,
+    ) -> Result<Vec<(Found, Committed)>, FetchError> {
         let dead_topic = key.dead_topic();
         let (created_index, end) = {
             let state = self.state.read();
@@ -63,17 +74,18 @@ impl Replica {
                 || marks.is_some_and(|(consumer, dead)| consumer.next_unsettled(dead, offset) == offset)
         };
         let found = page
-            .iter()
+            .into_iter()
             .filter(|dead| is_wanted(dead.offset))
             .filter_map(|dead| {
                 let offset = original_offset(&dead.record, key)?;
-                Some(Found {
+                let found = Found {
                     letter: Letter {
                         dead_offset: dead.offset,
                         offset,
                     },
                     is_outdated: dead.log_id.index < created_index || offset > end,
-                })
+                };
+                Some((found, dead))
             });
         Ok(found.collect())
     }

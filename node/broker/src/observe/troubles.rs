@@ -1,4 +1,4 @@
-//! Finds the groups and NATS consumers that need a person, for the alerts.
+//! Finds the groups and NATS consumers that need a person, for the alerts and the page.
 //!
 //! There may be 100,000 groups, and a scrape can name only a few. So the node itself remembers since when each group has
 //! which trouble, and names those that have had it longest. If any group is over an alert's threshold, a named one is.
@@ -6,7 +6,14 @@
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
 use tokio::time::Instant;
-use wiber_protocol::line::GroupLine;
+use wiber_protocol::{
+    group_report::{GroupSummary, MAX_REPORTED_GROUPS},
+    line::GroupLine,
+    progress::Progress,
+};
+use wiber_state::Attempts;
+
+use super::progress::{Facts, Pace, open};
 
 /// So many groups are named for each kind of trouble. The others are counted.
 pub const MAX_NAMED: usize = 50;
@@ -75,29 +82,31 @@ pub(crate) type Losses = BTreeMap<(String, String), u64>;
 #[derive(Debug, Default)]
 pub struct Findings {
     pub troubles: Vec<Troubled>,
-    /// Of all groups with [`Trouble::LostJobs`], the jobs that they have lost since that trouble began.
-    losses: Losses,
+    /// By topic and group, of those that have jobs, harms or recent attempts. `None` before the first round.
+    progress: Option<BTreeMap<(String, String), Progress>>,
+    /// Up to [`MAX_REPORTED_GROUPS`] of these: the worst off, and then the busiest.
+    pub busiest: Vec<GroupSummary>,
+    /// Whether time alone can change the findings.
+    pub(crate) is_moving: bool,
 }
 
 impl Findings {
-    pub(crate) fn newly_lost(&self, line: &GroupLine) -> u64 {
-        if self.losses.is_empty() {
-            return 0;
-        }
-        let key = (line.topic.clone(), line.group.clone());
-        self.losses.get(&key).copied().unwrap_or(0)
+    pub(crate) fn progress(&self, line: &GroupLine) -> Option<Box<Progress>> {
+        let known = self
+            .progress
+            .as_ref()?
+            .get(&(line.topic.clone(), line.group.clone()));
+        Some(known.cloned().unwrap_or_default().into())
     }
 }
 
-/// A group at one moment. Groups without lag, dead letters, lost jobs and parked keys need no sample.
+/// A group at one moment. Groups that have had nothing to do since the node's start need no sample.
 #[derive(Clone)]
 pub(crate) struct Sample {
     pub line: GroupLine,
-    pub parked_keys: u64,
     /// The records that are delivered and not done, without the parked ones.
     pub pending: u64,
-    pub lost: u64,
-    pub is_paused: bool,
+    pub facts: Facts,
 }
 
 /// What the last sample of a group has shown.
@@ -116,39 +125,81 @@ struct Seen {
 #[derive(Default)]
 pub(crate) struct Watch {
     /// By topic and group. `None` before the first round, whose dead letters may be of any age.
-    seen: Option<BTreeMap<(String, String), Seen>>,
+    seen: Option<BTreeMap<(String, String), (Seen, Pace)>>,
+    last_round: Option<Instant>,
     /// The losses that are not new in the first round.
     earlier: Losses,
 }
 
 impl Watch {
     pub(crate) fn new(earlier: Losses) -> Self {
-        Self { seen: None, earlier }
+        Self {
+            earlier,
+            ..Self::default()
+        }
+    }
+
+    /// See [`Pace::wants_times`].
+    pub(crate) fn wants_times(&self, sample: &Sample) -> [bool; 2] {
+        let key = (sample.line.topic.clone(), sample.line.group.clone());
+        let known = self.seen.as_ref().and_then(|all| all.get(&key));
+        known.map_or([open(&sample.facts.counts) > 0, true], |(_, pace)| {
+            pace.wants_times(&sample.facts)
+        })
     }
 
     pub(crate) fn next(&mut self, samples: &[Sample], now: Instant) -> Findings {
-        let (earlier, mut losses) = (std::mem::take(&mut self.earlier), Losses::new());
+        let (earlier, last_round) = (std::mem::take(&mut self.earlier), self.last_round.replace(now));
+        let (mut busy, mut is_moving) = (Vec::new(), false);
         let (mut seen, mut found) = (BTreeMap::new(), Trouble::ALL.map(|_| Vec::new()));
         for sample in samples {
             let key = (sample.line.topic.clone(), sample.line.group.clone());
-            let before = match &self.seen {
-                Some(all) => all.get(&key).copied().unwrap_or_default(),
-                None => Seen {
+            let (before, mut pace) = if let Some(all) = &self.seen {
+                let new = || {
+                    (
+                        Seen::default(),
+                        Pace::new(last_round.unwrap_or(now), Attempts::default()),
+                    )
+                };
+                all.get(&key).copied().unwrap_or_else(new)
+            } else {
+                let seen = Seen {
                     dead_letters: sample.line.dead_letters,
                     lost: earlier.get(&key).copied().unwrap_or(0),
                     ..Seen::default()
-                },
+                };
+                (seen, Pace::new(now, sample.facts.signs.attempts))
             };
             let after = before.next(sample, now);
             for (groups, since) in found.iter_mut().zip(after.since) {
                 groups.extend(since.map(|since| (since, &sample.line)));
             }
-            if after.newly_lost > 0 {
-                losses.insert(key.clone(), after.newly_lost);
-            }
-            seen.insert(key, after);
+            let progress = pace.next(&sample.facts, after.newly_lost, now);
+            is_moving |= open(&progress.counts) > 0 || progress.done_per_s + progress.failed_per_s > 0.0;
+            busy.extend((progress != Progress::default()).then_some((sample, progress)));
+            seen.insert(key, (after, pace));
         }
         self.seen = Some(seen);
+        let rank = |of: &Progress| {
+            (
+                of.rank().0,
+                (of.done_per_s + of.failed_per_s).to_bits(),
+                of.rank().1,
+            )
+        };
+        busy.sort_by_key(|(_, progress)| Reverse(rank(progress)));
+        let busiest = busy
+            .iter()
+            .take(MAX_REPORTED_GROUPS)
+            .map(|(sample, progress)| GroupSummary {
+                line: sample.line.clone(),
+                paused: sample.facts.is_paused,
+                progress: Some(progress.clone().into()),
+            });
+        let busiest = busiest.collect();
+        let by_name = busy
+            .into_iter()
+            .map(|(of, progress)| ((of.line.topic.clone(), of.line.group.clone()), progress));
         let troubled = Trouble::ALL.into_iter().zip(found).map(|(trouble, mut groups)| {
             if matches!(trouble, Trouble::DeadLetters | Trouble::LostJobs) {
                 groups.sort_by_key(|(since, _)| Reverse(*since));
@@ -164,7 +215,9 @@ impl Watch {
         });
         Findings {
             troubles: troubled.collect(),
-            losses,
+            progress: Some(by_name.collect()),
+            busiest,
+            is_moving,
         }
     }
 }
@@ -176,22 +229,22 @@ impl Seen {
         let stands =
             line.next_offset == self.next_offset && line.lag >= self.lag && line.lag > sample.pending;
         // The count begins again when a group is moved.
-        let (more_lost, were_lost) = match sample.lost.checked_sub(self.lost) {
+        let (more_lost, were_lost) = match sample.facts.counts.lost.checked_sub(self.lost) {
             Some(more) => (more, self.newly_lost),
-            None => (sample.lost, 0),
+            None => (sample.facts.counts.lost, 0),
         };
         let since = Trouble::ALL.map(|trouble| {
             let before = self.since[trouble as usize];
             let lasts = match trouble {
                 Trouble::DeadLetters if line.dead_letters > self.dead_letters => return Some(now),
                 Trouble::DeadLetters => before.is_some_and(|last| now - last < AFTER_DEAD_LETTER),
-                Trouble::ParkedKeys => sample.parked_keys > 0,
+                Trouble::ParkedKeys => sample.facts.parked_keys > 0,
                 Trouble::LostJobs if more_lost > 0 => return Some(now),
                 Trouble::LostJobs => were_lost > 0 && before.is_some_and(|last| now - last < AFTER_LOSS),
-                Trouble::Paused => sample.is_paused && line.lag > 0,
-                Trouble::NoMember | Trouble::Stuck | Trouble::Lag if sample.is_paused => false,
+                Trouble::Paused => sample.facts.is_paused && line.lag > 0,
+                Trouble::NoMember | Trouble::Stuck | Trouble::Lag if sample.facts.is_paused => false,
                 Trouble::NoMember => has_no_member,
-                Trouble::Stuck => stands && !has_no_member && sample.parked_keys == 0,
+                Trouble::Stuck => stands && !has_no_member && sample.facts.parked_keys == 0,
                 Trouble::Lag => line.lag > HIGH_LAG,
             };
             lasts.then(|| before.unwrap_or(now))
@@ -200,7 +253,7 @@ impl Seen {
             dead_letters: line.dead_letters,
             next_offset: line.next_offset,
             lag: line.lag,
-            lost: sample.lost,
+            lost: sample.facts.counts.lost,
             newly_lost: since[Trouble::LostJobs as usize].map_or(0, |_| were_lost + more_lost),
             since,
         }
@@ -221,10 +274,8 @@ mod tests {
         change(&mut line);
         Sample {
             line,
-            parked_keys: 0,
             pending: 0,
-            lost: 0,
-            is_paused: false,
+            facts: Facts::default(),
         }
     }
 
@@ -257,12 +308,14 @@ mod tests {
             (45, 9, 1),
             (46, 0, 0),
         ] {
-            let samples = [Sample {
-                lost,
-                ..sample("g", |_| {})
-            }];
+            let mut samples = [sample("g", |_| {})];
+            samples[0].facts.counts.lost = lost;
             let found = watch.next(&samples, start + Duration::from_hours(hours));
-            assert_eq!(found.newly_lost(&samples[0].line), newly_lost, "{hours}");
+            assert_eq!(
+                found.progress(&samples[0].line).unwrap().counts.lost,
+                newly_lost,
+                "{hours}"
+            );
             assert_eq!(names(&found, Trouble::LostJobs).is_empty(), newly_lost == 0);
         }
     }
@@ -298,11 +351,17 @@ mod tests {
                     ..sample("long job", |line| line.lag = 1)
                 },
                 Sample {
-                    is_paused: true,
+                    facts: Facts {
+                        is_paused: true,
+                        ..Facts::default()
+                    },
                     ..sample("paused", |line| line.lag = 5)
                 },
                 Sample {
-                    parked_keys: 1,
+                    facts: Facts {
+                        parked_keys: 1,
+                        ..Facts::default()
+                    },
                     ..sample("parked", |line| line.lag = 5)
                 },
             ]

@@ -36,8 +36,10 @@ pub(super) fn truncated(trace: &Trace, term: u64, kept: Option<u64>, end: Option
     let Some((_, last)) = end else { return };
     let first = kept.map_or(0, |kept| kept + 1);
     trace.entries(EventKind::Fault, term, first..=last, |event| {
+        let entries = if first == last { format!("entry {first}") } else { format!("entries {first} to {last}") };
         event.detail = Some(format!(
-            "discards its log from entry {first} on, which was never committed"
+            "discards its uncommitted {entries}, which the new leader does not have. No publisher got an OK for that, so nothing \
+             acknowledged is lost"
         ));
     });
 }

@@ -3,6 +3,7 @@
 use wiber_protocol::{
     jobs::{JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges, Whereabouts},
     lanes::LaneList,
+    progress::Harm,
     rpc::PublishOutcome,
     settings::{LaneChanges, LaneConfig},
 };
@@ -103,6 +104,22 @@ impl Session {
             self.broker.set_lane(&replica, key.clone(), lane, changes).await
         };
         let result = set.await;
+        entry.end(audit::of_group(&result, |_| None));
+        result
+    }
+
+    /// Replaces the dismissed harms of a group, and returns their number.
+    pub async fn dismiss(&self, key: &Key, harms: Vec<Harm>) -> Result<u64, GroupRefusal> {
+        let mut entry = self.audit_group("dismiss harms", key);
+        entry.describe(&format!(
+            "harms={:?}",
+            harms.iter().map(|harm| harm.word()).collect::<Vec<_>>()
+        ));
+        let dismiss = async {
+            let replica = self.replica_for(key, true).await?;
+            self.broker.dismiss(&replica, key.clone(), harms).await
+        };
+        let result = dismiss.await;
         entry.end(audit::of_group(&result, |_| None));
         result
     }

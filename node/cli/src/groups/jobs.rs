@@ -1,4 +1,4 @@
-//! `wiber groups jobs`, `pause`, `resume`, `run` and `cancel`.
+//! `wiber groups jobs`, `pause`, `resume`, `run`, `cancel` and `dismiss`.
 
 use anyhow::anyhow;
 use clap::{
@@ -7,7 +7,8 @@ use clap::{
 };
 use serde_json::{Value, json};
 use wiber_client::{
-    Client, Group, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, ListedJob, QUEUE_GROUP, WorkError,
+    Client, Group, Harm, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, ListedJob, QUEUE_GROUP,
+    WorkError,
 };
 use wiber_protocol::{
     group_op::{nats_consumer, nats_group},
@@ -40,6 +41,9 @@ pub(super) enum JobsAction {
         /// List only the jobs of this lane
         #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
         lane: Option<String>,
+        /// List only the jobs whose id, key, error or body contains this text
+        #[arg(long, value_name = "TEXT", allow_hyphen_values = true)]
+        find: Option<String>,
         /// List only the jobs with a higher offset
         #[arg(long, value_name = "OFFSET", default_value_t = 0)]
         after: u64,
@@ -86,6 +90,15 @@ pub(super) enum JobsAction {
         #[arg(long, value_parser = topic::key, allow_negative_numbers = true, group = "chosen")]
         key: Option<String>,
     },
+    /// Take a group off the list of what needs attention: lost and dead jobs until there are new ones, the rest for 24 hours
+    #[command(after_help = exit_codes!("if these harms are dismissed, and no others", "if not"))]
+    Dismiss {
+        #[command(flatten)]
+        of: Consumer,
+        /// The harms, as `wiber status` names them. `none` shows all again
+        #[arg(long, required = true, value_delimiter = ',', value_parser = PossibleValuesParser::new(Harm::ALL.map(|(word, _)| word).into_iter().chain(["none"])))]
+        harms: Vec<String>,
+    },
 }
 
 // A group or a NATS consumer. clap would print a doc comment as the help of the command.
@@ -130,6 +143,7 @@ impl JobsAction {
         let (Self::Jobs { of, .. }
         | Self::Pause(of)
         | Self::Resume(of)
+        | Self::Dismiss { of, .. }
         | Self::Run { of, .. }
         | Self::Cancel { of, .. }) = self;
         let sent = self.send(of, &of.handle(client)).await;
@@ -157,6 +171,7 @@ impl JobsAction {
             Self::Jobs {
                 state,
                 lane,
+                find,
                 after,
                 offset,
                 limit,
@@ -164,12 +179,17 @@ impl JobsAction {
             } => {
                 let mut query = JobQuery::default();
                 (query.state, query.after, query.offset, query.limit) = (state, after, offset, Some(limit));
-                query.lane = lane;
+                (query.lane, query.find) = (lane, find);
                 let list = handle.jobs(query).await?;
                 (report(&list), json!(list))
             }
             Self::Pause(_) => handle.pause().await.map(|()| changed("paused"))?,
             Self::Resume(_) => handle.resume().await.map(|()| changed("resumed"))?,
+            Self::Dismiss { harms, .. } => {
+                let harms: Vec<_> = harms.iter().filter_map(|word| Harm::named(word)).collect();
+                handle.dismiss(&harms).await?;
+                counted("dismissed", harms.len() as u64)
+            }
             Self::Run { all: true, .. } => counted("due", handle.run(JobsToRun::All).await?),
             Self::Run { offsets, .. } => counted("due", handle.run(JobsToRun::Offsets(offsets)).await?),
             Self::Cancel { offsets, key, .. } => {

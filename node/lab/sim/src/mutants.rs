@@ -118,6 +118,8 @@ pub enum Broken {
     DeferCostsAttempt,
     /// Running a job now takes it from its worker.
     RunTakesRunningJob,
+    /// A restart forgets which harms are dismissed.
+    DismissalNotInCheckpoint,
     /// A job that is cancelled before its first delivery is delivered.
     CancelledJobDelivered,
     /// A purge leaves the redriven jobs that it selects.
@@ -189,6 +191,7 @@ impl Broken {
             | Self::PauseIgnored
             | Self::DeferCostsAttempt
             | Self::RunTakesRunningJob
+            | Self::DismissalNotInCheckpoint
             | Self::PurgeSparesRedriven
             | Self::DetachTakesJobs
             | Self::GroupRunsTooMany
@@ -282,6 +285,7 @@ impl Broken {
             | Self::PauseIgnored
             | Self::DeferCostsAttempt
             | Self::RunTakesRunningJob
+            | Self::DismissalNotInCheckpoint
             | Self::PurgeSparesRedriven
             | Self::DetachTakesJobs
             | Self::CancelledJobDelivered => {
@@ -362,6 +366,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::LossNotCounted) => Some(Mutant::LossNotCounted),
         Some(Broken::PauseIgnored) => Some(Mutant::PauseIgnored),
         Some(Broken::DeferCostsAttempt) => Some(Mutant::DeferCostsAttempt),
+        Some(Broken::DismissalNotInCheckpoint) => Some(Mutant::DismissalNotInCheckpoint),
         Some(Broken::RunTakesRunningJob) => Some(Mutant::RunTakesRunningJob),
         Some(Broken::CancelledJobDelivered) => Some(Mutant::CancelledJobDelivered),
         Some(Broken::PurgeSparesRedriven) => Some(Mutant::PurgeSparesRedriven),

@@ -43,6 +43,8 @@ pub enum WorkReply {
     /// The number of jobs that this request has cancelled.
     JobsCancelled(u64),
     Jobs(JobList),
+    /// The number of harms that are dismissed now.
+    Dismissed(u64),
     Lanes(LaneList),
     Lane(LaneConfig),
     Found(Whereabouts),

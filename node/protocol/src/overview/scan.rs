@@ -5,10 +5,7 @@ use std::{cmp::Reverse, collections::BTreeMap};
 
 use super::{Overview, OverviewQuery, TopicFamily, TopicOrder, TopicRow, TopicTotals};
 use crate::{
-    group_report::{GroupSummary, Health},
-    line::TopicDetails,
-    pattern::Pattern,
-    settings::TopicPolicy,
+    group_report::GroupSummary, line::TopicDetails, pattern::Pattern, progress::Harm, settings::TopicPolicy,
     topic_op::Discard,
 };
 
@@ -77,6 +74,7 @@ impl Scan {
         let severity = topic.severity(&groups);
         if severity > 0 {
             self.overview.trouble_count += 1;
+            self.overview.full_count += u64::from(topic.is_full());
             offer(&mut self.overview.trouble, severity, topic.name, row);
         }
         if !self.matches(topic.name) {
@@ -237,16 +235,12 @@ impl TopicFacts<'_> {
 
     /// Returns 0 for a topic that needs no attention.
     fn severity(self, groups: &[GroupSummary]) -> u64 {
-        if self.is_full() {
-            3
-        } else if groups
-            .iter()
-            .any(|group| Health::of(group, self.records_per_s) != Health::Fine)
-        {
-            2
+        let worst = groups.iter().map(|group| group.progress().rank().0).max();
+        (if self.is_full() {
+            Harm::ALL.len() + 1
         } else {
-            groups.iter().any(|group| group.dead_letters > 0).into()
-        }
+            worst.unwrap_or(0)
+        }) as u64
     }
 
     fn rank(self, order: TopicOrder, groups: &[GroupSummary]) -> u64 {
@@ -271,13 +265,7 @@ impl TopicFacts<'_> {
             groups.len() as u64,
             groups.iter().map(|group| group.dead_letters).sum(),
         );
-        groups.sort_by_key(|group| {
-            Reverse((
-                Health::of(group, self.records_per_s),
-                group.dead_letters > 0,
-                group.lag,
-            ))
-        });
+        groups.sort_by_key(|group| Reverse((group.progress().rank().0, group.lag)));
         groups.truncate(ROW_GROUPS);
         TopicRow {
             details,

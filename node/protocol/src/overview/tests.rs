@@ -1,8 +1,5 @@
 use super::*;
-use crate::{
-    group_report::Health,
-    line::{GroupLine, TopicLine},
-};
+use crate::line::{GroupLine, TopicLine};
 
 /// Scans 1,000 topics in 20 families. The last topic has a group without a member.
 fn scan(filter: &str, sort: TopicOrder, after: String) -> Overview {
@@ -76,23 +73,4 @@ fn a_filter_is_a_part_a_start_or_a_pattern() {
         let page = scan(filter, TopicOrder::Attention, String::new());
         assert_eq!((page.matching, page.all.topics), (matching, 1_000), "{filter}");
     }
-}
-
-#[test]
-fn the_same_lag_is_trouble_only_on_a_slow_topic() {
-    let mut group = GroupSummary::default();
-    group.line.lag = 5_000;
-    assert_eq!(
-        [4.0, 4_000.0].map(|rate| Health::of(&group, rate)),
-        [Health::Behind, Health::Fine]
-    );
-}
-
-#[test]
-fn a_pause_excuses_waiting_records_but_no_lost_ones() {
-    let mut group = GroupSummary::default();
-    (group.lag, group.members, group.paused) = (5_000, Some(0), true);
-    assert_eq!(Health::of(&group, 0.0), Health::Fine);
-    group.newly_lost = 1;
-    assert_eq!(Health::of(&group, 0.0), Health::Lost);
 }

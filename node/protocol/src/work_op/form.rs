@@ -28,6 +28,7 @@ wire! { Compact:
         10 => Run { offsets, resumes },
         11 => Cancel { offsets },
         12 => SetLane { lane, changes },
+        13 => Dismiss { harms },
     }
     struct Joiner { token, max_in_flight, limit, extends, address }
     enum Parting { 0 => Left { sent }, 1 => Dismissed { sent }, 2 => Detached { sent }, 3 => Excused }

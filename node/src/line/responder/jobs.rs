@@ -60,6 +60,10 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
                 .await
                 .map(WorkReply::JobsCancelled)
         }
+        JobsCommand::Dismiss(group, harms) => {
+            key = key_of(group);
+            session.dismiss(&key, harms).await.map(WorkReply::Dismissed)
+        }
         JobsCommand::Jobs(group, query) => {
             key = key_of(group);
             session.jobs(&key, query).await.map(WorkReply::Jobs)

@@ -109,6 +109,15 @@ impl Consumers {
             WorkAction::SetLane { lane, changes } => {
                 self.edit_and_dispatch(key, env, |group, _| group.set_lane(lane, changes))
             }
+            WorkAction::Dismiss { harms } => {
+                let counts = self
+                    .get(key)
+                    .map(|of| of.counts(key, env.topics, env.now.clock_ms, None));
+                self.edit(key, env, |group, context| {
+                    group.dismiss(harms, counts.map_or(0, |counts| counts.lost), context.date_ms);
+                    WorkOutcome::Done(harms.len() as u64)
+                })
+            }
             WorkAction::Answer { receipt, verdict } => {
                 let (outcome, is_done) = self.answer(key, *receipt, verdict, env);
                 return (PublishOutcome::Work(outcome), is_done.then_some(receipt.offset));

@@ -23,6 +23,7 @@ use super::{
     ledger::Ledger,
     letters::Marks,
     locks::Locks,
+    meter::Meter,
     pending::{Fate, Pending, Place, Tally},
     turns::Turns,
 };
@@ -102,6 +103,7 @@ pub struct Consumer {
     pub(super) events: Events,
     pub(super) history: History,
     pub(super) answered: Answered,
+    pub(super) meter: Meter,
     /// `None` before log format 4.
     pub(super) ledger: Option<Box<Ledger>>,
     /// `None` without lanes and limits.

@@ -141,6 +141,7 @@ impl Consumer {
                     (pending.attempts, pending.due_ms) = (pending.attempts.saturating_sub(1), held.due_ms);
                 });
             } else if matches!(parting, Parting::Left { .. }) {
+                self.meter.count_crash(self.attempts(held.offset));
                 let due_ms = now_ms + self.crash_delay_ms(held.offset);
                 self.change(held.offset, |pending| {
                     (pending.failure, pending.due_ms) = (Some(Failure::MemberLeft), due_ms);

@@ -258,6 +258,11 @@ impl Consumer {
                 of.deferred_until_ms
             );
             put!(out, of.missed, of.whole_from, of.special_lanes);
+            if mutant::is_broken(Mutant::DismissalNotInCheckpoint) {
+                put!(out, super::dismissal::Dismissal::default());
+            } else {
+                put!(out, of.dismissal);
+            }
             let counted = || self.locks.iter().filter(|(_, lock)| lock.passed_count > 0);
             put!(out, counted().count() as u64);
             for (key, lock) in counted() {
@@ -336,6 +341,7 @@ impl Consumer {
                 missed: reader.get("deleted jobs")?,
                 whole_from: reader.get("deleted jobs")?,
                 special_lanes: reader.get("settings of lanes")?,
+                dismissal: reader.get("dismissed harms")?,
                 ..Ledger::default()
             }));
             for _ in 0..reader.count("passed keys")? {

@@ -122,6 +122,10 @@ impl Consumer {
             self.has_receipts.then_some(&mut self.history)?,
             self.pending.get(&offset),
         );
+        if let Some(pending) = pending {
+            let lane = || self.lanes.as_ref()?.name_of(pending.lane);
+            self.meter.note(kind, (offset, pending), context.date_ms, lane);
+        }
         let attempt = pending.map_or((kind == Kind::Delivered).into(), |pending| pending.attempts);
         let is_plain = match kind {
             Kind::Delivered | Kind::Acknowledged | Kind::Unsent => {

@@ -150,6 +150,11 @@ impl Lanes {
         self.parts
     }
 
+    /// Returns `None` if the consumer has only limits.
+    pub(super) fn name_of(&self, id: LaneId) -> Option<Arc<str>> {
+        (self.parts > 0).then(|| self.get(id).name.clone())
+    }
+
     pub(super) fn len(&self) -> usize {
         self.ids.len()
     }

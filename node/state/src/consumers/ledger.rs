@@ -18,8 +18,8 @@ use wiber_protocol::{
 };
 
 use super::{
-    Consumer, Consumers, Ended, Env, Key, Kind, Source, dispatch::Context, lanes::Special, pending::Place,
-    plan::plan_steps,
+    Consumer, Consumers, Ended, Env, Key, Kind, Source, dismissal::Dismissal, dispatch::Context,
+    lanes::Special, pending::Place, plan::plan_steps,
 };
 use crate::{
     Topic, Topics,
@@ -69,6 +69,7 @@ pub(super) struct Ledger {
     /// The consumer delivers nothing before this time.
     pub deferred_until_ms: u64,
     pub special_lanes: Special,
+    pub dismissal: Dismissal,
     /// What the current change has done, which is nothing between two changes.
     pub news: News,
 }
@@ -192,6 +193,7 @@ impl Consumer {
             .count() as u64;
         let Some(ledger) = &mut self.ledger else { return };
         (ledger.jobs, ledger.done, ledger.cancelled, ledger.lost) = (0, 0, cancelled, 0);
+        ledger.dismissal.lost = 0;
         (ledger.cursor, ledger.first, ledger.is_quiet) = (position, position, false);
         (ledger.seen, ledger.news.has_other_needs) = (source.topic.lost_and_cancelled(), true);
         let (topic, end) = (source.topic, source.topic.high_watermark + 1);
@@ -211,6 +213,9 @@ impl Consumer {
 
     /// Notes the end of the job at `offset`. If it is pending, the caller finishes or parks it next.
     pub(super) fn count_end(&mut self, offset: u64, state: JobState) {
+        if state == JobState::Done {
+            self.meter.count_done();
+        }
         let Some(ledger) = &mut self.ledger else { return };
         let pending = self.pending.get(&offset);
         let state = if pending.is_some_and(super::pending::Pending::is_cancelled) {

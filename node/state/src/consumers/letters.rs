@@ -9,9 +9,11 @@ use std::{collections::BTreeMap, sync::Arc};
 use wiber_protocol::{
     group_op::MAX_GROUP_BYTES,
     group_report::GroupEventKind as Event,
+    jobs::JobState,
     life::LifeStepKind as Step,
     record::MAX_TOPIC_BYTES,
     settings::TopicPolicy,
+    stream_op::AckPolicy,
     work_op::{Letter, WorkOutcome},
 };
 
@@ -270,7 +272,15 @@ impl Consumer {
         if self.marks.ranges.len() >= MAX_MARKED_RANGES {
             return WorkOutcome::TooManyMarks;
         }
-        for &Letter { dead_offset, offset } in letters {
+        for &letter in letters {
+            let Letter { dead_offset, offset } = letter;
+            if letter.is_given_up() {
+                if redrives && self.load().pending >= self.definition.max_pending {
+                    return WorkOutcome::Full(count);
+                }
+                count += u64::from(self.settle_given_up(offset, redrives, context));
+                continue;
+            }
             let is_stored = dead.is_some_and(|dead| dead.size_of(dead_offset).is_some());
             let is_parked = self.parked.contains(&offset);
             if (is_stored && self.marks.end_of_range(dead_offset).is_some()) || !(is_stored || is_parked) {
@@ -327,6 +337,27 @@ impl Consumer {
         }
     }
 
+    /// Returns the messages from `first` on that a NATS consumer has given up without a dead letter.
+    pub fn given_up(&self, first: u64) -> impl Iterator<Item = u64> {
+        let are_dead = self.definition.ack_policy != AckPolicy::None;
+        self.kept.range(first..).copied().take_while(move |_| are_dead)
+    }
+
+    /// Redrives or drops one of [`Self::given_up`]. Returns `false` if it is none of them.
+    fn settle_given_up(&mut self, offset: u64, redrives: bool, context: &Context<'_>) -> bool {
+        if self.ledger.is_none() || self.given_up(offset).next() != Some(offset) {
+            return false;
+        }
+        self.kept.remove(&offset);
+        if redrives {
+            self.requeue(offset, None, context.source);
+            self.remember(Step::Redriven, offset, context);
+        } else {
+            self.count_kept_end(offset, JobState::Cancelled);
+        }
+        true
+    }
+
     /// Returns the open dead letters of those of these jobs that are dead, and the scope of their offsets.
     pub fn letters_of(&self, offsets: &[u64]) -> (Vec<Letter>, u64) {
         let letter = |&offset| {
@@ -338,6 +369,9 @@ impl Consumer {
                 .parked
                 .contains(&offset)
                 .then(|| self.copy_of(offset).unwrap_or(0));
+            if self.given_up(offset).next() == Some(offset) {
+                return Some(Letter::given_up(offset));
+            }
             Some(Letter {
                 dead_offset: parked.or(known)?,
                 offset,

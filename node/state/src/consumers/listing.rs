@@ -2,13 +2,10 @@
 
 use std::{collections::BTreeMap, ops::RangeInclusive};
 
-use wiber_protocol::{
-    jobs::{JobState, ListedJob},
-    stream_op::AckPolicy,
-};
+use wiber_protocol::jobs::{JobState, ListedJob};
 
 use super::{
-    Consumer, Key, Source,
+    Consumer, Failure, Key, Source,
     ledger::{gaps, gaps_in},
     pending::{Pending, Place},
 };
@@ -115,6 +112,14 @@ impl Consumer {
                 .unwrap_or(pending.due_ms)
                 .cast_signed()
         });
+        job.reason = matches!(job.state, JobState::Retrying | JobState::Dead).then(|| {
+            match pending.failure {
+                Some(Failure::Deferred) => "deferred",
+                None if has_timed_out => Failure::reason(Some(Failure::Timeout)),
+                failure => Failure::reason(failure),
+            }
+            .to_owned()
+        });
         let holder = self
             .holders
             .get(pending.holder)
@@ -130,10 +135,11 @@ impl Consumer {
     }
 
     fn list_dead(&self, found: &mut Found, first: u64, key: &Key, topics: &Topics) {
-        if self.definition.ack_policy != AckPolicy::None {
-            let given_up = self.kept.range(first..);
-            found.add(given_up.map(|offset| (*offset, Some(job(*offset, JobState::Dead)))));
-        }
+        found.add(self.given_up(first).map(|offset| {
+            let mut job = job(offset, JobState::Dead);
+            job.attempt = self.definition.settings.max_deliveries;
+            (offset, Some(job))
+        }));
         let dead = topics
             .get(&key.dead_topic())
             .filter(|dead| dead.created_index == self.marks.scope);

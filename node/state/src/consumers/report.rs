@@ -92,6 +92,11 @@ impl Consumer {
         self.exhausted.saturating_sub(self.marks.count)
     }
 
+    /// Returns whether the group is paused, or the NATS consumer.
+    pub fn is_paused(&self, now_ms: u64) -> bool {
+        self.definition.settings.paused || (self.definition.rules.pause_ms > 0 && self.active_ms > now_ms)
+    }
+
     pub fn parked_count(&self) -> u64 {
         self.parked.len() as u64
     }
@@ -253,6 +258,7 @@ impl Consumer {
                 .collect(),
             events: self.events.0.clone(),
             dead_topic,
+            has_lanes: self.definition.settings.lanes > 0,
             config: (self.kind == Kind::Group).then(|| self.config(key, topics)),
             parked: parked
                 .map(|(letter, key)| ParkedKey {

@@ -225,7 +225,18 @@ impl RandomLog {
         let name = self.pick(NAMES)?;
         let key = self.pick([Key::group(topic, name), Key::nats(topic, name)])?;
         let offsets = vec![self.offset(topic), self.offset(topic)];
-        let action = match self.below(11) {
+        let action = match self.below(13) {
+            11 => WorkAction::Dismiss {
+                harms: vec![self.pick(wiber_protocol::progress::Harm::ALL)?.1],
+            },
+            12 => WorkAction::Settle {
+                redrives: self.one_in(2),
+                scope: 0,
+                letters: offsets
+                    .into_iter()
+                    .map(wiber_protocol::work_op::Letter::given_up)
+                    .collect(),
+            },
             8 | 9 => {
                 let (start, mut changes) = (None, GroupChanges::default());
                 changes.lanes = self.pick([0, 1, 2, 2]);

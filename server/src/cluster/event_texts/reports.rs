@@ -1,6 +1,6 @@
 //! The texts of the cluster events that come from a node's statuses and from its trace.
 
-use wiber_api::words::list;
+use wiber_api::words::{counted, list};
 use wiber_protocol::{
     event::{EventKind, TraceEvent},
     status::{Formation, MemberList, NodeStatus, Role},
@@ -35,7 +35,14 @@ pub(in crate::cluster) fn of_status(
         } else {
             String::new()
         };
-        say(format!("{id} no longer leads{why}."), false);
+        let open = match before.last_log_index.saturating_sub(before.commit_index) {
+            0 => String::new(),
+            count => format!(
+                " It had {}: the next leader commits those that it has, and the others are discarded.",
+                counted(count, "uncommitted entry", "uncommitted entries")
+            ),
+        };
+        say(format!("{id} no longer leads{why}.{open}"), false);
     }
     let was_waiting = same_run.is_some_and(is_waiting);
     let was_joining = same_run.is_some_and(|before| before.formation == Formation::Joining);

@@ -3,8 +3,10 @@
 use std::{collections::BTreeSet, time::Duration};
 
 use axum::{Json, extract::State};
+use tokio::time::{Instant, timeout};
 use wiber_api::{
-    console::{Attention, AttentionItem, troubles},
+    attention::{Attention, AttentionItem, outage},
+    node_state::ClusterSummary,
     view::NodeView,
     words::{bytes, counted, duration, encoded, list},
 };
@@ -21,8 +23,6 @@ use crate::{
 
 /// A cluster with more topics is in real use, and is offered no sample traffic.
 const FEW_TOPICS: u64 = 2;
-/// An overview lists at least this many full topics.
-const FULL_TOPICS_LISTED: u64 = 25;
 /// The Cluster page must not wait for a leader that hangs.
 const SCAN_TIMEOUT: Duration = Duration::from_secs(1);
 
@@ -108,68 +108,24 @@ fn largest_topic(filling: &Filling) -> String {
 async fn of_topics(reports: Reports) -> Result<Attention, ApiError> {
     let Json(topics) = overview(State(reports.clone()), QueryOf(OverviewQuery::default())).await?;
     let Json(list) = groups::list(State(reports.clone()), QueryOf(groups::GroupFilter::default())).await?;
-    let full = topics
-        .families
-        .iter()
-        .flat_map(|family| &family.rows)
-        .filter(|row| row.is_full)
-        .map(|row| AttentionItem {
-            text: format!("{} is full", row.details.topic),
-            path: format!("/topics/{}", encoded(&row.details.topic)),
-        });
-    let troubled = list
-        .groups
-        .iter()
-        .filter(|group| group.is_in_trouble())
-        .map(|listed| {
-            let (topic, group) = (&listed.summary.topic, &listed.summary.group);
-            AttentionItem {
-                text: format!("{group} on {topic} has {}", troubles(listed)),
-                path: format!("/topics/{}/groups/{}", encoded(topic), encoded(group)),
-            }
-        });
-    // Both reports have the worst first, and end at their limits.
-    let listed = full.clone().count() as u64;
-    let is_cut = listed >= FULL_TOPICS_LISTED && topics.trouble_count > listed;
-    let more_topics = is_cut.then(|| AttentionItem {
-        text: format!(
-            "{} full or in trouble",
-            counted(topics.trouble_count - listed, "more topic is", "more topics are")
-        ),
-        path: "/topics".to_owned(),
-    });
-    let unlisted = list.trouble_count.saturating_sub(list.groups.len() as u64);
-    let more_groups = (unlisted > 0).then(|| AttentionItem {
-        text: format!(
-            "{} in trouble",
-            counted(unlisted, "more group is", "more groups are")
-        ),
-        path: "/groups".to_owned(),
-    });
     let has_sample = Sample::exists(reports.gateway.messages.running_client()?)
         .await
         .is_ok_and(|exists| exists);
-    Ok(Attention {
-        items: full
-            .chain(more_topics)
-            .chain(troubled)
-            .chain(more_groups)
-            .collect(),
-        is_empty: topics.all.topics == 0,
+    let attention = Attention {
         has_sample,
         can_start_sample: !reports.gateway.sample.is_running()
             && (has_sample || topics.all.topics <= FEW_TOPICS),
-    })
+        ..Attention::of(&topics, &list)
+    };
+    *reports.last_attention.lock() = Some((attention.clone(), Instant::now()));
+    Ok(attention)
 }
 
-pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>) -> Json<Attention> {
-    let nodes = reports.gateway.cluster.view().nodes;
-    let notices = reports.gateway.notices.warnings();
-    let mut attention = Attention::default();
-    if nodes
-        .iter()
-        .any(|node| node.live && node.status.as_ref().is_some_and(|status| status.leader.is_some()))
-    {
+/// Returns what the topics and groups need, or else what they needed last.
+async fn newest_of_topics(reports: Reports, is_out: bool) -> Attention {
+    let last = reports.last_attention.lock().clone();
+    // In an outage, a node would blame the groups for standing still.
+    if !(is_out && last.is_some()) && reports.gateway.cluster.view().nodes.iter().any(|node| node.live) {
         // A slow scan goes on in its task, so that the next request finds the result.
         let scan = reports.attention_tasks.clone().try_acquire_owned().map(|turn| {
             tokio::spawn(async move {
@@ -177,29 +133,53 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
                 of_topics(reports).await
             })
         });
-        match tokio::time::timeout(SCAN_TIMEOUT, async { scan.ok()?.await.ok()?.ok() }).await {
-            Ok(Some(known)) => attention = known,
-            _ => attention.items.push(AttentionItem {
-                text: "the state of topics and groups is not known".to_owned(),
-                path: "/groups".to_owned(),
-            }),
+        if let Ok(Some(known)) = timeout(SCAN_TIMEOUT, async { scan.ok()?.await.ok()?.ok() }).await {
+            return known;
         }
     }
-    let item = |node: &NodeView, text| AttentionItem {
-        text,
-        path: format!("/nodes/{}", encoded(&node.id)),
+    let Some((last, at)) = last else {
+        let unknown =
+            (!is_out).then(|| AttentionItem::new("the state of topics and groups is not known", "/groups"));
+        return Attention {
+            count: unknown.iter().len() as u64,
+            items: Vec::from_iter(unknown),
+            ..Attention::default()
+        };
     };
+    let age_ms = Some(at.elapsed().as_millis().try_into().unwrap_or(u64::MAX));
+    Attention {
+        age_ms,
+        is_empty: false,
+        can_start_sample: false,
+        ..last
+    }
+}
+
+pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>) -> Json<Attention> {
+    let (nodes, notices) = (
+        reports.gateway.cluster.view().nodes,
+        reports.gateway.notices.warnings(),
+    );
+    let outage = outage(&ClusterSummary::of_nodes(&nodes).verdict).map(|text| AttentionItem::new(text, "/"));
+    let is_sample_solved = reports.gateway.sample.is_solved();
+    let mut attention = Attention {
+        is_sample_solved,
+        ..newest_of_topics(reports, outage.is_some()).await
+    };
+    let of_topics = attention.items.len();
+    let item =
+        |node: &NodeView, text: String| AttentionItem::new(text, format!("/nodes/{}", encoded(&node.id)));
     let of_nodes = nodes
         .iter()
         .flat_map(|node| of_node(node).into_iter().map(move |text| item(node, text)));
     let full = full_disks(&nodes).map(|(node, text)| item(node, text));
-    let of_gateway = notices.iter().map(|warning| AttentionItem {
-        text: warning.split(';').next().unwrap_or(warning).to_owned(),
-        path: "/".to_owned(),
-    });
-    attention
-        .items
-        .splice(..0, full.into_iter().chain(of_gateway).chain(of_nodes));
+    let of_gateway = notices
+        .iter()
+        .map(|warning| AttentionItem::new(warning.split(';').next().unwrap_or(warning), "/"));
+    attention.items.splice(
+        ..0,
+        outage.into_iter().chain(full).chain(of_gateway).chain(of_nodes),
+    );
     // Nodes on one machine usually share a disk.
     let full = nodes.iter().filter(|node| node.live).filter_map(|node| {
         let storage = &node.status.as_ref()?.storage;
@@ -210,6 +190,7 @@ pub(super) async fn report(State(reports): State<Reports>, _: QueryOf<NoParams>)
         let (size, text) = filling_disk(node)?;
         disks.insert((&node.host, size)).then(|| item(node, text))
     }));
+    attention.count += (attention.items.len() - of_topics) as u64;
     Json(attention)
 }
 

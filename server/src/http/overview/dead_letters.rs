@@ -1,6 +1,9 @@
 //! Lists the dead letters of a group without their contents, and publishes a dead letter again.
 
-use std::time::Duration;
+use std::{
+    hash::{BuildHasher as _, BuildHasherDefault, DefaultHasher},
+    time::Duration,
+};
 
 use axum::{Json, extract::State, http::StatusCode};
 use schemars::JsonSchema;
@@ -144,17 +147,20 @@ fn describe(record: &RecordDetails, group: &GroupLine) -> Option<DeadLetter> {
 pub(super) struct Republish {
     /// The offset of the dead letter in the dead-letter topic.
     offset: u64,
+    /// Another body for the message.
+    text: Option<String>,
 }
 
 from_params!(Republish {
     offset: required_number(),
+    text: text(),
 });
 
 pub(super) async fn republish(
     State(gateway): State<GatewayState>,
     PathOf(dead_topic): PathOf<String>,
     _: QueryOf<NoParams>,
-    JsonBody(Republish { offset }): JsonBody<Republish>,
+    JsonBody(Republish { offset, text }): JsonBody<Republish>,
 ) -> Result<Json<Published>, ApiError> {
     let client = gateway.messages.running_client()?;
     let page = client
@@ -174,7 +180,14 @@ pub(super) async fn republish(
         )
     })?;
     // No two records have the same Lamport time, so the cluster recognises a repetition from any gateway.
-    let id = format!("republished-{}", letter.logical_time);
+    let edit = text.as_ref().map(|text| {
+        format!(
+            "-{:016x}",
+            BuildHasherDefault::<DefaultHasher>::new().hash_one(text)
+        )
+    });
+    let id = format!("republished-{}{}", letter.logical_time, edit.unwrap_or_default());
+    let body = text.map_or(body, String::into_bytes);
     let options = PublishOptions {
         key: letter.key.clone(),
         ends_key: letter.ends_key,

@@ -48,7 +48,7 @@ pub(super) async fn report(
     let is_single = group.is_some();
     let only = group.as_ref().map(|group| format!("&group={}", encoded(group)));
     let path = format!("/groups?topic={}{}", encoded(&topic), only.unwrap_or_default());
-    let mut report = match ask(&reports.gateway, &path, REPORT_TIMEOUT).await? {
+    let mut report = match ask(&reports.gateway.cluster, &path, REPORT_TIMEOUT).await? {
         Some(report) => report,
         None => from_listings(&reports.gateway, &topic, group.as_deref()).await?,
     };
@@ -70,6 +70,17 @@ pub(super) async fn report(
             .filter(|_| role == UserRole::Look || !is_single)
         {
             (letter.error, letter.key, letter.preview) = Default::default();
+        }
+        let open = group
+            .open_letters
+            .or(dead.as_ref().map(|letters| letters.len() as u64));
+        let of_line = group
+            .summary
+            .plain_progress(open.unwrap_or(group.summary.dead_letters));
+        match &group.summary.progress {
+            Some(_) if is_single => reports.gateway.trends.note(&group.summary),
+            Some(_) => {}
+            None => group.summary.progress = Some(of_line.into()),
         }
         group.dead = dead;
     }
@@ -134,7 +145,7 @@ pub(super) async fn list(
     if let Some((list, _)) = reports.group_lists.get(&path) {
         return Ok(Json(list));
     }
-    let list: GroupList = ask(&reports.gateway, &path, super::SCAN_TIMEOUT)
+    let list: GroupList = ask(&reports.gateway.cluster, &path, super::SCAN_TIMEOUT)
         .await?
         .ok_or_else(unsupported)?;
     reports.group_lists.put(
@@ -162,7 +173,7 @@ pub(super) async fn life(
 ) -> Result<Json<Life>, ApiError> {
     check_topic(&topic)?;
     ask(
-        &gateway,
+        &gateway.cluster,
         &format!("/life?topic={}&offset={offset}", encoded(&topic)),
         REPORT_TIMEOUT,
     )

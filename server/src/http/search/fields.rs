@@ -21,7 +21,7 @@ pub(super) struct Fields {
 
 /// Returns the field at a path such as `items.0.name`. A string comes without its quotes.
 fn field(json: &str, path: &str) -> Option<String> {
-    let raw = path.splitn(MAX_DEPTH, '.').try_fold(json, |json, name| {
+    let raw = path.split('.').try_fold(json, |json, name| {
         let value = if json.trim_start().starts_with('[') {
             *serde_json::from_str::<Vec<&RawValue>>(json)
                 .ok()?
@@ -64,6 +64,16 @@ impl Fields {
             columns: columns.map(str::to_owned).collect(),
             conditions,
         });
+        let paths = fields.iter().flat_map(|of| {
+            of.columns
+                .iter()
+                .chain(of.conditions.iter().map(|[path, ..]| path))
+        });
+        if paths.into_iter().any(|path| path.split('.').count() > MAX_DEPTH) {
+            return Err(ApiError::invalid(
+                "The path of a field has at most 8 parts. Search for its text instead.",
+            ));
+        }
         fields
             .filter(|fields| fields.columns.len().max(fields.conditions.len()) <= MAX_FIELDS)
             .ok_or_else(|| {
@@ -132,6 +142,9 @@ mod tests {
             );
         }
         assert!(Fields::parse(None, Some("total")).is_err());
+        assert!(Fields::parse(Some("a.b.c.d.e.f.g.h"), None).is_ok());
+        assert!(Fields::parse(Some("a.b.c.d.e.f.g.h.i"), None).is_err());
+        assert!(Fields::parse(None, Some("a.b.c.d.e.f.g.h.i=1")).is_err());
         assert!(Fields::parse(None, Some("total>1 and total<9")).is_err());
     }
 }

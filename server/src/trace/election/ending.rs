@@ -117,11 +117,15 @@ pub(super) fn comeback(facts: &Facts<'_>, over_us: i64) -> Option<Draft> {
     let (Cause::Gone(old) | Cause::Silent(old)) = facts.cause else {
         return None;
     };
+    let discarded = facts
+        .own(old, EventKind::Fault)
+        .find_map(|event| Some(event.log_index? + 1 - event.first_index?));
     let winner = facts
         .winner
-        .filter(|winner| *winner != old && !facts.took_part(old))?;
+        .filter(|winner| *winner != old && (discarded.is_some() || !facts.took_part(old)))?;
     // After an outage, an earlier step has told of its start.
     if facts.had_outage()
+        && discarded.is_none()
         && facts
             .started_us(old)
             .zip(facts.last_heard_us())
@@ -132,24 +136,23 @@ pub(super) fn comeback(facts: &Facts<'_>, over_us: i64) -> Option<Draft> {
         return None;
     }
     let append = facts.own(old, EventKind::Append).next()?;
-    let discarded = facts
-        .own(old, EventKind::Fault)
-        .find_map(|event| Some(event.log_index? + 1 - event.first_index?));
-    let discards = discarded.map(|count| {
-        format!(
-            " It discards {} that no publisher got an OK for.",
-            counted(count, "entry", "entries")
-        )
-    });
+    let discards = match discarded {
+        Some(count) => format!(
+            "It discards {} that {winner} does not have: no publisher got an OK for these, and they are sent again.",
+            counted(count, "uncommitted entry", "uncommitted entries")
+        ),
+        None => format!("{winner} has all of its entries, so it discards none."),
+    };
     let draft = Draft::new(
-        Some(facts.shifts.time(append)).filter(|at_us| *at_us > over_us)?,
+        Some(facts.shifts.time(append))
+            .filter(|at_us| *at_us > over_us)
+            .or(discarded.map(|_| over_us))?,
         ["back", "step down, log repair"],
         format!("{old} is back, and follows {winner}."),
         format!(
-            "{old} sees term {}, which is later than its own, so it knows that it no longer leads.{} It copies what it has \
+            "{old} sees term {}, which is later than its own, so it knows that it no longer leads. {discards} It copies what it has \
              missed from {winner}.",
-            facts.term,
-            discards.unwrap_or_default()
+            facts.term
         ),
     );
     // The logs have grown since the election.

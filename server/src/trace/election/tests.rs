@@ -84,7 +84,11 @@ fn a_frozen_leader_is_replaced_and_comes_back_whatever_a_voters_clock_says() {
     );
     assert_eq!((story.silence_us, story.took_us), (272_000, 281_000));
     assert!(story.steps[8].explanation.contains("up to 2\u{a0}entries"));
-    assert!(story.steps[9].explanation.contains("discards 3\u{a0}entries"));
+    assert!(
+        story.steps[9]
+            .explanation
+            .contains("discards 3\u{a0}uncommitted entries")
+    );
 }
 
 #[test]

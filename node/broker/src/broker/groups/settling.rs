@@ -75,7 +75,12 @@ impl Broker {
             .await?;
             replica.await_read_index().await?;
         }
+        let keeps_letters = (replica.state.read().consumers.get(&request.key))
+            .is_none_or(|consumer| consumer.definition.rules.has_dead_letters);
         let settled = match letters {
+            Letters::Offsets(offsets) if !keeps_letters && scope == 0 => {
+                request.given_up(replica, Some(&offsets)).await
+            }
             Letters::Offsets(offsets) => request.named(replica, offsets, within).await,
             _ => request.all(replica, within).await,
         };
@@ -133,6 +138,10 @@ impl Settling<'_> {
                 let is_last = parked.len() < STEP_LETTERS;
                 self.commit(parked).await?;
                 if is_last {
+                    // A request that worked with older nodes must not switch the log format.
+                    if replica.log_format.current() >= 4 {
+                        self.given_up(replica, None).await?;
+                    }
                     break;
                 }
                 replica.await_read_index().await?;
@@ -143,6 +152,27 @@ impl Settling<'_> {
             let letters: Vec<_> = usable.map(|found| found.letter).collect();
             self.result.outdated += (found.len() - letters.len()) as u64;
             self.commit(letters).await?;
+        }
+        Ok(())
+    }
+
+    /// Settles the messages that a NATS consumer has given up without a dead letter: all, or those with the `named` offsets.
+    async fn given_up(&mut self, replica: &Replica, named: Option<&[u64]>) -> Result<(), GroupRefusal> {
+        let all: Vec<_> = replica
+            .state
+            .read()
+            .consumers
+            .get(&self.key)
+            .iter()
+            .flat_map(|of| of.given_up(0))
+            .collect();
+        let offsets = named.unwrap_or(&all);
+        if let Some(other) = offsets.iter().find(|offset| all.binary_search(offset).is_err()) {
+            return Err(GroupRefusal::NoDeadLetter(*other));
+        }
+        for step in offsets.chunks(STEP_LETTERS) {
+            self.commit(step.iter().copied().map(Letter::given_up).collect())
+                .await?;
         }
         Ok(())
     }

@@ -2,6 +2,7 @@
 
 use wiber_protocol::{
     jobs::{JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
+    progress::Harm,
     rpc::PublishOutcome,
     settings::{LaneChanges, LaneConfig},
     work_op::{WorkAction, WorkOutcome},
@@ -159,6 +160,19 @@ impl Broker {
             )
             .await?;
         }
+        Ok(count)
+    }
+
+    /// Returns the number of dismissed harms.
+    pub(crate) async fn dismiss(
+        &self,
+        replica: &Replica,
+        key: Key,
+        harms: Vec<Harm>,
+    ) -> Result<u64, GroupRefusal> {
+        let (key, mut count) = (self.find_consumer(replica, key).await?, 0);
+        self.steer(&key, WorkAction::Dismiss { harms }, &mut count)
+            .await?;
         Ok(count)
     }
 

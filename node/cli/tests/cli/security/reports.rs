@@ -68,6 +68,7 @@ async fn a_monitor_sees_no_key_header_body_or_error() {
         "/log",
         "/topics",
         "/group-list",
+        "/progress",
         "/clients",
         "/metrics?topics=all",
         "/events",

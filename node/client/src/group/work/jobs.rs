@@ -7,6 +7,7 @@ use wiber_protocol::{
     jobs::{JobList, JobQuery, JobsToCancel, JobsToRun},
     lanes::LaneList,
     line::{Consistency, GroupName, JobsCommand, WorkRefusal, WorkReply},
+    progress::Harm,
     settings::{LaneChanges, LaneConfig},
 };
 
@@ -105,6 +106,18 @@ impl Group {
         inner
             .retry_until(&command, Repeat::Idempotent, until, judge)
             .await?
+    }
+
+    /// Takes these harms off the list of what needs a person, and puts all others back. Lost and dead jobs stay off it until
+    /// there are new ones, and the rest for 24 hours.
+    pub async fn dismiss(&self, harms: &[Harm]) -> Result<(), WorkError> {
+        let harms = Harm::ALL
+            .into_iter()
+            .map(|(_, harm)| harm)
+            .filter(|harm| harms.contains(harm));
+        let command = line_of(&JobsCommand::Dismiss(self.full_name(), harms.collect()))?;
+        let result = |line: &str| matches!(WorkReply::parse(line)?, WorkReply::Dismissed(_)).then_some(());
+        self.ask_line(&command, Repeat::Idempotent, result).await
     }
 
     /// Lists up to `limit` lanes whose names sort after `after`, with their counts and why they wait. `limit` is 1 to 1,000.

@@ -12,10 +12,14 @@ fn is_detected(broken: Broken) {
     is_detected_by(run, broken);
 }
 
-/// Checks that the oracle whose failure has these words detects the mutant.
+/// Checks that the oracle whose failure has these words detects the mutant. With some seeds, another oracle is first.
 fn is_detected_as(broken: Broken, words: &str) {
-    let failure = is_detected_by(run, broken);
-    assert!(failure.contains(words), "{failure}");
+    let only_that = |plan| {
+        let mut outcome = run(plan);
+        outcome.failure.take_if(|failure| !failure.contains(words));
+        outcome
+    };
+    is_detected_by(only_that, broken);
 }
 
 fn is_detected_by(run: impl Fn(Plan) -> Outcome, broken: Broken) -> String {
@@ -332,6 +336,11 @@ fn a_disk_that_fills_without_room_to_clean_is_detected() {
 #[test]
 fn an_erasure_that_leaves_records_on_a_disk_is_detected() {
     is_detected_as(Broken::EraseKeepsFile, "erasure");
+}
+
+#[test]
+fn a_dismissal_that_a_restart_loses_is_detected() {
+    is_detected(Broken::DismissalNotInCheckpoint);
 }
 
 #[test]

@@ -39,7 +39,7 @@ impl Consumer {
         source.size_of(job.offset, copy).is_some() && lane_of(own, self.definition.settings.lanes) == lane
     }
 
-    /// Lists up to `limit` lanes whose names sort after `after`. The times are those of the replicated clock.
+    /// Lists up to `limit` lanes whose names sort after `after`. Their times are those of the replicated clock.
     pub(crate) fn list_lanes(
         &self,
         source: Source<'_>,

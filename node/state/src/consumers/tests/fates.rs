@@ -247,6 +247,22 @@ fn old_done_records_without_a_key_go_when_a_purge_takes_the_job_before_them() {
 }
 
 #[test]
+fn a_dismissal_ends_with_a_new_loss_or_after_a_day() {
+    use wiber_protocol::progress::{DISMISSED_MS, Harm};
+    let mut case = Case::in_format_4("---", |_| {});
+    case.set_topic(|topic| topic.max_records = Some(Some(1)));
+    case.act(WorkAction::Dismiss {
+        harms: vec![Harm::Behind, Harm::Lost],
+    });
+    assert_eq!(case.group().dismissed(2, 0), (vec![Harm::Lost, Harm::Behind], 0));
+    assert_eq!(case.group().dismissed(3, 0), (vec![Harm::Behind], 1));
+    assert_eq!(
+        case.group().dismissed(2, u64::MAX - DISMISSED_MS),
+        (vec![Harm::Lost], 0)
+    );
+}
+
+#[test]
 fn a_declaration_leaves_an_existing_topic_alone() {
     let mut case = Case::in_format_4("-", |_| {});
     case.delete_group("g");

@@ -364,6 +364,11 @@ impl Program {
                 self.allow(group.pause().await);
                 sleep(dice.pause(50, 500)).await;
                 self.allow(group.resume().await);
+                self.allow(
+                    group
+                        .dismiss(&[wiber_client::Harm::Lost, wiber_client::Harm::Behind])
+                        .await,
+                );
             }
             2..5 => _ = self.allow(group.run(JobsToRun::Offsets(offsets(12))).await),
             5..7 => _ = self.allow(group.run(JobsToRun::All).await),

@@ -13,10 +13,14 @@ use super::{
     LineError, Options, list,
 };
 use crate::{
-    jobs::{JobQuery, JobState, JobsToCancel, JobsToRun, MAX_LISTED_JOBS, MAX_NAMED_JOBS, QueueChanges},
+    jobs::{
+        JobQuery, JobState, JobsToCancel, JobsToRun, MAX_FIND_BYTES, MAX_LISTED_JOBS, MAX_NAMED_JOBS,
+        QueueChanges,
+    },
     lanes::LISTED_LANES,
     line::MAX_LISTED,
     pattern::Pattern,
+    progress::Harm,
     settings::{LaneChanges, LanePolicy, TopicChanges},
 };
 
@@ -28,8 +32,9 @@ const USAGE_RUN: LineError =
 const USAGE_CANCEL: LineError =
     LineError::Usage("CANCEL <topic> <group> (--offsets <offset>,... | --key <key>) [--nats]");
 const USAGE_JOBS: LineError = LineError::Usage(
-    "JOBS <topic> <group> [--state <state>] [--lane <lane>] [--after <offset>] [--offset <offset>] [--limit <n>] [--nats]",
+    "JOBS <topic> <group> [--state <state>] [--lane <lane>] [--find <text>] [--after <offset> | --after-letter <offset>] [--offset <offset>] [--limit <n>] [--nats]",
 );
+const USAGE_DISMISS: LineError = LineError::Usage("DISMISS <topic> <group> [--harms <harm>,...] [--nats]");
 const USAGE_LANES: LineError =
     LineError::Usage("LANES <topic> <group> [--after <lane>] [--limit <n>] [--nats]");
 const USAGE_LANE: LineError = LineError::Usage(
@@ -44,6 +49,12 @@ const ONE_TOPIC: LineError = LineError::Usage("the name of a queue is a single t
 const NO_QUEUES: LineError = LineError::Usage("--limit is a number of queues from 1 up");
 const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of jobs");
 const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 0 to 1000 jobs");
+const BAD_FIND: LineError = LineError::Usage("the text to find has 1 to 256 bytes");
+const BAD_LETTER: LineError =
+    LineError::Usage("a list by dead letters takes no other start, no offset and no state but dead");
+const BAD_HARM: LineError = LineError::Usage(
+    "a harm is lost, failing, hung, no_worker, parked, unreliable, poison, stalled, behind or dead",
+);
 const BAD_STATE: LineError =
     LineError::Usage("the state of a job is waiting, running, retrying, dead, done, cancelled or lost");
 
@@ -71,6 +82,8 @@ pub enum JobsCommand {
     Run(GroupName, JobsToRun),
     Cancel(GroupName, JobsToCancel),
     Jobs(GroupName, JobQuery),
+    /// Replaces the dismissed harms of a group.
+    Dismiss(GroupName, Vec<Harm>),
     /// Lists the lanes whose names sort after `after`.
     Lanes {
         group: GroupName,
@@ -131,6 +144,8 @@ impl Options<'_> {
             lane: self.read("--lane", decoded)?,
             state: self.read("--state", state)?,
             after: self.number("--after")?.unwrap_or(0),
+            after_letter: self.number("--after-letter")?,
+            find: self.read("--find", decoded)?,
             offset: self.number("--offset")?,
             limit: self.number("--limit")?,
         })
@@ -186,6 +201,18 @@ impl JobsCommand {
             }),
             "JOBS" => Self::of_group(rest, USAGE_JOBS, |group, options| {
                 Ok(Self::Jobs(group, options.query()?))
+            }),
+            "DISMISS" => Self::of_group(rest, USAGE_DISMISS, |group, options| {
+                let named = |words: &str| {
+                    words
+                        .split(',')
+                        .map(|word| Harm::named(word).ok_or(BAD_HARM))
+                        .collect()
+                };
+                Ok(Self::Dismiss(
+                    group,
+                    options.read("--harms", named)?.unwrap_or_default(),
+                ))
             }),
             "LANES" => Self::of_group(rest, USAGE_LANES, |group, options| {
                 let (after, limit) = (
@@ -268,6 +295,7 @@ impl JobsCommand {
                 check_topic(&group.topic).and(check_group(&group.group))
             }
             Self::Run(group, JobsToRun::All) => group.check(),
+            Self::Dismiss(group, harms) => group.check().and(check(harms.len() <= Harm::ALL.len(), BAD_HARM)),
             Self::Run(group, JobsToRun::Offsets(offsets))
             | Self::Cancel(group, JobsToCancel::Offsets(offsets)) => {
                 group.check()?;
@@ -277,6 +305,12 @@ impl JobsCommand {
             Self::Jobs(group, query) => {
                 group.check()?;
                 query.lane.as_deref().map_or(Ok(()), check_lane)?;
+                let fits = |text: &String| (1..=MAX_FIND_BYTES).contains(&text.len());
+                check(query.find.as_ref().is_none_or(fits), BAD_FIND)?;
+                let is_alone = query.after == 0
+                    && query.offset.is_none()
+                    && query.state.is_none_or(|state| state == JobState::Dead);
+                check(query.after_letter.is_none() || is_alone, BAD_LETTER)?;
                 check(query.limit <= Some(MAX_LISTED_JOBS), BAD_LIMIT)
             }
             Self::Lanes { group, after, limit } => {
@@ -319,8 +353,21 @@ impl JobsCommand {
                     JobsToCancel::Key(key) => push_encoded_option(out, "key", key),
                 }
             }
+            Self::Dismiss(group, harms) => {
+                group.write("DISMISS", out);
+                let words: Vec<_> = harms.iter().map(|harm| harm.word()).collect();
+                push_given(
+                    out,
+                    "harms",
+                    Some(words.join(",")).filter(|words| !words.is_empty()),
+                );
+            }
             Self::Jobs(group, query) => {
                 group.write("JOBS", out);
+                push_given(out, "after-letter", query.after_letter);
+                if let Some(text) = &query.find {
+                    push_encoded_option(out, "find", text);
+                }
                 push_given(out, "state", query.state.map(JobState::word));
                 push_given(out, "after", Some(query.after).filter(|after| *after > 0));
                 push_given(out, "offset", query.offset);
@@ -387,6 +434,9 @@ mod tests {
             "JOBS t g --lane a",
             "FIND t m-1 --before 7",
             "HOLD t g --for 500",
+            "DISMISS t g --harms lost,no_worker",
+            "DISMISS t g",
+            "JOBS t g --after-letter 0 --find a%20b",
             "LANES t g --after a%20b --limit 5",
             "LANE t g --nats --lane a --weight 3 --max-running none --rate 5/1000 --paused yes",
             "JOBS t g --state lost --after 7 --offset 9 --limit 0",

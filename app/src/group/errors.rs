@@ -1,0 +1,153 @@
+//! The errors of all retrying and dead jobs, by kind.
+
+use leptos::prelude::*;
+use wiber_api::{
+    attention,
+    board::{ErrorKind, Errors},
+    role::UserRole,
+    words::grouped,
+};
+use wiber_protocol::jobs::JobState;
+
+use super::{
+    Group,
+    actions::{Actions, Chosen, Filter, Request, label, verbs},
+    jobs::{href, near},
+};
+use crate::{
+    markup::{Markup, markup},
+    reactive::memo,
+    rest::{self, Loaded, Refresh},
+    role::may,
+    ui::{
+        controls::{button, text},
+        parts::{paragraph, section, text_if},
+        sheet::{Columns, Row, action, sheet},
+    },
+};
+
+const COLUMNS: Columns = &[("error-kind", "error"), ("error-jobs", "jobs")];
+/// So many kinds are listed until the user asks for more.
+const FIRST_KINDS: usize = 4;
+
+pub(super) fn load(group: Group) -> Loaded<Errors> {
+    let may_read = may(UserRole::Publish);
+    rest::load(Refresh::Seconds(2), move || {
+        text_if(may_read && failed(group) > 0, group.api_path() + "/errors")
+    })
+}
+
+fn failed(group: Group) -> u64 {
+    group.read(|_, group| group.counts.map_or(0, |counts| counts.retrying + counts.dead))
+}
+
+/// Returns each state that has jobs of a kind, with their number and the position before the first.
+fn states(of: &ErrorKind) -> impl Iterator<Item = (JobState, u64, u64)> {
+    let both = [
+        (JobState::Retrying, of.retrying, of.after),
+        (JobState::Dead, of.dead, of.after_letter),
+    ];
+    both.into_iter().filter(|(_, count, _)| *count > 0)
+}
+
+fn filter(of: &ErrorKind, state: JobState) -> Filter {
+    Filter {
+        state,
+        kind: of.kind.clone(),
+        ..Filter::default()
+    }
+}
+
+fn row(group: Group, of: &ErrorKind, may_operate: bool) -> Row {
+    let lines = states(of).map(|(state, count, after)| {
+        let words = Markup::of(&format!("{} {}", grouped(count), state.word()));
+        let offered = verbs(state).iter().filter(|_| may_operate);
+        let buttons: Markup = offered.map(|verb| action(label(verb), &format!("all with “{}”", of.text))).collect();
+        markup!("<div class=acts>{} {buttons}</div>", near(&href(group, &filter(of, state), after), &words, &Markup::default()); buttons)
+    });
+    (
+        of.kind.clone(),
+        vec![markup!("<bdi>{}</bdi>", of.text), lines.collect()],
+    )
+}
+
+pub(super) fn errors(group: Group, loaded: Loaded<Errors>, actions: Actions) -> AnyView {
+    let (may_operate, shows_all) = (may(UserRole::Operate), RwSignal::new(false));
+    Effect::watch(
+        move || actions.ended.track(),
+        move |(), _, _| loaded.reload(),
+        false,
+    );
+    let shown = move || if shows_all.get() { usize::MAX } else { FIRST_KINDS };
+    let rows: Memo<Vec<Row>> = memo(move || {
+        loaded.read(|errors| {
+            errors
+                .kinds
+                .iter()
+                .take(shown())
+                .map(|of| row(group, of, may_operate))
+                .collect()
+        })
+    });
+    let act = Callback::new(move |(pressed, kind): (String, String)| {
+        let request = loaded.read(|errors| {
+            let of = errors.kinds.iter().find(|of| of.kind == kind)?;
+            states(of).find_map(|(state, count, _)| {
+                let verb = verbs(state).iter().find(|verb| label(verb) == pressed)?;
+                let name = format!("{} with “{}”", attention::jobs(count), of.text);
+                Some(Request {
+                    verb,
+                    chosen: Chosen::Matching(filter(of, state)),
+                    name,
+                })
+            })
+        });
+        if let Some(request) = request {
+            actions.request(request);
+        }
+    });
+    let rest = memo(move || {
+        loaded.read(|errors| {
+            let listed: u64 = errors
+                .kinds
+                .iter()
+                .take(shown())
+                .map(|of| of.retrying + of.dead)
+                .sum();
+            if errors.is_complete {
+                text_if(
+                    errors.counted > listed,
+                    format!("{} with other errors.", attention::jobs(errors.counted - listed)),
+                )
+            } else {
+                format!(
+                    "Counted {} of {} so far.",
+                    grouped(errors.counted),
+                    attention::jobs(failed(group))
+                )
+            }
+        })
+    });
+    let more = text(move || {
+        text_if(
+            loaded.read(|errors| errors.kinds.len() > FIRST_KINDS),
+            if shows_all.get() {
+                "list fewer"
+            } else {
+                "list more"
+            },
+        )
+    });
+    let content = vec![
+        sheet(COLUMNS, rows, memo(move || loaded.error.get().map(|error| error.detail).unwrap_or_default()), Some(act)),
+        view! { <div class="sheet-form small">{paragraph("q", rest)}{button("word", more, move || shows_all.set(!shows_all.get()))}</div> }.into_any(),
+    ];
+    let section = section(
+        "board-errors",
+        "Errors by kind",
+        "# stands for numbers and ids.".into_any(),
+        content,
+    );
+    view! { <div hidden=move || rows.read().is_empty() && loaded.error.read().is_none()>{section}</div> }
+        .into_any()
+}

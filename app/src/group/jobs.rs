@@ -1,0 +1,386 @@
+//! The counts of a group's jobs by state, and the list of one state. The URL says which jobs are listed.
+
+use leptos::prelude::*;
+use leptos_router::hooks::{use_location, use_navigate};
+use wiber_api::{
+    attention,
+    board::cause,
+    role::UserRole,
+    words::{encoded, grouped, roughly},
+};
+use wiber_protocol::{
+    group_report::GroupReport,
+    jobs::{JobList, JobState, ListedJob},
+    progress::Harm,
+};
+
+use super::{
+    Group,
+    actions::{Actions, Chosen, Filter, Request, label, verbs},
+    editing::editor,
+};
+use crate::{
+    markup::{Markup, markup},
+    pages,
+    reactive::memo,
+    rest::{self, Loaded, Refresh},
+    role::may,
+    ui::{
+        controls::{self, button, named_field, text},
+        parts::{paragraph, parameter, relation, text_if},
+        sheet::{Columns, Row, action, anchor, sheet},
+    },
+};
+
+const PAGE_JOBS: usize = 10;
+
+const fn columns(time: &'static str) -> [(&'static str, &'static str); 6] {
+    [
+        ("nw", "job"),
+        ("m job-key", "key"),
+        ("job-text", "body and last error"),
+        ("num", "attempt"),
+        ("nw", time),
+        ("acts", "actions"),
+    ]
+}
+
+fn columns_of(state: JobState) -> Columns {
+    const ALL: [[(&str, &str); 6]; 4] = [
+        columns("published"),
+        columns("worker"),
+        columns("next attempt"),
+        columns("died"),
+    ];
+    ALL.get(state as usize).unwrap_or(&ALL[0])
+}
+
+/// Returns the link to a list that begins behind a position.
+pub(super) fn href(group: Group, filter: &Filter, after: u64) -> String {
+    let pairs = [
+        ("kind", &filter.kind),
+        ("find", &filter.find),
+        ("lane", &filter.lane),
+    ];
+    let given = pairs.into_iter().filter(|(_, value)| !value.is_empty());
+    let query: String = given
+        .flat_map(|(name, value)| ["&", name, "=", &encoded(value)].map(str::to_owned))
+        .collect();
+    let page = pages::group(&group.all.topic.get(), &group.name.get());
+    format!(
+        "{page}?state={}{query}{}",
+        filter.state.word(),
+        text_if(after > 0, format!("&after={after}"))
+    )
+}
+
+/// A link within the board, which leaves the page where it is.
+pub(super) fn near(href: &str, content: &Markup, attributes: &Markup) -> Markup {
+    markup!(r#"<a href="{href}" rel="{}" data-noscroll {attributes}>{content}</a>"#, relation(href).unwrap_or_default(); href, content, attributes)
+}
+
+/// Returns the state whose jobs tell most about the group.
+fn telling_state(group: &GroupReport) -> JobState {
+    let first = match group.summary.progress().harms.first() {
+        Some(Harm::Lost) => JobState::Lost,
+        Some(Harm::Hung) => JobState::Running,
+        Some(Harm::Parked | Harm::Dead) => JobState::Dead,
+        Some(Harm::NoWorker | Harm::Behind) => JobState::Waiting,
+        _ => JobState::Retrying,
+    };
+    let mut states = [
+        first,
+        JobState::Retrying,
+        JobState::Dead,
+        JobState::Waiting,
+        JobState::Running,
+        JobState::Done,
+    ]
+    .into_iter();
+    states
+        .find(|state| count_of(group, *state) > 0)
+        .unwrap_or_default()
+}
+
+fn count_of(group: &GroupReport, state: JobState) -> u64 {
+    let counts = group.counts.unwrap_or_default().by_state().nth(state as usize);
+    counts.map_or(0, |(_, count)| count)
+}
+
+fn body_and_error(job: &ListedJob) -> Markup {
+    let (body, cause) = (job.preview.as_deref().unwrap_or_default(), cause(job));
+    let body = markup!("<div class=job-body><bdi>{body}</bdi></div>"; body);
+    match job.error.as_deref().filter(|error| error.trim() != cause) {
+        Some(error) => {
+            markup!("{body}<details><summary><bdi>{cause}</bdi></summary><pre>{error}</pre></details>"; body, cause, error)
+        }
+        None if cause.is_empty() => body,
+        None => markup!("{body}<p><bdi>{cause}</bdi></p>"; body, cause),
+    }
+}
+
+fn row(group: &GroupReport, job: &ListedJob, now_ms: i64, [may_publish, may_operate]: [bool; 2]) -> Row {
+    let name = format!("job {}", grouped(job.offset));
+    let span = |ms: i64| roughly(ms.max(0).cast_unsigned());
+    let time = match (job.state, job.next_attempt_ms, job.at_ms) {
+        (JobState::Running, ..) => job.worker.clone().unwrap_or_default(),
+        (_, Some(due_ms), _) if due_ms - now_ms < 1_000 => "due".to_owned(),
+        (_, Some(due_ms), _) => format!("in {}", span(due_ms - now_ms)),
+        (JobState::Retrying, None, _) | (_, None, None) => String::new(),
+        (_, None, Some(at_ms)) => format!("{} ago", span(now_ms - at_ms)),
+    };
+    let most = group.summary.max_deliveries;
+    let attempt = text_if(
+        job.attempt > 0,
+        grouped(job.attempt) + &text_if(most > 0, format!(" of {}", grouped(most.into()))),
+    );
+    let offered = verbs(job.state)
+        .iter()
+        .filter(|_| may_operate)
+        .map(|verb| label(verb));
+    let offered = offered.chain((may_publish && job.dead_offset.is_some()).then_some("edit"));
+    let cells = vec![
+        anchor(
+            &pages::record(&group.summary.topic, job.offset),
+            &grouped(job.offset),
+        ),
+        job.key
+            .iter()
+            .map(|key| markup!(r#"<bdi title="{key}">{key}</bdi>"#; key))
+            .collect(),
+        body_and_error(job),
+        Markup::of(&attempt),
+        Markup::of(&time),
+        offered.map(|verb| action(verb, &name)).collect(),
+    ];
+    (
+        format!("{} {}", job.offset, job.dead_offset.unwrap_or(job.offset)),
+        cells,
+    )
+}
+
+fn tabs(group: Group, filter: Memo<Filter>) -> AnyView {
+    let tabs = JobState::ALL.map(|state| {
+        let count = memo(move || group.read(|_, group| count_of(group, state)));
+        let href = memo(move || href(group, &Filter { state, lane: filter.read().lane.clone(), ..Filter::default() }, 0));
+        let is_bad = matches!(state, JobState::Retrying | JobState::Dead | JobState::Lost);
+        view! {
+            <a href=href rel=move || relation(&href.read()) data-noscroll aria-current=move || (filter.read().state == state).then_some("true")>
+                <b class:alarm=move || { is_bad && count.get() > 0 } class:qq=move || count.get() == 0>{move || grouped(count.get())}</b>
+                " "{state.word()}
+            </a>
+        }
+    });
+    view! { <nav class="board-states" aria-label="Jobs by state">{tabs}</nav> }.into_any()
+}
+
+/// The filter's field, and the buttons for all jobs that match.
+fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Actions) -> AnyView {
+    let (typed, navigate, may_operate) = (
+        RwSignal::new(filter.get_untracked().find),
+        use_navigate(),
+        may(UserRole::Operate),
+    );
+    Effect::new(move |_| {
+        typed.set(filter.get().find);
+        actions.withdraw();
+    });
+    let plain = move || Filter {
+        state: filter.read().state,
+        ..Filter::default()
+    };
+    let is_filtered = move || filter.get() != plain();
+    let name = move || {
+        let state = filter.read().state;
+        let Filter { kind, find, lane, .. } = filter.get();
+        if is_filtered() {
+            let parts = [
+                text_if(!kind.is_empty(), " with this kind of error"),
+                text_if(!lane.is_empty(), format!(" of the lane {lane}")),
+                text_if(!find.is_empty(), format!(" that contain “{find}”")),
+            ];
+            format!("all {} jobs{}", state.word(), parts.concat())
+        } else {
+            format!(
+                "all {} {}",
+                grouped(group.read(|_, group| count_of(group, state))),
+                state.word()
+            )
+        }
+    };
+    // The buttons must not seem to mean a text that is only typed.
+    let is_applied = move || typed.read().trim() == filter.read().find;
+    let buttons = [0, 1].map(|at| {
+        let verb = move || {
+            verbs(filter.read().state)
+                .get(at)
+                .copied()
+                .filter(|_| may_operate && is_applied() && list.read(|list| !list.jobs.is_empty()))
+        };
+        button(
+            "word",
+            text(move || {
+                verb()
+                    .map(|verb| format!("{}: {}", label(verb), name()))
+                    .unwrap_or_default()
+            }),
+            move || {
+                if let Some(verb) = verb() {
+                    actions.request(Request {
+                        verb,
+                        chosen: Chosen::Matching(filter.get()),
+                        name: name(),
+                    });
+                }
+            },
+        )
+    });
+    let chips = memo(move || {
+        let Filter { kind, lane, .. } = filter.get();
+        text_if(!is_applied(), "Enter searches. ")
+            + &text_if(!kind.is_empty(), "One kind of error. ")
+            + &text_if(!lane.is_empty(), format!("Lane {lane}."))
+    });
+    let submit = move |event: leptos::ev::SubmitEvent| {
+        event.prevent_default();
+        navigate(
+            &href(
+                group,
+                &Filter {
+                    find: typed.get().trim().to_owned(),
+                    ..filter.get()
+                },
+                0,
+            ),
+            pages::in_place(),
+        );
+    };
+    view! {
+        <form class="sheet-form small" role="search" on:submit=submit hidden=!may(UserRole::Publish)>
+            <input type="hidden" name="state" value=move || filter.read().state.word() />
+            {named_field(Some("find"), "find", "key, id, body or error", typed)}
+            {crate::ui::parts::span("q", chips)}
+            {controls::link("show all", text(move || text_if(is_filtered(), href(group, &plain(), 0))))}
+            {buttons.into_iter().collect::<Vec<_>>()}
+        </form>
+    }
+    .into_any()
+}
+
+fn nothing(group: &GroupReport, filter: &Filter, list: Option<&JobList>) -> String {
+    let (word, count) = (filter.state.word(), count_of(group, filter.state));
+    match list {
+        _ if group.counts.is_none() => "These nodes list no jobs before log format 3.".to_owned(),
+        None => "Asking the cluster.".to_owned(),
+        Some(list) if list.next_after.is_some() => "None so far. The next page searches on.".to_owned(),
+        _ if count == 0 => format!("No job is {word}."),
+        _ if filter.state > JobState::Dead && filter.find.is_empty() => {
+            format!(
+                "The group remembers no more of the {} that are {word}.",
+                attention::jobs(count)
+            )
+        }
+        _ => "No further job matches.".to_owned(),
+    }
+}
+
+/// Returns the counts, and the list.
+pub(super) fn jobs(group: Group, actions: Actions) -> [AnyView; 2] {
+    let (search, usual) = (
+        use_location().search,
+        untrack(|| group.read(|_, group| telling_state(group))),
+    );
+    let (rights, edited) = (
+        [UserRole::Publish, UserRole::Operate].map(may),
+        RwSignal::new(None),
+    );
+    let filter = memo(move || {
+        let [state, kind, find, lane] =
+            ["state", "kind", "find", "lane"].map(|name| parameter(&search.read(), name));
+        Filter {
+            state: JobState::ALL
+                .into_iter()
+                .find(|known| known.word() == state)
+                .unwrap_or(usual),
+            kind,
+            find,
+            lane,
+        }
+    });
+    let after = memo(move || parameter(&search.read(), "after").parse().unwrap_or(0_u64));
+    let list = rest::load::<JobList>(Refresh::Seconds(1), move || {
+        let query = href(group, &filter.read(), 0)
+            .rsplit('?')
+            .next()
+            .unwrap_or_default()
+            .to_owned();
+        let by = text_if(filter.read().state == JobState::Dead, "_letter");
+        let path = format!(
+            "{}/jobs?{query}&after{by}={}&limit={PAGE_JOBS}",
+            group.api_path(),
+            after.get()
+        );
+        text_if(group.read(|_, group| group.counts.is_some()), path)
+    });
+    Effect::watch(
+        move || actions.ended.track(),
+        move |(), _, _| list.reload(),
+        false,
+    );
+    let rows = memo(move || {
+        group.read(|topic, group| {
+            list.read(|list| {
+                let jobs = list.jobs.iter().filter(|job| job.state == filter.read().state);
+                jobs.map(|job| row(group, job, topic.at_ms, rights)).collect()
+            })
+        })
+    });
+    let nothing = memo(move || match list.error.get() {
+        Some(error) => error.detail,
+        None => group.read(|_, group| nothing(group, &filter.read(), list.value.read().as_ref())),
+    });
+    let act = Callback::new(move |(pressed, key): (String, String)| {
+        let offsets: Vec<u64> = key.split(' ').filter_map(|offset| offset.parse().ok()).collect();
+        let [offset, chosen] = offsets[..] else { return };
+        match verbs(filter.read().state)
+            .iter()
+            .find(|verb| label(verb) == pressed)
+        {
+            Some(verb) => actions.request(Request {
+                verb,
+                chosen: Chosen::One(chosen),
+                name: format!("job {}", grouped(offset)),
+            }),
+            None => edited.set(Some((offset, chosen))),
+        }
+    });
+    let state = memo(move || filter.read().state);
+    let page = move |after: Option<u64>| {
+        after
+            .map(|after| href(group, &filter.read(), after))
+            .unwrap_or_default()
+    };
+    let paging = vec![
+        controls::link("first page", text(move || page((after.get() > 0).then_some(0)))),
+        controls::link("next page", text(move || page(list.read(|list| list.next_after)))),
+        paragraph(
+            "q",
+            memo(move || {
+                text_if(
+                    state.get() == JobState::Lost,
+                    "A limit, a time to live or the retention has deleted these before their end, so only their offsets are left.",
+                )
+            }),
+        ),
+    ];
+    let list = view! {
+        <section class="board-jobs" aria-label="Jobs">
+            {tools(group, filter, list, actions)}
+            {actions.view()}
+            {editor(group, edited, actions)}
+            {move || sheet(columns_of(state.get()), rows, nothing, Some(act))}
+            <div class="sheet-form small">{paging}</div>
+        </section>
+    };
+    [tabs(group, filter), list.into_any()]
+}

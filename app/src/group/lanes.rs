@@ -1,0 +1,242 @@
+//! The figure "Who gets the workers": the newest attempts of each lane along the time, its share, and why it waits.
+
+use leptos::prelude::*;
+use serde::de::IgnoredAny;
+use serde_json::json;
+use wiber_api::{
+    role::UserRole,
+    sort::sort_by_key,
+    words::{counted, encoded, grouped, lasting, real, roughly},
+};
+use wiber_protocol::{
+    jobs::JobState,
+    lanes::{LaneList, LaneRun, LaneWait, ListedLane},
+};
+
+use super::{
+    Group,
+    actions::{Actions, Filter},
+    headline::named,
+    jobs::{href, near},
+    scale::share,
+};
+use crate::{
+    markup::{Markup, markup},
+    reactive::memo,
+    rest::{self, Body, Refresh},
+    role::may,
+    ui::{
+        parts::{count_or_none, paragraph, section, span, text_if},
+        sheet::{Columns, Row, action, sheet},
+    },
+};
+
+const COLUMNS: Columns = &[
+    ("lane-name", "lane"),
+    ("lane-runs", "attempts"),
+    ("lane-share", "share"),
+    ("num", "running"),
+    ("num", "waiting"),
+    ("lane-why", "waits for"),
+    ("acts", "actions"),
+];
+const MAX_ROWS: usize = 12;
+/// The figure spans at most this time.
+const LONGEST_MS: i64 = 60_000;
+/// Attempts that overlap are drawn in up to this many lines of their lane.
+const MAX_LINES: usize = 4;
+
+/// The start and the end of the figure, in Unix milliseconds.
+#[derive(Clone, Copy)]
+struct Window(i64, i64);
+
+impl Window {
+    fn of(runs: &[LaneRun], now_ms: i64) -> Self {
+        let end = runs
+            .iter()
+            .map(|run| run.end_ms.unwrap_or(now_ms.max(run.start_ms)))
+            .max()
+            .unwrap_or(now_ms);
+        Self(
+            runs.first()
+                .map_or(end, |run| run.start_ms)
+                .clamp(end - LONGEST_MS, end - 1),
+            end,
+        )
+    }
+
+    /// Returns the part of an attempt within the window, if there is one.
+    fn part(self, run: &LaneRun) -> Option<(i64, i64)> {
+        let end = run.end_ms.unwrap_or(self.1);
+        (end >= self.0).then(|| (run.start_ms.max(self.0), end.max(run.start_ms)))
+    }
+
+    /// Returns the time that workers have spent on these attempts. Each counts at least a millisecond.
+    fn busy_ms<'a>(self, runs: impl Iterator<Item = &'a LaneRun>) -> u64 {
+        runs.filter_map(|run| self.part(run))
+            .map(|(start, end)| (end - start).max(1).cast_unsigned())
+            .sum()
+    }
+
+    fn draw<'a>(self, runs: impl Iterator<Item = &'a LaneRun>) -> Markup {
+        let (mut ends, percent) = ([i64::MIN; MAX_LINES], |ms| {
+            100.0 * real(ms) / real(self.1 - self.0)
+        });
+        let placed = runs.filter_map(|run| {
+            let (start, end) = self.part(run)?;
+            let earliest = (0..MAX_LINES).min_by_key(|line| ends[*line])?;
+            let line = ends.iter().position(|busy| *busy <= start).unwrap_or(earliest);
+            ends[line] = end;
+            let class = match run.end_ms {
+                None => "is-running",
+                _ if run.has_failed => "is-failed",
+                _ => "",
+            };
+            Some((line, markup!(r#"<i class="{class}" style="left:{:.1}%;width:{:.1}%;--line-of:{line}"></i>"#, percent(start - self.0), percent(end - start); class, line)))
+        });
+        let (lines, bars): (Vec<_>, Vec<_>) = placed.unzip();
+        let count = lines.into_iter().max().unwrap_or(0) + 1;
+        markup!(r#"<div aria-hidden="true" style="--lines:{count}">{}</div>"#, bars.iter().collect::<Markup>(); count)
+    }
+}
+
+fn why(lane: &ListedLane, now_ms: i64) -> Markup {
+    let until = lane
+        .until_ms
+        .filter(|ms| ms - now_ms >= 1_000)
+        .map(|ms| format!(", {} more", roughly((ms - now_ms).cast_unsigned())));
+    let class = text_if(lane.why == Some(LaneWait::NoWorker), "alarm");
+    markup!(r#"<span class="{class}">{}{}</span>"#, lane.why.map_or("", LaneWait::text).replace('\'', "’"), until.unwrap_or_default(); class)
+}
+
+/// Returns the lanes with the largest shares and backlogs, by name, so that the rows keep their places.
+fn rows(group: Group, list: &LaneList, now_ms: i64, may_operate: bool) -> Vec<Row> {
+    let window = Window::of(&list.runs, now_ms);
+    let runs_of = |name: &str| {
+        list.runs
+            .iter()
+            .filter(|run| run.lane == name)
+            .collect::<Vec<_>>()
+            .into_iter()
+    };
+    let mut lanes = list.lanes.clone();
+    for run in list.runs.iter().filter(|run| window.part(run).is_some()) {
+        if lanes.iter().all(|lane| lane.lane != run.lane) {
+            lanes.push_mut(ListedLane::default()).lane.clone_from(&run.lane);
+        }
+    }
+    let mut lanes: Vec<_> = lanes
+        .iter()
+        .map(|lane| (window.busy_ms(runs_of(&lane.lane)), lane))
+        .collect();
+    let longest = lanes
+        .iter()
+        .map(|(_, lane)| lane.waiting)
+        .max()
+        .filter(|most| *most > 0);
+    sort_by_key(&mut lanes, |(busy_ms, lane)| {
+        (Some(lane.waiting) != longest, !busy_ms, !lane.waiting)
+    });
+    lanes.truncate(MAX_ROWS);
+    sort_by_key(&mut lanes, |(_, lane)| lane.lane.clone());
+    let all_ms = window.busy_ms(list.runs.iter());
+    let row = |(busy_ms, lane): (u64, &ListedLane)| {
+        let (name, share) = (&lane.lane, share(busy_ms, all_ms));
+        let jobs = href(
+            group,
+            &Filter {
+                state: JobState::Waiting,
+                lane: name.clone(),
+                ..Filter::default()
+            },
+            0,
+        );
+        // Its counts are on a later page of the list.
+        let is_unknown = list.next_after.as_ref().is_some_and(|last| name > last);
+        let count = |count| {
+            Markup::of(&if is_unknown {
+                "?".to_owned()
+            } else {
+                count_or_none(count)
+            })
+        };
+        let cells = vec![
+            markup!(
+                "{} <em>{}</em>",
+                near(&jobs, &markup!("<bdi>{name}</bdi>"; name), &Markup::default()),
+                named(&lane.settings.chosen(), |name| name != "paused")
+            ),
+            window.draw(runs_of(name)),
+            markup!(r#"<span><b>{share:.0} %</b><i style="width:{share:.0}%"></i></span>"#; share),
+            count(lane.running),
+            count(lane.waiting + lane.retrying),
+            why(lane, now_ms),
+            may_operate
+                .then(|| action(if lane.settings.paused { "resume" } else { "pause" }, name))
+                .into_iter()
+                .collect(),
+        ];
+        (name.clone(), cells)
+    };
+    lanes.into_iter().map(row).collect()
+}
+
+pub(super) fn lanes(group: Group, actions: Actions) -> AnyView {
+    let (may_read, may_operate) = (may(UserRole::Publish), may(UserRole::Operate));
+    let is_shown = memo(move || may_read && group.read(|_, group| group.has_lanes));
+    let list = rest::load::<LaneList>(Refresh::Seconds(1), move || {
+        text_if(is_shown.get(), group.api_path() + "/lanes")
+    });
+    let now_ms = move || group.all.read(|topic| topic.at_ms);
+    let rows: Memo<Vec<Row>> = memo(move || list.read(|list| rows(group, list, now_ms(), may_operate)));
+    let hint = memo(move || {
+        list.read(|list| {
+            let Window(start, end) = Window::of(&list.runs, now_ms());
+            let ago = text_if(
+                now_ms() - end >= 3_000,
+                format!(", until {} ago", roughly((now_ms() - end).unsigned_abs())),
+            );
+            text_if(
+                !list.runs.is_empty(),
+                format!(
+                    "Each bar is an attempt, red if it failed. The figure spans {}{ago}.",
+                    lasting((end - start) * 1_000)
+                ),
+            )
+        })
+    });
+    let extent = memo(move || {
+        let (shown, all) = (rows.read().len() as u64, list.read(|list| list.lane_count));
+        text_if(
+            all > shown,
+            format!(
+                "The busiest {} of {}.",
+                grouped(shown),
+                counted(all, "lane", "lanes")
+            ),
+        )
+    });
+    let act = Callback::new(move |(verb, lane): (String, String)| {
+        let path = format!("{}/lanes/{}", group.api_path(), encoded(&lane));
+        actions.run(async move {
+            rest::send::<IgnoredAny>(
+                "PUT",
+                &path,
+                Some(Body::json(&json!({ "paused": verb == "pause" }))),
+            )
+            .await?;
+            list.reload();
+            Ok(String::new())
+        });
+    });
+    let nothing = memo(move || {
+        list.error
+            .get()
+            .map_or("No lane has jobs.".to_owned(), |error| error.detail)
+    });
+    let content = vec![
+        sheet(COLUMNS, rows, nothing, Some(act)),
+        paragraph("small q", extent),
+    ];
+    view! { <div hidden=move || !is_shown.get()>{section("board-lanes", "Who gets the workers", span("", hint), content)}</div> }.into_any()
+}

@@ -1,0 +1,126 @@
+//! The parked keys of a group, and the button that redrives an open dead letter.
+
+use leptos::prelude::*;
+use wiber_api::{
+    role::UserRole,
+    words::{encoded, grouped},
+};
+use wiber_protocol::line::RecordDetails;
+
+use super::{
+    Group,
+    actions::{Actions, Chosen, Request, send},
+    headline::messages,
+};
+use crate::{
+    markup::Markup,
+    pages,
+    reactive::memo,
+    role::may,
+    ui::{
+        controls::button,
+        parts::{Operation, link, section, text_if},
+        sheet::{Columns, Row, action, anchor, sheet},
+    },
+};
+
+const PARKED: Columns = &[
+    ("m", "key"),
+    ("", "parked by"),
+    ("", "behind it"),
+    ("acts", "actions"),
+];
+
+fn redrive(dead_offset: u64) -> Request {
+    Request {
+        verb: "redrive",
+        chosen: Chosen::One(dead_offset),
+        name: String::new(),
+    }
+}
+
+/// If `record` is a dead letter, returns the button that gives it to its group again.
+pub fn redrive_button(record: &RecordDetails) -> Option<AnyView> {
+    let (topic, group) = (
+        record.headers.get("dead-topic")?,
+        record.headers.get("dead-group")?,
+    );
+    // The offset means nothing to the group in a copy of its topic. A name that is too long has a hash after a `~`.
+    let own = format!("dead.{topic}.{group}");
+    if record.topic != own
+        && record
+            .topic
+            .rsplit_once('~')
+            .is_none_or(|(start, _)| !own.starts_with(start))
+    {
+        return None;
+    }
+
+    let (path, offset, settling) = (
+        format!("/api/groups/{}/{}", encoded(topic), encoded(group)),
+        record.offset,
+        Operation::default(),
+    );
+    let redrive = button(
+        "btn",
+        text_if(may(UserRole::Operate), format!("Redrive to {group}")),
+        move || settling.start(send(path.clone(), redrive(offset), 0)),
+    );
+    let original = pages::record(topic, record.headers.get("dead-offset")?.parse().ok()?);
+    Some(
+        vec![
+            redrive,
+            link(
+                "btn",
+                memo(move || original.clone()),
+                memo(|| "Open the original".to_owned()),
+            ),
+            settling.note(),
+        ]
+        .into_any(),
+    )
+}
+
+pub(super) fn parked(group: Group, actions: Actions) -> AnyView {
+    let may_operate = may(UserRole::Operate);
+    let rows: Memo<Vec<Row>> = memo(move || {
+        group.read(|_, group| {
+            let rows = group.parked.iter().map(|parked| {
+                let later = format!(
+                    "{}?key={}&from={}",
+                    pages::topic(&group.summary.topic),
+                    encoded(&parked.key),
+                    parked.offset
+                );
+                let cells = vec![
+                    Markup::of(&parked.key),
+                    anchor(
+                        &pages::record(&group.summary.topic, parked.offset),
+                        &format!("job {}", grouped(parked.offset)),
+                    ),
+                    anchor(&later, &messages(parked.waiting)),
+                    if may_operate {
+                        action("redrive", &parked.key)
+                    } else {
+                        Markup::default()
+                    },
+                ];
+                (format!("{} {}", parked.dead_offset, parked.offset), cells)
+            });
+            rows.collect()
+        })
+    });
+    let act = Callback::new(move |(_, key): (String, String)| {
+        if let Some(offset) = key.split(' ').find_map(|offset| offset.parse().ok()) {
+            actions.request(redrive(offset));
+        }
+    });
+    let hint = "The later messages of these keys wait until the dead letter is redriven or dropped.";
+    let section = section(
+        "",
+        "Parked keys",
+        hint.into_any(),
+        vec![sheet(PARKED, rows, memo(String::new), Some(act))],
+    );
+    view! { <div hidden=move || rows.read().is_empty()>{section}</div> }.into_any()
+}

@@ -1,0 +1,228 @@
+// The board of a group: what is wrong and why, errors by kind, lanes, settings, and what needs attention.
+import { execFileSync } from 'node:child_process';
+import net from 'node:net';
+import { join } from 'node:path';
+import type { APIRequestContext, Page } from '@playwright/test';
+import { BINARIES } from '../fixtures/cluster.ts';
+import { expectGoodLooks } from '../fixtures/looks.ts';
+import { startWithNats } from '../fixtures/nats.ts';
+import { expect as expectSoon, test } from '../fixtures/test.ts';
+
+const expect = expectSoon.configure({ timeout: 15_000 });
+test.use({ actionTimeout: 15_000 });
+
+const TRACEBACK = 'Traceback (most recent call last):\n  File "mail.py", line 7, in send\n    smtp.connect()\nConnectionError: smtp is down';
+
+interface Job {
+  receipt: string;
+  offset: number;
+  text: string;
+  key?: string;
+}
+
+/** Declares a queue with some jobs, and returns what its workers and people can do. */
+async function queue(request: APIRequestContext, name: string, count: number, settings: object = {}, key = (at: number) => `user-${at}`) {
+  await expect(async () => expect(await request.put(`/api/queues/${name}`, { data: settings })).toBeOK()).toPass();
+  const add = async (count: number, key: (at: number) => string) => {
+    const messages = Array.from({ length: count }, (_, at) => ({ topic: name, key: key(at + 1), text: `{"to":"<b>${at + 1}</b>"}` }));
+    await expect(await request.post('/api/batch', { data: { messages } })).toBeOK();
+  };
+  await add(count, key);
+  const call = async (verb: string, data: object) =>
+    (await request.post(`/api/groups/${name}/workers/${verb}`, { data, failOnStatusCode: true })).json();
+  const pull = async (max: number): Promise<Job[]> => (await call('pull', { max, wait_ms: 200 })).records;
+  return { add, call, pull, path: `/topics/${name}/groups/workers` };
+}
+
+const states = (page: Page) => page.getByRole('navigation', { name: 'Jobs by state' }).getByRole('link');
+const counts = (page: Page) => states(page).locator('b');
+const jobs = (page: Page) => page.getByRole('region', { name: 'Jobs', exact: true });
+
+test('six broken queues each name their cause, the worst first', async ({ cluster, dashboard, page, request, expectedConsole }) => {
+  test.setTimeout(150_000);
+  const leader = await cluster.startNodes();
+  const failing = await queue(request, 'mails', 12, { backoff_ms: [600_000] });
+  for (const { receipt } of await failing.pull(12)) await failing.call('nack', { receipt, error: TRACEBACK });
+  await queue(request, 'thumbnails', 5);
+  await queue(request, 'imports', 50, { paused: true });
+  await expect(await request.patch('/api/topics/imports', { data: { max_records: 10 } })).toBeOK();
+  const slow = await queue(request, 'sms', 200, { rate: { count: 1, per_ms: 2_000 } });
+  const poisoned = await queue(request, 'invoices', 20, { backoff_ms: [300], max_deliveries: 1_000 });
+  await queue(request, 'reports', 5, { ack_timeout_ms: 2_000, max_deliveries: 1_000, backoff_ms: [0] });
+  const hung = net.connect({ port: cluster.port(leader), host: '127.0.0.1' }).unref().resume();
+  hung.write('SUBSCRIBE reports --group workers --max-in-flight 1\n');
+  const attention = async (): Promise<{ text: string }[]> => (await (await request.get('/api/attention')).json()).items;
+  const work = async () => {
+    for (const { receipt } of await slow.pull(5)) await slow.call('ack', { receipt });
+    for (const { receipt, offset } of await poisoned.pull(20)) await poisoned.call(offset === 7 ? 'nack' : 'ack', offset === 7 ? { receipt, error: 'no tax id' } : { receipt });
+    return (await attention()).map(({ text }) => text.replaceAll('\u00a0', ' ')).filter((text) => text.startsWith('workers'));
+  };
+  const worstFirst = [/imports: 40 lost jobs/, /mails: every job has failed for/, /reports: a worker hangs/, /thumbnails: no worker for 5 jobs/, /invoices: job 7 has failed/];
+  await expect.poll(work, { intervals: [100], timeout: 45_000 }).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
+  const status = execFileSync(join(BINARIES, 'wiber'), ['status', '--config', cluster.config], { encoding: 'utf8' });
+  expect(status.split('\n').filter((line) => line.startsWith('needs attention'))).toEqual(worstFirst.map((text) => expect.stringMatching(text)));
+
+  for (const [name, headline, gloss] of [
+    ['sms', /jobs wait \(the group’s rate\)/, /rate 1\/2 s holds the jobs back/],
+    ['invoices', /job 7 has failed \d+ times: no tax id/, /cancel it/],
+    ['reports', /a worker hangs/, /restart it/],
+    ['thumbnails', /no worker for 5\sjobs/, /next worker/],
+    ['imports', /40\slost jobs, paused/, /limit \(.*10\)/],
+    ['mails', /every job has failed for .*: ConnectionError: smtp is down/, /Next attempt in \d+\smin/],
+  ] as const) {
+    await dashboard.open(`/topics/${name}/groups/workers`);
+    await expect(dashboard.headline).toContainText(headline);
+    await expect(page.locator('.gloss')).toContainText(gloss);
+    if (process.env.WIBER_PICTURES) await page.screenshot({ path: join(process.env.WIBER_PICTURES, `board-${name}.png`) });
+  }
+  await expect(page.getByRole('navigation', { name: 'Pages' }).locator('[aria-current]')).toHaveText('Groups');
+  await jobs(page).locator('summary').first().click();
+  await expect(jobs(page).locator('pre').first()).toHaveText(TRACEBACK);
+  await expect(jobs(page).getByRole('row').nth(1)).toContainText(/user-1\{"to":"<b>1<\/b>"\}.*1 of 10in \d+\smin/s);
+  await expect(page.getByRole('region', { name: 'Progress' })).toContainText(/done 0\/s.*oldest job \d/);
+  await expectGoodLooks(page, 'board');
+
+  const look = { headers: { authorization: `Bearer ${cluster.token('look')}` } };
+  const html = await (await request.get(failing.path, look)).text();
+  expect(html).toContain('every job has failed');
+  for (const secret of ['smtp', 'user-1', '"to"', '&quot;to']) expect(html).not.toContain(secret);
+  for (const path of ['errors', 'jobs?find=smtp', 'jobs?kind=1']) expect((await request.get(`/api/groups/mails/workers/${path}`, look)).status()).toBe(403);
+
+  await dashboard.open('/groups');
+  await expectGoodLooks(page, 'broken-groups');
+  await dashboard.press('dismiss workers on imports');
+  await expect(page.getByRole('row', { name: 'imports' })).not.toContainText('lost');
+  await dashboard.open('/topics/imports/groups/workers');
+  await expect(page.locator('.gloss')).toContainText(/Dismissed: 40\slost jobs/);
+  await expect(await request.patch('/api/topics/imports', { data: { max_records: 8 } })).toBeOK();
+  await expect(dashboard.headline).toContainText(/· 2\slost jobs/);
+
+  expectedConsole.push(/status of 503/);
+  await attention();
+  hung.destroy();
+  for (const id of [leader, cluster.ids.find((id) => id !== leader)]) await expect(await request.post(`/api/nodes/${id}/kill`)).toBeOK();
+  await expect.poll(async () => JSON.stringify(await attention())).toMatch(/^\[\{"text":"the cluster is out.*mails: every job/);
+  for (const path of ['/topics', '/groups', '/clients', '/time', failing.path]) {
+    await dashboard.open(path);
+    await expect(page.locator('.stale-band')).toContainText('The cluster is out');
+  }
+  await expectGoodLooks(page, 'board-outage');
+});
+
+test('errors are counted by kind, and handled by job, kind and filter', async ({ cluster, dashboard, page, request }) => {
+  await cluster.startNodes();
+  const { call, pull, path } = await queue(request, 'charges', 150, { backoff_ms: [600_000], ack_timeout_ms: 600_000 });
+  for (const { receipt, offset } of await pull(140)) {
+    await call(offset <= 120 ? 'reject' : 'nack', { receipt, error: offset <= 15 ? '<b>card declined</b>' : `timeout for order ${4_700 + offset}` });
+  }
+  await dashboard.open(path);
+  await expect(counts(page)).toHaveText(['10', '0', '20', '120', '0', '0', '0']);
+  const kinds = page.getByRole('region', { name: 'Errors by kind' }).getByRole('row');
+  await expect(kinds).toContainText([/timeout for order #20 retrying.*105 dead/, /<b>card declined<\/b>15 dead/]);
+
+  await kinds.getByRole('link', { name: '15 dead' }).click();
+  await expect(jobs(page).locator('tbody tr')).toHaveCount(10);
+  await jobs(page).getByRole('link', { name: 'next page' }).click();
+  await expect(jobs(page).locator('tbody tr td:first-child')).toHaveText(['11', '12', '13', '14', '15']);
+  await dashboard.press('edit job 11');
+  await expect(page.getByLabel('The body of job 11')).toHaveValue('{"to":"<b>11</b>"}');
+  await page.getByLabel('The body of job 11').fill('mended');
+  await expectGoodLooks(page, 'board-editing');
+  await dashboard.press('Publish again');
+  await expect(jobs(page)).toContainText('Published as offset 151');
+  expect((await (await request.get('/api/topics/charges/records?from=151')).json()).records).toMatchObject([{ text: 'mended', key: 'user-11' }]);
+  await dashboard.press('redrive job 12');
+  await expect(counts(page)).toHaveText(['12', '0', '20', '118', '0', '1', '0']);
+
+  await dashboard.press('drop all with “<b>card declined</b>”');
+  await expect(jobs(page)).toContainText(/Really drop 13\sjobs with/);
+  await dashboard.press('Yes, drop');
+  await expect(kinds).toHaveCount(1);
+  await dashboard.press('redrive all with “timeout for order #”');
+  await expect(counts(page)).toHaveText(['117', '0', '20', '0', '0', '14', '0']);
+
+  await states(page).nth(2).click();
+  await page.getByLabel('find').fill('USER-13');
+  await expect(page.getByRole('button', { name: 'cancel: all' })).toHaveCount(0);
+  await page.keyboard.press('Enter');
+  await expect(jobs(page).locator('tbody tr td:first-child').first()).toHaveText('130');
+  await dashboard.press('cancel: all retrying jobs that contain “USER-13”');
+  await dashboard.press('Yes, cancel');
+  await expect(jobs(page)).toContainText(/Cancelled 10\sjobs/);
+  await jobs(page).getByRole('link', { name: 'show all' }).click();
+  await dashboard.press('run now: all 10 retrying');
+  await expect(jobs(page).locator('tbody tr').first()).toContainText('due');
+
+  await dashboard.press('Pause');
+  await expect(dashboard.headline).toContainText('paused');
+  expect(await pull(1)).toEqual([]);
+  await page.getByText('Change the settings…').click();
+  await page.getByLabel('rate', { exact: true }).fill('fast');
+  await dashboard.press('Save');
+  await expect(page.getByRole('region', { name: 'Settings' })).toContainText('“rate” cannot be “fast”');
+  await page.getByLabel('rate', { exact: true }).fill('3/min');
+  await dashboard.press('Save');
+  await expect(page.getByRole('region', { name: 'Settings' })).toContainText('rate: 3/1 min');
+  await expectGoodLooks(page, 'board-settings');
+  await dashboard.press('Resume');
+  await expect(page.getByRole('button', { name: 'Pause', exact: true })).toBeVisible();
+  expect(await pull(9)).toHaveLength(3);
+});
+
+test('lanes show their shares and why they wait, and schedules their runs', async ({ cluster, dashboard, page, request }) => {
+  await cluster.startNodes();
+  const { add, call, pull, path } = await queue(request, 'exports', 400, { lanes: 1 }, (at) => `${at % 2 ? 'acme' : 'initech'}.${at}`);
+  const lane = (name: string, data: object) => request.put(`/api/groups/exports/workers/lanes/${name}`, { data, failOnStatusCode: true });
+  await lane('acme', { weight: 3 });
+  await lane('umbrella', { rate: { count: 1, per_ms: 600_000 } });
+  await add(4, (at) => `umbrella.${at}`);
+  for (let round = 0; round < 20; round++) {
+    if (round === 12) await add(1, () => 'bakery.1');
+    for (const { receipt } of await pull(4)) await call('ack', { receipt });
+  }
+  await expect(await request.put('/api/schedules/nightly', { data: { topic: 'exports', cron: '30 2 * * *', zone: 'Europe/Berlin' } })).toBeOK();
+  await dashboard.open(path);
+  const rows = page.getByRole('region', { name: 'Who gets the workers' }).locator('tbody tr');
+  await expect(rows).toContainText([/acme weight 3\d+\s%.*its turn/, /bakery \d+\s%/, /initech/, /umbrella.*the lane’s rate, \d+\smin more/]);
+  await expect(rows.locator('.lane-runs i')).toHaveCount(80);
+  await expect(page.getByRole('region', { name: 'Schedules' })).toContainText(/nightlyexports30 2 \* \* \* Europe\/Berlinneverin \d+/);
+  await dashboard.press('pause initech');
+  await expect(rows.nth(2)).toContainText('the lane is paused');
+  await expectGoodLooks(page, 'board-lanes');
+  await rows.getByRole('link', { name: 'umbrella' }).click();
+  await expect(jobs(page).locator('tbody tr')).toContainText(['umbrella.2', 'umbrella.3', 'umbrella.4']);
+});
+
+test('a NATS consumer is paused, and what it gave up is redriven and dropped', async ({ cluster, dashboard, page }) => {
+  const { ask, addStream } = await startWithNats(cluster);
+  await addStream('JOBS', {});
+  const config = { durable_name: 'mail', ack_policy: 'explicit', max_deliver: 1, ack_wait: 500e6 };
+  await ask([['$JS.API.CONSUMER.CREATE.JOBS.mail', JSON.stringify({ stream_name: 'JOBS', config })], ['JOBS', 'a'], ['JOBS', 'b']]);
+  await ask([['$JS.API.CONSUMER.MSG.NEXT.JOBS.mail', '2']], 2);
+  await dashboard.open('/topics/JOBS/groups/mail%20(NATS)?state=dead');
+  await expect(dashboard.headline).toContainText(/2\sdead letters/);
+  await dashboard.press('redrive job 1');
+  await expect(counts(page)).toHaveText(['1', '0', '0', '1', '0', '0', '0']);
+  await dashboard.press('drop: all 1 dead');
+  await dashboard.press('Yes, drop');
+  await expect(counts(page)).toHaveText(['1', '0', '0', '0', '0', '1', '0']);
+  await dashboard.press('Pause');
+  await expect(dashboard.headline).toHaveText('mail (NATS) on JOBS · paused');
+  await dashboard.press('Resume');
+  await expect(dashboard.headline).toContainText(/1\sjob waits/);
+  expect(await ask([['$JS.API.CONSUMER.MSG.NEXT.JOBS.mail', '1']])).toEqual([expect.stringMatching(/\.mail\.1\.1\./)]);
+});
+
+test('Stop all asks first outside wiber up', async ({ cluster, dashboard, page }) => {
+  await cluster.startNodes();
+  await dashboard.open();
+  await expect(page.getByText('Wiber is a replicated job queue')).toBeInViewport();
+  await dashboard.press('Stop all');
+  await expectGoodLooks(page, 'stop-all');
+  await dashboard.press('Keep them running');
+  await expect(dashboard.standing('follower')).toHaveCount(2);
+  await dashboard.press('Stop all');
+  await dashboard.press('Yes, stop them');
+  await expect(dashboard.standing('stopped')).toHaveCount(3);
+  await expect(page.getByRole('alertdialog')).toBeHidden();
+});

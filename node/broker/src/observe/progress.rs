@@ -1,0 +1,475 @@
+//! Judges a group by its progress: what it has done since the last rounds, compared with what it has to do.
+
+#![expect(
+    clippy::cast_precision_loss,
+    clippy::cast_possible_truncation,
+    clippy::cast_sign_loss,
+    reason = "rates and estimates"
+)]
+
+use tokio::time::Instant;
+use wiber_protocol::{
+    jobs::JobCounts,
+    lanes::LaneWait,
+    progress::{Harm, Progress},
+};
+use wiber_state::{Attempts, Signs};
+
+/// A group may fail or stand still for this long, as in a short outage of its database or a deployment.
+const PATIENCE_MS: u64 = 30_000;
+/// A job may wait or run for this long.
+const LONG_MS: u64 = 60_000;
+/// The same for a running job if no other waits, and none has ever ended.
+const FIRST_RUN_MS: u64 = 300_000;
+/// Where attempts are slow, a job may wait or run this many times as long as the longest recent ones.
+const HUNG_FACTOR: u64 = 5;
+/// So many failures in a row, or of one job, are no accident.
+const MANY_FAILURES: u64 = 3;
+/// With this many retrying jobs and no recent success, failures in a row are not the fault of single jobs.
+const MANY_RETRYING: u64 = 10;
+/// A group is unreliable from this share of failures on, if at least so many recent jobs are concerned.
+const UNRELIABLE_SHARE: f64 = 0.2;
+const UNRELIABLE_JOBS: f64 = 5.0;
+/// The time constants of the rates and of the shares, in seconds.
+const SHORT_S: f64 = 5.0;
+const LONG_S: f64 = 120.0;
+
+/// What a round knows of a group.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Facts {
+    /// Without the jobs of paused lanes.
+    pub counts: JobCounts,
+    pub in_paused_lanes: u64,
+    pub signs: Signs,
+    pub parked_keys: u64,
+    pub is_paused: bool,
+    /// Whether the node knows no leader, so that no group can get on.
+    pub is_out: bool,
+    /// `None` for a NATS consumer, whose clients only their nodes know.
+    pub has_worker: Option<bool>,
+    /// Whether a NATS consumer has reached its `max_ack_pending`.
+    pub is_full: bool,
+    pub held_by: Option<LaneWait>,
+    pub next_attempt_in_ms: Option<u64>,
+    pub dismissed: Vec<Harm>,
+    /// The lost jobs that nobody has dismissed.
+    pub undismissed_lost: u64,
+    /// The offset of the oldest open job.
+    pub oldest: u64,
+    /// Its age, and the time that [`Signs::newest_start`] has waited, if this round has read these records.
+    pub oldest_ms: Option<u64>,
+    pub waited_ms: Option<u64>,
+}
+
+/// Sums in which older events count less.
+#[derive(Clone, Copy, Default)]
+struct Recent {
+    seconds: f64,
+    done: f64,
+    failed: f64,
+    first_failed: f64,
+}
+
+impl Recent {
+    fn add(&mut self, seconds: f64, new: &Attempts, constant_s: f64) {
+        let kept = (-seconds / constant_s).exp();
+        self.seconds = self.seconds * kept + seconds;
+        for (sum, more) in [
+            (&mut self.done, new.done),
+            (&mut self.failed, new.failed),
+            (&mut self.first_failed, new.first_failed),
+        ] {
+            *sum = *sum * kept + more as f64;
+            if *sum < 0.01 {
+                *sum = 0.0;
+            }
+        }
+    }
+
+    fn per_s(self, sum: f64) -> f64 {
+        sum / self.seconds.max(1.0)
+    }
+}
+
+/// What the rounds so far have shown of a group.
+#[derive(Clone, Copy)]
+pub(crate) struct Pace {
+    at: Instant,
+    attempts: Attempts,
+    short: Recent,
+    long: Recent,
+    /// Since when jobs are open and none is done, since when some wait, and since when none has started.
+    stalled_since: Instant,
+    waiting_since: Instant,
+    idle_since: Instant,
+    /// The first failure after the last success, with the sums before it.
+    failing: Option<(Instant, Attempts)>,
+    last_failure: Option<Instant>,
+    /// The oldest delivery, and when it was first seen.
+    running: Option<(u64, Instant)>,
+    /// The longest of the recent means of the timed attempts.
+    usual_ms: Option<u64>,
+    /// The offset and the age of the oldest job, and whether that was read from its record.
+    oldest: Option<(u64, u64, bool)>,
+    waited_ms: Option<u64>,
+    ran_ms: Option<u64>,
+}
+
+fn since(before: &Attempts, now: &Attempts) -> Attempts {
+    // The sums begin again with a snapshot.
+    let more = |read: fn(&Attempts) -> u64| read(now).saturating_sub(read(before));
+    Attempts {
+        started: more(|of| of.started),
+        done: more(|of| of.done),
+        failed: more(|of| of.failed),
+        first_failed: more(|of| of.first_failed),
+        timed_out: more(|of| of.timed_out),
+        timed: more(|of| of.timed),
+        timed_ms: more(|of| of.timed_ms),
+    }
+}
+
+fn ms(from: Instant, to: Instant) -> u64 {
+    (to - from).as_millis().try_into().unwrap_or(u64::MAX)
+}
+
+impl Pace {
+    /// Returns the pace of a group that had nothing to do at the time `at`, after these `attempts`.
+    pub(crate) fn new(at: Instant, attempts: Attempts) -> Self {
+        Self {
+            at,
+            attempts,
+            short: Recent::default(),
+            long: Recent::default(),
+            stalled_since: at,
+            waiting_since: at,
+            idle_since: at,
+            failing: None,
+            last_failure: None,
+            running: None,
+            usual_ms: None,
+            oldest: None,
+            waited_ms: None,
+            ran_ms: None,
+        }
+    }
+
+    /// Returns whether the record of the oldest job, and that of the newest start, would tell something new.
+    pub(crate) fn wants_times(&self, facts: &Facts) -> [bool; 2] {
+        [
+            open(&facts.counts) > 0 && self.oldest.is_none_or(|of| (of.0, of.2) != (facts.oldest, true)),
+            facts.signs.attempts.started != self.attempts.started,
+        ]
+    }
+
+    /// Takes in a round. The group has lost `newly_lost` jobs lately.
+    pub(crate) fn next(&mut self, facts: &Facts, newly_lost: u64, now: Instant) -> Progress {
+        self.advance(facts, now);
+        let counts = JobCounts {
+            lost: match facts.undismissed_lost {
+                0 => newly_lost,
+                more => more.min(newly_lost),
+            },
+            done: 0,
+            cancelled: 0,
+            ..facts.counts
+        };
+        let (attempts, done_per_s) = (self.long.done + self.long.failed, self.long.per_s(self.long.done));
+        let most_failed = facts.signs.most_failed.filter(|(_, failures)| *failures > 0);
+        let mut progress = Progress {
+            counts,
+            parked_keys: facts.parked_keys,
+            done_per_s: self.short.per_s(self.short.done),
+            failed_per_s: self.short.per_s(self.short.failed),
+            failed_share: self.long.failed / attempts.max(1.0),
+            stalled_ms: ms(self.stalled_since, now),
+            failing_ms: self.failing.map_or(0, |(first, _)| ms(first, now)),
+            timeouts: self.streak().timed_out,
+            oldest_ms: self.oldest.map(|(_, age_ms, _)| age_ms),
+            waited_ms: self.waited_ms,
+            ran_ms: self.ran_ms,
+            longest_job: facts.signs.oldest_delivery.map(|(_, offset)| offset),
+            longest_ms: self.running.map_or(0, |(_, seen)| ms(seen, now)),
+            most_failed_job: most_failed.map(|(offset, _)| offset),
+            most_failures: most_failed.map_or(0, |(_, failures)| failures),
+            next_attempt_in_ms: facts.next_attempt_in_ms.filter(|_| counts.retrying > 0),
+            held_by: facts.held_by,
+            left_ms: (counts.waiting > 0 && done_per_s > 0.0)
+                .then(|| (1_000.0 * counts.waiting as f64 / done_per_s) as u64),
+            ..Progress::default()
+        };
+        let harms = self.harms(facts, &progress, now).into_iter();
+        (progress.dismissed, progress.harms) = harms.partition(|harm| facts.dismissed.contains(harm));
+        if facts.in_paused_lanes > 0 {
+            progress.held_by = progress
+                .held_by
+                .or((counts.waiting == 0).then_some(LaneWait::LanePaused));
+            progress.counts.waiting += facts.in_paused_lanes;
+        }
+        progress
+    }
+
+    fn advance(&mut self, facts: &Facts, now: Instant) {
+        let (before, elapsed_ms) = (self.attempts, ms(self.at, now));
+        let (new, is_open) = (since(&before, &facts.signs.attempts), open(&facts.counts) > 0);
+        (self.at, self.attempts) = (now, facts.signs.attempts);
+        self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_S);
+        self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
+        // A group that had nothing to do in the last round has got its jobs at some time since.
+        let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
+        for (since, ends) in [
+            (&mut self.stalled_since, rests || new.done > 0),
+            (&mut self.waiting_since, rests || facts.counts.waiting == 0),
+            (
+                &mut self.idle_since,
+                rests || new.started + new.done > 0 || !can_start(facts),
+            ),
+        ] {
+            *since = if ends { now } else { *since };
+        }
+        self.last_failure = (new.failed > 0).then_some(now).or(self.last_failure);
+        if new.done > 0 || (!is_open && !self.fails_lately(now)) {
+            self.failing = None;
+        } else if new.failed > 0 {
+            self.failing.get_or_insert((now, before));
+        }
+        self.running = facts.signs.oldest_delivery.map(|(delivery, _)| {
+            self.running
+                .filter(|(seen, _)| *seen == delivery && !facts.is_out)
+                .unwrap_or((delivery, now))
+        });
+        let ran_ms = new.timed_ms.checked_div(new.timed);
+        if let Some(ran_ms) = ran_ms {
+            self.usual_ms = Some(ran_ms.max(self.usual_ms.map_or(0, |usual_ms| usual_ms - usual_ms / 64)));
+        }
+        let is_busy = self.short.done + self.short.failed > 0.0;
+        self.ran_ms = ran_ms.or(self.ran_ms.filter(|_| is_busy));
+        self.waited_ms = facts.waited_ms.or(self.waited_ms.filter(|_| is_busy));
+        self.oldest = is_open.then(|| match (facts.oldest_ms, self.oldest) {
+            (Some(age_ms), _) => (facts.oldest, age_ms, true),
+            (None, Some((offset, age_ms, is_read))) if offset == facts.oldest => {
+                (offset, age_ms + elapsed_ms, is_read)
+            }
+            // Until its record is read, a job counts as old as the one before.
+            (None, earlier) => (facts.oldest, earlier.map_or(0, |(_, age_ms, _)| age_ms), false),
+        });
+    }
+
+    fn fails_lately(&self, now: Instant) -> bool {
+        self.last_failure.is_some_and(|last| ms(last, now) < LONG_MS)
+    }
+
+    /// Returns the attempts since the last success, if one of them has failed.
+    fn streak(&self) -> Attempts {
+        self.failing
+            .map(|(_, before)| since(&before, &self.attempts))
+            .unwrap_or_default()
+    }
+
+    /// Returns the harms, the worst first. It leaves out those that only follow from another.
+    fn harms(&self, facts: &Facts, progress: &Progress, now: Instant) -> Vec<Harm> {
+        let (counts, streak) = (&progress.counts, self.streak());
+        let (is_parked, is_stalled) = (facts.parked_keys > 0, progress.stalled_ms >= PATIENCE_MS);
+        let has_no_worker = can_start(facts)
+            && match facts.has_worker {
+                Some(has_worker) => !has_worker,
+                None => counts.running == 0 && ms(self.idle_since, now) >= PATIENCE_MS,
+            };
+        let long_ms = LONG_MS.max(HUNG_FACTOR * self.usual_ms.unwrap_or(0));
+        let most_ms = if self.usual_ms.is_none() && counts.waiting == 0 {
+            FIRST_RUN_MS
+        } else {
+            long_ms
+        };
+        let times_out = 2 * streak.timed_out > streak.failed && is_stalled;
+        let hangs = !has_no_worker && (times_out || progress.longest_ms >= most_ms);
+        let fails = !times_out
+            && streak.failed >= MANY_FAILURES
+            && (streak.first_failed > 1 || (counts.retrying >= MANY_RETRYING && self.long.done < 0.5))
+            && open(counts) + counts.dead > 0;
+        let is_unreliable = !fails
+            && self.long.done > 0.0
+            && self.long.first_failed >= UNRELIABLE_JOBS
+            && progress.failed_share >= UNRELIABLE_SHARE
+            && self.fails_lately(now);
+        let is_explained = has_no_worker || hangs || fails || is_parked;
+        let stands = !is_explained
+            && (counts.waiting > 0 && counts.running == 0 && facts.held_by.is_none())
+            && is_stalled;
+        let read_age_ms = self
+            .oldest
+            .and_then(|(_, age_ms, is_read)| is_read.then_some(age_ms));
+        let is_deferred = matches!(facts.held_by, Some(LaneWait::Deferred | LaneWait::LaneDeferred));
+        let is_behind = !(is_explained || stands || is_deferred)
+            && ms(self.waiting_since, now).min(read_age_ms.unwrap_or(u64::MAX)) >= long_ms
+            && progress.left_ms.is_none_or(|left_ms| left_ms >= LONG_MS);
+        let is_poisoned = !(fails || times_out || is_unreliable) && progress.most_failures >= MANY_FAILURES;
+        let works = !facts.is_paused;
+        let harms = [
+            (Harm::Lost, counts.lost > 0),
+            (
+                Harm::Failing,
+                works && fails && progress.failing_ms >= PATIENCE_MS,
+            ),
+            (Harm::Hung, works && hangs),
+            (Harm::NoWorker, works && has_no_worker),
+            (Harm::Parked, is_parked),
+            (Harm::Unreliable, works && is_unreliable),
+            (Harm::Poison, works && is_poisoned),
+            (Harm::Stalled, works && stands),
+            (Harm::Behind, works && is_behind),
+            (Harm::Dead, counts.dead > facts.parked_keys),
+        ];
+        harms
+            .into_iter()
+            .filter_map(|(harm, is_so)| is_so.then_some(harm))
+            .collect()
+    }
+}
+
+pub(crate) fn open(counts: &JobCounts) -> u64 {
+    counts.waiting + counts.running + counts.retrying
+}
+
+/// Returns whether a job is there for a worker, as far as the counts tell.
+fn can_start(facts: &Facts) -> bool {
+    let is_held = facts.has_worker.is_none() && (facts.is_full || facts.held_by.is_some());
+    (facts.counts.waiting > 0 && !is_held)
+        || (facts.counts.retrying > 0 && facts.next_attempt_in_ms == Some(0))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::time::Duration;
+
+    use super::*;
+
+    /// Runs a group with a worker for some seconds, and returns its harms. `second` changes the facts.
+    fn harms_after(seconds: u64, second: impl Fn(u64, &mut Facts)) -> Vec<Harm> {
+        let start = Instant::now();
+        let (mut pace, mut harms) = (Pace::new(start, Attempts::default()), Vec::new());
+        let mut facts = Facts {
+            has_worker: Some(true),
+            ..Facts::default()
+        };
+        for at in 1..=seconds {
+            second(at, &mut facts);
+            harms = pace
+                .next(&facts, facts.counts.lost, start + Duration::from_secs(at))
+                .harms;
+        }
+        harms
+    }
+
+    /// Adds attempts of 100 ms.
+    fn work(facts: &mut Facts, done: u64, first_failed: u64, failed_again: u64) {
+        let (of, all) = (&mut facts.signs.attempts, done + first_failed + failed_again);
+        (of.started, of.timed, of.timed_ms) = (of.started + all, of.timed + all, of.timed_ms + 100 * all);
+        (of.done, of.failed, of.first_failed) = (
+            of.done + done,
+            of.failed + all - done,
+            of.first_failed + first_failed,
+        );
+    }
+
+    #[test]
+    fn a_short_queue_in_which_every_job_fails_is_harmed_after_half_a_minute_and_not_while_paused() {
+        let fail = |at, facts: &mut Facts| {
+            facts.counts.retrying = 3;
+            work(facts, 0, if at == 1 { 3 } else { 0 }, 0);
+        };
+        assert_eq!(
+            (harms_after(25, fail), harms_after(35, fail)),
+            (vec![], vec![Harm::Failing])
+        );
+        let paused = harms_after(35, |at, facts| {
+            fail(at, facts);
+            facts.is_paused = true;
+        });
+        assert_eq!(paused, []);
+        let recovered = harms_after(36, |at, facts| {
+            fail(at, facts);
+            work(facts, (at == 36).into(), 0, 0);
+        });
+        assert_eq!(recovered, []);
+    }
+
+    #[test]
+    fn one_bad_job_is_told_from_many_with_and_without_other_work() {
+        for done in [0, 1, 100] {
+            let harms = harms_after(90, |at, facts| {
+                (facts.counts.retrying, facts.signs.most_failed) = (1, Some((7, at)));
+                work(facts, done, (at == 1).into(), (at > 1).into());
+            });
+            assert_eq!(harms, [Harm::Poison], "{done}");
+        }
+        assert_eq!(
+            harms_after(20, |_, facts| work(facts, 6, 4, 0)),
+            [Harm::Unreliable]
+        );
+        assert_eq!(harms_after(20, |_, facts| work(facts, 96, 4, 0)), []);
+    }
+
+    #[test]
+    fn a_job_hangs_if_it_runs_far_longer_than_usual_or_attempts_time_out() {
+        let hold = |usual_ms| {
+            move |_, facts: &mut Facts| {
+                (facts.counts.running, facts.signs.oldest_delivery) = (1, Some((9, 9)));
+                (facts.signs.attempts.timed, facts.signs.attempts.timed_ms) = (1, usual_ms);
+            }
+        };
+        assert_eq!(harms_after(70, hold(100)), [Harm::Hung]);
+        assert_eq!(harms_after(1_000, hold(600_000)), []);
+        let harms = harms_after(35, |at, facts| {
+            let of = &mut facts.signs.attempts;
+            (facts.counts.running, of.failed, of.first_failed, of.timed_out) = (5, at, at, at);
+        });
+        assert_eq!(harms, [Harm::Hung]);
+    }
+
+    #[test]
+    fn a_backlog_is_harmless_while_it_is_young_or_soon_gone() {
+        let backlog = |waiting, rate| {
+            move |at, facts: &mut Facts| {
+                (facts.counts.waiting, facts.oldest, facts.oldest_ms) = (waiting, at, Some(1_000 * at));
+                facts.held_by = Some(LaneWait::Rate);
+                work(facts, rate, 0, 0);
+            }
+        };
+        assert_eq!(harms_after(50, backlog(500, 1)), []);
+        assert_eq!(harms_after(70, backlog(500, 100)), []);
+        assert_eq!(harms_after(70, backlog(500, 1)), [Harm::Behind]);
+        assert_eq!(harms_after(70, backlog(2, 0)), [Harm::Behind]);
+    }
+
+    #[test]
+    fn a_nats_consumer_lacks_a_worker_if_nobody_takes_what_it_could_deliver() {
+        let wait = |is_full| {
+            move |_, facts: &mut Facts| {
+                (facts.counts.waiting, facts.has_worker, facts.is_full) = (5, None, is_full);
+            }
+        };
+        assert_eq!(harms_after(25, wait(false)), []);
+        assert_eq!(harms_after(35, wait(false)), [Harm::NoWorker]);
+        assert_eq!(harms_after(35, wait(true)), [Harm::Stalled]);
+    }
+
+    #[test]
+    fn neither_an_outage_nor_deliveries_without_acknowledgements_are_a_harm() {
+        let outage = harms_after(100, |at, facts| {
+            (facts.counts.waiting, facts.is_out) = (5, at < 90);
+        });
+        let unacknowledged = harms_after(50, |at, facts| {
+            (facts.counts.waiting, facts.has_worker, facts.signs.attempts.done) = (5, None, at);
+        });
+        assert_eq!((outage, unacknowledged), (vec![], vec![]));
+    }
+
+    #[test]
+    fn a_dismissal_hides_only_its_harms() {
+        let harms = harms_after(2, |_, facts| {
+            (facts.counts.lost, facts.counts.dead, facts.dismissed) = (4, 1, vec![Harm::Lost]);
+        });
+        assert_eq!(harms, [Harm::Dead]);
+    }
+}

@@ -1,0 +1,106 @@
+//! The topics and groups that need a person, as the page names them.
+
+use std::{cell::RefCell, convert::Infallible, time::Duration};
+
+use tokio::time::{Instant, sleep, timeout};
+use wiber_api::attention::{Attention, AttentionItem, outage};
+use wiber_net::admin;
+use wiber_protocol::config::NodeSpec;
+
+use super::{NodeRow, Report};
+use crate::{admin::ask, exit::one_line};
+
+/// The table is followed by this many items.
+const SHOWN_ITEMS: usize = 10;
+const TIMEOUT: Duration = Duration::from_secs(5);
+/// `--watch` pauses for this many times as long as the leader took, and at least for a second.
+const PAUSE_FACTOR: u32 = 20;
+
+#[derive(Default)]
+pub(super) struct Watcher {
+    /// The leader, or in an outage any member that answers.
+    node: RefCell<Option<NodeSpec>>,
+    known: RefCell<Attention>,
+}
+
+impl Watcher {
+    pub(super) fn aim(&self, report: &Report<'_>) {
+        let answering = || {
+            report
+                .rows
+                .iter()
+                .filter(|row| row.standing.takes_part() && row.status().is_some())
+        };
+        let leads =
+            |row: &&NodeRow<'_>| row.status().map(|status| &status.id) == report.verdict.leader.as_ref();
+        let row = answering().find(leads).or_else(|| answering().next());
+        self.node.replace(row.map(|row| row.address.clone()));
+    }
+
+    /// Returns what was last known, and notes whom to ask next.
+    pub(super) fn newest(&self, report: &Report<'_>) -> Attention {
+        self.aim(report);
+        let mut attention = self.known.borrow().clone();
+        if let Some(text) = outage(&report.verdict).filter(|_| !attention.items.is_empty()) {
+            attention.items.insert(0, AttentionItem::new(text, "/"));
+            attention.count += 1;
+        }
+        attention
+    }
+
+    pub(super) async fn refresh(&self) {
+        let Some(node) = self.node.borrow().clone() else {
+            return;
+        };
+        let asking = async {
+            tokio::try_join!(
+                ask(&node, admin::get("/topics")),
+                ask(&node, admin::get("/group-list"))
+            )
+        };
+        let attention = match timeout(TIMEOUT, asking).await {
+            Ok(Ok((topics, groups))) => Attention::of(&topics, &groups),
+            // An older node has no such reports.
+            Ok(Err(refusal)) if !refusal.may_pass => Attention::default(),
+            _ => Attention {
+                items: vec![AttentionItem::new(
+                    "the state of topics and groups is not known",
+                    "/groups",
+                )],
+                count: 1,
+                ..Attention::default()
+            },
+        };
+        self.known.replace(attention);
+    }
+
+    pub(super) async fn follow(&self) -> Infallible {
+        loop {
+            let began = Instant::now();
+            self.refresh().await;
+            sleep((began.elapsed() * PAUSE_FACTOR).max(Duration::from_secs(1))).await;
+        }
+    }
+}
+
+/// Returns a line for each of the worst items, with the names under which `wiber groups dismiss` takes its harms.
+pub(super) fn lines(attention: &Attention) -> String {
+    let shown = attention.items.iter().take(SHOWN_ITEMS).map(|item| {
+        let harms = if item.harms.is_empty() {
+            String::new()
+        } else {
+            format!(" [{}]", item.harms.join(","))
+        };
+        [
+            "needs attention: ",
+            &one_line(&item.text.replace('\u{a0}', " ")),
+            &harms,
+            "\n",
+        ]
+        .concat()
+    });
+    let more = attention.count.saturating_sub(SHOWN_ITEMS as u64);
+    shown
+        .chain((more > 0).then(|| format!("needs attention: {more} more\n")))
+        .collect()
+}

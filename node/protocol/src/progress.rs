@@ -1,0 +1,125 @@
+//! How a group gets on with its jobs, and which of that needs a person (`docs/monitoring.md`).
+
+use serde::{Deserialize, Serialize};
+
+use crate::{codec::Compact, jobs::JobCounts, lanes::LaneWait};
+
+/// A dismissal hides a harm for this long. Lost and dead jobs stay dismissed until there are new ones.
+pub const DISMISSED_MS: u64 = 24 * 3_600_000;
+
+/// Why a group needs a person. Earlier variants are worse.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Harm {
+    /// Jobs were deleted lately before the group had ended them.
+    Lost,
+    /// Every attempt fails.
+    Failing,
+    /// Workers take jobs and do not answer.
+    Hung,
+    /// Jobs could start, and nobody asks for them.
+    NoWorker,
+    /// Dead jobs hold up the later ones of their keys.
+    Parked,
+    /// A large share of the attempts fails.
+    Unreliable,
+    /// Single jobs fail again and again.
+    Poison,
+    /// Jobs wait, and none gets done.
+    Stalled,
+    /// Jobs wait long, and will do so for a while.
+    Behind,
+    Dead,
+}
+
+crate::wire! { Compact: enum Harm [Lost, Failing, Hung, NoWorker, Parked, Unreliable, Poison, Stalled, Behind, Dead] }
+
+impl Harm {
+    pub const ALL: [(&str, Self); 10] = [
+        ("lost", Self::Lost),
+        ("failing", Self::Failing),
+        ("hung", Self::Hung),
+        ("no_worker", Self::NoWorker),
+        ("parked", Self::Parked),
+        ("unreliable", Self::Unreliable),
+        ("poison", Self::Poison),
+        ("stalled", Self::Stalled),
+        ("behind", Self::Behind),
+        ("dead", Self::Dead),
+    ];
+
+    pub fn word(self) -> &'static str {
+        Self::ALL[self as usize].0
+    }
+
+    pub fn named(word: &str) -> Option<Self> {
+        Some(Self::ALL.iter().find(|(known, _)| *known == word)?.1)
+    }
+}
+
+/// What a node has seen of a group's work since its own start. It is a few seconds old at most.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(default)]
+pub struct Progress {
+    /// What needs a person, the worst first.
+    pub harms: Vec<Harm>,
+    /// The further harms, which somebody has dismissed.
+    pub dismissed: Vec<Harm>,
+    /// Its `lost` has only the jobs since the group's last 24 hours without a loss, and since the last dismissal. `done` and
+    /// `cancelled` are 0.
+    pub counts: JobCounts,
+    pub parked_keys: u64,
+    /// Over about five seconds. A failure is an attempt that was nacked or rejected, timed out or lost its worker.
+    pub done_per_s: f64,
+    pub failed_per_s: f64,
+    /// The share of failures among the attempts of about two minutes, from 0 to 1.
+    pub failed_share: f64,
+    /// For how long jobs have been open while none was done.
+    pub stalled_ms: u64,
+    /// For how long every attempt has failed, and how many of these attempts have timed out.
+    pub failing_ms: u64,
+    pub timeouts: u64,
+    /// The age of the oldest job that is waiting, running or retrying.
+    pub oldest_ms: Option<u64>,
+    /// How long a recent job has waited for its first attempt, and how long recent attempts have taken.
+    pub waited_ms: Option<u64>,
+    pub ran_ms: Option<u64>,
+    /// The offset of the job that has been running longest, and for how many milliseconds.
+    pub longest_job: Option<u64>,
+    pub longest_ms: u64,
+    /// Among the oldest jobs, the offset of the one with the most failed attempts, and their number.
+    pub most_failed_job: Option<u64>,
+    pub most_failures: u64,
+    /// In how many milliseconds the next retrying job is due.
+    pub next_attempt_in_ms: Option<u64>,
+    /// What keeps most of the waiting jobs from starting, if that is a limit or a deferral.
+    pub held_by: Option<LaneWait>,
+    /// How long the waiting jobs will take at the recent pace.
+    pub left_ms: Option<u64>,
+}
+
+impl Progress {
+    /// Returns a value that is higher for a group that is worse off: by its worst harm, and then by the jobs that suffer.
+    pub fn rank(&self) -> (usize, u64) {
+        let JobCounts {
+            waiting,
+            running,
+            retrying,
+            dead,
+            lost,
+            ..
+        } = self.counts;
+        let Some(worst) = self.harms.first() else {
+            return (0, waiting + running + retrying);
+        };
+        let jobs = match worst {
+            Harm::Lost => lost,
+            Harm::Dead => dead,
+            _ => waiting + running + retrying + dead,
+        };
+        (Harm::ALL.len() - *worst as usize, jobs)
+    }
+}

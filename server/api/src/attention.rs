@@ -1,0 +1,226 @@
+//! What needs a person, in the words of the page, `/api/attention` and `wiber status`.
+
+use serde::{Deserialize, Serialize};
+use wiber_protocol::{
+    group_report::GroupList,
+    overview::Overview,
+    progress::{Harm, Progress},
+    status::{Outlook, Verdict},
+};
+
+use crate::words::{counted, encoded, grouped, roughly};
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Attention {
+    /// The most urgent first. Of many topics and groups, the last items only count the rest.
+    pub items: Vec<AttentionItem>,
+    /// The number of all things that need a person, including those that are only counted.
+    pub count: u64,
+    /// If the topics and groups cannot be judged now, the age of their items in milliseconds.
+    pub age_ms: Option<u64>,
+    /// Whether the cluster is known to have no topic.
+    pub is_empty: bool,
+    /// Whether the topics of the sample traffic exist.
+    pub has_sample: bool,
+    /// Whether the sample traffic is stopped, and the cluster has few topics.
+    pub can_start_sample: bool,
+    /// While the sample traffic runs, whether its order 4711 is shipped.
+    pub is_sample_solved: Option<bool>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct AttentionItem {
+    pub text: String,
+    /// The page that says more.
+    pub path: String,
+    /// For a group, the names under which its harms can be dismissed.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub harms: Vec<String>,
+}
+
+impl AttentionItem {
+    pub fn new(text: impl Into<String>, path: impl Into<String>) -> Self {
+        Self {
+            text: text.into(),
+            path: path.into(),
+            harms: Vec::new(),
+        }
+    }
+}
+
+impl Attention {
+    /// Returns the full topics and the harmed groups. Both reports must be without a filter, and have the worst first.
+    pub fn of(topics: &Overview, groups: &GroupList) -> Self {
+        let rows = topics.families.iter().flat_map(|family| &family.rows);
+        let full: Vec<_> = rows
+            .filter(|row| row.is_full)
+            .map(|row| &row.details.topic)
+            .collect();
+        let harmed: Vec<_> = groups
+            .groups
+            .iter()
+            .map(|of| &of.summary)
+            .filter(|of| of.is_in_trouble())
+            .collect();
+        let rest = |all: u64, listed: usize, [one, many]: [&str; 2], path: &str| {
+            let more = all.saturating_sub(listed as u64);
+            (more > 0).then(|| AttentionItem::new(counted(more, one, many), path))
+        };
+        let of_topics = full
+            .iter()
+            .map(|name| AttentionItem::new(format!("{name} is full"), format!("/topics/{}", encoded(name))));
+        let of_groups = harmed.iter().map(|of| AttentionItem {
+            text: format!("{} on {}: {}", of.group, of.topic, harms(&of.progress())),
+            path: format!("/topics/{}/groups/{}", encoded(&of.topic), encoded(&of.group)),
+            harms: of
+                .progress()
+                .harms
+                .iter()
+                .map(|harm| harm.word().to_owned())
+                .collect(),
+        });
+        let more = [
+            rest(
+                topics.full_count,
+                full.len(),
+                ["more topic is full", "more topics are full"],
+                "/topics",
+            ),
+            rest(
+                groups.trouble_count,
+                harmed.len(),
+                ["more group is in trouble", "more groups are in trouble"],
+                "/groups",
+            ),
+        ];
+        Self {
+            items: of_topics
+                .chain(of_groups)
+                .chain(more.into_iter().flatten())
+                .collect(),
+            count: topics.full_count.max(full.len() as u64) + groups.trouble_count,
+            is_empty: topics.all.topics == 0,
+            ..Self::default()
+        }
+    }
+}
+
+/// Says why the cluster stores and delivers nothing, if that is so.
+pub fn outage(verdict: &Verdict) -> Option<&'static str> {
+    match verdict.outlook {
+        Outlook::NoMajority => Some("the cluster is out: no majority of its nodes answers"),
+        Outlook::Electing | Outlook::LeaderCutOff => Some("the cluster is out: it has no leader"),
+        _ => None,
+    }
+}
+
+pub fn jobs(count: u64) -> String {
+    counted(count, "job", "jobs")
+}
+
+/// Names all harms of a group. Empty if it has none.
+pub fn harms(progress: &Progress) -> String {
+    let clauses: Vec<_> = progress
+        .harms
+        .iter()
+        .map(|harm| clause(*harm, progress))
+        .collect();
+    clauses.join("; ")
+}
+
+/// Names a harm without any content of a job, so that every role may read it.
+pub fn clause(harm: Harm, of: &Progress) -> String {
+    let counts = &of.counts;
+    match harm {
+        Harm::Lost => counted(counts.lost, "lost job", "lost jobs"),
+        Harm::Failing => format!("every job has failed for {}", roughly(of.failing_ms)),
+        Harm::Hung if of.timeouts > 0 => format!(
+            "a worker hangs: no job done for {}, and {} timed out",
+            roughly(of.stalled_ms),
+            counted(of.timeouts, "attempt", "attempts")
+        ),
+        Harm::Hung => {
+            let (offset, ms) = (of.longest_job.unwrap_or(0), of.longest_ms);
+            format!(
+                "a worker may hang: job {} has run for {}",
+                grouped(offset),
+                roughly(ms)
+            )
+        }
+        Harm::NoWorker => format!("no worker for {}", jobs(counts.waiting + counts.retrying)),
+        Harm::Parked => counted(of.parked_keys, "parked key", "parked keys"),
+        Harm::Unreliable => format!("{:.0}\u{a0}% of the attempts fail", 100.0 * of.failed_share),
+        Harm::Poison => {
+            let (offset, failures) = (of.most_failed_job.unwrap_or(0), of.most_failures);
+            format!("job {} has failed {} times", grouped(offset), grouped(failures))
+        }
+        Harm::Stalled => format!(
+            "no job done for {}, with {} waiting",
+            roughly(of.stalled_ms),
+            grouped(counts.waiting)
+        ),
+        Harm::Behind => format!(
+            "{}, the oldest for {}",
+            backlog(of),
+            roughly(of.oldest_ms.unwrap_or(0))
+        ),
+        Harm::Dead => counted(counts.dead, "dead letter", "dead letters"),
+        _ => harm.word().to_owned(),
+    }
+}
+
+/// Says how many jobs wait, and for which limit.
+pub fn backlog(of: &Progress) -> String {
+    let limit = of
+        .held_by
+        .map(|why| format!(" ({})", why.text().replace('\'', "’")));
+    counted(of.counts.waiting, "job waits", "jobs wait") + &limit.unwrap_or_default()
+}
+
+#[cfg(test)]
+mod tests {
+    use wiber_protocol::group_report::ListedGroup;
+
+    use super::*;
+
+    #[test]
+    fn the_count_includes_what_is_not_listed() {
+        let mut group = ListedGroup::default();
+        (
+            group.summary.topic,
+            group.summary.group,
+            group.summary.dead_letters,
+        ) = ("a b".into(), "g".into(), 2);
+        let groups = GroupList {
+            trouble_count: 5_000,
+            groups: vec![group, ListedGroup::default()],
+            ..GroupList::default()
+        };
+        let attention = Attention::of(
+            &Overview {
+                full_count: 1,
+                ..Overview::default()
+            },
+            &groups,
+        );
+        let texts = attention
+            .items
+            .iter()
+            .map(|item| item.text.replace('\u{a0}', " "))
+            .collect::<Vec<_>>();
+        assert_eq!(
+            texts,
+            [
+                "g on a b: 2 dead letters",
+                "1 more topic is full",
+                "4,999 more groups are in trouble"
+            ]
+        );
+        assert_eq!(
+            (attention.count, &*attention.items[0].path),
+            (5_001, "/topics/a%20b/groups/g")
+        );
+    }
+}

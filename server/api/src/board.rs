@@ -1,0 +1,181 @@
+//! The documents of a group's board: its errors by kind, its last hour, and the result of an action on many jobs.
+
+use std::hash::{Hash as _, Hasher as _};
+
+use serde::{Deserialize, Serialize};
+use wiber_protocol::jobs::{JobState, ListedJob};
+
+/// A kind has at most this many characters.
+const KIND_CHARS: usize = 160;
+
+/// The errors of a group's retrying and dead jobs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Errors {
+    /// Up to 50, the most common first.
+    pub kinds: Vec<ErrorKind>,
+    /// The number of jobs that were looked at, including those of rarer kinds.
+    pub counted: u64,
+    /// False while the first count goes on.
+    pub is_complete: bool,
+}
+
+/// Errors that differ only in numbers and ids.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ErrorKind {
+    /// The value of `kind` that selects these jobs.
+    pub kind: String,
+    /// The line with the cause. `#` stands for each number or id in which the jobs differ.
+    pub text: String,
+    pub retrying: u64,
+    pub dead: u64,
+    /// The values of `after` and `after_letter` from which the first retrying and the first dead job are found at once.
+    pub after: u64,
+    pub after_letter: u64,
+}
+
+/// Up to an hour of a group's figures, oldest first. A value is `null` where it is not known.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Charts {
+    pub step_ms: u64,
+    pub done_per_s: Vec<Option<f64>>,
+    pub failed_per_s: Vec<Option<f64>>,
+    pub waited_ms: Vec<Option<f64>>,
+    pub ran_ms: Vec<Option<f64>>,
+    pub oldest_ms: Vec<Option<f64>>,
+}
+
+/// The result of one request for many jobs.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct Handled {
+    /// The number of jobs that this request has changed.
+    pub count: u64,
+    /// If more jobs may match, the value of `after` for the next request.
+    pub next_after: Option<u64>,
+    /// Whether the group has no room for further redriven jobs now.
+    pub is_full: bool,
+}
+
+/// Returns the line of a job's error that names the cause, or else how its last attempt has ended.
+pub fn cause(job: &ListedJob) -> &str {
+    // The error of an earlier attempt says nothing about one that got no answer.
+    let error = job.error.as_deref().and_then(cause_line);
+    match (job.reason.as_deref(), error) {
+        (Some("deferred"), _) => "deferred by its worker",
+        (Some("ack_timeout"), _) => "no answer within the timeout",
+        (Some("member_left"), _) => "its worker crashed or left",
+        (_, Some(line)) => line,
+        (Some("nack"), None) => "failed without an error text",
+        (Some("reject"), None) => "rejected without an error text",
+        _ if matches!(job.state, JobState::Retrying | JobState::Dead) => "not acknowledged",
+        _ => "",
+    }
+}
+
+/// Python ends a traceback with the cause and JavaScript begins with it, and both indent the rest.
+fn cause_line(error: &str) -> Option<&str> {
+    let mut lines = error.lines().filter(|line| line.contains(char::is_alphanumeric));
+    let is_noise = |line: &str| {
+        line.starts_with(char::is_whitespace) || line.ends_with(':') || line.starts_with("Node.js v")
+    };
+    let names_type = |line: &&str| {
+        line.split_once(':')
+            .is_some_and(|(name, _)| is_type(name) && !name.contains(' '))
+    };
+    let line = (lines.clone().rfind(names_type))
+        .or_else(|| lines.clone().rfind(|line| !is_noise(line)))
+        .or_else(|| lines.next_back())?
+        .trim();
+    Some(
+        line.char_indices()
+            .nth(KIND_CHARS)
+            .map_or(line, |(end, _)| &line[..end]),
+    )
+}
+
+fn is_type(word: &str) -> bool {
+    word.ends_with("Error") || word.ends_with("Exception")
+}
+
+/// Splits a cause into words with their separators. Returns each as it is, and with `#` for a number, an id or a mail address. The
+/// status of HTTP tells errors apart, so it stays.
+pub fn pieces(cause: &str) -> impl Iterator<Item = (&str, String)> {
+    let (is_in_word, mut after_http) = (
+        |letter: char| letter.is_alphanumeric() || "-_.@+".contains(letter),
+        0,
+    );
+    cause
+        .split_inclusive(move |letter| !is_in_word(letter))
+        .map(move |piece| {
+            let word = piece.trim_end_matches(|letter: char| !letter.is_alphanumeric());
+            let is_hex = word.len() >= 8 && word.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');
+            let is_status = after_http > 0 && matches!(word.parse(), Ok(400_u16..600));
+            let is_http = ["http", "status", "httperror"]
+                .iter()
+                .any(|name| word.eq_ignore_ascii_case(name));
+            after_http = if is_http { 3 } else { after_http.max(1) - 1 };
+            let varies = is_hex || word.contains(|letter: char| letter.is_ascii_digit() || letter == '@');
+            let is_folded = varies && !is_status && !is_type(word);
+            (
+                piece,
+                [if is_folded { "#" } else { word }, &piece[word.len()..]].concat(),
+            )
+        })
+}
+
+fn folded(cause: &str) -> String {
+    pieces(cause).map(|(_, folded)| folded).collect()
+}
+
+/// Returns a short name for the kind of a job's error, which tells nothing of its text.
+pub fn kind(job: &ListedJob) -> String {
+    let mut hasher = std::hash::DefaultHasher::new();
+    folded(cause(job)).hash(&mut hasher);
+    format!("{:016x}", hasher.finish())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_kind_is_the_line_with_the_cause_without_numbers_and_ids() {
+        for (error, expected) in [
+            ("timeout for order 4711.", "timeout for order #."),
+            (
+                "no user 550e8400-e29b-41d4-a716-446655440000 (ada@example.org)",
+                "no user # (#)",
+            ),
+            (
+                "GET /users/ch_3Nq9/cards: 503 after 1.5s",
+                "GET /users/#/cards: # after #",
+            ),
+            (
+                "Traceback (most recent call last):\n  File \"a.py\", line 3\n    x()\nS3Error: gone\n",
+                "S3Error: gone",
+            ),
+            (
+                "TypeError: x is null\n    at run (/a.js:1:2) {\n  code: 7\n}\n\nNode.js v20.1.0",
+                "TypeError: x is null",
+            ),
+            ("HTTP Error 503: order 404", "HTTP Error 503: order #"),
+            (
+                "Traceback:\nValueError: 2 errors\nemail\n  required",
+                "ValueError: # errors",
+            ),
+            ("  größe überschritten  ", "größe überschritten"),
+        ] {
+            assert_eq!(folded(cause_line(error).unwrap()), expected);
+        }
+    }
+
+    #[test]
+    fn a_timeout_is_not_blamed_on_an_earlier_error() {
+        let mut job = ListedJob::default();
+        (job.error, job.reason) = (Some("smtp is down".to_owned()), Some("ack_timeout".to_owned()));
+        assert_eq!(cause(&job), "no answer within the timeout");
+    }
+}
