@@ -202,7 +202,7 @@ fn lost_jobs_need_attention_but_the_backlog_of_a_paused_group_does_not() {
     for part in [
         "2\u{a0}lost jobs",
         ", paused",
-        "<b class=alarm>2</b>",
+        "<b class=\"alarm\">2<",
         "each up to 25\u{a0}% longer",
     ] {
         assert!(page.text().contains(part), "{part} is not in\n{}", page.text());
