@@ -295,6 +295,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'wiber_backup_age_seconds{job="wiber-bad",kind="continuous"}', values: "0+60x40" }
+      - { series: 'wiber_backup_age_seconds{job="wiber-bad",kind="file"}', values: "10x40" }
+      - { series: 'wiber_backup_age_seconds{job="wiber-good",kind="continuous",instance="a"}', values: "2x40" }
+      - { series: 'wiber_backup_age_seconds{job="wiber-good",kind="continuous",instance="b"}', values: "0+60x40" }
+      - { series: 'wiber_backup_age_seconds{job="wiber-good",kind="file"}', values: "900000x40" }
+    promql_expr_test:
+      - expr: count by (job) (ALERTS{alertname="WiberBackupBehind",alertstate="firing"})
+        eval_time: 30m
+        exp_samples: [{ labels: '{job="wiber-bad"}', value: 1 }]
+
+  - interval: 1m
+    input_series:
       - { series: 'wiber_certificate_expiry_timestamp_seconds{job="wiber-bad"}', values: "1000000x40" }
       - { series: 'wiber_certificate_expiry_timestamp_seconds{job="wiber-good"}', values: "2000000x40" }
     promql_expr_test:

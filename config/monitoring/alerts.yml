@@ -137,6 +137,16 @@ groups:
           summary: "A certificate of {{ $labels.instance }}, of its chain or of its CA expires within 14 days."
           description: "The log names it. Renew it, for example with `wiber certs`. No restart is needed."
 
+      - alert: WiberBackupBehind
+        # A node that the backup does not reach has an older time.
+        expr: min by (job) (wiber_backup_age_seconds{kind="continuous"}) > 300 or min by (job) (wiber_backup_age_seconds) > 2 * 86400
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The newest backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
+          description: "Check the output of `wiber backup`. If no more backups are wanted, run `wiber backup --forget`."
+
       - alert: WiberLogDamaged
         expr: wiber_log_damaged == 1
         for: 5m

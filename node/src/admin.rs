@@ -16,6 +16,8 @@
 //! /nats/tail, /nats/request  POST: subscribe and ask like a NATS client
 //! /members  the members of the cluster; POST: changes them
 //! /backup   a backup of the cluster, as `wiber backup` stores it
+//! /backup/entries  the log entries that continue a backup; POST /backup/news says how far one has come
+//! /import   POST: a step of `wiber import --from`
 //! /switch-format POST: switches the cluster to a newer log format
 //! /reload   POST: reads the configuration and the certificates again
 //! /clean    how far deleted records have left the disk; POST: makes them leave, until POST /clean/cancel
@@ -34,6 +36,7 @@ pub(crate) mod clients;
 mod events;
 mod faults;
 mod http;
+mod import;
 mod log;
 mod login;
 mod members;
@@ -110,7 +113,26 @@ pub(crate) async fn serve_beside(
     let check =
         axum::middleware::from_fn_with_state(Arc::<[String]>::from(host_names), access::check_service);
     let documents = documents.layer(axum::middleware::from_fn(login::monitor_unless_probe));
-    http::serve(listener, gate, documents.layer(check), shutdown).await;
+    // A middleware of the router itself would run after the routing.
+    let documents = Router::new()
+        .fallback_service(documents.layer(check))
+        .layer(axum::middleware::map_request(with_one_slash));
+    http::serve(listener, gate, documents, shutdown).await;
+}
+
+/// Turns `//varz` into `/varz`. The Helm chart of NATS gives its exporter a URL that ends in a slash.
+async fn with_one_slash(mut request: axum::extract::Request) -> axum::extract::Request {
+    let target = request
+        .uri()
+        .path_and_query()
+        .map_or("", |target| target.as_str());
+    if let Some(Ok(uri)) = target
+        .starts_with("//")
+        .then(|| format!("/{}", target.trim_start_matches('/')).parse())
+    {
+        *request.uri_mut() = uri;
+    }
+    request
 }
 
 fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
@@ -130,6 +152,9 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
         .route("/members", get(members::get).post(members::post))
         .route("/switch-format", post(switch_format::post))
         .route("/backup", get(backup::handle))
+        .route("/backup/entries", get(backup::entries))
+        .route("/backup/news", post(backup::news))
+        .route("/import", post(import::post))
         .route("/faults/clock", post(faults::clock))
         .route("/faults/set", post(faults::set))
         .route("/faults/heal", post(faults::heal))

@@ -49,7 +49,6 @@ pub use self::pipes::Pipes;
 
 /// The version of `nats-server` that clients are told, and the level of its API. They decide by these which features to use.
 const VERSION: &str = "2.14.9-wiber";
-const API_LEVEL: u64 = 4;
 
 /// The subscriptions and outboxes of all NATS connections of a node.
 pub(crate) struct Hub {

@@ -46,6 +46,8 @@ pub(crate) struct Connections {
     pub(crate) limits: ConnectionLimits,
     /// A client that takes nothing of its output for this long loses its connection.
     pub(crate) send_timeout: Duration,
+    /// `limits.max_message` in the gateway's own file.
+    pub(crate) max_message_bytes: usize,
     pub(crate) machines: Arc<Watch>,
     slots: Arc<Semaphore>,
     places: Places,
@@ -62,14 +64,19 @@ pub(crate) struct Connections {
 pub(crate) type Descriptor = [OwnedSemaphorePermit; 2];
 
 impl Connections {
-    pub(crate) fn new(limits: ConnectionLimits, send_timeout: Duration) -> Arc<Self> {
+    pub(crate) fn new(
+        limits: ConnectionLimits,
+        send_timeout: Duration,
+        max_message_bytes: usize,
+    ) -> Arc<Self> {
         Arc::new(Self {
             limits,
             send_timeout,
             machines: Arc::default(),
             slots: Arc::new(Semaphore::new(limits.connections())),
             places: Places::new(limits.waiting),
-            budget: Arc::default(),
+            budget: Budget::new(max_message_bytes).into(),
+            max_message_bytes,
             open: Mutex::default(),
             last_id: AtomicU64::new(0),
             blocked: AtomicUsize::new(0),

@@ -219,7 +219,7 @@ impl Gateway {
         if let Some(warning) = limits.warning(self.open_files) {
             tracing::warn!("{warning}");
         }
-        let connections = Connections::new(limits, self.send_timeout);
+        let connections = Connections::new(limits, self.send_timeout, self.config.limits.max_message_bytes);
         tokio::spawn(
             closing
                 .clone()

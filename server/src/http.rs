@@ -116,7 +116,10 @@ pub(crate) fn router(
         // Turns off axum's own limit of 2 MB, which is too small for a large message in JSON. `body::limit` sets a
         // higher one.
         .layer(DefaultBodyLimit::disable())
-        .layer(from_fn_with_state(body::budget(), body::limit))
+        .layer(from_fn_with_state(
+            body::Bodies::new(connections.max_message_bytes),
+            body::limit,
+        ))
         .layer(from_fn_with_state((access.clone(), table), access::check))
         .layer(from_fn_with_state(audited, audit::log))
         .layer(from_fn(error_codes::add))

@@ -19,7 +19,7 @@ use crate::{cluster::Cluster, faults::Player, messages::Messages, supervisor::Su
 pub(crate) use self::{
     error::{ApiError, batch_error, publish_error, topic_error},
     error_kind::{ErrorCode, ErrorKind},
-    extract::{Arguments, PathOf, QueryOf},
+    extract::{Arguments, PathOf, QueryOf, require_utf8},
     params::{FromParams, NoParams, Params, TextRule, from_params},
 };
 

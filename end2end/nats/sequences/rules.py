@@ -49,7 +49,7 @@ ONE_ATTEMPT = '"max_deliver": 1'
 ADVISORIES = "advisory(, advisory)*"
 
 RULES = [
-    Rule("about-the-server", path=r".*\.metadata\._nats\.(ver|level|req\.level)"),
+    Rule("about-the-server", path=r".*\.metadata\._nats\.(ver|level)"),
     Rule("about-the-server", path=r"(consumers\.|streams\.)?cluster(\..*)?"),
     Rule("about-the-server", path=r"(streams\.)?state\.bytes", after='"storage": "memory"', holds=operator.lt),
     Rule("about-the-server", path=r"(limits|api)\..*", call=r"\$JS\.API\.INFO"),

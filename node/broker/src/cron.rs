@@ -118,7 +118,9 @@ impl Cron {
         fields[5] |= fields[5] >> 7;
         let is_open = |field: usize| match dialect {
             Dialect::Debian => words[field].starts_with(['*', '?']),
-            Dialect::Nats => matches!(words[field], "*" | "?" | "*/1"),
+            Dialect::Nats => words[field]
+                .split(',')
+                .any(|item| matches!(item, "*" | "?" | "*/1" | "?/1")),
         };
         let takes_either_day = !is_open(3) && !is_open(5);
         let has_day = |month: u32| {

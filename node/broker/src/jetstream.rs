@@ -12,3 +12,17 @@ pub(crate) mod schedule;
 pub(crate) mod target;
 pub mod times;
 pub(crate) mod transform;
+
+/// The level of the `JetStream` API that `nats-server` 2.14 has.
+pub const API_LEVEL: u64 = 4;
+
+/// Returns whether a block of headers demands a level above [`API_LEVEL`], or one that is no number.
+pub fn needs_newer_api(block: &[u8]) -> bool {
+    let level = headers::value(block, "Nats-Required-Api-Level").filter(|text| !text.is_empty());
+    let is_met = |text: &[u8]| {
+        String::from_utf8_lossy(text)
+            .parse()
+            .is_ok_and(|level: i64| level <= API_LEVEL.cast_signed())
+    };
+    level.is_some_and(|text| !is_met(text))
+}

@@ -135,6 +135,7 @@ impl Session {
 
     /// Returns the budget for the output that waits for all clients.
     pub fn output(&self) -> &Arc<OutputBudget> {
+        self.broker.output.expect_messages(self.max_message_bytes());
         &self.broker.output
     }
 

@@ -234,6 +234,13 @@ impl PendingBatch {
             .any(|(_, submission)| submission.is_followed)
     }
 
+    /// Returns how many of `all` slots the batch takes. A large message travels alone, so that heartbeats do not wait long
+    /// behind it.
+    fn slots(&self, all: usize) -> u32 {
+        let slots = (self.bytes / (2 * BATCH_BYTES) * 2).clamp(1, all);
+        u32::try_from(slots).unwrap_or(1)
+    }
+
     fn is_full(&self) -> bool {
         self.weight >= BATCH_RECORDS || self.bytes >= BATCH_BYTES
     }

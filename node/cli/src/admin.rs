@@ -40,11 +40,19 @@ pub(crate) async fn ask<T: serde::de::DeserializeOwned>(
     node: &NodeSpec,
     request: admin::AdminRequest,
 ) -> Result<T, Refusal> {
+    ask_within(node, request, 5 * TIMEOUT).await
+}
+
+pub(crate) async fn ask_within<T: serde::de::DeserializeOwned>(
+    node: &NodeSpec,
+    request: admin::AdminRequest,
+    timeout: Duration,
+) -> Result<T, Refusal> {
     let refusal = |reason: &str, may_pass| Refusal {
         reason: format!("{}: {}", node.id, reason.trim()),
         may_pass,
     };
-    let answer = admin::fetch(node, request, 5 * TIMEOUT).await;
+    let answer = admin::fetch(node, request, timeout).await;
     let (status, body) = answer.map_err(|error| refusal(&error.to_string(), !error.is_denied()))?;
     match status.as_u16() {
         200 => serde_json::from_slice(&body).map_err(|error| refusal(&error.to_string(), false)),

@@ -1,57 +1,206 @@
-//! `wiber backup`: stores a backup of a running cluster in a file.
+//! `wiber backup`: stores a backup of a running cluster in a file, or keeps a continuous one in a folder or a bucket.
+
+mod bases;
+mod catalog;
+mod claim;
+mod follow;
+mod inspect;
+mod nodes;
+mod read;
+mod s3;
+mod store;
 
 use std::{
     fs::{self, File},
-    io::{self, IsTerminal as _, Write},
+    io::{self, BufReader, IsTerminal as _, Read, Write},
     os::unix::fs::OpenOptionsExt as _,
     path::{Path, PathBuf},
     time::Duration,
 };
 
 use anyhow::{Context as _, bail, ensure};
-use clap::Args;
-use http_body_util::BodyExt as _;
-use tokio::time::timeout;
-use wiber_folder::backup;
-use wiber_net::admin::{self, AdminResponse, StatusCode};
-use wiber_protocol::config::NodeSpec;
+use chrono::DateTime;
+use clap::{ArgGroup, Args};
+use wiber_folder::{backup, restore::Backup};
+use wiber_protocol::{config::NodeSpec, entry::Entry, status::BackupEvent};
 
+pub(crate) use self::read::Until;
+use self::{catalog::Catalog, read::BadBase, store::Store};
 use crate::{
     end::End,
     exit::{Interrupted, usage},
     exit_codes,
-    nodes::{NodesOptions, OwnCluster},
-    output::print,
-    runtime,
+    nodes::NodesOptions,
+    output::{print, warn},
+    runtime, when,
 };
 
-/// Timeout for a node to begin a backup. The node waits up to ten seconds for a majority.
-const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
-/// Timeout for each part of a backup.
-const PART_TIMEOUT: Duration = Duration::from_mins(1);
+const PAUSE: Duration = Duration::from_millis(250);
+const DEFAULT_KEEP: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone, Debug, Args)]
-#[command(after_help = concat!(
-    "Examples:\n  wiber backup monday.wiber\n  wiber backup - | zstd > monday.wiber.zst\n\n",
-    exit_codes!("if the backup is complete", "if not")
+#[command(group(ArgGroup::new("mode")), after_help = concat!(
+    "For s3://, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.\n\n\
+     Examples:\n  wiber backup --follow s3://backups/wiber\n  wiber backup --verify s3://backups/wiber\n  \
+     wiber backup monday.wiber\n  wiber backup - | zstd > monday.wiber.zst\n\n",
+    exit_codes!("if the backup is complete, and for --follow after Ctrl-C", "if not")
 ))]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags of the command line")]
 pub(crate) struct BackupOptions {
-    /// The file to write; `-` writes to stdout. An existing file is replaced when the backup is complete
-    file: PathBuf,
+    /// The file to write; `-` writes to stdout. An existing file is replaced when the backup is complete. With --follow,
+    /// --list or --verify: a folder or `s3://bucket/prefix`
+    #[arg(
+        required_unless_present = "forget",
+        conflicts_with = "forget",
+        value_name = "PLACE"
+    )]
+    file: Option<PathBuf>,
+    /// Keep storing every change, until Ctrl-C
+    #[arg(long, group = "mode")]
+    follow: bool,
+    /// How far back --follow keeps every moment, such as 12h [default: 7d]
+    #[arg(long, value_name = "SPAN", value_parser = when::span_ms)]
+    keep: Option<u64>,
+    /// Show which moments a backup can restore
+    #[arg(long, group = "mode")]
+    list: bool,
+    /// Read a whole backup, as a restore would
+    #[arg(long, group = "mode")]
+    verify: bool,
+    /// Tell the nodes that backups have ended, so that they no longer report their age
+    #[arg(long, group = "mode")]
+    forget: bool,
     #[command(flatten)]
     nodes: NodesOptions,
 }
 
 pub(crate) fn run(options: &BackupOptions) -> anyhow::Result<()> {
+    ensure!(
+        options.follow || options.keep.is_none(),
+        usage("--keep needs --follow")
+    );
+    let Some(place) = &options.file else {
+        return options.nodes.run(async |nodes| {
+            let failures = nodes::tell(nodes, nodes::cluster_id(nodes).await?, BackupEvent::Ended).await;
+            ensure!(
+                failures.is_empty(),
+                "not every node was told: {}",
+                failures.join("; ")
+            );
+            print("the nodes expect no more backups\n").map(drop)
+        });
+    };
+    if options.list {
+        return inspect::list(place);
+    }
+    if options.verify {
+        return inspect::verify(place);
+    }
     let nodes = options.nodes.resolve()?;
-    if options.file != Path::new("-") {
-        return store(&nodes, &options.file);
+    if options.follow {
+        ensure!(
+            !is_standard(place),
+            usage("--follow needs a folder or s3://bucket/prefix")
+        );
+        let keep = options.keep.map_or(DEFAULT_KEEP, Duration::from_millis);
+        ensure!(
+            keep >= Duration::from_secs(1),
+            usage("--keep must be at least 1s")
+        );
+        return follow::run(nodes, Store::open(place)?, keep);
+    }
+    ensure!(
+        !place.to_string_lossy().starts_with("s3://"),
+        usage("a bucket takes only a continuous backup: add --follow")
+    );
+    if !is_standard(place) {
+        return store(&nodes, place);
     }
     ensure!(
         !io::stdout().is_terminal(),
         usage("a backup is binary data: name a file, or send stdout to a file or a pipe")
     );
-    runtime::block_on(download(&nodes, &mut io::stdout().lock()))
+    runtime::block_on(async {
+        let header = download(&nodes, &mut io::stdout().lock()).await?;
+        report(&nodes, &header).await;
+        Ok(())
+    })
+}
+
+/// Returns whether `file` stands for stdin or stdout.
+pub(crate) fn is_standard(file: &Path) -> bool {
+    file == Path::new("-")
+}
+
+pub(crate) fn time_text(us: i64) -> String {
+    let time = DateTime::from_timestamp_micros(us).unwrap_or_default();
+    time.format("%Y-%m-%d %H:%M:%S UTC").to_string()
+}
+
+fn open_file(file: &Path) -> anyhow::Result<backup::Reader<impl Read + use<>>> {
+    let input: Box<dyn Read> = if is_standard(file) {
+        ensure!(
+            !io::stdin().is_terminal(),
+            usage("a backup is binary data: name a file, or send it to stdin")
+        );
+        Box::new(io::stdin())
+    } else {
+        Box::new(File::open(file)?)
+    };
+    Ok(backup::Reader::new(BufReader::with_capacity(1 << 20, input))?)
+}
+
+pub(crate) type AnyBackup<'a> = Backup<&'a mut dyn Iterator<Item = anyhow::Result<Entry>>>;
+
+/// Calls `restore` with a backup up to a moment, and again from an earlier base if one is damaged. Also returns the time of
+/// that moment, if it is known.
+pub(crate) fn read<T>(
+    place: &Path,
+    until: Until,
+    restore: impl Fn(AnyBackup<'_>) -> anyhow::Result<T>,
+) -> anyhow::Result<(T, Option<i64>)> {
+    fn call<T>(
+        mut backup: Backup<impl Iterator<Item = anyhow::Result<Entry>>>,
+        restore: impl Fn(AnyBackup<'_>) -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        restore(Backup {
+            snapshot: backup.snapshot,
+            log_format: backup.log_format,
+            cut: backup.cut,
+            entries: &mut backup.entries,
+        })
+    }
+    if !Store::is_named_by(place) {
+        let file = open_file(place)?;
+        let time_us = match until {
+            Until::End => Some(file.header.made_at_us),
+            Until::Time(us) => Some(us),
+            Until::BeforeEntry(_) => None,
+        };
+        return Ok((call(read::of_file(file, until)?, restore)?, time_us));
+    }
+    let store = Store::open(place)?;
+    let catalog = Catalog::existing(&store)?;
+    let (bases, time_us) = catalog.bases_for(until)?;
+    for (at, base) in bases.iter().enumerate() {
+        let backup = read::of_base(&store, &catalog, *base, until).map_err(Into::into);
+        match backup.and_then(|backup| call(backup, &restore)) {
+            Err(error) if error.is::<BadBase>() && at + 1 < bases.len() => {
+                warn(&format!("{error:#}; trying another base"));
+            }
+            restored => return Ok((restored?, time_us)),
+        }
+    }
+    bail!("it has no base for that moment")
+}
+
+/// Tells the nodes the time of a backup file.
+async fn report(nodes: &[NodeSpec], header: &backup::Header) {
+    let event = BackupEvent::Stored {
+        time_us: header.made_at_us,
+    };
+    // The backup is good even if no node hears of it, as with nodes of an earlier release.
+    drop(nodes::tell(nodes, header.cluster_id, event).await);
 }
 
 /// Writes the backup beside `path`, checks it, and then gives it its name. So an older backup is replaced only by a
@@ -60,7 +209,7 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
     // Renaming would replace a device such as /dev/null.
     if fs::metadata(path).is_ok_and(|found| !found.is_file()) {
         bail!(
-            "{} is not a file; to write elsewhere, send stdout there: wiber backup - > …",
+            "{} is not a file; to write elsewhere, send stdout there: wiber backup - > …, or add --follow",
             path.display()
         );
     }
@@ -95,6 +244,10 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
     };
     // An incomplete backup is useless. If it cannot be deleted, the next backup overwrites it.
     let header = write().inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    runtime::block_on(async {
+        report(nodes, &header).await;
+        Ok(())
+    })?;
     let size = fs::metadata(path)?.len();
     let line = format!(
         "stored cluster {} up to log entry {} in {} ({size} bytes)\n",
@@ -106,56 +259,12 @@ fn store(nodes: &[NodeSpec], path: &Path) -> anyhow::Result<()> {
 }
 
 /// Writes a backup from the first node of the cluster that can make one.
-async fn download(nodes: &[NodeSpec], out: &mut impl Write) -> anyhow::Result<()> {
-    let (own, mut reasons) = (OwnCluster::new(nodes), Vec::new());
-    for node in nodes {
-        match begin(node, &own).await {
-            Ok(answer) => {
-                return copy(answer, out)
-                    .await
-                    .with_context(|| format!("the backup from {}", node.id));
-            }
-            Err(error) => reasons.push(format!("{}: {error:#}", node.id)),
-        }
+async fn download(nodes: &[NodeSpec], out: &mut impl Write) -> anyhow::Result<backup::Header> {
+    let (mut download, mut start) = (nodes::Download::begin(nodes).await?, Vec::new());
+    while let Some(part) = download.next().await? {
+        start.extend(part.iter().take(backup::HEADER_BYTES - start.len()));
+        out.write_all(&part).context("the backup cannot be written")?;
     }
-    bail!("no node makes a backup: {}", reasons.join("; "))
-}
-
-async fn begin(node: &NodeSpec, own: &OwnCluster) -> anyhow::Result<AdminResponse> {
-    own.check(node).await?;
-    let answer = admin::send(
-        &node.host,
-        node.admin_port(),
-        admin::get("/backup"),
-        BEGIN_TIMEOUT,
-    )
-    .await
-    // The error's text already contains its source.
-    .map_err(anyhow::Error::msg)?;
-    match answer.response.status() {
-        StatusCode::OK => Ok(answer),
-        StatusCode::NOT_FOUND => bail!("this node has an older version, which makes no backups"),
-        _ => {
-            let reason = timeout(PART_TIMEOUT, answer.body()).await??;
-            bail!("{}", String::from_utf8_lossy(&reason).trim())
-        }
-    }
-}
-
-async fn copy(answer: AdminResponse, out: &mut impl Write) -> anyhow::Result<()> {
-    let AdminResponse {
-        response,
-        connection: _connection,
-    } = answer;
-    let mut body = response.into_body();
-    while let Some(frame) = timeout(PART_TIMEOUT, body.frame())
-        .await
-        .context("stopped: the node is silent")?
-    {
-        let frame = frame.context("the connection was lost; if the node still runs, its log says why")?;
-        if let Some(part) = frame.data_ref() {
-            out.write_all(part).context("cannot be written")?;
-        }
-    }
-    out.flush().context("cannot be written")
+    out.flush().context("the backup cannot be written")?;
+    Ok(backup::Header::decode(start.into())?.0)
 }

@@ -20,7 +20,7 @@ use std::{
 
 use anyhow::{Context as _, bail, ensure};
 use clap::Args;
-use wiber_protocol::{line::check_topic, quantity, record::MAX_BODY_BYTES};
+use wiber_protocol::{line::check_topic, quantity, record::LARGEST_BODY_BYTES};
 
 pub use self::{
     answers::{Ack, Observer, number},
@@ -78,8 +78,8 @@ pub struct BenchOptions {
 fn size(text: &str) -> Result<u64, &'static str> {
     let bytes = text.trim().parse().ok().or_else(|| quantity::size(text));
     bytes
-        .filter(|bytes| (1..=MAX_BODY_BYTES as u64).contains(bytes))
-        .ok_or("expected 1 to 1048576 bytes, such as 256, 16KB or 16KiB")
+        .filter(|bytes| (1..=LARGEST_BODY_BYTES as u64).contains(bytes))
+        .ok_or("expected 1 to 8388608 bytes, such as 256, 16KB or 16KiB")
 }
 
 fn seconds(text: &str) -> Result<u64, &'static str> {

@@ -63,7 +63,7 @@ pub(crate) enum Command {
     History(HistoryOptions),
     /// Print a topic or a pattern of topics as JSON lines, with their settings
     Export(ExportOptions),
-    /// Store the output of `wiber export`
+    /// Store the output of `wiber export`, or copy the streams of a NATS server
     Import(ImportOptions),
     /// Show the status of every node
     Status(StatusOptions),
@@ -83,7 +83,7 @@ pub(crate) enum Command {
     Request(RequestOptions),
     /// Answer the requests on a topic
     Reply(ReplyOptions),
-    /// Store a backup of the running cluster in a file
+    /// Store a backup of the running cluster, once or continuously; list or verify one
     Backup(BackupOptions),
     /// Make a new cluster of a backup
     Restore(RestoreOptions),
@@ -208,7 +208,7 @@ mod tests {
         check(&["--colour"], "unexpected argument '--colour' found (see --help)");
         check(
             &["--size", "0"],
-            "invalid value '0' for '--size <BYTES>': expected 1 to 1048576 bytes, such as 256, 16KB or 16KiB (see --help)",
+            "invalid value '0' for '--size <BYTES>': expected 1 to 8388608 bytes, such as 256, 16KB or 16KiB (see --help)",
         );
         check(
             &["--conns", "many"],

@@ -23,7 +23,7 @@ use tokio::{
 };
 use wiber_client::{RecordDetails, result_ttl_of};
 use wiber_protocol::{
-    record::MAX_BODY_BYTES,
+    record::LARGEST_BODY_BYTES,
     work::{MAX_ERROR_BYTES, stored_error},
 };
 
@@ -130,7 +130,7 @@ impl JobCommand {
                 std::future::pending::<()>().await;
             };
             // An endless writer ends when its pipe is closed.
-            let stdout = stdout.map(|stdout| stdout.take(MAX_BODY_BYTES as u64 + 1));
+            let stdout = stdout.map(|stdout| stdout.take(LARGEST_BODY_BYTES as u64 + 1));
             let read_result = read(stdout, |bytes| result.extend_from_slice(bytes));
             let read_error = read(stderr, |bytes| {
                 // If the worker's stderr is closed, the error still goes to the group.
@@ -161,8 +161,8 @@ impl JobCommand {
             return Err(Failure::OfJob(text_end(error.trim_ascii())));
         };
         match (status.success(), error.trim_ascii()) {
-            _ if result.len() > MAX_BODY_BYTES => Err(Failure::TooLarge(format!(
-                "the command wrote more than {MAX_BODY_BYTES} bytes"
+            _ if result.len() > LARGEST_BODY_BYTES => Err(Failure::TooLarge(format!(
+                "the command wrote more than {LARGEST_BODY_BYTES} bytes"
             ))),
             (true, _) => Ok(result),
             _ if !self.keeps_stdout_of(job) && is_stdout_closed() => {

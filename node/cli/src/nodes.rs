@@ -24,7 +24,7 @@ use wiber_protocol::{
 use self::running::RunningCluster;
 pub(crate) use self::{
     find::{DEFAULT_CONFIG, SYSTEM_CONFIG, config_from_environment, config_in_current_folder},
-    own_cluster::{NodeError, OwnCluster},
+    own_cluster::{NodeError, OwnCluster, cluster_of},
 };
 use crate::{
     admin,
@@ -119,7 +119,7 @@ impl NodesOptions {
         let Some((path, expected)) = self.config_file().zip(self.expected_cluster()) else {
             return Ok(());
         };
-        let found = runtime::block_on(async { Ok(own_cluster::cluster_of(nodes).await) })?;
+        let found = runtime::block_on(async { Ok(cluster_of(nodes).await) })?;
         match found.filter(|found| *found != expected) {
             Some(found) => bail!(
                 "{} names the cluster {expected}, but its addresses lead to the cluster {found}. Start the right cluster; \

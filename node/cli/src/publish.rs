@@ -12,7 +12,7 @@ pub(crate) mod import;
 mod lines;
 pub(crate) mod options;
 mod plain_text;
-mod progress;
+pub(crate) mod progress;
 mod record_options;
 mod report;
 mod result;

@@ -2,18 +2,22 @@
 
 use std::{
     fmt::Write as _,
-    io::{self, IsTerminal as _},
     path::PathBuf,
     time::{SystemTime, UNIX_EPOCH},
 };
 
-use anyhow::{Context as _, bail};
-use chrono::DateTime;
+use anyhow::Context as _;
 use clap::Args;
 use wiber_folder::restore::{self, Existing};
 use wiber_protocol::config::{ClusterConfig, NodeSpec};
 
-use crate::{exit::usage, exit_codes, nodes, output::print};
+use crate::{
+    backup::{self, Until},
+    exit::usage,
+    exit_codes, nodes,
+    output::print,
+    when,
+};
 
 /// The data root of the Debian package and of the container.
 const SYSTEM_DATA_ROOT: &str = "/var/lib/wiber";
@@ -21,12 +25,19 @@ const SYSTEM_DATA_ROOT: &str = "/var/lib/wiber";
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
     "Run it on the machine of the node that gets the data. No node of the configuration may run with data.\n\n\
-     Examples:\n  wiber restore monday.wiber\n  wiber restore monday.wiber --replace\n  zstd -dc monday.wiber.zst | wiber restore -\n\n",
+     Examples:\n  wiber restore s3://backups/wiber --at '2026-11-27 14:38'\n  wiber restore monday.wiber --replace\n  zstd -dc monday.wiber.zst | wiber restore -\n\n",
     exit_codes!("if the node is ready to start", "if not")
 ))]
 pub(crate) struct RestoreOptions {
-    /// A file that `wiber backup` wrote; `-` reads from stdin
+    /// A file that `wiber backup` wrote, `-` for stdin, or the folder or `s3://bucket/prefix` of `wiber backup --follow`
+    #[arg(value_name = "PLACE")]
     file: PathBuf,
+    /// Restore the cluster as it was at this time, such as '2026-11-27 14:38:30' or 10m [default: the newest moment]
+    #[arg(long, value_name = "TIME", value_parser = when::since, conflicts_with = "before_entry")]
+    at: Option<i64>,
+    /// Restore the log up to the entry before this one
+    #[arg(long, value_name = "N")]
+    before_entry: Option<u64>,
     /// The new cluster's configuration file [default: `WIBER_CONFIG`, config/cluster.yaml, cluster.yaml or /etc/wiber/cluster.yaml]
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -62,9 +73,6 @@ impl RestoreOptions {
 }
 
 pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
-    if restore::is_stdin(&options.file) && io::stdin().is_terminal() {
-        bail!(usage("a backup is binary data: name a file, or send it to stdin"));
-    }
     let (config, own) = read_config(options).map_err(usage)?;
     restore_to(options, &config, &own)
 }
@@ -90,12 +98,23 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     } else {
         Existing::Refuse
     };
-    let restored = restore::restore(&options.file, own, config, &options.data_root(), existing, now_us)?;
+    let until = (options.at.map(Until::Time)).or(options.before_entry.map(Until::BeforeEntry));
+    let read = backup::read(&options.file, until.unwrap_or(Until::End), |backup| {
+        restore::restore(backup, own, config, &options.data_root(), existing, now_us)
+    });
+    let name = if backup::is_standard(&options.file) {
+        "stdin".into()
+    } else {
+        options.file.to_string_lossy()
+    };
+    let (restored, time_us) = read.with_context(|| format!("cannot restore {name}"))?;
     let start = |node: &NodeSpec| nodes::node_command(&node.id, &options.config(), &options.data_root());
-    let made_at = DateTime::from_timestamp_micros(restored.header.made_at_us).unwrap_or_default();
     let mut text = format!(
-        "restored the backup of {} to {}, as the new cluster {}\n",
-        made_at.format("%Y-%m-%d %H:%M:%S UTC"),
+        "restored the backup {} to {}, as the new cluster {}\n",
+        time_us.map_or_else(
+            || format!("up to log entry {}", restored.last_index),
+            |us| format!("of {}", backup::time_text(us))
+        ),
         restored.folder.display(),
         restored.cluster_id,
     );

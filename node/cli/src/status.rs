@@ -18,7 +18,7 @@ use wiber_protocol::{
     census::{Census, Doubt},
     config::NodeSpec,
     denial,
-    status::{Formation, MemberList, MemberStatus, NodeStatus, Quorum, Role, Standing, Verdict},
+    status::{BackupAges, Formation, MemberList, MemberStatus, NodeStatus, Quorum, Role, Standing, Verdict},
 };
 
 use crate::{
@@ -208,6 +208,22 @@ impl<'a> Report<'a> {
     }
 }
 
+/// Returns the line with the ages of the newest backups. It is empty if no node knows of one.
+fn backup_line(report: &Report<'_>) -> String {
+    let age = |of: fn(BackupAges) -> Option<u64>, kind: &str| {
+        let ages = report.rows.iter().filter_map(|row| of(row.status()?.backups?));
+        Some(format!("{} old ({kind})", crate::units::whole_span(ages.min()?)))
+    };
+    let ages = [
+        age(|of| of.continuous_ms, "continuous"),
+        age(|of| of.file_ms, "file"),
+    ];
+    match ages.into_iter().flatten().collect::<Vec<_>>().join(", ") {
+        ages if ages.is_empty() => ages,
+        ages => format!("newest backup: {ages}\n"),
+    }
+}
+
 /// Formats the nodes as a table or as a JSON document. The text ends in a line end.
 fn write(report: &Report<'_>, attention: &Attention, json: bool, style: Style) -> anyhow::Result<String> {
     #[derive(Serialize)]
@@ -243,6 +259,7 @@ fn write(report: &Report<'_>, attention: &Attention, json: bool, style: Style) -
         table::table(&report.rows, &report.verdict, style)
             + &settings
             + &nats
+            + &backup_line(report)
             + &hint.unwrap_or_default()
             + &attention::lines(attention)
     })

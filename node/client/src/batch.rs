@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use wiber_protocol::line::{Command, LineError, MAX_BATCH_BYTES, Reply};
+use wiber_protocol::line::{Command, InputLimits, LineError, Reply};
 
 use crate::{
     Client, Inner, Publish, PublishError, Published,
@@ -46,7 +46,8 @@ impl From<PublishError> for BatchError {
 impl Client {
     /// Stores all of the messages or none, and returns a result for each. They may belong to different topics.
     ///
-    /// A batch has 1 to 1,000 messages with at most 2 MiB together. Delayed ones need log format 4. All expectations refer to
+    /// A batch has 1 to 1,000 messages with at most 2 MiB together, or 1 MiB above a raised `limits.max_message`.
+    /// Delayed ones need log format 4. All expectations refer to
     /// the state before the batch. `deadline` replaces the deadlines of the messages.
     ///
     /// # Errors
@@ -97,8 +98,8 @@ pub(crate) fn with_messages<'a>(
                 .map_err(|error| BatchError::at(at, error))?,
         );
         bytes += message.size_bytes() + id.map_or(0, str::len);
-        if bytes > MAX_BATCH_BYTES {
-            return Err(rejected(LineError::BATCH_TOO_LARGE).into());
+        if bytes > InputLimits::LARGEST.batch_bytes() {
+            return Err(PublishError::Rejected(InputLimits::LARGEST.large_batch()).into());
         }
     }
     Ok(command.into())

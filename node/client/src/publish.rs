@@ -11,7 +11,7 @@ use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
     line::{Command, LineError, PublishCommand, PublishOptions, Reply},
-    record::MAX_BODY_BYTES,
+    record::LARGEST_BODY_BYTES,
 };
 
 use crate::{
@@ -53,7 +53,7 @@ pub struct Publish {
 }
 
 impl Publish {
-    /// Creates a message with a body of 0 to [`MAX_BODY_BYTES`] bytes. The cluster's configuration may set a lower
+    /// Creates a message with a body of 0 bytes to 1 MiB. The cluster's configuration may set another
     /// limit.
     pub fn new(topic: impl Into<String>, body: impl Into<Bytes>) -> Self {
         Self {
@@ -132,8 +132,8 @@ impl Publish {
 
     /// Like [`Self::command`]. Without an id, the node chooses one.
     pub(crate) fn command_with(&self, id: Option<&str>) -> Result<Bytes, PublishError> {
-        if self.body.len() > MAX_BODY_BYTES {
-            let max_bytes = MAX_BODY_BYTES as u64;
+        if self.body.len() > LARGEST_BODY_BYTES {
+            let max_bytes = LARGEST_BODY_BYTES as u64;
             return Err(PublishError::TooLarge { max_bytes });
         }
         let line = Command::Publish(PublishCommand {

@@ -8,7 +8,7 @@
 //!  8  version u32      the log format minus 1, but at least 1, so that older programs refuse it
 //! 12  snapshot_len u32 0 if retention has not deleted anything
 //! 16  cluster u128     the cluster that the backup was made of
-//! 32  made_at_us i64   by the node's clock, since the Unix epoch
+//! 32  made_at_us i64   in cluster time, since the Unix epoch
 //! 40  first_index u64  of the first log entry in the file
 //! 48  last_index u64   of the last one
 //! 56  snapshot_len u32 its upper half
@@ -19,6 +19,8 @@
 //! ```
 //!
 //! Integers are little-endian. A file that was cut off, changed or extended anywhere is refused.
+
+mod piece;
 
 use std::{
     fs::File,
@@ -35,9 +37,11 @@ use wiber_protocol::{
 use wiber_state::Snapshot;
 use wiber_storage::MAX_ENTRY_BYTES;
 
+pub use self::piece::{FULL_PIECE_BYTES, Piece, time_of};
+
 const MAGIC: &[u8; 8] = b"WIBERBAK";
 const VERSION: u32 = wiber_protocol::upkeep::NEWEST_LOG_FORMAT - 1;
-const HEADER_BYTES: usize = 64;
+pub const HEADER_BYTES: usize = 64;
 const END_MAGIC: u32 = u32::from_le_bytes(*b"WEND");
 const END_BYTES: usize = 16;
 
@@ -64,6 +68,35 @@ pub struct Header {
     pub made_at_us: i64,
     pub first_index: u64,
     pub last_index: u64,
+}
+
+impl Header {
+    /// Also returns the length of the snapshot.
+    pub fn decode(mut bytes: Bytes) -> Result<(Self, u64), BackupError> {
+        if bytes.len() != HEADER_BYTES || !bytes.starts_with(MAGIC) {
+            return Err(BackupError::NotABackup);
+        }
+        let found = crc32c::crc32c(&bytes[..HEADER_BYTES - 4]);
+        if found != (&bytes[HEADER_BYTES - 4..]).get_u32_le() {
+            return Err(BackupError::Damaged {
+                at: HEADER_BYTES as u64,
+                what: "the checksum of the header is wrong".to_owned(),
+            });
+        }
+        bytes.advance(MAGIC.len());
+        let version = bytes.get_u32_le();
+        if !(1..=VERSION).contains(&version) {
+            return Err(BackupError::Version(version));
+        }
+        let lower_half = u64::from(bytes.get_u32_le());
+        let header = Self {
+            cluster_id: ClusterId(bytes.get_u128_le()),
+            made_at_us: bytes.get_i64_le(),
+            first_index: bytes.get_u64_le(),
+            last_index: bytes.get_u64_le(),
+        };
+        Ok((header, u64::from(bytes.get_u32_le()) << 32 | lower_half))
+    }
 }
 
 /// The checksum and the length of the file up to some point.
@@ -113,11 +146,7 @@ impl Encoder {
 
     pub fn entries<'a>(&mut self, entries: impl Iterator<Item = &'a Bytes>) -> Bytes {
         let mut out = BytesMut::new();
-        for entry in entries {
-            // The log refuses entries above `MAX_ENTRY_BYTES`.
-            out.put_u32_le(u32::try_from(entry.len()).unwrap_or(u32::MAX));
-            out.put_slice(entry);
-        }
+        put_entries(&mut out, entries);
         self.0.add(&out);
         out.freeze()
     }
@@ -128,6 +157,14 @@ impl Encoder {
         out.put_u32_le(self.0.crc);
         out.put_u64_le(self.0.bytes + END_BYTES as u64);
         out.freeze()
+    }
+}
+
+fn put_entries<'a>(out: &mut BytesMut, entries: impl Iterator<Item = &'a Bytes>) {
+    for entry in entries {
+        // The log refuses entries above `MAX_ENTRY_BYTES`.
+        out.put_u32_le(u32::try_from(entry.len()).unwrap_or(u32::MAX));
+        out.put_slice(entry);
     }
 }
 
@@ -143,38 +180,20 @@ pub struct Reader<R> {
     pub log_format: u32,
     /// The position of the last entry that was read, or of the retention cut.
     pub last: Option<LogId>,
+    /// A restore needs the entries up to this one, because they have the copies of the snapshot's records.
+    pub needed_index: u64,
 }
 
 impl<R: Read> Reader<R> {
     pub fn new(mut input: R) -> Result<Self, BackupError> {
         let mut sum = Sum::default();
-        let mut bytes = match read(&mut input, &mut sum, HEADER_BYTES) {
+        let (header, snapshot_len) = match read(&mut input, &mut sum, HEADER_BYTES) {
             Err(BackupError::CutOff(_)) => return Err(BackupError::NotABackup),
-            bytes => bytes?,
+            bytes => Header::decode(bytes?)?,
         };
-        let found = crc32c::crc32c(&bytes[..HEADER_BYTES - 4]);
-        let expected = (&bytes[HEADER_BYTES - 4..]).get_u32_le();
-        if bytes.split_to(8) != MAGIC[..] {
-            return Err(BackupError::NotABackup);
-        }
-        let version = bytes.get_u32_le();
-        if found != expected {
-            return Err(damaged(sum, "the checksum of the header is wrong"));
-        }
-        if !(1..=VERSION).contains(&version) {
-            return Err(BackupError::Version(version));
-        }
-        let lower_half = u64::from(bytes.get_u32_le());
-        let header = Header {
-            cluster_id: ClusterId(bytes.get_u128_le()),
-            made_at_us: bytes.get_i64_le(),
-            first_index: bytes.get_u64_le(),
-            last_index: bytes.get_u64_le(),
-        };
-        let snapshot_len = u64::from(bytes.get_u32_le()) << 32 | lower_half;
         let snapshot_len = usize::try_from(snapshot_len).map_err(io::Error::other)?;
         let snapshot = read(&mut input, &mut sum, snapshot_len)?;
-        let (mut last, mut log_format) = (None, 1);
+        let (mut last, mut log_format, mut needed_index) = (None, 1, 0);
         if !snapshot.is_empty() {
             let decoded = Snapshot::decode(&snapshot).map_err(|error| damaged(sum, error.to_string()))?;
             if decoded.checkpoint.cut_entry > Some(header.last_index) {
@@ -184,6 +203,7 @@ impl<R: Read> Reader<R> {
                 ));
             }
             (last, log_format) = (decoded.checkpoint.applied, decoded.log_format());
+            needed_index = decoded.checkpoint.cut_entry.unwrap_or(header.first_index);
         }
         if last.map_or(0, |last| last.index + 1) != header.first_index {
             return Err(damaged(sum, "the log does not continue the snapshot"));
@@ -195,6 +215,7 @@ impl<R: Read> Reader<R> {
             snapshot,
             log_format,
             last,
+            needed_index,
         })
     }
 
@@ -221,11 +242,6 @@ impl<R: Read> Reader<R> {
         }
         self.last = Some(entry.log_id);
         Ok(Some(entry))
-    }
-
-    /// Returns how many bytes were read so far. After the last entry, this is the size of the backup.
-    pub fn bytes(&self) -> u64 {
-        self.sum.bytes
     }
 
     fn check_end(&mut self) -> Result<(), BackupError> {

@@ -4,6 +4,7 @@
 //! node.lock       locked while the node runs; names the process
 //! identity.json   the node's name, Raft id and cluster
 //! lamport         the ceiling of the Lamport clock
+//! backups.json    the times of the newest backups
 //! peers.json      the versions of the other nodes
 //! log/            the replicated log
 //! index/          sealed index segments, and the newest snapshot of the state

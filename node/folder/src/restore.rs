@@ -1,17 +1,19 @@
-//! Makes the data folder of a new cluster's first node from a backup file.
+//! Makes the data folder of a new cluster's first node from a backup.
 
 use std::{
-    fs::{self, File},
-    io::{self, BufReader, ErrorKind, Read},
+    fs,
+    io::{ErrorKind, Read},
     path::{Path, PathBuf},
     sync::Arc,
 };
 
 use anyhow::{Context as _, anyhow, bail};
+use bytes::Bytes;
 use rand::Rng;
 use wiber_net::admin::statuses;
 use wiber_protocol::{
     config::{ClusterConfig, NodeSpec},
+    entry::Entry,
     ids::{ClusterId, LogId},
     lock::StartedBy,
 };
@@ -19,7 +21,7 @@ use wiber_storage::{Log, LogOptions, NoObserver, RealDisk, Stamp, StoredEntry};
 
 use crate::{
     atomic_file::{AtomicFiles as _, OsFiles, sync_folder},
-    backup::{self, BackupError, Header},
+    backup,
     data_dir::{CUT, DataDir, give_to_owner},
     identity::{ContinuedLog, Identity, member, random_cluster_id},
     in_place,
@@ -29,15 +31,33 @@ use crate::{
 
 /// Maximum size of the log entries that are appended at once, in bytes.
 const APPEND_BYTES: usize = 1 << 20;
-/// Size of the buffer for reading the backup, in bytes.
-const READ_BYTES: usize = 1 << 20;
 
-type Backup = backup::Reader<Box<dyn Read>>;
+/// The parts of a backup.
+pub struct Backup<E> {
+    /// See [`backup::Reader`] for the first three fields.
+    pub snapshot: Bytes,
+    pub log_format: u32,
+    pub cut: Option<LogId>,
+    /// The entries after the cut. The backup is whole only if they end without an error.
+    pub entries: E,
+}
+
+impl<R: Read> backup::Reader<R> {
+    pub fn into_backup(mut self) -> Backup<impl Iterator<Item = anyhow::Result<Entry>>> {
+        Backup {
+            snapshot: std::mem::take(&mut self.snapshot),
+            log_format: self.log_format,
+            cut: self.last,
+            entries: std::iter::from_fn(move || self.next_entry().map_err(Into::into).transpose()),
+        }
+    }
+}
 
 /// The result of [`restore`].
 #[derive(Clone, Debug)]
 pub struct Restored {
-    pub header: Header,
+    /// The last log entry.
+    pub last_index: u64,
     /// The data folder of the new cluster's first node.
     pub folder: PathBuf,
     pub cluster_id: ClusterId,
@@ -53,24 +73,20 @@ pub enum Existing {
     SetAside,
 }
 
-/// Writes the data folder of the node `own` from the backup `file`; `-` stands for stdin. The node is then the only
+/// Writes the data folder of the node `own` from a backup. The node is then the only
 /// member of a new cluster, and the other nodes of `config` may join it. `now_us` is the current time.
 ///
 /// Fails if the backup is incomplete or damaged, or if a node of `config` runs in a cluster.
 /// The backup is read only once, so it can come from a pipe. The folder gets its name when
 /// it is complete, so a crash leaves nothing that a node would use. After an error, everything written is deleted.
 pub fn restore(
-    file: &Path,
+    backup: Backup<impl Iterator<Item = anyhow::Result<Entry>>>,
     own: &NodeSpec,
     config: &ClusterConfig,
     data_root: &Path,
     existing: Existing,
     now_us: i64,
 ) -> anyhow::Result<Restored> {
-    let name = if is_stdin(file) { Path::new("stdin") } else { file };
-    let cannot = || format!("cannot restore {}", name.display());
-    let backup = open(file).with_context(cannot)?;
-    let header = backup.header.clone();
     let mut locked = lock_folders(own, config, data_root, existing, now_us)?;
     let is_missing = |folder: &&Path| !folder.as_os_str().is_empty() && !folder.exists();
     let new_folders: Vec<&Path> = data_root.ancestors().take_while(is_missing).collect();
@@ -87,8 +103,8 @@ pub fn restore(
         (data_root, format!("{}.restoring", own.id), target.clone())
     };
     let folder = DataDir::open(parent, &partial, StartedBy::Hand, 0, now_us)?;
-    let written = write_folder(backup, own, config, &folder).with_context(cannot);
-    let cluster_id = written.inspect_err(|_| {
+    let written = write_folder(backup, own, config, &folder);
+    let (cluster_id, last_index) = written.inspect_err(|_| {
         // The next attempt overwrites a folder that cannot be deleted.
         drop(fs::remove_dir_all(folder.path()));
         for folder in &new_folders {
@@ -113,7 +129,7 @@ pub fn restore(
     in_place::complete(&target, now_us)?;
     give_to_owner(&target)?;
     Ok(Restored {
-        header,
+        last_index,
         folder: target,
         cluster_id,
         set_aside,
@@ -164,27 +180,13 @@ fn lock_folders(
     Ok(locked)
 }
 
-/// Returns whether `file` stands for stdin.
-pub fn is_stdin(file: &Path) -> bool {
-    file == Path::new("-")
-}
-
-fn open(file: &Path) -> Result<Backup, BackupError> {
-    let input: Box<dyn Read> = if is_stdin(file) {
-        Box::new(io::stdin())
-    } else {
-        Box::new(File::open(file)?)
-    };
-    backup::Reader::new(Box::new(BufReader::with_capacity(READ_BYTES, input)))
-}
-
-/// Writes the files of the data folder. Returns the id of the new cluster.
+/// Writes the files of the data folder. Returns the id of the new cluster, and the index of its last entry.
 fn write_folder(
-    backup: Backup,
+    backup: Backup<impl Iterator<Item = anyhow::Result<Entry>>>,
     own: &NodeSpec,
     config: &ClusterConfig,
     folder: &DataDir,
-) -> anyhow::Result<ClusterId> {
+) -> anyhow::Result<(ClusterId, u64)> {
     for leftover in [folder.log_dir(), folder.index_dir()] {
         match fs::remove_dir_all(&leftover) {
             Err(error) if error.kind() != ErrorKind::NotFound => {
@@ -202,7 +204,7 @@ fn write_folder(
     let identity = Identity::of_new_cluster(member(own), others.collect(), cluster_id, log, rng);
     identity.store(&folder.identity_path(), &OsFiles)?;
     sync_folder(folder.path())?;
-    Ok(cluster_id)
+    Ok((cluster_id, last.index))
 }
 
 fn refuse_existing(folder: &Path) -> anyhow::Result<()> {
@@ -220,7 +222,11 @@ fn refuse_existing(folder: &Path) -> anyhow::Result<()> {
 }
 
 /// Writes the log and the index. Returns the position of the last log entry.
-fn write_data(backup: Backup, folder: &DataDir, cluster_id: ClusterId) -> anyhow::Result<LogId> {
+fn write_data(
+    backup: Backup<impl Iterator<Item = anyhow::Result<Entry>>>,
+    folder: &DataDir,
+    cluster_id: ClusterId,
+) -> anyhow::Result<LogId> {
     let stamp = Stamp {
         cluster: cluster_id.0,
         group: 0,
@@ -230,7 +236,7 @@ fn write_data(backup: Backup, folder: &DataDir, cluster_id: ClusterId) -> anyhow
     let disk = Arc::new(RealDisk::new());
     let (log, _) = Log::open(&folder.log_dir(), options, disk, Arc::new(NoObserver))?;
     // The results of the single writes are not needed: after a failed write, the log reports it below.
-    if let Some(cut) = backup.last {
+    if let Some(cut) = backup.cut {
         let index_dir = folder.index_dir();
         fs::create_dir_all(&index_dir).with_context(|| format!("cannot create {}", index_dir.display()))?;
         OsFiles.replace(&index_dir.join(CUT), &backup.snapshot)?;
@@ -243,13 +249,19 @@ fn write_data(backup: Backup, folder: &DataDir, cluster_id: ClusterId) -> anyhow
 /// Writes the entries of a backup to `log` and closes it. Returns the position of the last entry.
 ///
 /// The log keeps `reserve_bytes` of the disk free for itself.
-fn write_log(mut backup: backup::Reader<impl Read>, log: &Log, reserve_bytes: u64) -> anyhow::Result<LogId> {
+fn write_log(
+    mut backup: Backup<impl Iterator<Item = anyhow::Result<Entry>>>,
+    log: &Log,
+    reserve_bytes: u64,
+) -> anyhow::Result<LogId> {
     let no_space = |backup_bytes: u64| {
         let needed_mib = (backup_bytes + reserve_bytes).div_ceil(1 << 20);
         anyhow!("there is not enough free disk space: the data needs {needed_mib} MiB")
     };
     let (mut batch, mut batch_bytes) = (Vec::new(), 0);
-    while let Some(entry) = backup.next_entry()? {
+    let (mut last, mut bytes) = (backup.cut, backup.snapshot.len() as u64);
+    while let Some(entry) = backup.entries.next().transpose()? {
+        (last, bytes) = (Some(entry.log_id), bytes + entry.bytes().len() as u64);
         raise_version_for(log, &entry);
         batch_bytes += entry.bytes().len();
         batch.push(StoredEntry {
@@ -263,13 +275,15 @@ fn write_log(mut backup: backup::Reader<impl Read>, log: &Log, reserve_bytes: u6
             // A log on a full disk does not fail: it waits for space.
             if !log.has_disk_space() {
                 // Read the rest to learn how large the backup is.
-                while backup.next_entry()?.is_some() {}
-                bail!(no_space(backup.bytes()));
+                for entry in backup.entries {
+                    bytes += entry?.bytes().len() as u64;
+                }
+                bail!(no_space(bytes));
             }
         }
     }
     log.append(batch, Box::new(|_| ()))?;
-    let last = backup.last.context("the backup has no log entries")?;
+    let last = last.context("the backup has no log entries")?;
     // Every entry in a backup is committed, so the node can apply all of them before it answers clients.
     log.save_committed(last.term, last.index);
     log.close();
@@ -277,18 +291,15 @@ fn write_log(mut backup: backup::Reader<impl Read>, log: &Log, reserve_bytes: u6
         bail!(error);
     }
     if !log.has_disk_space() || log.flushed_index() != Some(last.index) {
-        bail!(no_space(backup.bytes()));
+        bail!(no_space(bytes));
     }
     Ok(last)
 }
 
 #[cfg(test)]
 mod tests {
-    use bytes::Bytes;
     use wiber_memory_disk::MemoryDisk;
-    use wiber_protocol::{entry::Entry, ids::GroupId};
-
-    use wiber_protocol::entry::EntryKind;
+    use wiber_protocol::{entry::EntryKind, ids::GroupId};
 
     use super::*;
 
@@ -308,7 +319,7 @@ mod tests {
         let options = LogOptions::new(Stamp { cluster: 1, group: 0 });
         let reserve_bytes = options.reserve_bytes;
         let (log, _) = Log::open(Path::new("log"), options, disk, Arc::new(NoObserver))?;
-        write_log(backup::Reader::new(&file[..])?, &log, reserve_bytes)
+        write_log(backup::Reader::new(&file[..])?.into_backup(), &log, reserve_bytes)
     }
 
     #[test]

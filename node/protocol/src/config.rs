@@ -137,7 +137,7 @@ pub struct Retention {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub struct Limits {
-    /// Maximum size of a message body that a node accepts from a publisher, in bytes. It is at most [`MAX_BODY_BYTES`].
+    /// Maximum size of a message body that a node accepts from a publisher, in bytes. It is at most 8 MiB.
     #[serde(rename = "max_message", deserialize_with = "rules::message_size")]
     pub max_message_bytes: usize,
 }

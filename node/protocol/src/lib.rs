@@ -16,6 +16,7 @@ pub mod group_events;
 pub mod group_op;
 pub mod group_report;
 pub mod ids;
+pub mod import;
 pub mod jobs;
 pub mod lanes;
 pub mod life;

@@ -14,6 +14,7 @@ use serde::{Deserialize, Serialize};
 mod command;
 mod group_details;
 mod http;
+mod input_limits;
 mod listing;
 mod nodes;
 mod origin;
@@ -35,6 +36,7 @@ pub use command::{GroupName, JobsCommand};
 pub use command::{ScheduleCommand, ScheduleReply, check_schedule_name};
 pub use group_details::GroupDetails;
 pub use http::looks_like_http;
+pub use input_limits::InputLimits;
 pub use listing::{GroupLine, TopicLine};
 pub use nodes::NodesLine;
 pub use origin::OriginLine;
@@ -48,11 +50,11 @@ pub use topic_details::TopicDetails;
 pub use work_reply::{WorkRefusal, WorkReply};
 
 /// Maximum length of a command line in bytes, without its `\n`. This is the length of the longest message, plus 4,096
-/// bytes for the verb, the topic and the id.
+/// bytes for the verb, the topic and the id. See [`InputLimits`] for larger messages.
 pub const MAX_LINE_BYTES: usize = crate::record::MAX_BODY_BYTES + 4096;
-/// Maximum length of a reply line in bytes. A message may need eight times its size, because the line can contain it
-/// both as JSON text and as base64. Another 64 KiB are for headers and names.
-pub const MAX_ANSWER_LINE_BYTES: usize = 8 * crate::record::MAX_BODY_BYTES + (64 << 10);
+/// Maximum length of a reply line in bytes. The largest message may need three times its size as text. Another 64 KiB are for
+/// headers and names.
+pub const MAX_ANSWER_LINE_BYTES: usize = 3 * crate::record::LARGEST_BODY_BYTES + (64 << 10);
 /// Maximum number of records that one `HISTORY` returns. The limit keeps one reply from occupying the connection for
 /// too long.
 pub const MAX_HISTORY_RECORDS: u64 = 1_000_000;
@@ -67,7 +69,7 @@ pub const DEFAULT_READ_RECORDS: u64 = 50;
 /// Maximum number of messages in one `BATCH`.
 pub const MAX_BATCH_RECORDS: usize = 1_000;
 /// Maximum total size of the bodies, ids, keys and headers in one `BATCH`, in bytes. Ids that the node generates do not
-/// count.
+/// count. See [`InputLimits`] for larger messages.
 pub const MAX_BATCH_BYTES: usize = 2 << 20;
 
 /// Maximum number of topics that one `TOPICS` returns. The next `TOPICS` can start after the last name.

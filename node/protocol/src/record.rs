@@ -40,8 +40,10 @@ const VERSION: u8 = 1;
 pub const MAX_TOPIC_BYTES: usize = 249;
 /// Maximum length of a message id, in bytes.
 pub const MAX_ID_BYTES: usize = 256;
-/// Maximum size of a message body, in bytes. `limits.max_message` in the configuration may lower it.
+/// Maximum size of a message body, in bytes, unless `limits.max_message` in the configuration sets another one.
 pub const MAX_BODY_BYTES: usize = 1 << 20;
+/// The highest `limits.max_message`.
+pub const LARGEST_BODY_BYTES: usize = 8 << 20;
 /// Maximum number of headers of a message.
 pub const MAX_HEADERS: usize = 32;
 /// Maximum length of a header's key, in bytes.
@@ -120,7 +122,8 @@ impl Record {
 
     /// Returns the oldest log format that can store the record.
     pub fn log_format(&self) -> u32 {
-        self.extras.as_deref().map_or(1, Extras::log_format)
+        let of_size = if self.body.len() > MAX_BODY_BYTES { 4 } else { 1 };
+        self.extras.as_deref().map_or(1, Extras::log_format).max(of_size)
     }
 
     /// Returns false if the record only changes a consumer group or a topic. Such a record has no offset, and readers

@@ -3,6 +3,8 @@
 //! All values are the node's own state at `at_us`. An unknown value is `null`, never 0.
 
 #[cfg(not(target_arch = "wasm32"))]
+mod backups;
+#[cfg(not(target_arch = "wasm32"))]
 mod capacity;
 mod clock;
 #[cfg(not(target_arch = "wasm32"))]
@@ -15,6 +17,8 @@ mod verdict;
 
 use serde::{Deserialize, Serialize};
 
+#[cfg(not(target_arch = "wasm32"))]
+pub use self::backups::{BackupAges, BackupEvent, BackupNews};
 #[cfg(not(target_arch = "wasm32"))]
 pub use self::capacity::{CleaningStatus, Filling, LimitUse, LimitsStatus, TopicSize};
 pub use self::clock::{
@@ -206,6 +210,10 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub configuration: Option<ConfigurationStatus>,
+    /// Absent unless `wiber backup` has reported a backup to the node.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub backups: Option<BackupAges>,
     /// What an operator should know, such as a full disk, a limit that is nearly reached, or a difference between
     /// `cluster.yaml` and the committed membership.
     pub warnings: Vec<String>,

@@ -15,6 +15,7 @@ use bytes::Bytes;
 pub use self::timing::LeaderTaskKind as DutyKind;
 pub use self::timing::{Fulfilment, LeaderTaskKind, Life, Timing};
 use crate::{
+    import::{IMPORT_FORMAT, ImportOp, Imported},
     pattern::Pattern,
     settings::GroupPolicy,
     topic_op::TopicSettings,
@@ -161,6 +162,7 @@ pub enum StreamOp {
     Tick,
     /// Changes the consumer with this name.
     Consumer(String, ConsumerOp),
+    Import(ImportOp),
 }
 
 /// A change to a consumer.
@@ -212,6 +214,8 @@ pub struct StreamMessage {
     pub rollup: Option<Rollup>,
     /// A message that has this needs log format 3.
     pub timing: Option<Box<Timing>>,
+    /// Set if the record is a copy from another server. It then has that server's time.
+    pub imported: Option<Imported>,
 }
 
 /// A reason to refuse a message or a change that only streams have.
@@ -253,6 +257,11 @@ impl ConsumerDefinition {
         std::iter::once(self.settings.ack_timeout_ms).chain(self.later_timeouts_ms.iter().copied())
     }
 
+    pub fn ack_timeout_ms(&self, attempt: u64) -> u64 {
+        let timeouts = (1..=attempt.max(1)).zip(self.ack_timeouts_ms());
+        timeouts.last().map_or(0, |(_, timeout_ms)| timeout_ms)
+    }
+
     pub fn max_deliveries(&self) -> Option<u64> {
         Some(self.settings.max_deliveries).filter(|max| *max > 0)
     }
@@ -286,6 +295,7 @@ impl StreamOp {
             Self::Define { definition, .. } if definition.rules != StreamRules::default() => 3,
             Self::Consumer(_, ConsumerOp::Define { definition, .. }) => definition.log_format(),
             Self::Tick | Self::Consumer(_, ConsumerOp::Terminate { .. } | ConsumerOp::Reset { .. }) => 3,
+            Self::Import(_) => IMPORT_FORMAT,
             _ => 2,
         }
     }
@@ -295,6 +305,7 @@ impl StreamOp {
         match self {
             Self::Define { replaces, .. } => *replaces > 0,
             Self::Consumer(_, op) => *op == ConsumerOp::Delete,
+            Self::Import(_) => false,
             Self::Tick | Self::Delete | Self::Purge { .. } | Self::DeleteMessage { .. } => true,
         }
     }

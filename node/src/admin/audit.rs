@@ -20,8 +20,8 @@ fn action(method: &Method, path: &str) -> Option<&'static str> {
     Some(match path {
         "/backup" => "back up",
         _ if method.is_safe() => return None,
-        // These act as a NATS client of the session, which logs its own changes.
-        "/nats/tail" | "/nats/request" => return None,
+        // The session logs the changes that these make.
+        "/nats/tail" | "/nats/request" | "/backup/news" | "/import" => return None,
         "/members" => "change members",
         "/switch-format" => "switch log format",
         "/reload" => "reload",

@@ -29,6 +29,37 @@ pub(super) async fn large_json_body(
     example: &str,
     max_bytes: usize,
 ) -> Result<Bytes, Refusal> {
+    typed_body(
+        headers,
+        body,
+        ("application/json", example),
+        (max_bytes, BODY_TIMEOUT),
+    )
+    .await
+}
+
+/// Browsers need another site's permission for this type, too.
+pub(super) async fn binary_body(
+    headers: &HeaderMap,
+    body: Body,
+    example: &str,
+    max_bytes: usize,
+) -> Result<Bytes, Refusal> {
+    typed_body(
+        headers,
+        body,
+        ("application/octet-stream", example),
+        (max_bytes, 12 * BODY_TIMEOUT),
+    )
+    .await
+}
+
+async fn typed_body(
+    headers: &HeaderMap,
+    body: Body,
+    (content_type, example): (&str, &str),
+    (max_bytes, timeout): (usize, Duration),
+) -> Result<Bytes, Refusal> {
     if headers.contains_key(header::ORIGIN) {
         let reason = "requests of a web page are refused; use curl or the gateway";
         return Err((StatusCode::FORBIDDEN, reason.to_owned()));
@@ -36,11 +67,11 @@ pub(super) async fn large_json_body(
     let kind = headers
         .get(header::CONTENT_TYPE)
         .and_then(|kind| kind.to_str().ok());
-    if kind.is_none_or(|kind| kind.split(';').next() != Some("application/json")) {
-        let reason = format!("the content type must be application/json: {example}");
+    if kind.is_none_or(|kind| kind.split(';').next() != Some(content_type)) {
+        let reason = format!("the content type must be {content_type}: {example}");
         return Err((StatusCode::UNSUPPORTED_MEDIA_TYPE, reason));
     }
-    match tokio::time::timeout(BODY_TIMEOUT, to_bytes(body, max_bytes)).await {
+    match tokio::time::timeout(timeout, to_bytes(body, max_bytes)).await {
         Ok(Ok(bytes)) => Ok(bytes),
         Ok(Err(_)) | Err(_) => Err((
             StatusCode::PAYLOAD_TOO_LARGE,

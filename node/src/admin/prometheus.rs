@@ -51,6 +51,14 @@ pub(super) async fn handle(
         if let Some(expires_s) = admin.gate.certificate_expires_s() {
             page.sample(expiry, &[], expires_s);
         }
+        let age = "wiber_backup_age_seconds";
+        page.gauge(age, "The age of the newest moment that a backup can restore. Only after `wiber backup` has reported one.");
+        let ages = status.backups.unwrap_or_default();
+        for (kind, age_ms) in [("continuous", ages.continuous_ms), ("file", ages.file_ms)] {
+            if let Some(age_ms) = age_ms {
+                page.sample(age, &[("kind", kind)], age_ms / 1_000);
+            }
+        }
         let help = "The schedules whose last run was refused, or whose next one is overdue. Only the leader counts them.";
         page.single(
             Kind::Gauge,

@@ -18,7 +18,7 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{Message, Session, Writer, budget::input::MemoryPermit};
-use wiber_protocol::line::{Line, LineSplitter, MAX_LINE_BYTES, Reply};
+use wiber_protocol::line::{InputLimits, Line, LineSplitter, MAX_LINE_BYTES, Reply};
 
 use self::{
     batch::OpenBatch,
@@ -143,6 +143,7 @@ impl Reader<'_> {
             if is_first && **lines.buffer() == *wiber_net::channels::REQUEST {
                 return self.step(Step::Channels(input)).await.is_some();
             }
+            lines.set_max_line_bytes(self.limits().line_bytes());
             while let Some(line) = lines.next_line() {
                 // Release the memory permit now, because the command may take a while. An open batch still needs it.
                 if self.batch.is_none() {
@@ -170,6 +171,10 @@ impl Reader<'_> {
         }
     }
 
+    fn limits(&self) -> InputLimits {
+        InputLimits::of(self.session.max_message_bytes())
+    }
+
     /// Reads the next bytes from the client into `lines`.
     async fn receive(&mut self, input: &mut Input, lines: &mut LineSplitter) -> Next {
         if self.turn_bytes >= TURN_BYTES {
@@ -178,7 +183,12 @@ impl Reader<'_> {
         }
         let batch_bytes = self.batch.as_ref().map_or(0, |batch| batch.memory_bytes);
         if batch_bytes + lines.buffer().len() >= READ_BYTES && self.large_input.is_none() {
-            let Some(permit) = self.session.input().for_large_input().await else {
+            let Some(permit) = self
+                .session
+                .input()
+                .for_large_input(self.session.max_message_bytes())
+                .await
+            else {
                 return Next::Drop;
             };
             self.large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));

@@ -68,6 +68,10 @@ pub(super) fn write(error: WriteError) -> Vec<u8> {
     written(|out| match error {
         WriteError::Access(error) => access(error, out),
         WriteError::TooLarge { max_bytes } => LineError::TooLarge { max_bytes }.write(out),
+        WriteError::NatsSchedule => LineError::Usage(
+            "the header Nats-Schedule works only from a NATS client; use a delay, or `wiber schedules`",
+        )
+        .write(out),
         WriteError::ForeignReceipt => WorkRefusal::ReceiptExpired.write(Expiry::Foreign, out),
         WriteError::NotDelayed(id) => Reply::NotDelayed { id: &id }.write(out),
         WriteError::Unreadable(_) => {

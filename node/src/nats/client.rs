@@ -18,6 +18,8 @@ use wiber_broker::{
 use wiber_net::tls::Credentials;
 use wiber_protocol::pattern::Pattern;
 
+use wiber_broker::jetstream::headers;
+
 use super::{
     Registered,
     greeting::Greeted,
@@ -139,7 +141,7 @@ impl Reader<'_> {
                     _ => {}
                 }
                 if let Op::Pub(message) = op {
-                    if let Some(message) = self.allow(message)? {
+                    if let Some(message) = self.allow(message)?.filter(|message| !is_dry_run(message)) {
                         self.publish(&message).await;
                     }
                 } else {
@@ -163,7 +165,7 @@ impl Reader<'_> {
             } else if received.len() >= READ_BYTES && large_input.is_none() {
                 // A stranger must not use up the permits.
                 Box::pin(self.log_in(Login::None)).await?;
-                let permit = node.input().for_large_input().await;
+                let permit = node.input().for_large_input(node.max_message_bytes()).await;
                 large_input = Some((permit, Instant::now() + LARGE_INPUT_TIMEOUT));
             }
             received.reserve(read_bytes);
@@ -336,4 +338,16 @@ impl Reader<'_> {
             .allow_subscription(pattern.ok_or("Invalid Subject")?);
         allowed.map_err(|_| format!("Permissions Violation for Subscription to \"{subject}\""))
     }
+}
+
+/// Returns whether the message only asks where it would go, as those of `nats trace` do.
+fn is_dry_run(message: &Message<'_>) -> bool {
+    let header = |name| headers::value(&message.body[..message.header_bytes], name);
+    message.header_bytes > 0
+        && header("Nats-Trace-Only").is_some_and(|only| {
+            ["1", "true", "on"]
+                .iter()
+                .any(|yes| only.eq_ignore_ascii_case(yes.as_bytes()))
+        })
+        && header("Nats-Trace-Dest").is_some()
 }

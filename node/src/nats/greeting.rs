@@ -8,7 +8,7 @@ use tokio::{
     sync::Notify,
 };
 use tokio_util::sync::CancellationToken;
-use wiber_broker::Unavailable;
+use wiber_broker::{Unavailable, jetstream::API_LEVEL};
 use wiber_net::ports::Ports;
 use wiber_protocol::{
     config::{ConfigFile, NodeEntry},
@@ -16,7 +16,7 @@ use wiber_protocol::{
 };
 
 use super::{
-    API_LEVEL, Port, Registered, Transport, VERSION,
+    Port, Registered, Transport, VERSION,
     directory::{Directory, Presence},
     outbox::Outbox,
     router::Profile,
@@ -33,6 +33,8 @@ pub(crate) struct Info {
     pub(super) configured: Directory,
     /// The origins of the web pages that may open a WebSocket.
     pub(super) origins: Vec<String>,
+    /// The names of this node in `cluster.yaml`.
+    pub(super) host_names: Vec<String>,
     /// Whether `cluster.yaml` gives this node a port for NATS clients.
     pub is_configured: bool,
     /// Cancelled when the node is about to stop. The port then accepts no more clients, and tells the connected ones.
@@ -72,6 +74,7 @@ impl Info {
                 .map(|other| (other.id.clone(), Presence::of(other)))
                 .collect(),
             origins: file.nats.origins.clone(),
+            host_names: [&[node.spec().host, node.host.clone()], &file.aliases[..]].concat(),
             is_configured,
             ..Self::default()
         }

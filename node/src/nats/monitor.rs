@@ -46,11 +46,13 @@ pub(crate) fn router(port: Arc<Port>, max_connections: usize) -> Router {
         .route("/healthz", get(healthz))
         .route("/varz", get(varz))
         .route("/connz", get(connz))
+        .route("/routez", get(routez))
+        .route("/subsz", get(subsz))
         .route("/jsz", get(jsz))
         .fallback(async || {
             (
                 StatusCode::NOT_FOUND,
-                "this port has /healthz, /varz, /connz and /jsz\n",
+                "this port has /healthz, /varz, /connz, /routez, /subsz and /jsz\n",
             )
         })
         .with_state(Arc::new(monitor))
@@ -139,7 +141,7 @@ async fn varz(State(monitor): Shared, report: Allowed) -> Json<Value> {
     let memory = wiber_telemetry::metrics::resident_bytes();
     let router = port.hub.router.lock();
     let (traffic, total) = router.totals();
-    let figures = json!({
+    let mut figures = json!({
         "max_connections": monitor.max_connections,
         "connections": router.clients().count(),
         "total_connections": total,
@@ -148,13 +150,31 @@ async fn varz(State(monitor): Shared, report: Allowed) -> Json<Value> {
         "remotes": router.node_count(),
         "leafnodes": 0,
         "slow_consumers": report.counters().nats_slow_consumers.load(Relaxed),
+        "slow_consumer_stats": { "clients": report.counters().nats_slow_consumers.load(Relaxed) },
+        "max_pending": super::router::MAX_CLIENT_BACKLOG,
+        "max_control_line": super::op::MAX_LINE_BYTES,
+        "cores": std::thread::available_parallelism().map_or(1, usize::from),
         "mem": memory.unwrap_or(0),
         "connect_urls": urls,
         "cluster": { "name": "wiber" },
         "jetstream": { "config": usage["config"], "meta": usage["meta_cluster"], "stats": usage },
     });
+    figures["jetstream"]["meta"]["cluster_size"] = json!(port.node.session.followers().len() + 1);
     let parts = [figures, json!(traffic), monitor.age(monitor.start_us)];
     Json(monitor.document(parts.into_iter().fold(port.fields(), merged)))
+}
+
+async fn routez(State(monitor): Shared, _: Allowed) -> Json<Value> {
+    let (name, count) = (
+        &monitor.port.info.fields["server_name"],
+        monitor.port.hub.router.lock().node_count(),
+    );
+    Json(monitor.document(json!({ "server_name": name, "num_routes": count, "routes": [] })))
+}
+
+async fn subsz(State(monitor): Shared, _: Allowed) -> Json<Value> {
+    let count = monitor.port.hub.router.lock().subscription_count();
+    Json(monitor.document(json!({ "num_subscriptions": count })))
 }
 
 async fn connz(

@@ -3,10 +3,10 @@
 pub(super) use wiber_broker::streams::Message;
 
 /// Maximum length of a client's control line without its line end, in bytes.
-const MAX_LINE_BYTES: usize = 4_096;
+pub(super) const MAX_LINE_BYTES: usize = 4_096;
 
 /// Maximum size of a message between nodes. A stored message can gain headers.
-pub(super) const MAX_NODE_BODY_BYTES: usize = 2 * wiber_protocol::record::MAX_BODY_BYTES;
+pub(super) const MAX_NODE_BODY_BYTES: usize = 2 * wiber_protocol::record::LARGEST_BODY_BYTES;
 
 /// An operation that a client or another node has sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -32,7 +32,7 @@ use super::outbox::{Memory, Outbox};
 const MAX_SUBSCRIPTIONS: usize = 100_000;
 const MAX_SUBSCRIPTION_BYTES: usize = 16 << 20;
 /// A client with a larger backlog is disconnected as a slow consumer.
-const MAX_CLIENT_BACKLOG: usize = 64 << 20;
+pub(super) const MAX_CLIENT_BACKLOG: usize = 64 << 20;
 
 /// After this much work, a connection lets other tasks run: the subscribers' writers, and the node's heartbeats. Each
 /// copy of a message counts with its size and [`COPY_WORK_BYTES`].

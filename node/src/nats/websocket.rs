@@ -6,7 +6,10 @@
 use std::{
     io::{self, Cursor},
     net::{IpAddr, SocketAddr},
-    sync::Arc,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
 };
 
 use bytes::{Buf as _, BytesMut};
@@ -23,7 +26,7 @@ use tungstenite::{
     },
     protocol::frame::{
         FrameHeader,
-        coding::{Control, Data, OpCode},
+        coding::{CloseCode, Control, Data, OpCode},
     },
 };
 use wiber_net::{pending::LOGIN_TIMEOUT, tls::Stream};
@@ -58,24 +61,31 @@ impl Port {
     ) -> io::Result<()> {
         let mut received = BytesMut::new();
         let request = timeout(LOGIN_TIMEOUT, read_request(&mut input, &mut received)).await??;
-        let answer = answer(request.as_ref(), &self.info.origins);
+        let answer = answer(request.as_ref(), &self.info.origins, &self.info.host_names);
         let (Ok(text) | Err(text)) = &answer;
         output.write_all(text).await?;
         if answer.is_err() {
             return output.shutdown().await;
         }
-        let ((to_session, session_in), (mut session_out, from_session)) =
+        let ((mut to_session, session_in), (mut session_out, from_session)) =
             (tokio::io::duplex(BUFFER_BYTES), tokio::io::duplex(BUFFER_BYTES));
         let (pings, pinged) = watch::channel(Vec::new());
-        let receiving = async {
+        let is_violated = &AtomicBool::new(false);
+        let receiving = async move {
             // Like the end of the input, an error ends the session.
-            drop(unframe(input, received, to_session, &pings).await);
+            let ended = unframe(input, received, &mut to_session, &pings).await;
+            is_violated.store(
+                ended.is_err_and(|error| error.kind() == io::ErrorKind::InvalidData),
+                Relaxed,
+            );
+            drop(to_session);
             std::future::pending::<()>().await;
         };
         let mut sending = std::pin::pin!(futures_util::future::maybe_done(frame(
             from_session,
             output,
-            pinged
+            pinged,
+            is_violated
         )));
         let session = async {
             if let Some(greeted) = self
@@ -112,7 +122,7 @@ async fn read_request(input: &mut Input, received: &mut BytesMut) -> io::Result<
 }
 
 /// Returns the HTTP answer that accepts or refuses a request.
-fn answer(request: Option<&Request>, origins: &[String]) -> Result<Vec<u8>, Vec<u8>> {
+fn answer(request: Option<&Request>, origins: &[String], host_names: &[String]) -> Result<Vec<u8>, Vec<u8>> {
     let refusal = |status: &str, text: &str| {
         let len = text.len() + 1;
         format!("HTTP/1.1 {status}\r\nContent-Type: text/plain\r\nContent-Length: {len}\r\nConnection: close\r\n\r\n{text}\n").into_bytes()
@@ -131,8 +141,8 @@ fn answer(request: Option<&Request>, origins: &[String]) -> Result<Vec<u8>, Vec<
             .get(name)
             .map(|value| String::from_utf8_lossy(value.as_bytes()))
     };
-    if let Some(origin) =
-        header("origin").filter(|origin| !is_allowed(origin, &header("host").unwrap_or_default(), origins))
+    if let Some(origin) = header("origin")
+        .filter(|origin| !is_allowed(origin, &header("host").unwrap_or_default(), origins, host_names))
     {
         return Err(refusal(
             "403 Forbidden",
@@ -145,13 +155,15 @@ fn answer(request: Option<&Request>, origins: &[String]) -> Result<Vec<u8>, Vec<
 }
 
 /// Some programs name the port itself as their origin. No web page has that origin, unless it has redirected its own name.
-fn is_allowed(origin: &str, host: &str, origins: &[String]) -> bool {
+fn is_allowed(origin: &str, host: &str, origins: &[String], host_names: &[String]) -> bool {
     let name = host
         .rsplit_once(':')
         .map_or(host, |(name, _)| name)
         .trim_matches(['[', ']']);
     let is_own = origin.split_once("://").is_some_and(|(_, rest)| rest == host)
-        && (name == "localhost" || name.parse::<IpAddr>().is_ok());
+        && (name == "localhost"
+            || name.parse::<IpAddr>().is_ok()
+            || host_names.iter().any(|own| own.eq_ignore_ascii_case(name)));
     is_own
         || origins.iter().any(|allowed| {
             let allowed = allowed.trim_end_matches('/');
@@ -182,15 +194,24 @@ async fn unframe(
     mut session: impl AsyncWrite + Unpin,
     pings: &watch::Sender<Vec<u8>>,
 ) -> io::Result<()> {
+    let mut is_continued = false;
     loop {
         let mut cursor = Cursor::new(&received[..]);
-        let Some((header, mut left)) = FrameHeader::parse(&mut cursor).map_err(io::Error::other)? else {
+        let Some((header, mut left)) =
+            FrameHeader::parse(&mut cursor).map_err(|_| io::ErrorKind::InvalidData)?
+        else {
             fill(&mut input, &mut received).await?;
             continue;
         };
         received.advance(usize::try_from(cursor.position()).map_err(io::Error::other)?);
         let is_data = matches!(header.opcode, OpCode::Data(_));
-        let is_valid = !(header.rsv1 || header.rsv2 || header.rsv3) && (is_data || left <= MAX_CONTROL_BYTES);
+        let is_valid = !(header.rsv1 || header.rsv2 || header.rsv3)
+            && match header.opcode {
+                OpCode::Data(kind) => {
+                    (kind == Data::Continue) == std::mem::replace(&mut is_continued, !header.is_final)
+                }
+                OpCode::Control(_) => header.is_final && left <= MAX_CONTROL_BYTES,
+            };
         let mask = header
             .mask
             .filter(|_| is_valid)
@@ -212,7 +233,15 @@ async fn unframe(
             }
         }
         match header.opcode {
-            OpCode::Control(Control::Close) => return Ok(()),
+            OpCode::Control(Control::Close) => {
+                return match *control {
+                    [] => Ok(()),
+                    [high, low, ..] if CloseCode::from(u16::from_be_bytes([high, low])).is_allowed() => {
+                        Ok(())
+                    }
+                    _ => Err(io::ErrorKind::InvalidData.into()),
+                };
+            }
             OpCode::Control(Control::Ping) => drop(pings.send_replace(control)),
             _ => {}
         }
@@ -224,8 +253,8 @@ async fn frame(
     mut session: impl AsyncRead + Unpin,
     mut output: Output,
     mut pings: watch::Receiver<Vec<u8>>,
+    is_violated: &AtomicBool,
 ) -> io::Result<()> {
-    const NORMAL_CLOSURE: u16 = 1_000;
     loop {
         let mut payload = Vec::with_capacity(BUFFER_BYTES);
         let opcode = tokio::select! {
@@ -237,7 +266,8 @@ async fn frame(
             read = session.read_buf(&mut payload) => if read? > 0 {
                 OpCode::Data(Data::Binary)
             } else {
-                payload.extend(NORMAL_CLOSURE.to_be_bytes());
+                let code = if is_violated.load(Relaxed) { CloseCode::Protocol } else { CloseCode::Normal };
+                payload.extend(u16::from(code).to_be_bytes());
                 OpCode::Control(Control::Close)
             },
         };

@@ -6,6 +6,7 @@
 mod admission;
 mod done;
 mod finish;
+mod import;
 mod schedules;
 mod stream_changes;
 mod stream_messages;
@@ -15,6 +16,7 @@ mod topic_changes;
 use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{
+    import::Imported,
     record::{Batch, Delay, Origin, Record},
     rpc::PublishOutcome,
     work_op::{WorkAction, WorkOp},
@@ -261,6 +263,9 @@ impl State {
     }
 
     fn admit(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
+        if let Some(imported) = record.extras().imported() {
+            return self.import_record(record, imported);
+        }
         if !self.streams.complete_task(record, &self.topics) {
             return PublishOutcome::NotDelayed;
         }
@@ -307,6 +312,10 @@ impl State {
             is_out_of_work: self.format.at_least(3) && self.sweeps.work.0 == 0,
             sweeps_key: swept_key.is_some(),
             is_light: self.is_light(record),
+            age_ms: match record.extras().imported() {
+                Some(Imported::Message { age_ms }) => age_ms,
+                _ => 0,
+            },
         };
         self.streams.republish(record, &self.topics);
         self.consumers.wake_idle_groups(record, now.with(&self.topics));

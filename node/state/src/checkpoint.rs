@@ -98,7 +98,7 @@ impl Checkpoint {
         }
         if version == VERSION_WITH_FORMAT {
             put_varint(out, self.log_format().into());
-            put!(out, self.policy);
+            put!(out, self.policy, self.streams.copies);
         }
     }
 
@@ -154,6 +154,7 @@ impl Checkpoint {
         }
         if version == VERSION_WITH_FORMAT {
             checkpoint.policy = reader.get("policy")?;
+            checkpoint.streams.copies = reader.get("copied streams")?;
         }
         checkpoint.format = limits.map(|limits| (number, limits));
         Ok((checkpoint, ends))

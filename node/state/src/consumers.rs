@@ -21,6 +21,7 @@ mod form;
 mod history;
 mod holders;
 mod idle;
+mod import;
 mod lanes;
 mod ledger;
 mod letters;

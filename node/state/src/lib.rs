@@ -89,7 +89,7 @@ pub use schedules::{Scheduled, Schedules};
 pub use snapshot::Snapshot;
 pub use streams::{
     Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, News, Stream,
-    Streams,
+    StreamCopy, Streams,
 };
 pub use sweeps::Sweeps;
 pub use table::{Row, Table, Versions};

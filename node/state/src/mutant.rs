@@ -105,6 +105,10 @@ pub enum Mutant {
     SkippedCountsAsDone,
     /// A pending job whose record is deleted is not counted as lost.
     LossNotCounted,
+    /// An imported record is stored although the stream has moved on, so a repeated request stores it twice.
+    ImportNotFenced,
+    /// An imported consumer takes its unacknowledged messages for acknowledged.
+    ImportDropsPending,
     /// A paused group goes on delivering.
     PauseIgnored,
     /// A deferred job loses an attempt.

@@ -3,7 +3,7 @@
 
 mod changes;
 mod cluster_time;
-
+mod copies;
 mod form;
 mod interest;
 mod leader_tasks;
@@ -18,6 +18,7 @@ use wiber_protocol::{pattern::Pattern, stream_op::StreamDefinition};
 
 pub(crate) use self::changes::{Changed, require};
 pub use self::{
+    copies::StreamCopy,
     leader_tasks::{LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks},
     news::{Advisory, News},
 };
@@ -73,6 +74,7 @@ pub struct Streams {
     pub(crate) time: cluster_time::ClusterTime,
     /// When the consumers of a topic next look for deleted messages among their pending ones, see `consumers/losses.rs`.
     pub(crate) reviews: BTreeMap<Arc<str>, u64>,
+    pub(crate) copies: BTreeMap<Arc<str>, StreamCopy>,
     /// The serial number of the last leader task or advisory.
     last_serial: u64,
     /// The subjects of advisories that streams store, each with its stream. This and the next field follow from the definitions.
@@ -105,6 +107,7 @@ impl Streams {
         Self {
             by_name: self.by_name.clone(),
             reviews: self.reviews.clone(),
+            copies: self.copies.clone(),
             listeners: self.listeners.clone(),
             tasks: LeaderTasks::default(),
             news: Vec::new(),
@@ -156,6 +159,7 @@ impl Streams {
     /// Deletes a stream, if the topic `name` is one.
     pub(super) fn remove(&mut self, log_index: u64, name: &str) {
         self.reviews.remove(name);
+        self.copies.remove(name);
         if self.by_name.remove(name).is_some() {
             (self.streams_revision, self.consumers_revision) = (log_index, log_index);
             self.derive();
@@ -166,11 +170,18 @@ impl Streams {
         for name in self.by_name.keys() {
             Invariant::Streams.require(topics.existing(name).is_some(), &[name])?;
         }
+        for (name, copy) in &self.copies {
+            Invariant::Streams.require(copy.last <= topics.high_watermark(name), &[name])?;
+        }
         let nats = consumers
             .starting_at(Bound::Unbounded)
             .filter(|(key, _)| key.kind == Kind::Nats);
         let of_tasks = self.tasks.by_name.keys().map(|(stream, ..)| stream);
-        for name in nats.map(|(key, _)| &key.topic).chain(of_tasks) {
+        for name in nats
+            .map(|(key, _)| &key.topic)
+            .chain(of_tasks)
+            .chain(self.copies.keys())
+        {
             Invariant::Streams.require(self.get(name).is_some(), &[name])?;
         }
         let mut rebuilt = self.without_tasks();

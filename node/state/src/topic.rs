@@ -82,8 +82,8 @@ struct Rare {
     generation: u64,
     deleted_ms: Option<u64>,
     /// For ages by cluster time: the cluster's downtime before they began. The topic's clock is the replicated clock plus
-    /// the downtime since then.
-    uncounted_ms: Option<u64>,
+    /// the downtime since then. For imported records, they began long before the cluster.
+    uncounted_ms: Option<i64>,
 }
 
 impl Span {

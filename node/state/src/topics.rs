@@ -109,7 +109,7 @@ impl Facts {
             due_ms: due_ms.filter(|_| uncounted_ms.is_none()),
             aged_ms: due_ms
                 .zip(uncounted_ms)
-                .map(|(due_ms, ms)| due_ms.saturating_add(ms)),
+                .map(|(due_ms, ms)| due_ms.saturating_add_signed(ms)),
             deleted_ms: topic.deleted_ms(),
             done_ms: topic.done_due_ms(),
             written: topic.exists().then_some(Reverse(topic.last_log_index)),

@@ -29,7 +29,9 @@ fn restored_from_file(backup: &Path, count: usize) -> Cluster {
     let config = fs::read(cluster.config()).expect("a configuration");
     let config = ClusterConfig::parse_bytes(&config, "cluster.yaml").expect("a configuration");
     restore::restore(
-        backup,
+        wiber_folder::backup::open(backup)
+            .expect("a backup")
+            .into_backup(),
         &config.nodes[0],
         &config,
         &cluster.data_root(),

@@ -55,7 +55,7 @@ pub(crate) fn server(own: Arc<CertifiedKey>, clients: Arc<dyn ClientCertVerifier
     deprecated,
     reason = "ring has no post-quantum algorithms, but builds much faster than the alternative"
 )]
-pub(crate) fn provider() -> Arc<CryptoProvider> {
+pub fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::ring::default_provider())
 }
 

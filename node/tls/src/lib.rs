@@ -15,7 +15,7 @@ pub use crate::{
     credentials::{Credentials, CredentialsError},
     expiry::Expiry,
     failure::{explain, is_denied},
-    files::{TlsError, server_config},
+    files::{TlsError, provider, server_config},
     node::{NodeTls, can_name},
     stream::{Chain, Halves, Stream},
 };

@@ -10,6 +10,7 @@ use std::sync::{
 
 use tokio::sync::{Mutex, Notify};
 use wiber_client::{Holding, Need};
+use wiber_protocol::record::MAX_BODY_BYTES;
 
 /// The limit for what is held and reserved together.
 pub(super) const MAX_BYTES: usize = 128 << 20;
@@ -32,6 +33,8 @@ pub(super) struct Budget {
     queues: [Mutex<()>; 5],
     turn: Mutex<()>,
     awaited: AtomicUsize,
+    /// What each reservation adds for messages above the default limit.
+    extra_bytes: usize,
     released: Notify,
 }
 
@@ -55,6 +58,13 @@ impl Drop for Awaiting<'_> {
 }
 
 impl Budget {
+    pub(super) fn new(max_message_bytes: usize) -> Self {
+        Self {
+            extra_bytes: 3 * max_message_bytes.saturating_sub(MAX_BODY_BYTES),
+            ..Self::default()
+        }
+    }
+
     pub(super) fn bytes(&self) -> usize {
         self.total.load(SeqCst)
     }
@@ -109,10 +119,10 @@ impl Budget {
     pub(super) async fn reserve(self: &Arc<Self>, need: Need, is_first: bool) -> Reservation {
         // A record exists twice for a moment: as received, and parsed or as output.
         let (queue, bytes, limit) = match need {
-            Need::Record => (usize::from(is_first), 4 << 20, MAX_BYTES),
-            Need::Jobs => (2, 8 << 20, MAX_BYTES),
-            Need::Page => (3, 2 << 20, MAX_BYTES),
-            Need::LargePage(bytes) => (4, 2 * bytes, MAX_BYTES - SPARED_BYTES),
+            Need::Record => (usize::from(is_first), (4 << 20) + self.extra_bytes, MAX_BYTES),
+            Need::Jobs => (2, (8 << 20) + self.extra_bytes, MAX_BYTES),
+            Need::Page => (3, (2 << 20) + self.extra_bytes, MAX_BYTES),
+            Need::LargePage(bytes) => (4, (2 * bytes).max(self.extra_bytes), MAX_BYTES - SPARED_BYTES),
         };
         let _first = self.queues[queue].lock().await;
         // A large page may wait long for slow readers, and must not stop the other queues meanwhile.

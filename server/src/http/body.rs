@@ -21,15 +21,16 @@ use schemars::JsonSchema;
 use serde_json::json;
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tower_http::timeout::TimeoutBody;
+use wiber_protocol::record::MAX_BODY_BYTES;
 
 use crate::{
     openapi::{Describe, Operation},
     request::{ApiError, Arguments, FromParams, Params},
 };
 
-/// Maximum size of a request's body. The largest message (1 MiB) fits, even if JSON escapes triple its size, as in
-/// `\u00e9` for `é`.
-const MAX_BODY_BYTES: usize = 4 << 20;
+/// A request's body may be this many times as large as a message of 1 MiB, or of a higher limit. So the largest message fits, even if
+/// JSON escapes triple its size, as in `\u00e9` for `é`.
+const BODY_FACTOR: usize = 4;
 /// Timeout for the next chunk of a request's body.
 const CHUNK_TIMEOUT: Duration = Duration::from_secs(15);
 
@@ -39,18 +40,34 @@ const ALL_BODIES_BYTES: usize = 1 << 30;
 /// A body up to this size never waits.
 const SMALL_BODY_BYTES: u32 = 16 << 10;
 
-/// Returns the state of [`limit`], which has a permit for each byte.
-pub(super) fn budget() -> Arc<Semaphore> {
-    Arc::new(Semaphore::new(ALL_BODIES_BYTES))
+/// The state of [`limit`].
+#[derive(Clone)]
+pub(super) struct Bodies {
+    /// Has a permit for each byte.
+    budget: Arc<Semaphore>,
+    max_bytes: usize,
 }
 
-/// Rejects a body over [`MAX_BODY_BYTES`]: at once if the request has a `Content-Length`, otherwise while reading.
-pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request, next: Next) -> Response {
-    if request.body().size_hint().lower() > MAX_BODY_BYTES as u64 {
-        return too_large().into_response();
+impl Bodies {
+    pub(super) fn new(max_message_bytes: usize) -> Self {
+        Self {
+            budget: Arc::new(Semaphore::new(ALL_BODIES_BYTES)),
+            max_bytes: BODY_FACTOR * max_message_bytes.max(MAX_BODY_BYTES),
+        }
+    }
+}
+
+/// Rejects a body that is too large: at once if the request has a `Content-Length`, otherwise while reading.
+pub(super) async fn limit(
+    State(Bodies { budget, max_bytes }): State<Bodies>,
+    request: Request,
+    next: Next,
+) -> Response {
+    if request.body().size_hint().lower() > max_bytes as u64 {
+        return too_large(max_bytes).into_response();
     }
     let size = request.body().size_hint().upper();
-    let permit = match u32::try_from(size.unwrap_or(MAX_BODY_BYTES as u64)) {
+    let permit = match u32::try_from(size.unwrap_or(max_bytes as u64)) {
         Ok(bytes) if bytes > SMALL_BODY_BYTES => budget.acquire_many_owned(bytes).await.ok(),
         _ => None,
     };
@@ -62,7 +79,7 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
     let was_too_large = Arc::new(AtomicBool::new(false));
     let flag = Arc::clone(&was_too_large);
     let request = request.map(|body| {
-        let limited = Limited::new(Body::new(TimeoutBody::new(CHUNK_TIMEOUT, body)), MAX_BODY_BYTES);
+        let limited = Limited::new(Body::new(TimeoutBody::new(CHUNK_TIMEOUT, body)), max_bytes);
         Body::new(limited.map_err(move |error| {
             flag.fetch_or(error.is::<LengthLimitError>(), Ordering::Relaxed);
             error
@@ -71,7 +88,7 @@ pub(super) async fn limit(State(budget): State<Arc<Semaphore>>, request: Request
     let response = next.run(super::audit::note_arguments(request)).await;
     // Handlers report a failed read in their own ways, server functions as invalid arguments.
     if was_too_large.load(Ordering::Relaxed) {
-        too_large().into_response()
+        too_large(max_bytes).into_response()
     } else {
         response
     }
@@ -108,8 +125,8 @@ impl Drop for Received {
     }
 }
 
-fn too_large() -> ApiError {
-    let reason = format!("The request body is larger than {MAX_BODY_BYTES} bytes.");
+fn too_large(max_bytes: usize) -> ApiError {
+    let reason = format!("The request body is larger than {max_bytes} bytes.");
     ApiError::new(StatusCode::PAYLOAD_TOO_LARGE, reason)
 }
 
@@ -169,7 +186,7 @@ mod tests {
     #[tokio::test]
     async fn a_body_of_unknown_size_keeps_only_the_room_that_it_needs() {
         for (bytes, kept) in [(20, 0), (100_000, 100_000)] {
-            let budget = budget();
+            let budget = Bodies::new(0).budget;
             let permit = budget.clone().try_acquire_many_owned(4 << 20).unwrap();
             let room = Arc::new(Mutex::new(permit));
             let body = measured(Body::from("x".repeat(bytes)), room.clone());

@@ -31,6 +31,14 @@ impl<T: DeserializeOwned + Send, S: Send + Sync> FromRequestParts<S> for PathOf<
     }
 }
 
+/// Refuses a query or a form with bytes that its parser would replace. Different ids or keys would become one.
+pub(crate) fn require_utf8(form: &[u8]) -> Result<(), ApiError> {
+    let decoded = percent_encoding::percent_decode(form).decode_utf8();
+    decoded
+        .map(drop)
+        .map_err(|_| ApiError::invalid("The %-encoded bytes in the parameters are not valid UTF-8."))
+}
+
 /// The parameters of a request's query.
 pub(crate) struct QueryOf<T>(pub(crate) T);
 
@@ -41,6 +49,7 @@ impl<T: FromParams, S: Send + Sync> FromRequestParts<S> for QueryOf<T> {
         if let Some(Arguments(arguments)) = parts.extensions.get() {
             return T::from_params(arguments).map(Self);
         }
+        require_utf8(parts.uri.query().unwrap_or_default().as_bytes())?;
         let pairs = Query::from_request_parts(parts, state).await;
         let Query(pairs) =
             pairs.map_err(|_| ApiError::invalid("The query is not a list of `name=value`."))?;

@@ -163,6 +163,9 @@ fn a_topic_name_may_contain_any_character() {
         publish(&home, &format!("/api/topics/{path}/records"), &[], "hi").refusal(422);
         home.get(&format!("/api/topics/{path}/records")).refusal(422);
     }
+    for query in ["id=M%FCller", "key=M%FCller"] {
+        publish(&home, &format!("/api/topics/t/records?{query}"), &[], "hi").refusal(422);
+    }
 }
 
 #[test]

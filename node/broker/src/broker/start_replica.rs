@@ -24,6 +24,7 @@ use crate::{
     platform::runtime,
     raft::{self, LogStore, Network, Raft, StateMachine},
     replica::Replica,
+    report::backup::Backups,
     upkeep::purge,
     write::{Batcher, Forwarder, Publisher, disk_space::DiskSpace, log_format::LogFormat},
 };
@@ -124,6 +125,14 @@ impl Broker {
         })
     }
 
+    fn start_backups(&self, ended: &CancellationToken) -> Arc<Backups> {
+        let backups = Arc::<Backups>::default();
+        let (kept, files) = (backups.clone(), self.kept_files.clone());
+        let path = self.log_dir.with_file_name("backups.json");
+        spawn_until(ended, async move { kept.keep(files, path).await });
+        backups
+    }
+
     /// Starts to save the versions of the other nodes, on which the format of the log depends.
     fn start_log_format(
         &self,
@@ -196,11 +205,17 @@ impl Broker {
         let histories = Arc::new(Histories::new(store.clone(), deleted, self.names.clone()));
         let (own, timings) = (self.local.identity.raft_id(), self.local.timings);
         let network = Network::new(self.links.clone(), histories.clone(), timings.append);
-        let (candidacy, backups) = (network.candidacy.clone(), watch::Sender::new(0));
+        let (candidacy, backups) = (network.candidacy.clone(), self.start_backups(ended));
         let disk = crate::replica::disk_state::DiskState::new(network.is_muted.clone());
         let raft = Raft::start(own, timings, network, store.clone(), machine).await?;
 
-        let purging = purge::run(raft.clone(), histories.clone(), cuts, backups.subscribe());
+        let purging = purge::run(
+            raft.clone(),
+            histories.clone(),
+            cuts,
+            backups.clone(),
+            store.log().clone(),
+        );
         spawn_until(ended, purge_log(purging, fatal));
         let (publisher, queues) = Publisher::new();
         let leader_clock = Arc::new(LeaderClock::new(state.clone(), self.local.clock.clone()));

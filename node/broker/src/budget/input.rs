@@ -11,6 +11,7 @@ use std::sync::{
 };
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use wiber_protocol::record::MAX_BODY_BYTES;
 
 /// Maximum total size of all publishes whose results are not known yet, in bytes of bodies and ids. At this limit, the
 /// node stops reading from the clients that publish.
@@ -18,6 +19,7 @@ const PUBLISH_BYTES: usize = 256 << 20;
 /// Reservations for publishes are rounded up to a multiple of this size, in bytes.
 const UNIT_BYTES: usize = 1 << 10;
 /// Maximum number of connections that receive a large line, body or batch at the same time. Further ones wait.
+/// With a limit of messages above the default, they are fewer in proportion.
 pub const LARGE_INPUTS: usize = 128;
 /// Maximum total size of all order buffers, in bytes. In these buffers, subscriptions with `--order` hold records back
 /// to sort them. Above this limit, the earliest records are delivered before their holding time ends.
@@ -50,9 +52,12 @@ impl MemoryBudget {
         self.publishes.clone().acquire_many_owned(units).await.ok()
     }
 
-    /// Waits for a permit to receive a large line, body or batch. Returns `None` only if the node stops.
-    pub async fn for_large_input(&self) -> Option<MemoryPermit> {
-        self.large_inputs.clone().acquire_owned().await.ok()
+    /// Waits for a permit to receive a large line, body or batch, whose messages have up to `message_bytes`. Returns `None` only
+    /// if the node stops.
+    pub async fn for_large_input(&self, message_bytes: usize) -> Option<MemoryPermit> {
+        let permits = message_bytes.div_ceil(MAX_BODY_BYTES).clamp(1, LARGE_INPUTS);
+        let permits = u32::try_from(permits).ok()?;
+        self.large_inputs.clone().acquire_many_owned(permits).await.ok()
     }
 
     /// Returns a counter for the memory of a subscription's order buffer.

@@ -53,6 +53,8 @@ pub struct OutputBudget {
     pub counters: Arc<Counters>,
     /// The memory that is reserved for pages that are being read. Most of it is never used, so it only delays other reads.
     reserved: AtomicUsize,
+    /// What one read reserves.
+    read_bytes: AtomicUsize,
     holders: Mutex<Vec<Weak<dyn Holder>>>,
     /// Those who wait for memory take turns. Only the first of them watches the total.
     turn: Semaphore,
@@ -70,10 +72,17 @@ impl OutputBudget {
         Self {
             counters,
             reserved: AtomicUsize::new(0),
+            read_bytes: AtomicUsize::new(account::READ_BYTES),
             holders: Mutex::default(),
             turn: Semaphore::new(1),
             released: Notify::new(),
         }
+    }
+
+    /// Makes reads reserve enough for a message of this size and its line. They never reserve less again, because such
+    /// messages stay stored.
+    pub fn expect_messages(&self, bytes: usize) {
+        self.read_bytes.fetch_max(2 * bytes, Relaxed);
     }
 
     pub fn bytes(&self) -> usize {

@@ -4,24 +4,29 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use bytes::Bytes;
 use tokio::time::Instant;
-use wiber_protocol::line::MAX_BATCH_RECORDS;
+use wiber_protocol::{line::MAX_BATCH_RECORDS, quantity::exact_size};
 
 use super::{
-    error::{ApiError, require},
+    error::{ApiError, require, require_with},
+    needs_newer_api,
     target::{Draft, Target},
 };
 
 /// A batch is dropped when it gets no message for this long.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// The limits of a connection's open batches, and of those of all connections. Beyond them, the batch is dropped.
+/// The limits of a connection's open batches, and of those of all connections. Beyond them, the batch is dropped. The bodies may
+/// also have the size of the largest message. Their subjects and headers may have [`MAX_HEADER_BYTES`] more.
 const MAX_OPEN: usize = 50;
-const MAX_BYTES: usize = 4 << 20;
+const MAX_BODY_BYTES: usize = 4 << 20;
+const MAX_HEADER_BYTES: usize = 1 << 20;
 const MAX_TOTAL_BYTES: usize = 128 << 20;
 
 #[derive(Default)]
 pub(crate) struct Batches {
     /// By connection, and then by stream and id.
     open: BTreeMap<u64, BTreeMap<(Arc<str>, String), Open>>,
+    /// The last batch of each connection that a limit has dropped. Its messages often want no answer, so the commit gets it.
+    dropped: BTreeMap<u64, (Arc<str>, String, ApiError)>,
     bytes: usize,
     last_owner: u64,
 }
@@ -29,6 +34,7 @@ pub(crate) struct Batches {
 struct Open {
     drafts: Vec<Draft<'static>>,
     bytes: usize,
+    body_bytes: usize,
     until: Instant,
 }
 
@@ -46,6 +52,30 @@ impl Batches {
         target: &Target,
         id: &str,
         draft: &Draft<'_>,
+        max_message_bytes: usize,
+    ) -> Result<Option<Vec<Draft<'static>>>, ApiError> {
+        let added = self.try_add(client, target, id, draft, max_message_bytes.max(MAX_BODY_BYTES));
+        added.map_err(|error| match self.dropped.get(&client) {
+            Some((stream, of, cause)) if error.err_code == 10176 && *stream == target.name && of == id => {
+                cause.clone()
+            }
+            _ => {
+                if matches!(error.err_code, 10199 | 10210 | 10185) {
+                    self.dropped
+                        .insert(client, (target.name.clone(), id.to_owned(), error.clone()));
+                }
+                error
+            }
+        })
+    }
+
+    fn try_add(
+        &mut self,
+        client: u64,
+        target: &Target,
+        id: &str,
+        draft: &Draft<'_>,
+        max_body_bytes: usize,
     ) -> Result<Option<Vec<Draft<'static>>>, ApiError> {
         require(
             target.config.allow_atomic,
@@ -73,12 +103,18 @@ impl Batches {
             self.open.entry(client).or_default(),
             (target.name.clone(), id.to_owned()),
         );
-        let (mut drafts, mut bytes) = own
+        let (mut drafts, mut bytes, mut body_bytes) = own
             .remove(&name)
-            .map(|batch| (batch.drafts, batch.bytes))
+            .map(|batch| (batch.drafts, batch.bytes, batch.body_bytes))
             .unwrap_or_default();
         self.bytes -= bytes;
 
+        if needs_newer_api(&draft.block) {
+            return Err(ApiError::API_LEVEL);
+        }
+        if number == 1 && self.dropped.get(&client).is_some_and(|(_, of, _)| of == id) {
+            self.dropped.remove(&client);
+        }
         let is_end_mark = commit.as_deref() == Some("eob");
         require(
             number <= MAX_BATCH_RECORDS + usize::from(is_end_mark),
@@ -104,11 +140,17 @@ impl Batches {
             )),
         }
         bytes += size_of_val(draft) + draft.subject.len() + draft.block.len() + draft.body.len();
-        let fits = bytes + own.values().map(|batch| batch.bytes).sum::<usize>() <= MAX_BYTES;
-        require(
-            fits,
+        body_bytes += draft.body.len();
+        let (all, bodies) = own.values().fold((bytes, body_bytes), |(all, bodies), batch| {
+            (all + batch.bytes, bodies + batch.body_bytes)
+        });
+        require_with(
+            bodies <= max_body_bytes && all <= max_body_bytes + MAX_HEADER_BYTES,
             (400, 10199),
-            "atomic publish batch is too large: the open batches of a connection have at most 4 MiB",
+            format_args!(
+                "atomic publish batch is too large: the open batches of a connection have at most {} of bodies, and 1MiB more with headers",
+                exact_size(max_body_bytes as u64)
+            ),
         )?;
         if commit.is_some() {
             return Ok(Some(drafts));
@@ -124,6 +166,7 @@ impl Batches {
             Open {
                 drafts,
                 bytes,
+                body_bytes,
                 until: now + TIMEOUT,
             },
         );
@@ -131,6 +174,7 @@ impl Batches {
     }
 
     pub(crate) fn forget(&mut self, client: u64) {
+        self.dropped.remove(&client);
         self.bytes -= self
             .open
             .remove(&client)

@@ -32,6 +32,17 @@ pub fn parse<T: DeserializeOwned>(json: &[u8]) -> Result<T, ApiError> {
         [] | b"null" | b"[]" => Ok(Map::new()),
         json => serde_json::from_slice(json),
     };
+    if parsed.as_ref().is_ok_and(|fields| {
+        fields
+            .get("config")
+            .is_some_and(|config| config["ack_policy"] == "flow_control")
+    }) {
+        return Err(ApiError::new(
+            400,
+            10012,
+            "Wiber does not support the ack_policy flow_control",
+        ));
+    }
     let request = parsed.and_then(|fields| serde_json::from_value(without_defaults(fields).into()));
     request.map_err(|error| ApiError::invalid_json(&error))
 }
@@ -77,9 +88,9 @@ fn refuse_negative_replicas(count: i64) -> Result<(), ApiError> {
     require(count >= 0, (400, 10133), "replicas count cannot be negative")
 }
 
-/// Fails if `unknown` has a field: with an error of these numbers if `nats-server` knows the field.
-fn refuse_unknown(unknown: &Map<String, Value>, (code, err_code): (u16, u16)) -> Result<(), ApiError> {
-    match unknown.keys().next() {
+/// Fails if there is an `unknown` field: with an error of these numbers if `nats-server` knows the field.
+fn refuse_unknown(unknown: &[String], (code, err_code): (u16, u16)) -> Result<(), ApiError> {
+    match unknown.first() {
         Some(key) if UNSUPPORTED.contains(&key.as_str()) => Err(ApiError::new(
             code,
             err_code,
@@ -90,6 +101,20 @@ fn refuse_unknown(unknown: &Map<String, Value>, (code, err_code): (u16, u16)) ->
         ))),
         None => Ok(()),
     }
+}
+
+/// Removes the fields that Wiber does not know or support, and returns their names.
+fn take_unknown(unknown: &mut Map<String, Value>) -> Vec<String> {
+    let is_default = |key: &str, value: &Value| {
+        matches!(
+            (key, value.as_str()),
+            ("persist_mode", Some("default")) | ("priority_policy", Some("none"))
+        )
+    };
+    let all = std::mem::take(unknown).into_iter();
+    all.filter(|(key, value)| !is_default(key, value))
+        .map(|(key, _)| key)
+        .collect()
 }
 
 /// Fails if a `pedantic` client has left something for the server to correct.

@@ -24,6 +24,7 @@ pub(crate) const fn fixed(code: u16, err_code: u16, description: &'static str) -
 }
 
 impl ApiError {
+    pub const API_LEVEL: Self = fixed(412, 10185, "JetStream minimum api level required");
     pub const BAD_REQUEST: Self = fixed(400, 10003, "bad request");
     pub const NO_STREAM: Self = fixed(404, 10059, "stream not found");
     pub const NO_CONSUMER: Self = fixed(404, 10014, "consumer not found");

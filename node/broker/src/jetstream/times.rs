@@ -16,7 +16,7 @@ pub fn time_text(us: Option<i64>) -> String {
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Time {
-    /// Microseconds since the Unix epoch.
+    /// Microseconds since the Unix epoch, rounded up. So what is before this is also before the client's time.
     pub us: i64,
     text: String,
 }
@@ -40,7 +40,7 @@ impl TryFrom<String> for Time {
     fn try_from(text: String) -> Result<Self, String> {
         match chrono::DateTime::parse_from_rfc3339(&text) {
             Ok(time) => Ok(Self {
-                us: time.timestamp_micros(),
+                us: time.timestamp_micros() + i64::from(time.timestamp_subsec_nanos() % 1_000 > 0),
                 text,
             }),
             Err(_) => Err(format!("{text:?} is no time such as 2026-01-02T03:04:05Z")),

@@ -2,13 +2,15 @@
 
 use std::{pin::pin, time::Duration};
 
+use bytes::Bytes;
 use futures_util::{Stream, StreamExt, stream::FuturesOrdered};
 use openraft::raft::{AppendEntriesRequest, AppendError, AppendResult};
 use tokio::time::{Instant, sleep, timeout};
-use wiber_protocol::rpc::{AppendReply, Response};
+use wiber_protocol::rpc::{AppendReply, Request, Response};
 use wiber_state::mutant::{self, Mutant};
 
 use super::{
+    APPEND_BYTES,
     commit_notices::CommitNotices,
     convert,
     network::{Peer, PeerCheck, Rpc, failed},
@@ -56,6 +58,15 @@ pub(super) fn without_replaced_notices(
     }
 }
 
+/// Returns how much of the window a request takes. An append with a large message counts like several.
+fn places(request: &Request) -> usize {
+    let Request::Append(append) = request else {
+        return 1;
+    };
+    let bytes: usize = append.entries.iter().map(Bytes::len).sum();
+    (bytes / APPEND_BYTES).max(1)
+}
+
 /// Sends `appends` and returns the answers in order. Ends after the first error or refusal.
 pub(super) fn answers<C: PeerCheck>(
     peer: &Peer<C>,
@@ -66,12 +77,12 @@ pub(super) fn answers<C: PeerCheck>(
     async_stream::stream! {
         let mut input = pin!(appends);
         let mut in_flight = FuturesOrdered::new();
-        let mut open = true;
+        let (mut open, mut window) = (true, 0);
         loop {
-            let (last, answer) = tokio::select! {
+            let (last, places, answer) = tokio::select! {
                 biased;
                 Some(answer) = in_flight.next(), if !in_flight.is_empty() => answer,
-                request = input.next(), if open && in_flight.len() < APPEND_WINDOW => {
+                request = input.next(), if open && window < APPEND_WINDOW => {
                     let Some(request) = request else {
                         open = false;
                         continue;
@@ -86,23 +97,27 @@ pub(super) fn answers<C: PeerCheck>(
                         yield Err(failed(&error));
                         return;
                     }
-                    let reply = link.send(peer.append(request), Some(peer.target)).await;
+                    let request = peer.append(request);
+                    let places = places(&request);
+                    let reply = link.send(request, Some(peer.target)).await;
                     if last.is_some() && mutant::is_broken(Mutant::AckBeforeQuorum) {
                         runtime::spawn(reply);
                         yield Ok(Ok(last));
                         continue;
                     }
+                    window += places;
                     in_flight.push_back(async move {
                         let answer = match timeout(max_wait, link.answer(reply)).await {
                             Ok(answer) => answer,
                             Err(_) => Err(link.timed_out(max_wait)),
                         };
-                        (last, answer)
+                        (last, places, answer)
                     });
                     continue;
                 }
                 else => return,
             };
+            window -= places;
             match answer {
                 Ok(Response::Append(reply)) => {
                     let result = result(&reply);

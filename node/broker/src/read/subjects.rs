@@ -84,7 +84,7 @@ impl Replica {
     pub(crate) async fn count_wanted(&self, selector: Selector<'_>, from: u64) -> (u64, bool) {
         let (mut count, is_complete) = self.in_topic(selector.stream, |topic| {
             let stored = topic.count(from..u64::MAX);
-            if selector.wants_all_from(from) {
+            if selector.wants_all_of(topic, from) {
                 return (stored, true);
             }
             let keys = topic.table().map_or(0, wiber_state::Table::key_count);

@@ -34,6 +34,17 @@ pub(crate) enum LeaderLoss {
     Silent { suspicion: f64 },
 }
 
+/// A voter that does not lead. Only the leader knows its silence and its lag; elsewhere both are 0.
+pub struct Follower {
+    pub name: String,
+    pub is_reached: bool,
+    pub is_current: bool,
+    /// The time since its last answer.
+    pub silent: Duration,
+    /// The number of entries that it lacks.
+    pub lag: u64,
+}
+
 impl Replica {
     /// Returns the leader to which clients should be sent.
     pub fn leader(&self) -> Leader {
@@ -50,6 +61,32 @@ impl Replica {
     /// Returns whether a leader is known, and, if that is this node, whether a majority answers it.
     pub(crate) fn has_working_leader(&self) -> bool {
         !self.majority_lost.load(Relaxed) && self.leader() != Leader::Unknown
+    }
+
+    pub(crate) fn followers(&self) -> Vec<Follower> {
+        let leader = self.leader_name();
+        self.raft.state(|state| {
+            let others = state.members().filter(|(id, member)| {
+                Some(&member.name) != leader.as_ref() && state.voters().any(|voter| voter == *id)
+            });
+            let follower = |(id, member): (RaftId, &Member)| {
+                let (is_reached, silent) = (
+                    id == self.own || self.links.reaches(id, member),
+                    state.since_ack(id),
+                );
+                let own = state.match_index(self.own).unwrap_or(0);
+                Follower {
+                    name: member.name.clone(),
+                    is_reached,
+                    is_current: is_reached && silent.is_none_or(|silent| silent < self.timings.silence),
+                    silent: silent.unwrap_or_default(),
+                    lag: state
+                        .match_index(id)
+                        .map_or(0, |matched| own.saturating_sub(matched)),
+                }
+            };
+            others.map(follower).collect()
+        })
     }
 
     pub(crate) fn leader_name(&self) -> Option<String> {

@@ -1,19 +1,24 @@
-//! Makes a backup of a running node's replica, as a stream of bytes.
+//! Makes a backup of a running node's replica, as a stream of bytes, and the pieces that continue it.
+
+mod news;
 
 use std::{io, sync::Arc, time::Duration};
 
 use async_stream::try_stream;
 use bytes::Bytes;
 use futures_util::Stream;
-use wiber_folder::backup::Encoder;
-use wiber_protocol::ids::ClusterId;
+use wiber_folder::backup::{Encoder, FULL_PIECE_BYTES, Piece, time_of};
+use wiber_protocol::{entry::Entry, ids::ClusterId};
 
+pub(crate) use self::news::{Backups, FOLLOWER_PATIENCE};
 use crate::{platform::runtime, replica::Replica};
 
 /// Maximum number of backups that a node makes at the same time.
 const MAX_BACKUPS: usize = 2;
 /// The node must get the read index from a majority within this time.
 const READ_INDEX_TIMEOUT: Duration = Duration::from_secs(10);
+/// A continuous backup asks another node after this time.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(1);
 const RETRY_INTERVAL: Duration = Duration::from_millis(50);
 /// The size of the log entries in one part of the stream, in bytes. Only one part is in memory at a time.
 const PART_BYTES: usize = 1 << 20;
@@ -27,6 +32,12 @@ pub enum BackupError {
     NoCluster,
     #[error("this node already makes {MAX_BACKUPS} backups; try again later")]
     Busy,
+    #[error("this node has deleted log entry {0}")]
+    Deleted(u64),
+    #[error("the cluster's log differs from the backup's at entry {0}")]
+    OtherHistory(u64),
+    #[error("this node is in another cluster")]
+    OtherCluster,
     #[error(transparent)]
     Unconfirmed(#[from] crate::read::ReadIndexError),
     #[error(transparent)]
@@ -38,7 +49,7 @@ struct Running(Arc<Replica>);
 
 impl Running {
     fn begin(replica: Arc<Replica>) -> Option<Self> {
-        let begun = replica.backups.send_if_modified(|running| {
+        let begun = replica.backups.running.send_if_modified(|running| {
             let is_free = *running < MAX_BACKUPS;
             *running += usize::from(is_free);
             is_free
@@ -49,7 +60,7 @@ impl Running {
 
 impl Drop for Running {
     fn drop(&mut self) {
-        self.0.backups.send_modify(|running| *running -= 1);
+        self.0.backups.running.send_modify(|running| *running -= 1);
     }
 }
 
@@ -60,7 +71,6 @@ impl Drop for Running {
 pub(crate) async fn send(
     replica: Arc<Replica>,
     cluster_id: ClusterId,
-    made_at_us: i64,
 ) -> Result<impl Stream<Item = io::Result<Bytes>> + Send + use<>, BackupError> {
     let running = Running::begin(replica).ok_or(BackupError::Busy)?;
     let replica = running.0.clone();
@@ -75,7 +85,7 @@ pub(crate) async fn send(
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
     // The log has all entries after the snapshot. It keeps them, because `running` counts.
-    let prepared = runtime::blocking(move || begin(&replica, cluster_id, made_at_us)).await;
+    let prepared = runtime::blocking(move || begin(&replica, cluster_id)).await;
     let ((first, last), mut encoder, begin) = prepared.flatten()?;
     Ok(try_stream! {
         let running = running;
@@ -96,15 +106,14 @@ pub(crate) async fn send(
 }
 
 /// Returns the first and the last log index of the backup, and its beginning with the snapshot. Blocks.
-fn begin(
-    replica: &Replica,
-    cluster_id: ClusterId,
-    made_at_us: i64,
-) -> io::Result<((u64, u64), Encoder, Bytes)> {
+fn begin(replica: &Replica, cluster_id: ClusterId) -> io::Result<((u64, u64), Encoder, Bytes)> {
     let (checkpoint, bytes) = replica.index.snapshot_file()?.unwrap_or_default();
     let first = checkpoint.applied.map_or(0, |cut| cut.index + 1);
     // The end is chosen after the snapshot, so that the backup contains the copies of the records before the cut.
-    let last = replica.applied_index();
+    let (last, made_at_us) = (
+        replica.applied_index(),
+        replica.cluster_clock.moment().corrected_us,
+    );
     if checkpoint.cut_entry > Some(last) {
         return Err(io::Error::other(
             "this node is still copying records from the leader; try again later",
@@ -118,4 +127,74 @@ fn begin(
         replica.log.log().version(),
     )?;
     Ok(((first, last), encoder, begin))
+}
+
+/// Returns the next committed entries behind the entry `after`, which must have this checksum if one is given.
+pub(crate) async fn piece(
+    replica: &Replica,
+    cluster_id: ClusterId,
+    after: u64,
+    checksum: Option<u32>,
+) -> Result<Bytes, BackupError> {
+    if let Some(reason) = replica.out_of_service() {
+        return Err(io::Error::other(reason).into());
+    }
+    let confirmed = match tokio::time::timeout(PIECE_TIMEOUT, replica.await_read_index()).await {
+        Ok(confirmed) => confirmed.map(drop).map_err(BackupError::from),
+        Err(_) => Err(io::Error::other("this node has not caught up with the leader").into()),
+    };
+    let (last, now_us) = (
+        replica.applied_index(),
+        replica.cluster_clock.moment().corrected_us,
+    );
+    // Without a majority, the entries that are known to be committed are still worth saving.
+    let is_confirmed = confirmed.is_ok();
+    if last <= after {
+        confirmed?;
+    }
+    if last < after {
+        return Err(BackupError::OtherHistory(last + 1));
+    }
+    let first_kept = || replica.log.log().purged().map_or(0, |(_, index)| index + 1);
+    let read = async |first: u64, end: u64, max_bytes: usize| {
+        let read = replica.log.repaired(first, end, max_bytes).await;
+        if first < first_kept() {
+            return Err(BackupError::Deleted(first));
+        }
+        let entries = read?.into_iter().map(|stored| Entry::decode_stored(stored.bytes));
+        Ok(entries.collect::<Result<Vec<_>, _>>().map_err(io::Error::other)?)
+    };
+    let previous = match read(after, after + 1, 1).await {
+        Err(BackupError::Deleted(_)) => checksum,
+        entries => entries?.first().map(Entry::checksum),
+    };
+    if checksum.is_some() && previous != checksum {
+        return Err(BackupError::OtherHistory(after));
+    }
+    let (mut entries, mut bytes, mut next) = (Vec::new(), 0, after + 1);
+    while next <= last && bytes < FULL_PIECE_BYTES {
+        let more = read(next, last + 1, PART_BYTES).await?;
+        if more.first().is_none_or(|entry| entry.log_id.index != next) {
+            return Err(BackupError::Deleted(next));
+        }
+        bytes += more.iter().map(|entry| entry.bytes().len()).sum::<usize>();
+        next += more.len() as u64;
+        entries.extend(more);
+    }
+    let encode = move || {
+        let is_current = is_confirmed && next > last;
+        let piece = Piece {
+            cluster_id,
+            time_us: if is_current {
+                now_us
+            } else {
+                entries.iter().rev().find_map(time_of).unwrap_or(0).min(now_us)
+            },
+            first_index: after + 1,
+            previous,
+            entries,
+        };
+        piece.encode()
+    };
+    Ok(runtime::blocking(encode).await?)
 }

@@ -187,6 +187,7 @@ impl StatusBoard {
         let (configuration, warnings) = replica.configuration_status();
         status.configuration = Some(configuration);
         status.warnings.extend(warnings);
+        status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
         status.limits = Some(replica.log_format.limits());
         if state.is_leader() {
             status.open_log_format = replica.log_format.open_switch();
@@ -205,6 +206,14 @@ impl StatusBoard {
         }
         if state.is_leader() {
             status.warnings.extend(replica.cleaner.obstacle());
+            // After a start, the node has only the time that it has saved.
+            let is_informed = replica.started.elapsed() > backup::FOLLOWER_PATIENCE;
+            let age_ms = status.backups.and_then(|ages| ages.continuous_ms);
+            if let Some(minutes @ 5..) = age_ms.filter(|_| is_informed).map(|ms| ms / 60_000) {
+                status.warnings.push(format!(
+                    "the continuous backup is {minutes} minutes behind: check `wiber backup --follow`, or run `wiber backup --forget` if it has ended for good"
+                ));
+            }
             status
                 .warnings
                 .extend(replica.failing_schedules().map(|(_, warning)| warning));
@@ -400,7 +409,7 @@ impl StatusSource for StatusBoard {
             let (Some(replica), Some(formed)) = (self.replica.get(), self.local.identity.formed()) else {
                 return Err(BackupError::NoCluster);
             };
-            let parts = backup::send(replica, formed.cluster_id, self.local.clock.wall_us()).await?;
+            let parts = backup::send(replica, formed.cluster_id).await?;
             Ok(Box::pin(parts) as BackupParts)
         })
     }

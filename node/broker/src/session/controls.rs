@@ -1,19 +1,34 @@
 //! What a user with the right `manage` for all topics does to the cluster: members, faults, format, cleaning, backups.
 
-use wiber_protocol::status::{ClockFault, FAULTS_KEY_VARIABLE, Fault, InjectedFault};
+use std::{sync::Arc, time::Duration};
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use wiber_protocol::ids::ClusterId;
+use wiber_protocol::status::{
+    BackupEvent, BackupNews, ClockFault, FAULTS_KEY_VARIABLE, Fault, InjectedFault,
+};
+use wiber_telemetry::audit::Outcome;
 
 use super::Session;
 use crate::{
     clock::FaultError,
     cluster::membership::operator::Operator,
     refusal::Unavailable,
-    report::{backup::BackupError, status::BackupParts},
+    replica::Replica,
+    report::{
+        backup::{self, BackupError},
+        status::BackupParts,
+    },
     rights::{ClusterRight, Forbidden},
     upkeep::{
         cleaning::{Cancelled, EraseError},
         log_format::SwitchError,
     },
 };
+
+/// The requests of a continuous backup get an audit line this often.
+const AUDIT_PERIOD: Duration = Duration::from_hours(1);
 
 /// The controls of a node, for a user who may operate the cluster.
 pub struct Controls(Session);
@@ -41,6 +56,66 @@ impl Session {
     pub async fn backup(&self) -> Result<BackupParts, BackupError> {
         self.rights.check_cluster(ClusterRight::Backup)?;
         self.broker.source.backup().await
+    }
+
+    /// Returns a [`wiber_folder::backup::Piece`] with the committed entries behind the entry `after`. If the caller knows that
+    /// entry's checksum, the log must have the same one.
+    pub async fn backup_piece(
+        &self,
+        cluster_id: ClusterId,
+        after: u64,
+        checksum: Option<u32>,
+    ) -> Result<Bytes, BackupError> {
+        let mut entry = self.audit("back up continuously", "log");
+        let replica = match self.backed_up(cluster_id) {
+            Ok(replica) => replica,
+            Err(error) => {
+                entry.end(Outcome::refused(&error));
+                return Err(error);
+            }
+        };
+        {
+            let caller = format!("{:?} {:?}", self.user(), self.from.map(|from| from.ip()));
+            let mut audited = replica.backups.audited.lock();
+            match &*audited {
+                Some((at, same)) if *same == caller && at.elapsed() < AUDIT_PERIOD => entry.mark_routine(),
+                _ => *audited = Some((Instant::now(), caller)),
+            }
+        }
+        entry.end(Outcome::Done(None));
+        backup::piece(&replica, cluster_id, after, checksum).await
+    }
+
+    /// Notes how far a backup has come.
+    pub fn note_backup(&self, news: BackupNews) -> Result<(), BackupError> {
+        let has_ended = news.event == BackupEvent::Ended;
+        let mut entry = self.audit(
+            if has_ended {
+                "forget backups"
+            } else {
+                "report backup"
+            },
+            "log",
+        );
+        if !has_ended {
+            entry.mark_routine();
+        }
+        let result = self
+            .backed_up(news.cluster_id)
+            .map(|replica| replica.backups.note(news.event));
+        entry.end(
+            result
+                .as_ref()
+                .map_or_else(Outcome::refused, |()| Outcome::Done(None)),
+        );
+        result
+    }
+
+    fn backed_up(&self, cluster_id: ClusterId) -> Result<Arc<Replica>, BackupError> {
+        self.rights.check_cluster(ClusterRight::Backup)?;
+        let replica = self.broker.replica().ok_or(BackupError::NoCluster)?;
+        let is_same = replica.links.cluster_id() == Some(cluster_id);
+        is_same.then_some(replica).ok_or(BackupError::OtherCluster)
     }
 }
 

@@ -8,6 +8,7 @@ mod audited;
 mod changes;
 mod consumers;
 mod gets;
+mod import;
 mod info;
 mod messages;
 mod node;
@@ -32,7 +33,6 @@ pub use self::{
     standing::Standing,
 };
 use super::Session;
-pub use crate::timings::LEADER_TIMEOUT;
 use crate::{
     broker::Route,
     jetstream::{config::StreamConfig, error::ApiError},
@@ -40,6 +40,7 @@ use crate::{
     replica::Replica,
     rights::{Forbidden, SubjectUse, TopicRight},
 };
+pub use crate::{replica::leader::Follower, timings::LEADER_TIMEOUT};
 
 /// A user's view of the streams, on a node that has caught up with the leader.
 pub struct Streams {
@@ -66,6 +67,32 @@ impl Session {
             replica: self.broker.current(deadline).await?,
             session: self.clone(),
         })
+    }
+
+    /// Returns whether the topic is a stream with `allow_msg_schedules`.
+    pub(super) fn has_nats_schedules(&self, topic: &str) -> bool {
+        let routes = self.broker.routes();
+        routes
+            .named(topic)
+            .is_some_and(|target| target.config.allow_msg_schedules)
+    }
+
+    /// Returns `num_replicas` of a stream.
+    pub fn stream_copies(&self, stream: &str) -> usize {
+        let copies = self
+            .broker
+            .routes()
+            .named(stream)
+            .map(|target| target.config.num_replicas);
+        copies.and_then(|copies| copies.try_into().ok()).unwrap_or(1)
+    }
+
+    /// Returns the voters other than the leader, as far as this node knows them.
+    pub fn followers(&self) -> Vec<Follower> {
+        self.broker
+            .replica()
+            .map(|replica| replica.followers())
+            .unwrap_or_default()
     }
 
     /// Returns the name of the leader that this node knows.

@@ -40,6 +40,8 @@ pub enum WriteError {
     Access(#[from] AccessError),
     #[error("a message has at most {max_bytes} bytes")]
     TooLarge { max_bytes: usize },
+    #[error("only a NATS client can publish a schedule of a stream")]
+    NatsSchedule,
     #[error("the receipt is of another group or cluster")]
     ForeignReceipt,
     #[error("no delayed message has the id {0}")]
@@ -133,6 +135,10 @@ impl Writer {
         let session = &self.session;
         let key = command.options.key.as_deref();
         session.authorize(SubjectUse::publish(command.topic, key)).await?;
+        let is_schedule = |(name, _): &(String, String)| name.eq_ignore_ascii_case("Nats-Schedule");
+        if command.headers.iter().any(is_schedule) && session.has_nats_schedules(command.topic) {
+            return Err(WriteError::NatsSchedule);
+        }
         // Otherwise a request could make its responder publish where the requester must not.
         for (name, topic) in &command.headers {
             if name == HEADER_REPLY_TO && !session.rights.has_inbox(topic) {

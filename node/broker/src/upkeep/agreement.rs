@@ -71,7 +71,7 @@ pub(crate) async fn run(replica: Arc<Replica>) {
 }
 
 impl Replica {
-    fn agreement(&self) -> &Agreement {
+    pub(super) fn agreement(&self) -> &Agreement {
         &self.log_format.local.agreement
     }
 

@@ -19,6 +19,7 @@ use crate::{
     platform::runtime,
     raft::{Decision, Proposal},
     replica::{Replica, leader::Leader},
+    report::backup::FOLLOWER_PATIENCE,
     write::disk_space::Purpose,
 };
 
@@ -233,7 +234,12 @@ async fn await_deletion(replica: &Replica) {
         replica.log.log().purged().map(|(_, index)| index)
             >= replica.state.read().upkeep.cut.map(|cut| cut.index)
     };
-    while !is_purged() && (is_writing() || *replica.backups.borrow() > 0) {
+    let (cut, began) = (replica.state.read().upkeep.cut, Instant::now());
+    let is_followed = || {
+        began.elapsed() < FOLLOWER_PATIENCE
+            && cut.is_some_and(|cut| replica.backups.is_followed_below(cut.index))
+    };
+    while !is_purged() && (is_writing() || replica.backups.is_running() || is_followed()) {
         sleep(PERIOD / 20).await;
     }
 }

@@ -14,7 +14,7 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
-use wiber_protocol::upkeep::Upkeep;
+use wiber_protocol::{record::MAX_BODY_BYTES, upkeep::Upkeep};
 use wiber_state::{
     Key, State, Topic,
     mutant::{self, Mutant},
@@ -169,7 +169,12 @@ async fn keep_reserves(replica: &Replica) {
             if !mutant::is_broken(Mutant::NoRoomToConsume) {
                 let extra_bytes = consuming_bytes(&replica.state.read()).min(MAX_EXTRA_BYTES);
                 space.extra_bytes.store(extra_bytes, Relaxed);
-                space.log.reserve_extra(extra_bytes);
+                // A follower with a full disk takes an append only if it fits into its reserve four times.
+                let above_default = replica
+                    .agreement()
+                    .max_message_bytes()
+                    .saturating_sub(MAX_BODY_BYTES);
+                space.log.reserve_extra(extra_bytes + 5 * above_default as u64);
             }
             replica.index.expect(&replica.state.read());
         }

@@ -86,7 +86,8 @@ impl Scheduler {
                 .tasks
                 .in_order()
                 .take_while(|(_, task)| task.due_us() <= now_us);
-            due.filter(|(_, task)| !failed.contains(&task.serial))
+            let is_copied = |stream: &str| state.streams.copy(stream).is_some_and(|copy| copy.is_open);
+            due.filter(|((stream, ..), task)| !failed.contains(&task.serial) && !is_copied(stream))
                 .take(TASKS_AT_ONCE)
                 .map(|(name, task)| (name.clone(), task.clone()))
                 .collect()

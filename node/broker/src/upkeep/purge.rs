@@ -2,28 +2,43 @@
 
 use std::{io, sync::Arc, time::Duration};
 
-use tokio::sync::watch;
+use tokio::{
+    sync::watch,
+    time::{Instant, sleep},
+};
 use wiber_protocol::ids::LogId;
+use wiber_storage::Log;
 
-use crate::{history::Histories, raft::Raft};
+use crate::{
+    history::Histories,
+    raft::Raft,
+    report::backup::{Backups, FOLLOWER_PATIENCE},
+};
 
 /// Log entries that retention has deleted stay on disk at most this long for a backup that is reading them.
 const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
+const PAUSE: Duration = Duration::from_millis(50);
 
-/// Deletes this node's log entries up to `cut`, each time that `cut` changes. `backups` is the number of backups that
-/// are reading the log. Runs until the engine stops. Returns an error if the disk fails.
+/// Deletes this node's log entries up to `cut`, each time that `cut` changes. Waits a while for the `backups` that
+/// need them, unless the disk is full. Runs until the engine stops. Returns an error if the disk fails.
 pub(crate) async fn run(
     raft: Raft,
     histories: Arc<Histories>,
     mut cut: watch::Receiver<Option<LogId>>,
-    mut backups: watch::Receiver<usize>,
+    backups: Arc<Backups>,
+    log: Log,
 ) -> io::Result<()> {
     loop {
         let target = *cut.borrow_and_update();
         if let Some(at) = target {
-            let unused = backups.wait_for(|backups| *backups == 0);
-            // After a timeout, the entries are deleted nevertheless, and the backup fails.
-            drop(tokio::time::timeout(MAX_BACKUP_WAIT, unused).await);
+            // After the wait, a backup fails, and a continuous one takes a new base.
+            let began = Instant::now();
+            while log.has_disk_space()
+                && ((backups.is_running() && began.elapsed() < MAX_BACKUP_WAIT)
+                    || (backups.is_followed_below(at.index) && began.elapsed() < FOLLOWER_PATIENCE))
+            {
+                sleep(PAUSE).await;
+            }
             histories.prepare_deletion(at.index).await?;
             match raft.purge(at).await {
                 Ok(true) => {}

@@ -97,7 +97,7 @@ impl Batcher {
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
         let mut held_back: Option<Submission> = None;
         // Wait for a free slot first, so that submissions that arrive in the meantime still get into the batch.
-        while let Ok(slot) = slots.clone().acquire_owned().await {
+        while let Ok(mut slot) = slots.clone().acquire_owned().await {
             let first = match held_back.take() {
                 Some(submission) => Some(submission),
                 None => intake.next().await,
@@ -128,6 +128,11 @@ impl Batcher {
             if is_disk_full && batch.bytes as u64 >= self.disk_space.budget(Purpose::TopicChange) {
                 batch.finish(&PublishResult::NoRoom);
                 continue;
+            }
+            if let further @ 1.. = batch.slots(BATCHES_IN_FLIGHT) - 1
+                && let Ok(further) = slots.clone().acquire_many_owned(further).await
+            {
+                slot.merge(further);
             }
             self.await_disk().await;
             if term_with_lease != Some(term) {

@@ -56,7 +56,7 @@ impl Forwarder {
             };
             let (leader, member, term) = (first.leader, first.member, first.submission.term);
             // Submissions that arrive during this wait are still added to the batch.
-            let Some(slot) = self.slot(&mut slots, term).await else {
+            let Some(mut slot) = self.slot(&mut slots, term, 1).await else {
                 first.submission.finish(PublishResult::NotLeader);
                 continue;
             };
@@ -80,6 +80,13 @@ impl Forwarder {
             }
             if batch.is_empty() {
                 continue;
+            }
+            if let further @ 1.. = batch.slots(FORWARDS_IN_FLIGHT) - 1 {
+                let Some(further) = self.slot(&mut slots, term, further).await else {
+                    batch.finish(&PublishResult::NotLeader);
+                    continue;
+                };
+                slot.merge(further);
             }
             let link = self.links.to(&member);
             // A node that has just started may not be connected to the leader yet.
@@ -116,14 +123,14 @@ impl Forwarder {
     }
 
     /// Waits until another batch may be sent to the leader of `term`. Returns `None` if the term ends first.
-    async fn slot(&self, slots: &mut Slots, term: u64) -> Option<OwnedSemaphorePermit> {
+    async fn slot(&self, slots: &mut Slots, term: u64, count: u32) -> Option<OwnedSemaphorePermit> {
         if slots.term != term {
             *slots = Slots::new(term);
         }
         tokio::select! {
             biased;
             () = self.await_end_of(term) => None,
-            slot = slots.free.clone().acquire_owned() => slot.ok(),
+            slot = slots.free.clone().acquire_many_owned(count) => slot.ok(),
         }
     }
 

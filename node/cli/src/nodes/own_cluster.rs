@@ -113,7 +113,7 @@ impl OwnCluster {
 }
 
 /// Returns the cluster to which `nodes` lead. `None` if none answers or they disagree, which the command's requests report.
-pub(super) async fn cluster_of(nodes: &[NodeSpec]) -> Option<String> {
+pub(crate) async fn cluster_of(nodes: &[NodeSpec]) -> Option<String> {
     let ask = |node: NodeSpec| async { (timeout(ANSWER_TIMEOUT, ask(&node)).await, node) };
     let mut answers: JoinSet<_> = nodes.iter().cloned().map(ask).collect();
     while let Some(answer) = answers.join_next().await {

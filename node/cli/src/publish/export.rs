@@ -4,6 +4,7 @@ use std::{collections::BTreeMap, io::IsTerminal as _};
 
 use anyhow::ensure;
 use clap::Args;
+use serde::{Deserialize, Serialize};
 use wiber_client::{Client, Consistency, Read, ReadError, ReadFrom, RecordDetails, TopicDetails};
 use wiber_protocol::{
     config::NodeSpec,
@@ -32,6 +33,14 @@ pub(crate) struct ExportOptions {
     nodes: NodesOptions,
 }
 
+/// The first and the last line. An export that is not whole lacks the last one. Those of the releases have neither.
+#[derive(Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "export", rename_all = "lowercase")]
+pub(super) enum Edge {
+    Start,
+    End,
+}
+
 /// The export of a topic that replaces keys gives up after this many times its records, or of [`CHASED_RECORDS`].
 const CHASED_ROUNDS: u64 = 4;
 const CHASED_RECORDS: u64 = 100_000;
@@ -49,7 +58,9 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
     let (mut pages, mut is_found) = (client.topic_pages(Some(pattern)), false);
     while let Some(page) = pages.next().await? {
         for topic in page.iter().filter(|topic| topic.topic != super::import::MARKS) {
-            is_found = true;
+            if !std::mem::replace(&mut is_found, true) {
+                print_lines(&[Edge::Start])?;
+            }
             let mut progress = if std::io::stdout().is_terminal() {
                 Progress::none()
             } else {
@@ -68,7 +79,7 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
         is_whole,
         "the export is incomplete; `wiber backup` copies everything"
     );
-    Ok(())
+    print_lines(&[Edge::End])
 }
 
 /// Returns whether an import will give the same records.
@@ -158,7 +169,7 @@ fn problem(record: &RecordDetails) -> Option<&'static str> {
     }
 }
 
-fn print_lines(lines: &[impl serde::Serialize]) -> anyhow::Result<()> {
+fn print_lines(lines: &[impl Serialize]) -> anyhow::Result<()> {
     let lines = lines
         .iter()
         .map(|line| Ok(escaped(&serde_json::to_string(line)?) + "\n"));

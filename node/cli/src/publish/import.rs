@@ -18,18 +18,20 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use serde::Deserialize;
 use serde_json::Value;
-use wiber_client::{Client, TopicAction, TopicChange, TopicError, TopicPolicy};
+use wiber_client::{Client, Discard, TopicAction, TopicChange, TopicChanges, TopicError, TopicPolicy};
 use wiber_protocol::{config::NodeSpec, line::check_topic};
 
 pub(super) use self::mark::MARKS;
 use self::mark::{Line, Part};
 use super::{
     batch::input::Batch,
+    export::Edge,
     lines::{Lines, NumberedLine},
     progress::Progress,
 };
 use crate::{
     exit_codes,
+    from_nats::{self, FromNatsOptions},
     nodes::NodesOptions,
     output::{print, warn},
     topic,
@@ -37,6 +39,8 @@ use crate::{
 
 /// An atomic batch has up to 1,000 messages, and the next line can add a record and two marks.
 const BATCH_MESSAGES: usize = 998;
+/// The description of a topic that lacks its limits. A repeated import recognises it by this.
+const UNFINISHED: &str = "`wiber import` has not finished this topic, so it has no limits yet";
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone, Debug, Args)]
@@ -45,13 +49,16 @@ const TIMEOUT: Duration = Duration::from_secs(30);
     exit_codes!("if all records are stored", "if not")
 ))]
 pub(crate) struct ImportOptions {
-    /// The output of `wiber export` [default: stdin]
-    file: Option<PathBuf>,
+    /// The output of `wiber export` [default: stdin]. With --from: the streams, such as `ORDERS` or `KV_config` [default: all]
+    #[arg(value_name = "FILE | STREAM")]
+    inputs: Vec<PathBuf>,
     /// A name for this import. Under a new name, it also stores the records that an earlier import has stored
     #[arg(long, value_parser = topic::id)]
     id: Option<String>,
     #[command(flatten)]
     nodes: NodesOptions,
+    #[command(flatten)]
+    nats: FromNatsOptions,
 }
 
 #[derive(Deserialize)]
@@ -72,14 +79,33 @@ struct Import {
     batch: Batch,
     numbers: Vec<u64>,
     topics: BTreeSet<String>,
+    /// Whether an export has begun and not ended.
+    is_open: bool,
+    /// The topics that get these settings when their records are stored.
+    unfinished: Vec<(String, TopicChanges)>,
 }
 
 pub(crate) fn run(options: &ImportOptions) -> anyhow::Result<()> {
-    options.nodes.run(async |nodes| import(options, nodes).await)
+    if options.nats.from.is_empty() {
+        ensure!(
+            options.inputs.len() <= 1,
+            "an import reads one file; streams need --from (see --help)"
+        );
+        return options.nodes.run(async |nodes| import(options, nodes).await);
+    }
+    let streams = || {
+        options
+            .inputs
+            .iter()
+            .map(|name| name.to_string_lossy().into_owned())
+    };
+    options
+        .nodes
+        .run(async |nodes| from_nats::run(&options.nats, streams().collect(), nodes).await)
 }
 
 async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<()> {
-    let mut file = match options.file.as_ref().filter(|path| path.as_os_str() != "-") {
+    let mut file = match options.inputs.first().filter(|path| path.as_os_str() != "-") {
         Some(path) => File::open(path).with_context(|| format!("cannot read {}", path.display()))?,
         None => std::io::stdin().as_fd().try_clone_to_owned()?.into(),
     };
@@ -116,6 +142,8 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
     progress.clear();
     result?;
     ensure!(lines.number() > 0, "the input is empty");
+    import.finish_topics(&client).await?;
+    ensure!(!import.is_open, "{}", import.broke_off());
     import.parts.values().try_for_each(Part::check_end)?;
     let (read, earlier) = (import.read, import.skipped);
     let skipped = (earlier > 0).then(|| format!("; an earlier import has stored the other {earlier}"));
@@ -128,6 +156,23 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
 }
 
 impl Import {
+    fn broke_off(&self) -> String {
+        format!(
+            "the export is not whole: its last line is missing. The {} records before that are stored; export again, and \
+             import that to continue",
+            self.read
+        )
+    }
+
+    async fn finish_topics(&self, client: &Client) -> anyhow::Result<()> {
+        for (topic, limits) in &self.unfinished {
+            let change = TopicChange::new(topic, TopicAction::Set(limits.values()));
+            let changed = client.change_topic(&change).await;
+            changed.with_context(|| format!("cannot set the limits of {topic}; run the command again"))?;
+        }
+        Ok(())
+    }
+
     async fn take(&mut self, client: &Client, line: &NumberedLine) -> anyhow::Result<()> {
         let text = line.text.as_deref().map_err(|reason| anyhow!(*reason))?.trim();
         let mut fields: serde_json::Map<String, Value> = serde_json::from_str(text).map_err(|error| {
@@ -136,8 +181,17 @@ impl Import {
                 error.column().max(1)
             )
         })?;
+        if fields.contains_key("export") {
+            let is_start = serde_json::from_value::<Edge>(fields.into())? == Edge::Start;
+            if std::mem::replace(&mut self.is_open, is_start) && is_start {
+                self.send(client).await?;
+                bail!(self.broke_off());
+            }
+            return Ok(());
+        }
         if fields.contains_key("settings") {
-            return create(client, fields.into()).await;
+            self.unfinished.extend(create(client, fields.into()).await?);
+            return Ok(());
         }
         let topic = fields
             .get("topic")
@@ -209,20 +263,38 @@ impl Import {
     }
 }
 
-async fn create(client: &Client, line: Value) -> anyhow::Result<()> {
+/// Creates a topic. One that refuses records at its limits gets these last, and they are returned: it may have more records
+/// than it would take.
+async fn create(client: &Client, line: Value) -> anyhow::Result<Option<(String, TopicChanges)>> {
     let known = serde_json::json!(TopicPolicy::default());
     for (name, value) in line["settings"].as_object().into_iter().flatten() {
         ensure!(known.get(name).is_some(), "unknown setting `{name}`");
         TopicPolicy::deserialize(serde_json::json!({name: value})).with_context(|| format!("`{name}`"))?;
     }
     let SettingsLine { topic, settings } = serde_json::from_value(line)?;
-    let create = TopicAction::Create {
-        settings,
-        from_one: false,
+    let is_created = async |settings: TopicPolicy| {
+        let from_one = false;
+        match client
+            .change_topic(&TopicChange::new(
+                &topic,
+                TopicAction::Create { settings, from_one },
+            ))
+            .await
+        {
+            Err(TopicError::Exists) => Ok(false),
+            created => created.map(|_| true),
+        }
     };
-    match client.change_topic(&TopicChange::new(&topic, create)).await {
-        Err(TopicError::Exists) => warn(&format!("{topic} exists with other settings, and keeps them")),
-        created => drop(created?),
+    let mut unlimited = settings.clone();
+    (unlimited.max_bytes, unlimited.max_records, unlimited.description) = (None, None, UNFINISHED.to_owned());
+    if settings.discard == Discard::New && is_created(unlimited).await? {
+        let mut limits = TopicChanges::default();
+        (limits.max_bytes, limits.max_records) = (Some(settings.max_bytes), Some(settings.max_records));
+        limits.description = Some(settings.description);
+        return Ok(Some((topic, limits)));
     }
-    Ok(())
+    if !is_created(settings).await? {
+        warn(&format!("{topic} exists with other settings, and keeps them"));
+    }
+    Ok(None)
 }

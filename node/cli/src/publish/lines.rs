@@ -5,10 +5,11 @@ use std::io::{self, ErrorKind, Read};
 
 use tokio::sync::mpsc::{self, error::TryRecvError};
 use wiber_client::MAX_TOGETHER;
-use wiber_protocol::line::{Line, LineSplitter, MAX_LINE_BYTES};
+use wiber_protocol::line::{InputLimits, Line, LineSplitter};
 
 use super::plain_text::{self, PlainText};
 
+pub(super) const TOO_LONG: &str = "the message has more than 8 MiB; by default, a cluster takes 1 MiB";
 const NOT_TEXT: &str =
     "the message is not UTF-8 text; save the file as UTF-8, or publish its bytes with --whole";
 
@@ -46,20 +47,20 @@ impl Lines {
         Self {
             chunks,
             plain: PlainText::new(is_file),
-            splitter: LineSplitter::new(MAX_LINE_BYTES),
+            splitter: LineSplitter::new(InputLimits::LARGEST.line_bytes()),
             number: 0,
             read_bytes: 0,
             has_ended: false,
-            errors: ["the message has more than 1048576 bytes", NOT_TEXT],
+            errors: [TOO_LONG, NOT_TEXT],
         }
     }
 
     /// Allows lines with the largest message in JSON, where a byte can take six.
     pub(super) fn of_json(self) -> Self {
         Self {
-            splitter: LineSplitter::new(8 * MAX_LINE_BYTES),
+            splitter: LineSplitter::new(8 * InputLimits::LARGEST.line_bytes()),
             errors: [
-                "the line has more than 8 MiB; each record needs a line of its own",
+                "the line has more than 64 MiB; each record needs a line of its own",
                 "the line is not UTF-8 text; save the file as UTF-8",
             ],
             ..self
@@ -192,12 +193,12 @@ mod tests {
 
     #[tokio::test]
     async fn an_invalid_line_does_not_hide_the_lines_after_it() {
-        let mut bytes = vec![b'x'; 3 * MAX_LINE_BYTES];
+        let mut bytes = vec![b'x'; 2 * InputLimits::LARGEST.line_bytes()];
         bytes.extend_from_slice(b"\n\xff\nb");
         let lines = all(bytes).await;
         let text = |at: usize| lines[at].text.clone();
         assert_eq!(lines.len(), 3);
-        assert_eq!(text(0), Err("the message has more than 1048576 bytes"));
+        assert_eq!(text(0), Err(TOO_LONG));
         assert_eq!(text(1), Err(NOT_TEXT));
         assert_eq!((lines[2].number, text(2)), (3, Ok("b".to_owned())));
     }

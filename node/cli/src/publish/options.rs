@@ -12,7 +12,7 @@ use clap::Args;
 use wiber_client::{Client, Publish};
 use wiber_protocol::{
     line::{check_headers, check_message},
-    record::MAX_BODY_BYTES,
+    record::LARGEST_BODY_BYTES,
 };
 
 use super::{record_options::RecordOptions, result::ResultOptions};
@@ -158,7 +158,7 @@ impl PubOptions {
         let read = move || {
             let read = |source: &mut dyn Read| {
                 let mut bytes = Vec::new();
-                let bound = MAX_BODY_BYTES as u64 + 1;
+                let bound = LARGEST_BODY_BYTES as u64 + 1;
                 source.take(bound).read_to_end(&mut bytes).map(|_| bytes)
             };
             match &path {
@@ -181,7 +181,7 @@ pub(super) fn check_text(text: &str) -> Result<(), &'static str> {
         Err(_) if text.trim().contains('\n') => {
             Err("the message has more than one line; add --whole to publish it as one message")
         }
-        Err(_) => Err("the message has more than 1048576 bytes"),
+        Err(_) => Err(super::lines::TOO_LONG),
     }
 }
 

@@ -13,7 +13,7 @@ const CLEAR_LINE: &str = "\r\x1b[K";
 const NO_WRAP: &str = "\x1b[?7l";
 const WRAP: &str = "\x1b[?7h";
 
-pub(super) struct Progress {
+pub(crate) struct Progress {
     /// The size of the input in bytes, if known.
     total_bytes: Option<u64>,
     began: Instant,
@@ -30,7 +30,7 @@ enum Drawn {
 }
 
 impl Progress {
-    pub(super) fn none() -> Self {
+    pub(crate) fn none() -> Self {
         Self {
             total_bytes: None,
             began: Instant::now(),
@@ -40,7 +40,7 @@ impl Progress {
     }
 
     /// Creates a progress line. The line is never drawn if stderr is not a terminal, or if a user types the messages.
-    pub(super) fn new(total_bytes: Option<u64>) -> Self {
+    pub(crate) fn new(total_bytes: Option<u64>) -> Self {
         let is_typed = total_bytes.is_none() && io::stdin().is_terminal();
         let drawn = if io::stderr().is_terminal() && !is_typed {
             Drawn::NotYet
@@ -54,11 +54,11 @@ impl Progress {
         }
     }
 
-    pub(super) fn with_verb(self, verb: &'static str) -> Self {
+    pub(crate) fn with_verb(self, verb: &'static str) -> Self {
         Self { verb, ..self }
     }
 
-    pub(super) fn show(&mut self, stored: u64, read_bytes: u64) {
+    pub(crate) fn show(&mut self, stored: u64, read_bytes: u64) {
         let now = Instant::now();
         let last = match self.drawn {
             Drawn::Never => return,
@@ -72,7 +72,7 @@ impl Progress {
         }
     }
 
-    pub(super) fn clear(&self) {
+    pub(crate) fn clear(&self) {
         if matches!(self.drawn, Drawn::At(_)) {
             draw("");
         }

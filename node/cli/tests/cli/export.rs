@@ -49,7 +49,7 @@ fn an_import_continues_after_an_error_and_ends_equal() {
     from.stdout_of(&["pub", "many", "--file", &from.path("body").to_string_lossy()]);
     let text = from.ok("export >");
     let (code, said) = import(&to, &text.replace(r#""offset":2500"#, r#""key":7"#));
-    assert!(code == Some(1) && said.contains("line 2506: `key`"), "{said}");
+    assert!(code == Some(1) && said.contains("line 2507: `key`"), "{said}");
     assert!(
         import(&to, &text.replace(r#""key":"b""#, r#""key":"c""#))
             .1
@@ -101,4 +101,38 @@ fn a_later_export_continues_although_its_topic_has_lost_the_oldest_records() {
         assert_eq!(import(&to, &from.ok("export t")).0, Some(0));
     }
     assert_eq!(to.ok("history t -f %s"), "abcde");
+}
+
+#[test]
+fn an_export_without_its_end_fails_and_one_of_a_release_does_not() {
+    let (from, to) = (Cluster::start(1), Cluster::start(1));
+    from.publish_lines(&["t"], numbered(3).as_bytes());
+    let text = from.ok("export t");
+    let lines: Vec<_> = text.split_inclusive('\n').collect();
+    for kept in 1..lines.len() {
+        let (code, said) = import(&to, &lines[..kept].concat());
+        assert!(
+            code == Some(1) && said.contains("the export is not whole"),
+            "{said}"
+        );
+    }
+    assert_eq!(import(&to, &(lines[..4].concat() + &text)).0, Some(1));
+    assert_eq!(import(&to, &lines[1..4].concat()).0, Some(0));
+    assert!(content(&to) == content(&from));
+}
+
+#[test]
+fn a_topic_beyond_its_limit_is_imported_with_that_limit() {
+    let (from, to) = (Cluster::start(1), Cluster::start(1));
+    from.ok("topics create t --max-records 2 --discard new --description full");
+    from.ok("pub t --delay 3s late");
+    from.publish_lines(&["t"], numbered(2).as_bytes());
+    from.await_output("history t -f %o,", "1,2,3,");
+    let text = from.ok("export t");
+    assert_eq!(
+        import(&to, &text.replace(r#""text":"late""#, r#""text":7"#)).0,
+        Some(1)
+    );
+    assert_eq!(import(&to, &text).0, Some(0));
+    assert!(content(&to) == content(&from));
 }

@@ -4,7 +4,7 @@ use serde::{Deserialize, Deserializer};
 use serde_yaml::Value;
 
 use super::{MAX_NODE_ID_BYTES, MAX_PORT};
-use crate::{address, ids::ClusterId, line::check_pattern, quantity, record::MAX_BODY_BYTES};
+use crate::{address, ids::ClusterId, line::check_pattern, quantity, record::LARGEST_BODY_BYTES};
 
 const SWITCH: &str = "`true` or `false`";
 const COUNT: &str = "a whole number above 0 without quotes, such as 100000";
@@ -35,7 +35,7 @@ pub(super) const EXPECTED: [(&str, &str); 41] = [
     ("limits.max_topics", COUNT),
     ("limits.max_tracked_records", COUNT),
     ("limits.max_delayed_records", COUNT),
-    ("limits.max_message", "a size of at most 1MiB with its unit, such as 64KiB (B, KB, MB, KiB, MiB)"),
+    ("limits.max_message", "a size of at most 8MiB with its unit, such as 64KiB (B, KB, MB, KiB, MiB)"),
     ("network", "`lan` or `wan`"),
     ("tls", "a mapping `{ dir }`, if needed with `optional` and `trust_loopback`"),
     ("tls.dir", "the folder with the certificates"),
@@ -75,7 +75,7 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
         "retention.max_age" => age_ms(text).is_some(),
         "retention.max_bytes" => size_bytes(text).is_some(),
         "network" => matches!(text, "lan" | "wan"),
-        "limits.max_message" => size_bytes(text).is_some_and(|size| size <= MAX_BODY_BYTES as u64),
+        "limits.max_message" => size_bytes(text).is_some_and(|size| size <= LARGEST_BODY_BYTES as u64),
         "limits.max_topics" | "limits.max_tracked_records" | "limits.max_delayed_records" => {
             value.as_u64().is_some_and(|count| count > 0)
         }

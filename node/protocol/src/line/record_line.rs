@@ -12,7 +12,7 @@ use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::push_fmt;
-use crate::record::Extras;
+use crate::record::{Extras, MAX_BODY_BYTES};
 
 /// The only value of the field `clock_type`. It means that `logical_time` is a Lamport time.
 pub const CLOCK_TYPE: &str = "logical";
@@ -186,10 +186,19 @@ impl RecordView<'_> {
             out.extend_from_slice(br#","late":true"#);
         }
         let text = text(self.body);
-        if matches!(text, Cow::Owned(_)) {
+        let is_lossy = matches!(text, Cow::Owned(_));
+        // A control character takes six bytes in JSON.
+        let controls = || {
+            self.body
+                .iter()
+                .filter(|byte| **byte < b' ' && !b"\t\n\r".contains(byte))
+        };
+        let is_only_data =
+            self.body.len() > MAX_BODY_BYTES && (is_lossy || 5 * controls().count() > self.body.len());
+        if is_lossy || is_only_data {
             put(out, r#","data":"#, &BASE64.encode(self.body));
         }
-        put(out, r#","text":"#, &text);
+        put(out, r#","text":"#, if is_only_data { "" } else { &text });
         out.extend_from_slice(b"}\n");
     }
 }
@@ -294,10 +303,11 @@ pub struct RecordLine {
     /// Whether a record with a later publish time was delivered before this one.
     #[serde(default, skip_serializing_if = "is_false")]
     pub late: bool,
-    /// The message in base64. Only present if the message is not UTF-8.
+    /// The message in base64. Only present if the message is not UTF-8, or has more than 1 MiB and many control characters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub data: Option<String>,
-    /// The message as text. Replacement characters stand for bytes that are not UTF-8.
+    /// The message as text. Replacement characters stand for bytes that are not UTF-8. Empty for a message of more than
+    /// 1 MiB that has `data`.
     pub text: String,
 }
 

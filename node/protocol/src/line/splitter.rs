@@ -64,6 +64,11 @@ impl LineSplitter {
         }
     }
 
+    /// Changes the limit, also for a line that has begun.
+    pub fn set_max_line_bytes(&mut self, bytes: usize) {
+        self.max_line_bytes = bytes;
+    }
+
     /// Returns the buffer to append received bytes to.
     pub fn buffer(&mut self) -> &mut BytesMut {
         &mut self.buf

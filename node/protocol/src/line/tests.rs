@@ -172,8 +172,14 @@ fn topics_ids_and_messages_have_length_limits() {
         &format!("ERR usage: an id has 1 to {MAX_ID_BYTES} bytes and no white space or control characters"),
     );
     assert!(parse(&format!("PUB t {}  ", long(MAX_BODY_BYTES))).is_ok());
-    let too_long = format!("ERR usage: a message has at most {MAX_BODY_BYTES} bytes");
-    answers(&format!("PUB t {}", long(MAX_BODY_BYTES + 1)), &too_long);
+    let limits = InputLimits::LARGEST;
+    answers(
+        &format!("PUB t {}", long(limits.text_bytes() + 1)),
+        &limits.long_text(),
+    );
+    let limits = InputLimits::of(1);
+    assert_eq!(limits.long_line(), LineError::TOO_LONG.to_string());
+    assert_eq!(limits.large_batch(), LineError::BATCH_TOO_LARGE.to_string());
     assert_eq!(
         LineError::TOO_LONG.to_string(),
         format!("ERR usage: a line has at most {MAX_LINE_BYTES} bytes")

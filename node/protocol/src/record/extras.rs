@@ -10,6 +10,7 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
+    import::Imported,
     schedule::{SCHEDULES_FORMAT, ScheduleOp},
     stream_op::{StreamMessage, StreamOp, Timing},
     topic_op::TopicAction,
@@ -115,6 +116,10 @@ impl Extras {
         self.stream_message.as_ref()?.timing.as_deref()
     }
 
+    pub fn imported(&self) -> Option<Imported> {
+        self.stream_message.as_ref()?.imported
+    }
+
     /// Returns whether the record changes a topic, a stream, a group or a schedule.
     pub fn is_change(&self) -> bool {
         self.topic_op.is_some()
@@ -138,7 +143,7 @@ impl Extras {
     /// Returns the oldest log format that can store these fields.
     pub(super) fn log_format(&self) -> u32 {
         let has_long_key = self.key.as_ref().is_some_and(|key| key.len() > MAX_KEY_BYTES);
-        let of_message = if self.original.is_some() {
+        let of_message = if self.original.is_some() || self.imported().is_some() {
             4
         } else if has_long_key || self.timing().is_some() {
             3

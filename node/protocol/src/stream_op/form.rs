@@ -24,6 +24,7 @@ wire! { Compact:
         3 => DeleteMessage { offset },
         4 => Consumer(name, op),
         5 => Tick,
+        6 => Import(op),
     }
     enum ConsumerOp {
         0 => Define { definition, start, replaces, stream_revision },
@@ -254,7 +255,14 @@ impl StreamOp {
 
 impl StreamMessage {
     pub(crate) fn put(&self, out: &mut BytesMut) {
-        put_flags(out, &[self.header_block.is_some(), self.timing.is_some()]);
+        put_flags(
+            out,
+            &[
+                self.header_block.is_some(),
+                self.timing.is_some(),
+                self.imported.is_some(),
+            ],
+        );
         if let Some(block) = &self.header_block {
             put_bytes(out, block);
         }
@@ -263,10 +271,13 @@ impl StreamMessage {
         if let Some(timing) = &self.timing {
             timing.put(out);
         }
+        if let Some(imported) = self.imported {
+            put!(out, imported);
+        }
     }
 
     pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
-        let [has_block, has_timing] = read_flags(reader, "message flags")?;
+        let [has_block, has_timing, is_imported] = read_flags(reader, "message flags")?;
         Ok(Self {
             header_block: has_block.then(|| reader.bytes("header block")).transpose()?,
             expect_id: reader.optional_text("expected id")?,
@@ -275,6 +286,7 @@ impl StreamMessage {
             timing: has_timing
                 .then(|| Timing::read(reader, "timing").map(Box::new))
                 .transpose()?,
+            imported: is_imported.then(|| reader.get("import")).transpose()?,
         })
     }
 }

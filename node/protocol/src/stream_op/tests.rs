@@ -97,6 +97,7 @@ fn ops() -> Vec<StreamOp> {
 #[test]
 fn changes_and_messages_are_decoded_as_they_were_encoded() {
     let conditional = StreamMessage {
+        imported: None,
         header_block: Some(Bytes::from_static(b"NATS/1.0\r\nA:b\r\n\r\n")),
         expect_id: Some("id".to_owned()),
         expect_subject: Some((pattern("a.*"), 7)),

@@ -18,7 +18,7 @@ from .message import Record
 TICK = 0.25
 PATIENT_TICKS = 8
 _BYTES_PER_TICK = 25_000
-_MAX_LINE_BYTES = 16 << 20
+_MAX_LINE_BYTES = 32 << 20
 _PUSHED = ("RECORD ", "LIVE ", "LAG ", "ENDED ", "SKIPPED ")
 _PASSING = ("ERR not_leader", "ERR unavailable", "ERR cannot_read", "REDIRECT ")
 _HINTS = {

@@ -10,7 +10,7 @@ import { Latch } from "./time.js";
 const TICK_MS = 250;
 export const PATIENT_TICKS = 8;
 const BYTES_PER_TICK = 25_000;
-const MAX_LINE_LENGTH = 16 << 20;
+const MAX_LINE_LENGTH = 32 << 20;
 const HINTS: Record<string, string> = {
   unknown: "the node does not know this command; upgrade the cluster",
   id_conflict: "within the last ten minutes, this id was used for another message, or cancelled",

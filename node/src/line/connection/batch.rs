@@ -6,12 +6,12 @@
 //! circle.
 
 use wiber_broker::{Finish, Message};
-use wiber_protocol::line::{LineError, MAX_BATCH_BYTES, Reply, WorkRefusal};
+use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
 
 use super::{
     super::{refusals::written, responder::Step},
     Reader,
-    commands::error_line,
+    commands::answer_line,
 };
 
 /// A message, or the answer line that refuses it.
@@ -24,22 +24,22 @@ pub(super) struct OpenBatch {
     /// The acknowledgement that the batch finishes, or the answer line that refuses it.
     finish: Option<Result<Finish, Vec<u8>>>,
     parts: Vec<Part>,
-    /// At most [`MAX_BATCH_BYTES`]. A part that does not fit is refused.
+    /// At most [`InputLimits::batch_bytes`]. A part that does not fit is refused.
     content_bytes: usize,
     pub(super) memory_bytes: usize,
 }
 
 impl OpenBatch {
-    fn add(&mut self, part: Part) {
-        let part = part.and_then(|message| self.admit(message).map_err(error_line));
+    fn add(&mut self, part: Part, limits: InputLimits) {
+        let part = part.and_then(|message| self.admit(message, limits));
         self.memory_bytes += size_of::<Part>() + part.as_ref().map_or_else(Vec::len, Message::heap_bytes);
         self.parts.push(part);
     }
 
-    fn admit(&mut self, message: Message) -> Result<Message, LineError> {
+    fn admit(&mut self, message: Message, limits: InputLimits) -> Part {
         let content_bytes = self.content_bytes + message.content_bytes();
-        if content_bytes > MAX_BATCH_BYTES {
-            return Err(LineError::BATCH_TOO_LARGE);
+        if content_bytes > limits.batch_bytes() {
+            return Err(answer_line(limits.large_batch()));
         }
         self.content_bytes = content_bytes;
         Ok(message)
@@ -75,7 +75,7 @@ impl Reader<'_> {
                     let reason = self.session.format_refusal(format);
                     part = Err(written(|out| WorkRefusal::NeedsUpgrade.write(reason, out)));
                 }
-                batch.add(part);
+                batch.add(part, InputLimits::of(self.session.max_message_bytes()));
                 if batch.is_complete() {
                     self.close_batch().await
                 } else {

@@ -37,10 +37,11 @@ impl Reader<'_> {
         let Line::Text(text) = line else {
             // Close the connection if its first line is too long. The line may belong to an HTTP request from a web
             // page, and the rest of the request may contain hidden commands.
+            let answer = Step::Line(answer_line(self.limits().long_line()));
             if is_first || self.batch.is_some() {
-                return self.give_up(LineError::TOO_LONG).await;
+                return self.end_with(answer).await;
             }
-            return more(self.step(Step::Line(error_line(LineError::TOO_LONG))).await);
+            return more(self.step(answer).await);
         };
         if is_first && looks_like_http(&text) {
             tracing::warn!(target: "publish", "closed a connection that sent an HTTP request to the client port; HTTP is served by the gateway");
@@ -186,6 +187,11 @@ impl Reader<'_> {
     /// Handles the command of the line `text`. Returns `None` if the connection has ended.
     async fn command(&mut self, command: Command<'_>, text: &Bytes) -> Option<()> {
         let written = match command {
+            Command::Pub { text, .. } if text.len() > self.limits().text_bytes() => {
+                return self
+                    .step(Step::Line(answer_line(self.limits().long_text())))
+                    .await;
+            }
             Command::Pub {
                 topic,
                 id,
@@ -328,6 +334,10 @@ impl Reader<'_> {
             None => Next::Drop,
         }
     }
+}
+
+pub(super) fn answer_line(text: String) -> Vec<u8> {
+    (text + "\n").into_bytes()
 }
 
 pub(super) fn error_line(error: LineError) -> Vec<u8> {

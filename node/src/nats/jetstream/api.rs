@@ -14,7 +14,7 @@ use tokio::{
 };
 use wiber_broker::{
     Session, Unavailable,
-    jetstream::{error::ApiError, times::time_text},
+    jetstream::{API_LEVEL, error::ApiError, times::time_text},
     platform::{pauses::share_thread, runtime},
     rights::Forbidden,
     streams::{LEADER_TIMEOUT, Streams},
@@ -26,6 +26,7 @@ use super::{
     JetStream,
     consumer::{PullRequest, Waiting},
 };
+use crate::nats::VERSION;
 
 /// Maximum size of a request. A larger one is cut off here, and refused as invalid JSON.
 const MAX_REQUEST_BYTES: usize = 64 << 10;
@@ -44,6 +45,8 @@ pub(super) struct Call {
     reply: String,
     body: Vec<u8>,
     pub received: Instant,
+    /// Whether the client asks for a higher API level than Wiber has.
+    pub needs_newer: bool,
     memory: Option<OwnedSemaphorePermit>,
     /// See [`Self::watch_routing`].
     routing: Option<oneshot::Sender<()>>,
@@ -74,6 +77,7 @@ impl Call {
             reply: reply.to_owned(),
             body: body[..body.len().min(MAX_REQUEST_BYTES)].to_vec(),
             received: Instant::now(),
+            needs_newer: false,
             memory: None,
             routing: None,
         }
@@ -102,7 +106,9 @@ impl Call {
             .name
             .strip_prefix("CONSUMER.MSG.NEXT.")
             .and_then(|names| names.split_once('.'));
-        let Some((stream, name)) = names else { return false };
+        let Some((stream, name)) = names.filter(|_| !self.needs_newer) else {
+            return false;
+        };
         let does_not_wait = || PullRequest::parse(&self.body).is_ok_and(|request| request.no_wait);
         let allowed = match session.consumer(stream, name) {
             // Such a pull goes by the current filters, which this node may not know yet.
@@ -165,6 +171,9 @@ impl Call {
         let parts: Vec<&str> = self.name.split('.').collect();
         let no_responders = || jetstream.answer_no_responders(&self.reply, &format!("$JS.API.{}", self.name));
         match (&parts[..], api) {
+            (["CONSUMER", "MSG", "NEXT", ..] | ["DIRECT", "GET", ..], _) if self.needs_newer => {
+                jetstream.answer_status(&self.reply, "412 Required Api Level");
+            }
             (["CONSUMER", "MSG", "NEXT", ..], _) if self.pull(jetstream, session, stage) => {}
             (["DIRECT", "GET", stream, subject @ ..], Ok(api)) => {
                 match api.direct_get(stream, &subject.join("."), &self.reply).await {
@@ -176,6 +185,7 @@ impl Call {
             (["CONSUMER", "MSG", "NEXT", ..] | ["DIRECT", "GET", ..], _) => no_responders(),
             (parts, api) => {
                 let answered = match api {
+                    _ if self.needs_newer => Err(ApiError::API_LEVEL),
                     Ok(api) => Box::pin(api.dispatch_until_current(parts)).await,
                     Err(reason) => Err(ApiError::unavailable(reason)),
                 };
@@ -275,6 +285,30 @@ impl Api<'_> {
     fn now(&self) -> String {
         time_text(Some(self.session.now_us()))
     }
+}
+
+/// Adds the metadata that names the server's version and API level, and the level that this configuration needs.
+fn with_versions(mut config: Value) -> Value {
+    const LEVELS: [(&str, u64); 5] = [
+        ("allow_atomic", 2),
+        ("allow_msg_schedules", 2),
+        ("allow_msg_ttl", 1),
+        ("subject_delete_marker_ttl", 1),
+        ("pause_until", 1),
+    ];
+    let is_set = |value: &Value| !value.is_null() && *value != false && *value != 0;
+    let needed = LEVELS.iter().find(|(name, _)| is_set(&config[name]));
+    for (key, value) in [
+        (
+            "_nats.req.level",
+            needed.map_or(0, |(_, level)| *level).to_string(),
+        ),
+        ("_nats.level", API_LEVEL.to_string()),
+        ("_nats.ver", VERSION.to_owned()),
+    ] {
+        config["metadata"][key] = value.into();
+    }
+    config
 }
 
 /// Returns `None` for a stream or a consumer that was deleted during a listing.

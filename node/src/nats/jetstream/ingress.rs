@@ -65,7 +65,11 @@ impl Ingress {
             return self.publisher.publish(message, answer);
         };
         if let Some(name) = rest.strip_prefix("API.") {
-            self.call = Some(Call::new(name, message.reply, message.payload()));
+            let call = self
+                .call
+                .insert(Call::new(name, message.reply, message.payload()));
+            call.needs_newer =
+                wiber_broker::jetstream::needs_newer_api(&message.body[..message.header_bytes]);
         } else if let Some(delivery) = rest.strip_prefix("ACK.").and_then(AckSubject::parse) {
             // The reply to `+NXT` is the next message.
             let pull = message.payload().strip_prefix(b"+NXT");

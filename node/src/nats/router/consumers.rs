@@ -41,7 +41,7 @@ impl Router {
             return;
         }
         if self.sink.backlog() > MAX_NODE_BACKLOG
-            || message.body.len() > wiber_protocol::record::MAX_BODY_BYTES
+            || message.body.len() > wiber_protocol::record::LARGEST_BODY_BYTES
         {
             return count(&self.counters.nats_dropped);
         }

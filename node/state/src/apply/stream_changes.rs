@@ -62,6 +62,7 @@ impl State {
                 self.purge_stream(name, filter.as_ref(), *before, *keep)
             }
             StreamOp::DeleteMessage { offset } => self.delete_message(name, *offset).map(|()| None),
+            StreamOp::Import(op) => self.import(record, op).map(|()| None),
             StreamOp::Consumer(consumer, op) => self
                 .change_consumer(record, consumer, op, deliveries)
                 .map(|()| None),

@@ -174,7 +174,10 @@ impl State {
                     .add_leader_task(&record.topic, LeaderAction::Schedule { offset, due_us });
             }
         }
-        if by_interest && self.topics.deletable(&record.topic).is_some() {
+        if by_interest
+            && record.extras().imported().is_none()
+            && self.topics.deletable(&record.topic).is_some()
+        {
             let (message, work) = ((&record.topic, offset), &mut Work(0));
             self.streams
                 .delete_if_unwanted(message, None, &mut self.topics, &self.consumers, work);

@@ -449,7 +449,6 @@ impl Consumer {
 
     /// Returns when a delivery attempt that begins now times out.
     pub(super) fn timeout_ms(&self, attempt: u64, now_ms: u64) -> u64 {
-        let timeouts = (1..=attempt.max(1)).zip(self.definition.ack_timeouts_ms());
-        now_ms.saturating_add(timeouts.last().map_or(0, |(_, timeout_ms)| timeout_ms))
+        now_ms.saturating_add(self.definition.ack_timeout_ms(attempt))
     }
 }

@@ -1,7 +1,11 @@
 //! The rules that only NATS consumers have: they give up messages without a dead letter, follow deletions, expire, and can
 //! be reset.
 
-use wiber_protocol::{life::LifeStepKind as Step, stream_op::AckPolicy};
+use wiber_protocol::{
+    jobs::JobState,
+    life::LifeStepKind as Step,
+    stream_op::{AckPolicy, ConsumerDefinition},
+};
 
 use super::{Consumer, Consumers, Env, Grant, Key, Kind, Source, dispatch::Context, pending::Pending};
 use crate::topic::Work;
@@ -21,19 +25,40 @@ pub enum AdvisoryKind {
 }
 
 impl Consumer {
-    /// Counts the unacknowledged messages that were delivered more than once, or were given up.
+    /// Counts the unacknowledged messages that were delivered more than once, also those that were given up since.
     pub fn redelivered_count(&self) -> usize {
-        let given_up = if self.definition.ack_policy == AckPolicy::None {
-            0
-        } else {
-            self.kept.len()
-        };
+        let given_up =
+            if self.definition.ack_policy == AckPolicy::None || self.definition.max_deliveries() == Some(1) {
+                0
+            } else {
+                self.kept.len()
+            };
         given_up
             + self
                 .pending
                 .values()
                 .filter(|pending| pending.attempts > 1)
                 .count()
+    }
+
+    /// Gives the messages that are out the timeouts of the definition `new`, counted from the same starts.
+    pub(super) fn move_timeouts(&mut self, new: &ConsumerDefinition, now_ms: u64) {
+        if new.ack_timeouts_ms().eq(self.definition.ack_timeouts_ms()) {
+            return;
+        }
+        let is_out = |pending: &Pending| pending.state() == JobState::Running && pending.due_ms > now_ms;
+        let out = self.pending.iter().filter(|(_, pending)| is_out(pending));
+        let moved = out.map(|(offset, pending)| {
+            let [before_ms, after_ms] =
+                [&*self.definition, new].map(|of| of.ack_timeout_ms(pending.attempts));
+            (
+                *offset,
+                pending.due_ms.saturating_add(after_ms).saturating_sub(before_ms),
+            )
+        });
+        for (offset, due_ms) in moved.collect::<Vec<_>>() {
+            self.change(offset, |pending| pending.due_ms = due_ms);
+        }
     }
 
     /// A NATS consumer does nothing at a timeout. So the history gets it with the next step of the message.

@@ -28,6 +28,9 @@ impl Consumers {
             if is_format_3 {
                 consumer.skip_to(start.offset);
             }
+            if context.is_format_4 {
+                consumer.move_timeouts(definition, context.now_ms);
+            }
             consumer.configure(definition.clone().into(), context);
         });
         if updated.is_none() {

@@ -59,6 +59,28 @@ impl<'a> Selector<'a> {
         self.filters.is_empty() && from >= self.newest_below
     }
 
+    /// Like [`Self::wants_all_from`], but also true if a filter such as `orders.>` matches all subjects that `topic` has.
+    pub fn wants_all_of(&self, topic: &Topic, from: u64) -> bool {
+        let covers = |filter: &Pattern| {
+            let (prefix, Some(table)) = (filter.prefix(), topic.table()) else {
+                return false;
+            };
+            // The keys are sorted, and `/` follows the dot.
+            let behind = prefix.strip_suffix('.').map(|name| format!("{name}/"));
+            filter.as_str().strip_prefix(prefix) == Some(">")
+                && table
+                    .keys_from("", None)
+                    .next()
+                    .is_some_and(|(first, _)| filter.matches(first))
+                && behind.is_none_or(|behind| table.keys_from(&behind, None).next().is_none())
+        };
+        self.wants_all_from(from)
+            || (!self.needs_key
+                && from >= self.newest_below
+                && self.filters.iter().any(covers)
+                && (self.matches_without_key() || topic.count_untracked(from..u64::MAX) == 0))
+    }
+
     /// Returns an offset from `from` on, below which no record is wanted. If the filters match few subjects, it is that of
     /// their next record.
     pub fn leap(&self, topic: &Topic, from: u64) -> u64 {

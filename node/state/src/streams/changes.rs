@@ -112,6 +112,10 @@ impl Streams {
     /// Notes the newest message of a stream, and returns the stream's definition. Returns `None` for a plain topic.
     pub(crate) fn note_stored(&mut self, record: &Record) -> Option<&StreamDefinition> {
         let stream = self.by_name.get_mut(&record.topic)?;
+        let extras = record.extras();
+        if extras.imported().is_none() && extras.timing().is_none_or(|timing| timing.fulfils.is_none()) {
+            self.copies.remove(&record.topic);
+        }
         stream.last_us = Some(record.corrected_us);
         stream.last_id.clear();
         if record.client_id {

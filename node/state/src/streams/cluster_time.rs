@@ -10,7 +10,7 @@ use wiber_protocol::{codec::Compact, record::Record};
 
 use super::Streams;
 use crate::{
-    Topic, Topics,
+    Topics,
     mutant::{self, Mutant},
     now::Now,
 };
@@ -66,7 +66,8 @@ impl ClusterTime {
 
     /// Returns the downtime before `record`. Just after a start, only the record's own unsynchronised clock knows of it.
     pub(crate) fn downtime_before(&self, record: &Record, now: Now) -> u64 {
-        let known_ms = self.lead_ms.filter(|_| self.term != now.term);
+        let known_ms =
+            (self.lead_ms).filter(|_| self.term != now.term && record.extras().imported().is_none());
         let unknown_ms = known_ms.map(|ms| leads_of(record, now.clock_ms)[0].max(ms).abs_diff(ms));
         self.downtime_ms + unknown_ms.unwrap_or(0)
     }
@@ -102,6 +103,7 @@ impl Streams {
     pub(crate) fn observe_time(&mut self, records: &[Record], topics: &mut Topics, now: Now) {
         let latest = records
             .iter()
+            .filter(|record| record.extras().imported().is_none())
             .map(|record| (record.synchronised, leads_of(record, now.clock_ms)[0]))
             .max();
         let Some((is_synchronised, mut lead_ms)) = latest else {
@@ -140,10 +142,13 @@ impl Streams {
             let written = topics
                 .get(name)
                 .filter(|topic| topic.last_log_index >= first_index);
-            let Some(uncounted_ms) = written.and_then(Topic::uncounted_ms) else {
+            // The messages of a copy are older than their arrival.
+            let Some(topic) =
+                written.filter(|topic| topic.ages_by_cluster_time() && self.copy(name).is_none())
+            else {
                 continue;
             };
-            let ahead_ms = time.downtime_ms - uncounted_ms;
+            let ahead_ms = topic.lead_ms(time.downtime_ms);
             let correct = |log_index: u64, ms: u64| {
                 let earliest_ms = if is_same_term && log_index >= time.term_index {
                     time.term_ms + ahead_ms

@@ -69,6 +69,7 @@ impl Streams {
         if self
             .get(&record.topic)
             .is_some_and(|stream| stream.definition.rules.republishes)
+            && record.extras().imported().is_none()
             && let Some(topic) = topics.get(&record.topic)
         {
             let previous = record

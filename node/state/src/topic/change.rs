@@ -35,26 +35,17 @@ pub(crate) struct Arrival {
     pub sweeps_key: bool,
     /// See [`Row::is_light`].
     pub is_light: bool,
+    /// How long another server has stored the record.
+    pub age_ms: u64,
 }
 
 impl Topic {
     /// Adds a record and deletes the records that it displaces. Returns whether it is the topic's first record in this
     /// log entry.
     pub(crate) fn add(&mut self, record: &Record, mut arrival: Arrival) -> bool {
-        arrival.clock_ms += self.uncounted_ms().map_or(0, |ms| arrival.downtime_ms - ms);
-        self.high_watermark += 1;
-        self.last_log_index = arrival.log_index;
-        let is_first = self
-            .runs
-            .last()
-            .is_none_or(|run| run.log_index != arrival.log_index);
-        if is_first {
-            let run = Run {
-                base_offset: self.high_watermark,
-                log_index: arrival.log_index,
-            };
-            push_tightly(&mut self.runs, run);
-        }
+        arrival.clock_ms =
+            (arrival.clock_ms + self.lead_ms(arrival.downtime_ms)).saturating_sub(arrival.age_ms);
+        let is_first = self.take_offset(arrival.log_index);
         let bytes = u32::try_from(record.stored_bytes()).expect("a log entry is far smaller than 4 GiB");
         if self.tracks(record, arrival.is_unsure) {
             self.add_row(record, bytes, arrival);
@@ -71,6 +62,45 @@ impl Topic {
         };
         self.repeat(steps, Self::discard_oldest);
         is_first
+    }
+
+    /// Gives the next offset to a record of this log entry. Returns whether it is the topic's first one there.
+    fn take_offset(&mut self, log_index: u64) -> bool {
+        self.high_watermark += 1;
+        self.last_log_index = log_index;
+        let is_first = self.runs.last().is_none_or(|run| run.log_index != log_index);
+        if is_first {
+            let base_offset = self.high_watermark;
+            push_tightly(
+                &mut self.runs,
+                Run {
+                    base_offset,
+                    log_index,
+                },
+            );
+        }
+        is_first
+    }
+
+    /// Like [`Self::add`], for a record that is deleted at once.
+    pub(crate) fn add_gap(&mut self, log_index: u64) -> bool {
+        let is_first = self.take_offset(log_index);
+        self.remove_all(&[]);
+        is_first
+    }
+
+    /// Makes `last` the newest offset. The topic must have no record in the current log entry yet.
+    pub(crate) fn skip_to(&mut self, last: u64) {
+        self.high_watermark = last;
+        self.remove_all(&[]);
+    }
+
+    /// Deletes records, and moves the topic's start to the first one that is left.
+    pub(crate) fn remove_all(&mut self, offsets: &[u64]) {
+        for offset in offsets {
+            self.remove(*offset);
+        }
+        self.trim(self.oldest().map_or(u64::MAX, |oldest| oldest.first));
     }
 
     /// Returns whether a tombstone for `key` would delete more records than a publish may.

@@ -186,7 +186,8 @@ impl Topic {
 
     /// Returns how far the topic's clock is ahead of the replicated one, after this downtime of the cluster.
     pub(crate) fn lead_ms(&self, downtime_ms: u64) -> u64 {
-        self.uncounted_ms().map_or(0, |ms| downtime_ms.saturating_sub(ms))
+        self.uncounted_ms()
+            .map_or(0, |ms| downtime_ms.saturating_sub_signed(ms))
     }
 
     /// Done records must not make the topic refuse or discard others.

@@ -13,13 +13,20 @@ impl Topic {
         self.uncounted_ms().is_some()
     }
 
-    pub(crate) fn uncounted_ms(&self) -> Option<u64> {
+    pub(crate) fn uncounted_ms(&self) -> Option<i64> {
         self.rare.as_ref()?.uncounted_ms
     }
 
     /// Makes the records age by cluster time from now on. `downtime_ms` is the cluster's downtime so far.
     pub(crate) fn count_downtime(&mut self, downtime_ms: u64) {
-        self.rare_mut().uncounted_ms.get_or_insert(downtime_ms);
+        self.rare_mut()
+            .uncounted_ms
+            .get_or_insert(downtime_ms.cast_signed());
+    }
+
+    /// Sets the clock of an empty topic 35 years ahead, so that it can date records from before the cluster began.
+    pub(crate) fn allow_old_records(&mut self, downtime_ms: u64) {
+        self.rare_mut().uncounted_ms = Some(downtime_ms.cast_signed() - (1 << 40));
     }
 
     /// Changes the times of the records from the entry `first_index` on. `correct` gets the entry and the time.

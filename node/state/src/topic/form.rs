@@ -79,7 +79,7 @@ impl Topic {
             put_option(out, self.deleted_ms());
         }
         if let Some(ms) = self.uncounted_ms() {
-            put_varint(out, ms);
+            put!(out, ms);
         }
         if let Some(ends) = self.ends() {
             ends.put(out);
@@ -128,7 +128,7 @@ impl Topic {
             self.rare_mut().deleted_ms = reader.option("topic deletion")?;
         }
         if flags & BY_CLUSTER_TIME != 0 {
-            self.rare_mut().uncounted_ms = Some(reader.varint("uncounted downtime")?);
+            self.rare_mut().uncounted_ms = Some(reader.get("uncounted downtime")?);
         } else if let Some(rare) = &mut self.rare {
             rare.uncounted_ms = None;
         }

@@ -92,6 +92,21 @@ pub fn post(path: &'static str, json: impl Into<Bytes>) -> AdminRequest {
     request
 }
 
+/// Returns a GET request with a query of plain words and numbers.
+pub fn get_with(path_and_query: String) -> io::Result<AdminRequest> {
+    let mut request = Request::new(Full::default());
+    *request.uri_mut() = path_and_query.try_into().map_err(io::Error::other)?;
+    Ok(request)
+}
+
+/// Returns a POST request with a binary body.
+pub fn post_bytes(path: &'static str, bytes: Bytes) -> AdminRequest {
+    let mut request = post(path, bytes);
+    let binary = HeaderValue::from_static("application/octet-stream");
+    request.headers_mut().insert(CONTENT_TYPE, binary);
+    request
+}
+
 /// Sends a request and returns the response as soon as its head has arrived. `timeout` limits the whole wait.
 pub async fn send(
     host: &str,

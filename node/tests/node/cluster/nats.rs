@@ -5,6 +5,7 @@ mod advance;
 mod pipelines;
 mod spread;
 mod streams;
+mod tools;
 
 use rustix::process::Signal;
 use serde_json::{Value, json};

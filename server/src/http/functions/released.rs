@@ -18,6 +18,7 @@ use crate::http::{
     message::Content,
     records::{PublishQuery, ReadQuery},
 };
+use crate::request::require_utf8;
 use crate::request::{ApiError, FromParams as _};
 
 /// Refuses a key that the function would ignore although REST acts on it. Leptos redirects whoever accepts HTML, which
@@ -43,7 +44,9 @@ pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Respo
             .map(|(key, _)| key.split('[').next().unwrap_or_default().to_owned())
             .collect::<Vec<_>>()
     };
-    let mut keys = of_form(head.uri.query().unwrap_or_default().as_bytes());
+    let query = head.uri.query().unwrap_or_default().as_bytes();
+    require_utf8(query)?;
+    let mut keys = of_form(query);
     let is_json = body.trim_ascii_start().starts_with(b"{");
     if is_json || !is_page {
         head.headers
@@ -54,6 +57,7 @@ pub(in crate::http) async fn check(request: Request, next: Next) -> Result<Respo
         let fields: BTreeMap<String, Option<IgnoredAny>> = serde_json::from_slice(&body).unwrap_or_default();
         keys.extend(fields.into_iter().filter_map(|(key, value)| value.map(|_| key)));
     } else {
+        require_utf8(&body)?;
         keys.extend(of_form(&body));
     }
     if head

@@ -1,6 +1,9 @@
 //! One connection's share of the output budget, for output that can wait before it is read from the log.
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use parking_lot::Mutex;
 use tokio::{
@@ -12,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 use super::{Holder, MAX_BYTES, OutputBudget};
 use crate::observe::counters::Counters;
 
-/// The memory that is reserved while a page is read: the largest record, and its line.
+/// The memory that is reserved while a page is read, by default: the largest record, and its line.
 pub(super) const READ_BYTES: usize = 2 << 20;
 /// A connection reads no further page ahead while it holds this much.
 const AHEAD_BYTES: usize = 8 << 20;
@@ -121,7 +124,7 @@ impl Account {
     /// Waits until the node has room to read a page and to keep `kept_bytes` beside it. It does not wait for the
     /// connection's other output, which is written only after the answer.
     pub async fn room_for_answer(self: &Arc<Self>, kept_bytes: usize) -> Room {
-        let bytes = READ_BYTES + kept_bytes;
+        let bytes = self.budget.read_bytes.load(Relaxed) + kept_bytes;
         let is_small = kept_bytes == 0 && self.held.lock().reads_small_pages;
         if !self.budget.try_reserve(bytes, is_small) {
             Box::pin(self.budget.reserve(bytes)).await;
@@ -170,7 +173,7 @@ impl Account {
 
     fn may_read_ahead(&self) -> bool {
         let held = self.held.lock();
-        let held_bytes = held.bytes + held.reads * READ_BYTES;
+        let held_bytes = held.bytes + held.reads * self.budget.read_bytes.load(Relaxed);
         held_bytes == 0 || (held_bytes < AHEAD_BYTES && self.budget.bytes() < SCARCE_BYTES)
     }
 

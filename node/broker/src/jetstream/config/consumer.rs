@@ -65,7 +65,7 @@ pub struct ConsumerConfig {
     max_ack_pending: i64,
     pub headers_only: bool,
     inactive_threshold: i64,
-    num_replicas: i64,
+    pub num_replicas: i64,
     mem_storage: bool,
     metadata: BTreeMap<String, String>,
     pub max_waiting: i64,

@@ -91,7 +91,7 @@ pub struct StreamConfig {
     pub num_replicas: i64,
     #[serde(skip_serializing_if = "is_default")]
     pub no_ack: bool,
-    duplicate_window: i64,
+    pub(crate) duplicate_window: i64,
     compression: Compression,
     #[serde(skip_serializing_if = "is_default")]
     first_seq: u64,

@@ -69,7 +69,7 @@ impl ManagedStream<'_> {
     }
 
     /// Completes a configuration, if the user may give it to the stream and the cluster has the nodes for it.
-    fn checked(&self, config: StreamConfig) -> Result<StreamConfig, ApiError> {
+    pub(super) fn checked(&self, config: StreamConfig) -> Result<StreamConfig, ApiError> {
         let (session, rights) = (self.0.session, &self.0.session.rights);
         let config = config.complete(self.0.name)?;
         if let Some(results) = config.republisher().map(|transform| transform.results()) {

@@ -7,7 +7,10 @@ mod commit;
 use std::sync::Arc;
 
 use bytes::{Bytes, BytesMut};
-use wiber_protocol::{pattern::Pattern, record::Record};
+use wiber_protocol::{
+    pattern::Pattern,
+    record::{MAX_BODY_BYTES, Record},
+};
 use wiber_telemetry::audit::{Entry, Outcome};
 
 pub use self::batch::{Answer, Batch, Submitted};
@@ -192,6 +195,11 @@ impl Publisher {
         message: &Message<'_>,
         reply: &str,
     ) -> Result<Option<Request>, ApiError> {
+        require(
+            !reply.ends_with(".$FI"),
+            (400, 10205),
+            "batch publish is disabled",
+        )?;
         let (block, body) = message.body.split_at(message.header_bytes);
         let finish = headers::take(block, FINISH_HEADER);
         let block = finish.as_ref().map_or(block, |(_, rest)| rest);
@@ -217,7 +225,13 @@ impl Publisher {
         target.check_size(message.subject, 0, message.body.len())?;
         let text = "atomic publish unsupported header used: Wiber-Ack";
         require(finish.is_none(), (400, 10177), text)?;
-        let drafts = broker.atomic_batches.lock().add(self.id, target, &id, &draft)?;
+        let drafts = broker.atomic_batches.lock().add(
+            self.id,
+            target,
+            &id,
+            &draft,
+            self.session.max_message_bytes(),
+        )?;
         self.commit = drafts.map(|drafts| {
             Box::new(Commit {
                 target: target.clone(),
@@ -253,7 +267,8 @@ impl Publisher {
         }
         let has_valid_ttl = !target.config.allow_msg_ttl || target.read_ttl(&mut draft).is_ok();
         let size = target.check_size(&draft.subject, block.len(), message.body.len());
-        if is_foreign && has_valid_ttl && size.is_ok() {
+        let fits = size.is_ok() && message.body.len() <= self.session.max_message_bytes().max(MAX_BODY_BYTES);
+        if is_foreign && has_valid_ttl && fits {
             self.add(target.record(draft, self.session.broker.stamper(), &moment));
             self.batch.answer_last("", Request::Store(target));
         } else {

@@ -1,7 +1,7 @@
 //! Decides whose fault it is that a job's results were not stored. Only the job's own fault may cost it an attempt.
 
 use wiber_protocol::{
-    line::{LineError, WorkRefusal},
+    line::{InputLimits, WorkRefusal},
     record::MAX_BODY_BYTES,
 };
 
@@ -17,7 +17,7 @@ pub(super) enum Obstacle {
     Outage,
     /// A message is larger than this cluster's `max_message`.
     AboveLimit,
-    /// No cluster can store so much, or the job asks for a result that this user may not store. Other jobs may fare better.
+    /// It is too large for the default limits or higher ones, or the job asks for a result that this user may not store. Other jobs may fare better.
     Hopeless,
     /// A message is invalid, or its condition does not hold.
     OfJob,
@@ -51,7 +51,7 @@ impl Obstacle {
             }
             _ if text.starts_with("ERR forbidden") && text.contains("results.") => Self::Hopeless,
             _ if text.starts_with("ERR forbidden") => Self::NoRoom,
-            _ if text.contains(&LineError::BATCH_TOO_LARGE.to_string()) => Self::Hopeless,
+            _ if text.contains(InputLimits::LARGE_BATCH) => Self::Hopeless,
             _ => Self::OfJob,
         }
     }

@@ -7,6 +7,7 @@ mod filling;
 mod fuzz;
 mod healthy;
 mod hung_disks;
+mod imports;
 mod mutants;
 mod restored;
 mod session;

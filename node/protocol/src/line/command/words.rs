@@ -6,7 +6,7 @@ use crate::{
     line::{Seconds, push_fmt},
     pattern::Pattern,
     quantity::rounded_up,
-    record::{MAX_BODY_BYTES, MAX_ID_BYTES, MAX_KEY_BYTES, MAX_TOPIC_BYTES},
+    record::{LARGEST_BODY_BYTES, MAX_ID_BYTES, MAX_KEY_BYTES, MAX_TOPIC_BYTES},
 };
 
 const BAD_TOPIC: LineError =
@@ -23,7 +23,7 @@ const BAD_KEY: LineError = LineError::Usage("a key has 1 to 256 bytes");
 const BAD_ENCODING: LineError =
     LineError::Usage("keys and descriptions are UTF-8 with %20 for a space and %25 for %");
 const BAD_TIME: LineError = LineError::Usage("a time is Unix seconds, such as 1795378200.123456");
-const LONG_MESSAGE: LineError = LineError::Usage("a message has at most 1048576 bytes");
+const LONG_MESSAGE: LineError = LineError::Usage("a message has at most 8388608 bytes");
 
 /// Splits `text` after its first word. If `text` has no word, both parts are empty.
 pub(super) fn next_word(text: &str) -> (&str, &str) {
@@ -222,6 +222,6 @@ pub fn check_group(group: &str) -> Result<(), LineError> {
 /// Checks that `text` can be the message of a `PUB` line.
 pub fn check_message(text: &str) -> Result<(), LineError> {
     let text = text.trim();
-    check(text.len() <= MAX_BODY_BYTES, LONG_MESSAGE)?;
+    check(text.len() <= LARGEST_BODY_BYTES, LONG_MESSAGE)?;
     check(!text.is_empty() && !text.contains('\n'), super::USAGE_PUB)
 }

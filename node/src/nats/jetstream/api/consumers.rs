@@ -11,7 +11,7 @@ use wiber_broker::{
     streams::Action,
 };
 
-use super::{Answered, Api, page};
+use super::{Answered, Api, page, with_versions};
 
 #[derive(Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
@@ -120,14 +120,14 @@ impl Api<'_> {
             "stream_name": stream,
             "name": name,
             "created": time_text(Some(info.created_us)),
-            "config": info.config.shown(),
+            "config": with_versions(info.config.shown()),
             "delivered": delivered,
             "ack_floor": ack_floor,
             "num_ack_pending": info.unacknowledged,
             "num_redelivered": info.redelivered,
             "num_pending": info.undelivered,
             "num_waiting": info.waiting_pulls,
-            "cluster": self.jetstream.cluster(),
+            "cluster": self.cluster_of(stream, info.config.num_replicas.try_into().unwrap_or(0)),
             "ts": self.now(),
         });
         if self.is_bound(&info.config) {

@@ -7,7 +7,7 @@ use wiber_broker::{
     streams::{PurgeRequest, StreamInfo},
 };
 
-use super::{Answered, Api, page};
+use super::{Answered, Api, page, with_versions};
 
 /// Maximum number of subjects, and of sequences that are searched for gaps, in one description.
 const DETAILS: usize = 100_000;
@@ -108,10 +108,9 @@ impl Api<'_> {
             }
         }
         let created = time_text(Some(info.created_us));
-        let mut answer =
-            json!({ "config": info.config.shown(), "created": created, "state": state, "ts": self.now() });
+        let mut answer = json!({ "config": with_versions(info.config.shown()), "created": created, "state": state, "ts": self.now() });
         if info.is_replicated {
-            answer["cluster"] = self.jetstream.cluster();
+            answer["cluster"] = self.cluster_of(&info.config.name, 0);
         }
         answer
     }
@@ -137,7 +136,7 @@ impl Api<'_> {
         if request.deleted_details && info["state"]["num_deleted"].is_number() {
             info["state"]["deleted"] = json!(stream.deleted(DETAILS));
         }
-        info["cluster"] = self.jetstream.cluster();
+        info["cluster"] = self.cluster_of(name, 0);
         info["total"] = json!(total);
         info["offset"] = json!(if total > 0 { request.offset } else { 0 });
         info["limit"] = json!(if total > 0 { DETAILS } else { 0 });

@@ -4,12 +4,13 @@ use serde_json::{Value, json};
 use tokio::time::Instant;
 use wiber_broker::{
     Session,
+    jetstream::API_LEVEL,
     platform::pauses::share_thread,
     streams::{LEADER_TIMEOUT, Totals},
 };
 
 use super::{Answered, Api, unless_deleted};
-use crate::nats::{API_LEVEL, jetstream::JetStream};
+use crate::nats::jetstream::JetStream;
 
 /// How much `/jsz` lists.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -25,9 +26,43 @@ impl JetStream {
         (*total, *errors) = (*total + 1, *errors + u64::from(is_error));
     }
 
-    /// Returns the field `cluster` of a stream or a consumer.
+    /// Describes the whole cluster.
     pub(super) fn cluster(&self) -> Value {
-        json!({ "name": "wiber", "leader": self.node.session.leader_name().unwrap_or_default() })
+        let session = &self.node.session;
+        let mut cluster = json!({ "name": "wiber", "leader": session.leader_name().unwrap_or_default() });
+        let replicas = session.followers().into_iter().map(|follower| {
+            // `nats server check` takes 0 for a replica that has never answered.
+            let active_ns = i64::try_from(follower.silent.as_nanos())
+                .unwrap_or(i64::MAX)
+                .max(1);
+            let mut replica =
+                json!({ "name": follower.name, "peer": follower.name, "current": follower.is_current, "active": active_ns });
+            if !follower.is_reached {
+                replica["offline"] = json!(true);
+            }
+            if follower.lag > 0 {
+                replica["lag"] = json!(follower.lag);
+            }
+            replica
+        });
+        if replicas.len() > 0 {
+            cluster["replicas"] = replicas.collect();
+        }
+        cluster
+    }
+
+    /// Returns the field `cluster` of a stream or a consumer with `copies`. Tools compare the replicas with that number, so
+    /// the others are left out; first those that are not current.
+    pub(super) fn cluster_of(&self, copies: usize) -> Value {
+        let mut cluster = self.cluster();
+        if let Some(replicas) = cluster.get_mut("replicas").and_then(Value::as_array_mut) {
+            replicas.sort_by_key(|replica| replica["current"] != true);
+            replicas.truncate(copies.saturating_sub(1));
+        }
+        if let Some(fields) = cluster.as_object_mut().filter(|_| copies <= 1) {
+            fields.remove("replicas");
+        }
+        cluster
     }
 
     fn usage_of(&self, totals: &Totals) -> Value {
@@ -83,11 +118,23 @@ impl JetStream {
         }
         (account["name"], account["id"], account["stream_detail"]) =
             (json!("$G"), json!("$G"), listed.into());
+        // The exporter takes these for the account's limits.
+        (account["reserved_memory"], account["reserved_storage"]) = (json!(u64::MAX), json!(u64::MAX));
         Ok(account)
     }
 }
 
 impl Api<'_> {
+    /// Returns the field `cluster` of a stream, or of its consumer. One with 0 `copies` has those of the stream.
+    pub(super) fn cluster_of(&self, stream: &str, copies: usize) -> Value {
+        let copies = if copies > 0 {
+            copies
+        } else {
+            self.session.stream_copies(stream)
+        };
+        self.jetstream.cluster_of(copies)
+    }
+
     pub(super) fn account_info(&self) -> Value {
         let totals = self.session.stream_totals();
         let mut info = self.jetstream.usage_of(&totals);
@@ -115,7 +162,8 @@ impl Api<'_> {
             info
         };
         let (mut detail, mut consumers) = (trimmed(self.stream_info(stream).await?), Vec::new());
-        (detail["name"], detail["cluster"]) = (json!(stream), self.jetstream.cluster());
+        (detail["name"], detail["cluster"]) = (json!(stream), self.cluster_of(stream, 0));
+        detail["stream_raft_group"] = json!("wiber");
         if details == Details::Consumers {
             for name in self.streams.visible(stream)?.consumer_names()? {
                 consumers.extend(unless_deleted(self.consumer_info(stream, &name).await)?.map(trimmed));

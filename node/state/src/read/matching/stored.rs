@@ -121,7 +121,7 @@ impl State {
             Some((segment, range)) if from > range.segment => {
                 let records = topic.offset_after(range.segment) - range.base_offset;
                 let entries = segment.last.index + 1 - segment.first_index;
-                range.base_offset + records * (from - segment.first_index) / entries
+                range.base_offset + records.saturating_mul(from - segment.first_index) / entries
             }
             Some((_, range)) => range.base_offset,
             None => topic.first_offset_in_growing(from),

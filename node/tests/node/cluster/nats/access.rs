@@ -88,7 +88,7 @@ fn clients_log_in_with_a_chosen_password_or_a_token() {
 #[test]
 fn a_websocket_takes_allowed_origins_and_frames_of_any_size() {
     let (mut cluster, [_, address]) =
-        single("nats: { origins: ['https://shop.example.org/'], domain: hub }\n");
+        single("nats: { origins: ['https://shop.example.org/'], domain: hub }\naliases: [own.example.org]\n");
     run(&mut cluster);
     let open = |origin: &str| {
         let request = ClientRequestBuilder::new(format!("ws://{address}/nats").parse().unwrap())
@@ -130,6 +130,30 @@ fn a_websocket_takes_allowed_origins_and_frames_of_any_size() {
     );
     socket.close(None).unwrap();
     assert!(socket.read().unwrap().is_close());
+
+    // A continuation of nothing, a new message within another one, a ping in parts, and a frame without a mask.
+    for frames in [
+        &b"\x80\x80mask"[..],
+        b"\x02\x80mask\x82\x80mask",
+        b"\x09\x80mask",
+        b"\x82\x00",
+    ] {
+        let mut socket = open("https://shop.example.org").unwrap();
+        socket.read().unwrap();
+        socket.get_mut().write_all(frames).unwrap();
+        let Message::Close(Some(close)) = socket.read().unwrap() else {
+            panic!("{frames:?} was accepted");
+        };
+        assert_eq!(u16::from(close.code), 1_002);
+    }
+    for (name, status) in [("own.example.org", "101"), ("other.example.org", "403")] {
+        let mut conn = Conn::connect(address).unwrap();
+        conn.send(format!(
+            "GET / HTTP/1.1\r\nHost: {name}:1\r\nOrigin: http://{name}:1\r\nUpgrade: websocket\r\nConnection: Upgrade\r\n\
+             Sec-WebSocket-Version: 13\r\nSec-WebSocket-Key: AAAAAAAAAAAAAAAAAAAAAA==\r\n\r\n"
+        ));
+        assert_eq!(&conn.line()[9..12], status);
+    }
 }
 
 #[test]
@@ -145,7 +169,7 @@ fn the_monitoring_port_shows_clients_and_the_lag_of_consumers() {
         document("/healthz?js-server-only=true"),
         json!({ "status": "ok" })
     );
-    assert_eq!(document("/varz")["in_msgs"], 3);
+    assert_eq!(document("//varz")["in_msgs"], 3);
     assert_eq!(document("/connz?sort=subs")["connections"][0]["out_msgs"], 3);
     let stream =
         &document("/jsz?acc=%24G&consumers=true&config=true")["account_details"][0]["stream_detail"][0];

@@ -8,7 +8,7 @@ use super::{ConsumerConfig, DeliverPolicy, INVALID};
 use crate::jetstream::{
     config::{
         MAX_CONFIG_BYTES, MAX_DESCRIPTION, Retention, SECOND, SHORTEST_TIME, StreamConfig, is_name, limit,
-        pattern, refuse_correction, refuse_negative_replicas, refuse_unknown,
+        pattern, refuse_correction, refuse_negative_replicas, refuse_unknown, take_unknown,
     },
     error::{ApiError, require, require_with},
     times::duration_text,
@@ -20,10 +20,13 @@ const MAX_ACK_PENDING: i64 = 1_000_000;
 const MAX_FILTERS: usize = 256;
 
 impl ConsumerConfig {
+    /// Removes the settings that Wiber does not know or support, and returns their names.
+    pub(crate) fn take_unknown(&mut self) -> Vec<String> {
+        take_unknown(&mut self.unknown)
+    }
+
     pub fn refuse_unknown(&mut self) -> Result<(), ApiError> {
-        self.unknown
-            .retain(|key, value| key != "priority_policy" || *value != "none");
-        refuse_unknown(&self.unknown, INVALID)
+        refuse_unknown(&self.take_unknown(), INVALID)
     }
 
     /// Checks a client's configuration for a consumer of `stream`, and fills in the defaults.

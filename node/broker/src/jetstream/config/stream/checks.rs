@@ -1,13 +1,13 @@
 //! Checks the configuration of a stream and fills in its defaults, with the errors of `nats-server` in their order.
 
 use serde_json::json;
-use wiber_protocol::{pattern::Pattern, topic_op::Discard};
+use wiber_protocol::{import::MAX_SEQUENCE, pattern::Pattern, topic_op::Discard};
 
 use super::{CLOCK, Retention, StreamConfig};
 use crate::jetstream::{
     config::{
         MAX_CONFIG_BYTES, MAX_DESCRIPTION, SECOND, SHORTEST_TIME, is_name, overlap, pattern,
-        refuse_correction, refuse_negative_replicas, refuse_unknown,
+        refuse_correction, refuse_negative_replicas, refuse_unknown, take_unknown,
     },
     error::{ApiError, require, require_with},
     transform::Transform,
@@ -15,19 +15,20 @@ use crate::jetstream::{
 
 const INVALID: (u16, u16) = (500, 10052);
 const MAX_SUBJECTS: usize = 256;
-/// JavaScript counts exactly only up to 2^53.
-const MAX_FIRST_SEQUENCE: u64 = 1 << 52;
 
 fn check(condition: bool, text: &'static str) -> Result<(), ApiError> {
     require(condition, INVALID, text)
 }
 
 impl StreamConfig {
+    /// Removes the settings that Wiber does not know or support, and returns their names.
+    pub(crate) fn take_unknown(&mut self) -> Vec<String> {
+        take_unknown(&mut self.unknown)
+    }
+
     /// Checks a client's configuration for the stream `name`, and fills in the defaults.
     pub fn complete(mut self, name: &str) -> Result<Self, ApiError> {
-        self.unknown
-            .retain(|key, value| key != "persist_mode" || *value != "default");
-        refuse_unknown(&self.unknown, INVALID)?;
+        refuse_unknown(&self.take_unknown(), INVALID)?;
         if self.name != name {
             return Err(ApiError::OTHER_STREAM);
         }
@@ -108,7 +109,7 @@ impl StreamConfig {
         )?;
 
         check(
-            self.first_seq <= MAX_FIRST_SEQUENCE,
+            self.first_seq <= MAX_SEQUENCE,
             "Wiber does not support a first_seq over 2^52",
         )?;
         check(

@@ -1,0 +1,57 @@
+"""Tests the ways in and out with real processes: continuous backups, moves from nats-server, and large messages."""
+
+import argparse
+import sys
+import tempfile
+import time
+import traceback
+from collections.abc import Callable
+from concurrent.futures import ThreadPoolExecutor
+from contextlib import ExitStack
+from pathlib import Path
+
+import backups
+import from_nats
+import large
+from servers import Lab
+
+Test = Callable[[Lab, float], None]
+
+parser = argparse.ArgumentParser(prog="moving", description=__doc__)
+parser.add_argument("programs", type=Path, help="the folder with wiber and wiber-node")
+parser.add_argument("only", nargs="?", default="", help="run the tests whose names contain this")
+parser.add_argument("--nats-server", required=True, metavar="PATH")
+parser.add_argument("--minio", metavar="PATH", help="without it, all backups go to folders")
+parser.add_argument("--seconds", type=float, default=15, help="how long processes are killed during a backup")
+parser.add_argument("--messages", type=int, default=30_000, help="how many messages move from nats-server")
+options = parser.parse_args()
+ports: set[int] = set()
+
+
+def passes(test: Test, size: float = 0) -> bool:
+    if options.only not in test.__name__:
+        return True
+    began = time.monotonic()
+    with tempfile.TemporaryDirectory(prefix="wiber-moving-") as folder, ExitStack() as ends:
+        try:
+            test(Lab(options.programs, options.nats_server, options.minio, Path(folder), ends, {}, ports), size)
+        except Exception:  # noqa: BLE001
+            logs = [f"--- {log.name}\n{log.read_text()[-1500:]}" for log in Path(folder).glob("*.log")]
+            print(*logs, traceback.format_exc()[-4000:], f"FAILED {test.__name__}", sep="\n", flush=True)
+            return False
+    print(f"ok {test.__name__} ({time.monotonic() - began:.0f} s)", flush=True)
+    return True
+
+
+# The others would starve the leader's heartbeats.
+alone = passes(large.the_largest_messages_go_every_way_without_an_election)
+with ThreadPoolExecutor(3) as pool:
+    runs = [
+        pool.submit(passes, backups.every_moment_is_restored, options.seconds),
+        pool.submit(passes, from_nats.streams_buckets_and_consumers_move_in_two_passes, options.messages),
+        pool.submit(passes, from_nats.what_cannot_move_is_named),
+        pool.submit(passes, backups.a_place_has_one_cluster_and_one_writer),
+        pool.submit(passes, backups.damage_is_named_with_the_last_good_moment),
+        pool.submit(passes, backups.what_is_no_longer_kept_is_deleted),
+    ]
+sys.exit(not (alone and all(run.result() for run in runs)))

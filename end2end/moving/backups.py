@@ -1,0 +1,165 @@
+"""Continuous backups, and restores of their moments."""
+
+import random
+import shutil
+import socket
+import threading
+import time
+from collections.abc import Callable
+from contextlib import suppress
+from datetime import UTC, datetime
+from pathlib import Path
+
+from servers import HOST, Cluster, Json, Lab, Process, until
+
+KEYS = 40
+# Cluster time can differ this much from the test's clock.
+CLOCK_S = 0.05
+
+
+class Writer(threading.Thread):
+    """Stores numbered batches, one after the other. Each appends to `journal` and replaces a key of `table`."""
+
+    def __init__(self, cluster: Cluster) -> None:
+        super().__init__(daemon=True)
+        self.cluster, self.stops = cluster, threading.Event()
+        # When each batch was first sent, and when it was confirmed.
+        self.times: list[tuple[float, float]] = []
+
+    def run(self) -> None:
+        began = time.time()
+        while not self.stops.is_set():
+            address = HOST, random.choice(self.cluster.ports)
+            with suppress(OSError), socket.create_connection(address, 3) as connection:
+                answers = connection.makefile("rb")
+                while not self.stops.is_set():
+                    number = len(self.times)
+                    body = f"{number:<2000}"
+                    connection.sendall(
+                        f"BATCH 2\nPUBLISH journal 8 --id j{number}\n{number:8}\n"
+                        f"PUBLISH table {len(body)} --id t{number} --key k{number % KEYS}\n{body}\n".encode()
+                    )
+                    if not all(answers.readline().startswith(b"OK") for _ in range(3)):
+                        break
+                    self.times.append((began, time.time()))
+                    began = time.time()
+                    time.sleep(0.002)
+            time.sleep(0.05)
+
+
+def restored(lab: Lab, place: object, *moment: object) -> tuple[list[Json], list[Json]]:
+    """Returns the journal and the table of a restored cluster."""
+    cluster = Cluster(lab, 1)
+    cluster.ok("restore", place, "--data-root", cluster.root, *moment)
+    cluster.start()
+    content = cluster.records("journal"), cluster.records("table")
+    cluster.nodes[0].kill()
+    shutil.rmtree(cluster.root)
+    return content
+
+
+def follow(cluster: Cluster, place: object, *options: str) -> Process:
+    follower = cluster.spawn("backup", "--follow", place, *options)
+    until("a first base", lambda: "\nfrom " in cluster.run("backup", "--list", place)[1])
+    return follower
+
+
+def every_moment_is_restored(lab: Lab, seconds: float) -> None:
+    store = lab.start_minio() if lab.minio else None
+    place = "s3://backups/some where" if store else lab.folder / "backup"
+    cluster = Cluster(lab, 3).start()
+    cluster.ok("topics", "create", "table", "--keep-per-key", 1)
+    writer = Writer(cluster)
+    writer.start()
+    until("a first batch", lambda: writer.times)
+    follower = follow(cluster, place)
+    first, until_s = len(writer.times) + 1, time.monotonic() + seconds
+    victims: list[Callable[[], Process]] = [cluster.leader, lambda: follower, lambda: store or follower]
+    while time.monotonic() < until_s:
+        for victim in random.sample(victims, len(victims)):
+            cleaning, process = cluster.spawn("clean"), victim()
+            time.sleep(random.uniform(0.5, 2))
+            process.kill()
+            time.sleep(random.uniform(0, 1.5))
+            process.start()
+            cleaning.kill()
+    writer.stops.set()
+    writer.join()
+    cluster.ok("clean", "--timeout", "2m")
+    journal = cluster.records("journal")
+    assert [int(record["text"]) for record in journal] == list(range(len(journal)))
+    assert len(journal) > max(first, 500)
+    until("the last entry", lambda: restored(lab, place)[0] == journal)
+    assert "the backup is whole" in lab.ok("backup", "--verify", place)
+
+    for turn in range(10):
+        number = random.randrange(first, len(writer.times))
+        if turn % 2:
+            got, table = restored(lab, place, "--before-entry", journal[number]["log_index"])
+            assert len(got) == number, f"{len(got)} records before record {number}"
+        else:
+            at = writer.times[number][1]
+            got, table = restored(lab, place, "--at", datetime.fromtimestamp(at, UTC).isoformat())
+            least = sum(confirmed < at - CLOCK_S for _, confirmed in writer.times)
+            most = sum(began < at + CLOCK_S for began, _ in writer.times)
+            assert least <= len(got) <= most, f"{len(got)} records at a time with {least} to {most}"
+        assert got == journal[: len(got)]
+        newest = [(number + 1, number) for number in range(len(got))[-KEYS:]]
+        assert [(record["offset"], int(record["text"])) for record in table] == newest
+
+
+def a_place_has_one_cluster_and_one_writer(lab: Lab, _: float) -> None:
+    cluster, other, place = Cluster(lab, 1).start(), Cluster(lab, 1).start(), lab.folder / "backup"
+    cluster.ok("topics", "create", "table")
+    follower = follow(cluster, place)
+    for intruder, reason in (cluster, "writes"), (other, "cluster"):
+        code, said = intruder.run("backup", "--follow", place)
+        assert code == 1 and reason in said, said
+    until("the age in the status", lambda: "backup" in cluster.ok("status"))
+    assert 'wiber_backup_age_seconds{kind="continuous"' in cluster.get(0, "/metrics").replace('node="n0",', "")
+
+    cluster.ok("pub", "journal", "last")
+    # This is the promise, so there is no condition to wait for.
+    time.sleep(5)
+    follower.kill()
+    assert [record["text"] for record in restored(lab, place)[0]] == ["last"]
+
+
+def pieces(place: Path) -> list[Path]:
+    return sorted(path for path in place.glob("*/log/*") if not path.suffix)
+
+
+def damage_is_named_with_the_last_good_moment(lab: Lab, _: float) -> None:
+    cluster, place = Cluster(lab, 1).start(), lab.folder / "backup"
+    cluster.ok("topics", "create", "table")
+    follower = follow(cluster, place)
+    for text in "one", "two", "three":
+        cluster.ok("pub", "journal", text)
+        until(text, lambda: any(text.encode() in path.read_bytes() for path in pieces(place)))  # noqa: B023
+    follower.kill()
+    [piece] = [path for path in pieces(place) if b"two" in path.read_bytes()]
+    target, before = Cluster(lab, 1), int(piece.name.split("-")[0])
+    for harm in lambda: piece.write_bytes(piece.read_bytes().replace(b"two", b"twO")), piece.unlink:
+        harm()
+        for code, said in (
+            lab.run("backup", "--verify", place),
+            target.run("restore", place, "--data-root", target.root),
+        ):
+            assert code == 1 and piece.name.split("-")[0] in said and f"--before-entry {before}" in said, said
+    assert [record["text"] for record in restored(lab, place, "--before-entry", before)[0]] == ["one"]
+
+
+def what_is_no_longer_kept_is_deleted(lab: Lab, _: float) -> None:
+    cluster, place = Cluster(lab, 1).start(), lab.folder / "backup"
+    cluster.ok("topics", "create", "table", "--keep-per-key", 1)
+    writer = Writer(cluster)
+    writer.start()
+    follower = follow(cluster, place, "--keep", "2s")
+    until("a piece", lambda: pieces(place))
+    first = [pieces(place)[0], min(place.glob("*/base/*"))]
+    until("the end of the first files", lambda: not any(path.exists() for path in first))
+    writer.stops.set()
+    writer.join()
+    follower.running.terminate()
+    assert follower.running.wait() == 0
+    assert restored(lab, place) == (cluster.records("journal"), cluster.records("table"))

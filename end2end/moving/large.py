@@ -1,0 +1,57 @@
+"""Messages of 8 MiB."""
+
+import asyncio
+import base64
+import os
+
+import nats
+
+from servers import HOST, Cluster, Json, Lab, until
+
+SIZE = 8 << 20
+
+
+def body_of(record: Json) -> bytes:
+    return base64.b64decode(record["data"]) if "data" in record else str(record["text"]).encode()
+
+
+async def flood(cluster: Cluster) -> None:
+    """Publishes through all nodes at once, while a subscriber of each node listens."""
+    clients = [await nats.connect(f"nats://{HOST}:{port + 1}") for port in cluster.ports]
+    body = os.urandom(SIZE)
+    await clients[0].jetstream(timeout=60).add_stream(name="S", subjects=["s"], max_msgs=2)
+    listeners = [await client.subscribe("live") for client in clients]
+    for client in clients:
+        await client.jetstream(timeout=60).stream_info("S")
+    await asyncio.gather(*(client.jetstream(timeout=60).publish("s", body) for client in clients * 6))
+    await clients[0].publish("live", body)
+    assert all([(await listener.next_msg(60)).data == body for listener in listeners])
+    assert (await clients[1].jetstream(timeout=60).get_msg("S", 18)).data == body
+    for client in clients:
+        await client.close()
+
+
+def the_largest_messages_go_every_way_without_an_election(lab: Lab, _: float) -> None:
+    cluster = Cluster(lab, 3, "limits: { max_message: 8MiB }\n").start()
+    term = cluster.status(0)["term"]
+    asyncio.run(flood(cluster))
+    bodies = [os.urandom(SIZE), bytes(SIZE), b'"' * SIZE]
+    cluster.ok("queues", "jobs", "--create", "--max-deliveries", 1)
+    cluster.ok("pub", "jobs", "--whole", text=bodies[0])
+    cluster.ok("pub", "jobs", "--whole", "--delay", "1ms", text=bodies[1])
+    until("the delayed message", lambda: len(cluster.records("jobs")) == 2)
+    cluster.ok("pub", "jobs", text=bodies[2])
+    code, said = cluster.run("pub", "jobs", "--whole", text=bytes(SIZE + 1))
+    assert code == 1 and str(SIZE) in said, said
+    worker = cluster.spawn("work", "jobs", "--", "false")
+    until("the dead letters", lambda: cluster.run("history", "dead.jobs.workers", "-f", "%o,")[1].count(",") == 3)
+    worker.kill()
+    assert sorted(map(body_of, cluster.records("dead.jobs.workers"))) == sorted(bodies)
+    cluster.ok("clean", "--timeout", "2m")
+    assert cluster.status(0)["term"] == term
+
+    cluster.ok("backup", lab.folder / "backup")
+    restored, imported = Cluster(lab, 1), Cluster(lab, 1, "limits: { max_message: 8MiB }\n").start()
+    restored.ok("restore", lab.folder / "backup", "--data-root", restored.root)
+    imported.ok("import", text=restored.start().ok("export", "jobs").encode())
+    assert list(map(body_of, imported.records("jobs"))) == bodies

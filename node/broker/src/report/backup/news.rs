@@ -1,0 +1,107 @@
+//! What a node knows of the backups: how old they are, and which log entries they still need.
+
+use std::{io, path::PathBuf, sync::Arc, time::Duration};
+
+use serde::{Deserialize, Serialize};
+use tokio::{sync::watch, time::Instant};
+use wiber_folder::atomic_file::AtomicFiles;
+use wiber_protocol::status::{BackupAges, BackupEvent};
+
+use crate::platform::runtime;
+
+/// A continuous backup that has said nothing for this long no longer keeps log entries from being deleted.
+pub(crate) const FOLLOWER_PATIENCE: Duration = Duration::from_secs(30);
+/// The times are saved at most this often.
+const SAVE_PAUSE: Duration = Duration::from_mins(1);
+
+/// The newest moments that can be restored, in microseconds since the Unix epoch.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+struct Times {
+    continuous_us: Option<i64>,
+    file_us: Option<i64>,
+}
+
+#[derive(Default)]
+pub(crate) struct Backups {
+    /// The number of backups that are reading the whole log.
+    pub(super) running: watch::Sender<usize>,
+    times: watch::Sender<Times>,
+    /// The last entry that a continuous backup has, and when it has said so.
+    follower: parking_lot::Mutex<Option<(u64, Instant)>>,
+    /// When a request for entries last got an audit line, and whose it was.
+    pub(crate) audited: parking_lot::Mutex<Option<(Instant, String)>>,
+}
+
+impl Backups {
+    pub(crate) fn note(&self, event: BackupEvent) {
+        if let BackupEvent::Follows { index, .. } = event {
+            *self.follower.lock() = index.map(|index| (index, Instant::now()));
+        }
+        self.times.send_modify(|times| match event {
+            BackupEvent::Stored { time_us } => times.file_us = Some(time_us),
+            BackupEvent::Follows { time_us, .. } => times.continuous_us = time_us.or(times.continuous_us),
+            BackupEvent::Ended => *times = Times::default(),
+        });
+    }
+
+    pub(crate) fn ages(&self, now_us: i64) -> Option<BackupAges> {
+        let times = Some(*self.times.borrow()).filter(|times| *times != Times::default())?;
+        let age_ms = |us: i64| u64::try_from(now_us.saturating_sub(us) / 1_000).unwrap_or(0);
+        Some(BackupAges {
+            continuous_ms: times.continuous_us.map(age_ms),
+            file_ms: times.file_us.map(age_ms),
+        })
+    }
+
+    /// Returns whether a backup is reading the whole log.
+    pub(crate) fn is_running(&self) -> bool {
+        *self.running.borrow() > 0
+    }
+
+    /// Returns whether a continuous backup will soon ask for an entry up to `index`.
+    pub(crate) fn is_followed_below(&self, index: u64) -> bool {
+        (self.follower.lock()).is_some_and(|(has, at)| has < index && at.elapsed() < FOLLOWER_PATIENCE)
+    }
+
+    /// Loads the times from the file at `path`, and then saves their changes. So a backup that has stopped is still missed
+    /// after a restart. Runs forever.
+    pub(crate) async fn keep(&self, files: Arc<dyn AtomicFiles>, path: PathBuf) {
+        let (reading, from) = (files.clone(), path.clone());
+        let read = runtime::blocking(move || -> io::Result<Times> {
+            Ok(reading
+                .read(&from)?
+                .map(|bytes| serde_json::from_slice(&bytes))
+                .transpose()?
+                .unwrap_or_default())
+        });
+        let mut saved = read.await.flatten().unwrap_or_else(|error| {
+            tracing::warn!(target: "storage", "ignoring {}, the next backup replaces it: {error}", path.display());
+            Times::default()
+        });
+        self.times.send_modify(|times| {
+            times.continuous_us = times.continuous_us.or(saved.continuous_us);
+            times.file_us = times.file_us.or(saved.file_us);
+        });
+        let (mut changes, mut next) = (self.times.subscribe(), Instant::now());
+        // Only the steady progress of a continuous backup can wait.
+        let is_urgent = |times: &Times, saved: &Times| {
+            times.file_us != saved.file_us || times.continuous_us.is_some() != saved.continuous_us.is_some()
+        };
+        loop {
+            drop(tokio::time::timeout_at(next, changes.wait_for(|times| is_urgent(times, &saved))).await);
+            let Ok(times) = changes
+                .wait_for(|times| *times != saved)
+                .await
+                .map(|times| *times)
+            else {
+                return;
+            };
+            let (files, to) = (files.clone(), path.clone());
+            let write = runtime::blocking(move || files.replace(&to, &serde_json::to_vec(&times)?));
+            if let Err(error) = write.await.flatten() {
+                tracing::warn!(target: "storage", "cannot save the time of the newest backup: {error}");
+            }
+            (saved, next) = (times, Instant::now() + SAVE_PAUSE);
+        }
+    }
+}

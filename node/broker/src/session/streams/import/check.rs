@@ -1,0 +1,123 @@
+//! Finds everything that would keep a stream from being copied, before anything is.
+
+use wiber_protocol::import::IMPORT_FORMAT;
+use wiber_state::Key;
+
+use super::{Import, ManagedStream, Stream};
+use crate::jetstream::{
+    config::{self, ConsumerConfig, StreamConfig},
+    error::ApiError,
+};
+
+impl Import<'_> {
+    /// Returns why a pass must not touch the stream or topic that has the name.
+    pub(super) fn obstacle(&self) -> Option<String> {
+        let Stream { replica, name, .. } = self.stream;
+        let state = replica.state();
+        let (topic, stream) = (state.topics.existing(name)?, state.streams.get(name));
+        let deletes = state.streams.deletes_consumed(name);
+        let mut consumers = state.consumers.of_topic(Key::nats(name, ""));
+        let used = consumers.find(|(_, consumer)| {
+            consumer.delivered_us.is_some()
+                && (deletes
+                    || !ConsumerConfig::stored(&consumer.definition)
+                        .durable_name
+                        .is_empty())
+        });
+        let reason = match (state.streams.copy(name), used) {
+            (None, _) if topic.records() > 0 || stream.is_some_and(|stream| stream.last_us.is_some()) => {
+                "clients have stored messages under this name in Wiber".to_owned()
+            }
+            (Some(_), _) if stream.is_some_and(|stream| stream.created_us != self.created_us) => {
+                "Wiber has a copy of another stream with this name".to_owned()
+            }
+            (_, Some((key, _))) => format!("its consumer {} has begun to deliver in Wiber", key.name),
+            _ => return None,
+        };
+        Some(format!(
+            "{reason}, so an import would undo their work; to begin again, run `wiber topics delete {name}`"
+        ))
+    }
+
+    /// Returns a sentence for each obstacle and each refused setting.
+    pub(super) fn check(&self, config: &str, consumers: &[String]) -> Vec<String> {
+        let Stream {
+            session,
+            replica,
+            name,
+        } = self.stream;
+        let mut found = Vec::from_iter(self.obstacle());
+        if !replica.can_use_format(IMPORT_FORMAT) {
+            found.push(session.format_refusal(IMPORT_FORMAT));
+        }
+        let checked = config::parse(config.as_bytes()).and_then(|mut config: StreamConfig| {
+            found.extend(config.take_unknown().iter().map(|setting| unsupported(setting)));
+            let (nodes, replicas) = (replica.other_members().len() + 1, config.num_replicas);
+            if usize::try_from(replicas).is_ok_and(|replicas| replicas > nodes) {
+                found.push(format!(
+                    "num_replicas is {replicas}, but the cluster has only {nodes}"
+                ));
+            }
+            // The consumers' own replicas are checked against the source's.
+            config.num_replicas = 1;
+            let mut config = ManagedStream(self.stream).checked(config)?;
+            config.num_replicas = replicas.max(1);
+            Ok(config)
+        });
+        let stream = match checked {
+            Ok(stream) => stream,
+            Err(error) => {
+                found.push(error.description.into());
+                StreamConfig::default()
+            }
+        };
+        for other in session.broker.routes().all().filter(|other| *other.name != *name) {
+            let own = stream
+                .subjects
+                .iter()
+                .filter_map(|subject| config::pattern(subject));
+            let mut shared = own.filter(|own| other.subjects.iter().any(|theirs| theirs.overlaps(own)));
+            found.extend(
+                shared
+                    .next()
+                    .map(|subject| format!("another stream in Wiber stores {subject}")),
+            );
+        }
+        for config in consumers {
+            let mut consumer = match config::parse::<ConsumerConfig>(config.as_bytes()) {
+                Ok(consumer) => consumer,
+                Err(error) => {
+                    found.push(format!("a consumer: {}", error.description));
+                    continue;
+                }
+            };
+            let (durable, unknown) = (consumer.durable_name.clone(), consumer.take_unknown());
+            let refusal = (!stream.name.is_empty())
+                .then(|| self.complete(consumer, &stream).err())
+                .flatten();
+            let reasons = unknown.iter().map(|setting| unsupported(setting));
+            let reasons = reasons.chain(refusal.map(|error| error.description.into()));
+            found.extend(reasons.map(|reason| format!("consumer {durable}: {reason}")));
+        }
+        found
+    }
+
+    /// Checks the configuration of a consumer like that of a client.
+    pub(super) fn complete(
+        &self,
+        mut config: ConsumerConfig,
+        stream: &StreamConfig,
+    ) -> Result<ConsumerConfig, ApiError> {
+        config.name.clone_from(&config.durable_name);
+        let config = config.complete(stream, false)?;
+        config.check_work_queue(stream)?;
+        if config.is_push() {
+            self.stream.session.check_destination(&config.deliver_subject)?;
+        }
+        Ok(config)
+    }
+}
+
+fn unsupported(setting: &str) -> String {
+    format!("Wiber does not support {setting}")
+}

@@ -1,0 +1,301 @@
+//! The files of a continuous backup, and the moments that they can restore. Their names say enough for that.
+//!
+//! ```text
+//! head.json                                  the cluster, its writer, and how far that has come
+//! CLUSTER/base/LAST-TIME/000001 …            the parts of a backup file
+//! CLUSTER/base/LAST-TIME/parts.json          written last: the checksums of the parts
+//! CLUSTER/log/FIRST-LAST-TIME                a piece
+//! ```
+//! `FIRST` and `LAST` are log indexes. `TIME` is in microseconds since the Unix epoch.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use anyhow::{Context as _, bail};
+use serde::{Deserialize, Serialize};
+use wiber_protocol::ids::ClusterId;
+
+use super::store::{PARTIAL, Store};
+
+pub(super) const HEAD: &str = "head.json";
+const PARTS: &str = "parts.json";
+
+/// The cluster had committed the log up to `index` at this time.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct Moment {
+    pub index: u64,
+    pub time_us: i64,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Head {
+    pub cluster_id: ClusterId,
+    /// `None` after the writer has ended in order.
+    pub writer: Option<Writer>,
+    /// Rises as long as the writer runs.
+    pub beat: u64,
+    pub newest: Option<Moment>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Writer {
+    pub host: String,
+    pub pid: u32,
+    /// Tells among which processes `pid` counts.
+    pub namespace: String,
+    pub token: u32,
+}
+
+/// The content of [`PARTS`].
+#[derive(Clone, Debug, Default, Serialize, Deserialize)]
+pub(super) struct Parts {
+    pub checksums: Vec<u32>,
+    /// The checksum of the last log entry.
+    pub last_checksum: Option<u32>,
+    /// Whether the cluster had deleted entries before the backup got them.
+    pub follows_gap: bool,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct Listed {
+    pub first: u64,
+    pub end: Moment,
+    pub bytes: u64,
+}
+
+/// The moments from `first` to `last` can be restored.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) struct Range {
+    pub first: Moment,
+    pub last: Moment,
+}
+
+#[derive(Clone, Debug)]
+pub(super) struct Catalog {
+    pub cluster_id: ClusterId,
+    /// The complete bases, with their sizes.
+    pub bases: BTreeMap<Moment, u64>,
+    pub pieces: BTreeSet<Listed>,
+    /// The files of bases that have no [`PARTS`], and files that were being written.
+    pub leftovers: Vec<String>,
+    /// What the head says.
+    pub newest: Option<Moment>,
+}
+
+impl Head {
+    /// The inner error says that the file is damaged.
+    pub(super) fn read(store: &Store) -> anyhow::Result<Option<serde_json::Result<Self>>> {
+        Ok(store.get(HEAD)?.map(|bytes| serde_json::from_slice(&bytes)))
+    }
+}
+
+fn numbers<const N: usize>(name: &str) -> Option<[u64; N]> {
+    let all: Option<Vec<_>> = name.split('-').map(|number| number.parse().ok()).collect();
+    all?.try_into().ok()
+}
+
+fn moment(index: u64, time_us: u64) -> Moment {
+    Moment {
+        index,
+        time_us: time_us.cast_signed(),
+    }
+}
+
+impl Catalog {
+    /// Returns `None` if the place has no backup.
+    pub(super) fn read(store: &Store) -> anyhow::Result<Option<Self>> {
+        // The head comes first, so that the listing has everything that it promises.
+        let head = Head::read(store)?.and_then(Result::ok);
+        let files = store.list()?;
+        let cluster_of = |key: &str| key.split_once('/')?.0.parse::<ClusterId>().ok();
+        let clusters: BTreeSet<_> = files
+            .iter()
+            .filter_map(|(key, _)| Some(cluster_of(key)?.0))
+            .collect();
+        let cluster_id = match (&head, clusters.first()) {
+            (Some(head), _) => head.cluster_id,
+            (None, None) => return Ok(None),
+            (None, Some(id)) if clusters.len() == 1 => ClusterId(*id),
+            (None, _) => {
+                bail!("{store} has files of several clusters, and no {HEAD} says whose backup it is")
+            }
+        };
+        let mut catalog = Self::of(cluster_id, &files);
+        catalog.newest = head.and_then(|head| head.newest);
+        Ok(Some(catalog))
+    }
+
+    /// Like [`Self::read`], for a place that must have a backup.
+    pub(super) fn existing(store: &Store) -> anyhow::Result<Self> {
+        Self::read(store)?.with_context(|| format!("{store} has no backup of `wiber backup --follow`"))
+    }
+
+    pub(super) fn of(cluster_id: ClusterId, files: &[(String, u64)]) -> Self {
+        let mut catalog = Self {
+            cluster_id,
+            bases: BTreeMap::new(),
+            pieces: BTreeSet::new(),
+            leftovers: Vec::new(),
+            newest: None,
+        };
+        let (own, mut parts) = (cluster_id.to_string(), Vec::new());
+        for (key, bytes) in files {
+            match key.split('/').collect::<Vec<_>>()[..] {
+                [first, ..] if (first == own || first.starts_with(HEAD)) && key.ends_with(PARTIAL) => {
+                    catalog.leftovers.push(key.clone());
+                }
+                [cluster, "log", name]
+                    if cluster == own
+                        && let Some([first, last, time_us]) = numbers(name) =>
+                {
+                    let (end, bytes) = (moment(last, time_us), *bytes);
+                    catalog.pieces.insert(Listed { first, end, bytes });
+                }
+                [cluster, "base", name, file]
+                    if cluster == own
+                        && let Some([last, time_us]) = numbers(name) =>
+                {
+                    parts.push((moment(last, time_us), key, *bytes));
+                    catalog
+                        .bases
+                        .extend((file == PARTS).then_some((moment(last, time_us), 0)));
+                }
+                _ => {}
+            }
+        }
+        for (base, key, bytes) in parts {
+            match catalog.bases.get_mut(&base) {
+                Some(size) => *size += bytes,
+                None => catalog.leftovers.push(key.clone()),
+            }
+        }
+        catalog
+    }
+
+    /// Returns the key of a base's part, counted from 1, or of its [`PARTS`].
+    pub(super) fn base_key(cluster_id: ClusterId, base: Moment, part: Option<usize>) -> String {
+        let file = part.map_or_else(|| PARTS.to_owned(), |number| format!("{number:06}"));
+        format!("{cluster_id}/base/{:020}-{}/{file}", base.index, base.time_us)
+    }
+
+    pub(super) fn piece_key(cluster_id: ClusterId, Listed { first, end, .. }: Listed) -> String {
+        format!("{cluster_id}/log/{first:020}-{:020}-{}", end.index, end.time_us)
+    }
+
+    /// Returns the pieces that continue the log behind `index`, up to the first gap.
+    pub(super) fn chain(&self, mut index: u64) -> impl Iterator<Item = Listed> {
+        let pieces = self.pieces.iter().copied();
+        let steps = pieces.map_while(move |piece| {
+            let (is_reached, is_new) = (piece.first <= index + 1, piece.end.index > index);
+            index = index.max(piece.end.index);
+            is_reached.then_some(is_new.then_some(piece))
+        });
+        steps.flatten()
+    }
+
+    /// Returns the last moment that a base and the pieces behind it can restore.
+    pub(super) fn reach(&self, base: Moment) -> Moment {
+        let last = self.chain(base.index).last().map_or(base, |piece| piece.end);
+        // An idle cluster has been at its last entry for a while.
+        let newest = self.newest.filter(|newest| newest.index == last.index);
+        Moment {
+            time_us: last
+                .time_us
+                .max(base.time_us)
+                .max(newest.map_or(0, |newest| newest.time_us)),
+            ..last
+        }
+    }
+
+    pub(super) fn ranges(&self) -> Vec<Range> {
+        let mut ranges: Vec<Range> = Vec::new();
+        for &first in self.bases.keys() {
+            let last = self.reach(first);
+            match ranges.last_mut().filter(|range| range.last.index >= first.index) {
+                Some(range) => range.last = range.last.max(last),
+                None => ranges.push(Range { first, last }),
+            }
+        }
+        ranges
+    }
+
+    /// Returns the newest moment that the backup has ever had.
+    pub(super) fn end(&self) -> Option<Moment> {
+        let pieces = self.pieces.iter().map(|piece| piece.end);
+        pieces.chain(self.bases.keys().copied()).chain(self.newest).max()
+    }
+
+    /// Returns the bases and the pieces that no moment from `since_us` on needs.
+    pub(super) fn outdated(&self, since_us: i64) -> (Vec<Moment>, Vec<Listed>) {
+        let bases = || self.bases.keys().copied();
+        let mut kept = bases().rfind(|base| base.time_us <= since_us).or(bases().next());
+        // A range that has ended in a gap is kept only as long as its end.
+        if let Some(end) = kept
+            .map(|base| self.reach(base))
+            .filter(|end| end.time_us < since_us)
+        {
+            kept = bases().find(|base| base.index > end.index).or(kept);
+        }
+        let Some(kept) = kept else {
+            return Default::default();
+        };
+        let pieces = self
+            .pieces
+            .iter()
+            .take_while(|piece| piece.end.index <= kept.index);
+        (
+            bases().take_while(|base| *base < kept).collect(),
+            pieces.copied().collect(),
+        )
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The time of each entry is its index.
+    fn catalog(bases: &[u64], pieces: &[(u64, u64)]) -> Catalog {
+        let id = ClusterId(7);
+        let bases = bases
+            .iter()
+            .map(|last| Catalog::base_key(id, moment(*last, *last), None));
+        let pieces = pieces.iter().map(|&(first, last)| {
+            let end = moment(last, last);
+            Catalog::piece_key(id, Listed { first, end, bytes: 1 })
+        });
+        let others = [
+            Catalog::base_key(id, moment(99, 99), Some(1)),
+            "notes/todo.txt".to_owned(),
+        ];
+        let files: Vec<_> = bases.chain(pieces).chain(others).map(|key| (key, 1)).collect();
+        Catalog::of(id, &files)
+    }
+
+    #[test]
+    fn a_range_goes_from_a_base_to_the_first_gap() {
+        let catalog = catalog(&[10, 17, 40], &[(11, 15), (11, 16), (17, 20), (25, 30), (38, 45)]);
+        let ranges: Vec<_> = catalog
+            .ranges()
+            .iter()
+            .map(|of| (of.first.index, of.last.index))
+            .collect();
+        assert_eq!(ranges, [(10, 20), (40, 45)]);
+        assert_eq!(
+            catalog.leftovers,
+            [Catalog::base_key(ClusterId(7), moment(99, 99), Some(1))]
+        );
+    }
+
+    #[test]
+    fn nothing_is_outdated_that_a_kept_moment_needs() {
+        let catalog = catalog(&[10, 17, 40], &[(11, 15), (16, 20), (41, 45)]);
+        let outdated = |since_us| {
+            let (bases, pieces) = catalog.outdated(since_us);
+            (bases.len(), pieces.len())
+        };
+        assert_eq!(
+            [5, 16, 17, 20, 21, 1_000].map(outdated),
+            [(0, 0), (0, 0), (1, 1), (1, 1), (2, 2), (2, 2)]
+        );
+    }
+}

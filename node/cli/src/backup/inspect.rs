@@ -1,0 +1,167 @@
+//! `wiber backup --list` and `--verify`.
+
+use std::{collections::BTreeMap, fmt::Write as _, io, path::Path};
+
+use anyhow::{Context as _, ensure};
+use wiber_folder::backup::{Header, Reader};
+use wiber_protocol::entry::Entry;
+use wiber_state::Change;
+
+use super::{
+    catalog::{Catalog, HEAD, Head, Moment},
+    open_file,
+    read::{self, Until},
+    store::Store,
+    time_text,
+};
+use crate::output::{print, warn};
+
+pub(super) fn list(place: &Path) -> anyhow::Result<()> {
+    let text = if Store::is_named_by(place) {
+        describe(&Catalog::existing(&Store::open(place)?)?)
+    } else {
+        let file = open_file(place).with_context(|| format!("cannot read {}", place.display()))?;
+        describe_file(&file.header)
+    };
+    print(&text).map(drop)
+}
+
+fn describe_file(header: &Header) -> String {
+    let (id, time, index) = (header.cluster_id, time_text(header.made_at_us), header.last_index);
+    format!("cluster {id} at {time}, up to log entry {index}\n")
+}
+
+fn describe(catalog: &Catalog) -> String {
+    let bytes =
+        catalog.bases.values().sum::<u64>() + catalog.pieces.iter().map(|piece| piece.bytes).sum::<u64>();
+    let (id, bases, pieces) = (catalog.cluster_id, catalog.bases.len(), catalog.pieces.len());
+    let mut text = format!("cluster {id} (bases: {bases}, pieces: {pieces}, bytes: {bytes})\n");
+    for range in catalog.ranges() {
+        let (first, last) = (range.first, range.last);
+        // Both times lie within the range, so that they can be given to `--at`.
+        let from = time_text((first.time_us + 999_999) / 1_000_000 * 1_000_000);
+        let from = if first.time_us / 1_000_000 == last.time_us / 1_000_000 {
+            time_text(first.time_us)
+        } else {
+            from
+        };
+        let to = time_text(last.time_us);
+        writeln!(
+            text,
+            "from {from} to {to}, log entries {} to {}",
+            first.index, last.index
+        )
+        .expect("a string");
+    }
+    if catalog.bases.is_empty() {
+        text += "there is no complete base yet, so nothing can be restored\n";
+    }
+    text
+}
+
+/// A node must be able to decode the entry.
+fn check(entry: &Entry) -> anyhow::Result<()> {
+    let decoded = Change::decode(entry).map(drop);
+    decoded.with_context(|| format!("this version cannot read log entry {}", entry.log_id.index))
+}
+
+/// Returns the last entry.
+fn check_file(file: Reader<impl io::Read>) -> anyhow::Result<Option<Entry>> {
+    let mut entries = read::of_file(file, Until::End)?.entries;
+    entries.try_fold(None, |_, entry| {
+        entry.and_then(|entry| check(&entry).map(|()| Some(entry)))
+    })
+}
+
+pub(super) fn verify(place: &Path) -> anyhow::Result<()> {
+    if !Store::is_named_by(place) {
+        let checked = open_file(place).and_then(|file| {
+            let text = describe_file(&file.header);
+            check_file(file).map(|_| text)
+        });
+        let text = checked.with_context(|| format!("cannot restore {}", place.display()))?;
+        return print(&(text + "the backup is whole\n")).map(drop);
+    }
+    let store = Store::open(place)?;
+    let mut catalog = Catalog::existing(&store)?;
+    let mut faults = check_files(&store, &mut catalog);
+    // The writer may have deleted the oldest files meanwhile.
+    let now = Catalog::existing(&store)?;
+    let oldest = now.bases.keys().next().map_or(0, |base| base.index);
+    faults.retain(|(index, _)| *index >= oldest);
+    catalog.bases.retain(|base, _| base.index >= oldest);
+    if !matches!(Head::read(&store)?, Some(Ok(_))) {
+        faults.push((
+            0,
+            format!("{store}/{HEAD} is missing or damaged, so the newest pieces may be missing unseen"),
+        ));
+    }
+    print(&describe(&catalog))?;
+    for (_, fault) in &faults {
+        warn(fault);
+    }
+    ensure!(
+        faults.is_empty() && !catalog.bases.is_empty(),
+        "the backup in {store} is not whole"
+    );
+    print("the backup is whole\n").map(drop)
+}
+
+/// Reads every file, and removes the bad ones from the catalog. Returns each fault with the index of the entry before it.
+fn check_files(store: &Store, catalog: &mut Catalog) -> Vec<(u64, String)> {
+    let (id, listed, mut faults) = (catalog.cluster_id, catalog.clone(), Vec::new());
+    let mut base_ends = BTreeMap::new();
+    for &base in listed.bases.keys() {
+        match read::open_base(store, id, base).and_then(check_file) {
+            Ok(last) => base_ends.extend(last.map(|last| (base.index, last.checksum()))),
+            Err(error) => {
+                catalog.bases.remove(&base);
+                faults.push((base.index, format!("{error:#}")));
+            }
+        }
+    }
+    let (mut last, mut bad_pieces) = (None::<Entry>, Vec::new());
+    for (name, piece) in read::read_pieces(store, id, listed.pieces.iter().copied().collect()) {
+        let previous = last
+            .as_ref()
+            .filter(|last| (name.first..=name.end.index + 1).contains(&(last.log_id.index + 1)));
+        let checked = piece.and_then(|piece| {
+            let checksums = piece
+                .entries
+                .iter()
+                .map(|entry| (entry.log_id.index, entry.checksum()));
+            let mut checksums = checksums.chain(piece.previous.map(|checksum| (name.first - 1, checksum)));
+            let fits_bases =
+                checksums.all(|(index, own)| base_ends.get(&index).is_none_or(|base| *base == own));
+            let entries = read::continuation(piece, previous).filter(|_| fits_bases);
+            let key = Catalog::piece_key(id, name);
+            let mut entries = entries.with_context(|| format!("{store}/{key} has another history"))?;
+            entries.iter().try_for_each(check).map(|()| entries.pop())
+        });
+        match checked {
+            Ok(end) => last = end.or(last),
+            Err(error) => {
+                catalog.pieces.remove(&name);
+                bad_pieces.push((name.first.saturating_sub(1), format!("{error:#}")));
+            }
+        }
+    }
+    for range in listed
+        .ranges()
+        .into_iter()
+        .filter(|range| Some(range.last.index) < listed.end().map(|end| end.index))
+    {
+        let next = listed.bases.keys().find(|base| base.index > range.last.index);
+        let is_known = |base: &Moment| read::parts_of(store, id, *base).is_ok_and(|parts| parts.follows_gap);
+        if !next.is_some_and(is_known) {
+            bad_pieces.push((range.last.index, listed.missing_behind(range.last.index)));
+        }
+    }
+    let ranges = catalog.ranges();
+    for (index, fault) in bad_pieces {
+        let before = ranges.iter().rfind(|range| range.last.index <= index);
+        let moment = before.map(|range| format!("; {}", read::last_moment(range.last)));
+        faults.push((index, fault + &moment.unwrap_or_default()));
+    }
+    faults
+}

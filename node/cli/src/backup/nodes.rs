@@ -1,0 +1,218 @@
+//! What a backup asks of the nodes, and tells them.
+
+use std::time::Duration;
+
+use anyhow::{Context as _, anyhow, bail};
+use bytes::{Bytes, BytesMut};
+use futures_util::future::join_all;
+use http_body_util::BodyExt as _;
+use tokio::time::timeout;
+use wiber_folder::backup::Piece;
+use wiber_net::admin::{self, AdminRequest, AdminResponse, StatusCode};
+use wiber_protocol::{
+    config::NodeSpec,
+    ids::ClusterId,
+    status::{BackupEvent, BackupNews},
+};
+
+use super::store::Lasting;
+use crate::nodes::{OwnCluster, cluster_of};
+
+/// Timeout for a node to begin a backup. The node waits up to ten seconds for a majority.
+const BEGIN_TIMEOUT: Duration = Duration::from_secs(15);
+/// Timeout for each part of a backup.
+const PART_TIMEOUT: Duration = Duration::from_mins(1);
+/// Timeout for a node to begin a piece, and for each part of it. It is short, because the next node may answer at once.
+const PIECE_TIMEOUT: Duration = Duration::from_secs(2);
+
+/// The body of a node's answer.
+pub(super) struct Download {
+    node: String,
+    answer: AdminResponse,
+    patience: Duration,
+}
+
+/// Why a node sends nothing.
+struct Refusal {
+    status: Option<StatusCode>,
+    reason: String,
+    is_lasting: bool,
+}
+
+pub(super) enum Fetched {
+    /// With its encoded form.
+    Piece(Piece, Bytes),
+    /// The nodes no longer have the next entry.
+    Deleted,
+    /// Why the nodes' log does not continue the backup's.
+    Foreign(String),
+}
+
+fn none_of(what: &str, refusals: &[Refusal]) -> anyhow::Error {
+    let reasons: Vec<_> = refusals.iter().map(|refusal| &*refusal.reason).collect();
+    let text = format!("no node {what}: {}", reasons.join("; "));
+    if refusals.iter().all(|refusal| refusal.is_lasting) {
+        Lasting(text).into()
+    } else {
+        anyhow!(text)
+    }
+}
+
+impl Download {
+    /// Begins a backup at the first node of the cluster that can make one.
+    pub(super) async fn begin(nodes: &[NodeSpec]) -> anyhow::Result<Self> {
+        let (own, mut refusals) = (OwnCluster::new(nodes), Vec::new());
+        for node in nodes {
+            let begun = match own.check(node).await {
+                Ok(()) => Self::ask(node, admin::get("/backup"), BEGIN_TIMEOUT, PART_TIMEOUT).await,
+                Err(error) => Err(Refusal::of(node, None, &error)),
+            };
+            match begun {
+                Ok(download) => return Ok(download),
+                Err(refusal) => refusals.push(refusal),
+            }
+        }
+        Err(none_of("makes a backup", &refusals))
+    }
+
+    async fn ask(
+        node: &NodeSpec,
+        request: AdminRequest,
+        wait: Duration,
+        patience: Duration,
+    ) -> Result<Self, Refusal> {
+        let answer = admin::send(&node.host, node.admin_port(), request, wait).await;
+        let answer = answer.map_err(|error| Refusal {
+            is_lasting: error.is_denied(),
+            ..Refusal::of(node, None, &error)
+        })?;
+        let reason = match answer.response.status() {
+            StatusCode::OK => {
+                let node = node.id.clone();
+                return Ok(Self {
+                    node,
+                    answer,
+                    patience,
+                });
+            }
+            StatusCode::NOT_FOUND => {
+                return Err(Refusal {
+                    is_lasting: true,
+                    ..Refusal::of(
+                        node,
+                        None,
+                        &"this node has an older version, which makes no such backups",
+                    )
+                });
+            }
+            status => (status, timeout(patience, answer.body()).await),
+        };
+        let text = reason.1.ok().and_then(Result::ok).unwrap_or_default();
+        Err(Refusal::of(
+            node,
+            Some(reason.0),
+            &String::from_utf8_lossy(&text).trim(),
+        ))
+    }
+
+    /// Returns the next bytes, or `None` at the end.
+    pub(super) async fn next(&mut self) -> anyhow::Result<Option<Bytes>> {
+        let frame = timeout(self.patience, self.answer.response.body_mut().frame()).await;
+        let frame = frame.context("stopped: the node is silent").and_then(|frame| {
+            let lost = "the connection was lost; if the node still runs, its log says why";
+            frame.transpose().context(lost)
+        });
+        let frame = frame.with_context(|| format!("the backup from {}", self.node))?;
+        Ok(frame.map(|frame| frame.into_data().unwrap_or_default()))
+    }
+
+    async fn piece(mut self) -> anyhow::Result<Fetched> {
+        let mut bytes = BytesMut::new();
+        while let Some(part) = self.next().await? {
+            bytes.extend_from_slice(&part);
+        }
+        let bytes = bytes.freeze();
+        Ok(Fetched::Piece(Piece::decode(bytes.clone())?, bytes))
+    }
+}
+
+impl Refusal {
+    fn of(node: &NodeSpec, status: Option<StatusCode>, reason: &dyn std::fmt::Display) -> Self {
+        Self {
+            status,
+            reason: format!("{}: {reason:#}", node.id),
+            is_lasting: false,
+        }
+    }
+}
+
+pub(super) async fn cluster_id(nodes: &[NodeSpec]) -> anyhow::Result<ClusterId> {
+    if let Some(id) = cluster_of(nodes).await.and_then(|id| id.parse().ok()) {
+        return Ok(id);
+    }
+    // This request has the reason.
+    Download::begin(nodes).await?;
+    bail!("the nodes do not agree on their cluster")
+}
+
+/// Fetches the entries behind `after`. Asks the node with the number `first`, and then the others; leaves the number of the one that answered.
+pub(super) async fn piece(
+    nodes: &[NodeSpec],
+    first: &mut usize,
+    cluster_id: ClusterId,
+    (after, checksum): (u64, Option<u32>),
+) -> anyhow::Result<Fetched> {
+    let checksum = checksum
+        .map(|checksum| format!("&checksum={checksum}"))
+        .unwrap_or_default();
+    let path = format!("/backup/entries?cluster_id={cluster_id}&after={after}{checksum}");
+    let mut refusals = Vec::new();
+    for _ in nodes {
+        let node = &nodes[*first];
+        let fetched =
+            match Download::ask(node, admin::get_with(path.clone())?, PIECE_TIMEOUT, PIECE_TIMEOUT).await {
+                Ok(download) => download
+                    .piece()
+                    .await
+                    .map_err(|error| Refusal::of(node, None, &error)),
+                Err(refusal) => Err(refusal),
+            };
+        match fetched {
+            Ok(piece) => return Ok(piece),
+            Err(refusal) => refusals.push(refusal),
+        }
+        *first = (*first + 1) % nodes.len();
+    }
+    let with = |status| {
+        refusals
+            .iter()
+            .filter(move |refusal| refusal.status == Some(status))
+    };
+    if let Some(refusal) = with(StatusCode::CONFLICT).next() {
+        Ok(Fetched::Foreign(refusal.reason.clone()))
+    } else if 2 * with(StatusCode::MISDIRECTED_REQUEST).count() > nodes.len() {
+        Ok(Fetched::Foreign(
+            "the nodes are in another cluster now".to_owned(),
+        ))
+    } else if with(StatusCode::GONE).next().is_some() {
+        Ok(Fetched::Deleted)
+    } else {
+        refusals.sort_by(|a, b| a.reason.cmp(&b.reason));
+        Err(none_of("sends new log entries", &refusals))
+    }
+}
+
+/// Tells every node about a backup. Returns why each one that did not take it failed.
+pub(super) async fn tell(nodes: &[NodeSpec], cluster_id: ClusterId, event: BackupEvent) -> Vec<String> {
+    let news = serde_json::json!(BackupNews { cluster_id, event }).to_string();
+    let ask = |node| {
+        Download::ask(
+            node,
+            admin::post("/backup/news", news.clone()),
+            PIECE_TIMEOUT / 2,
+            PIECE_TIMEOUT,
+        )
+    };
+    let answers = join_all(nodes.iter().map(ask)).await.into_iter();
+    answers.filter_map(|answer| Some(answer.err()?.reason)).collect()
+}

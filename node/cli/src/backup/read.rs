@@ -1,0 +1,358 @@
+//! Reads a backup up to a moment: a file, or a base and the pieces behind it. Restoring and verifying share this.
+
+use std::{
+    collections::VecDeque,
+    io::{self, Read},
+    thread,
+};
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use bytes::{Buf as _, Bytes};
+use wiber_folder::{
+    backup::{Piece, Reader, time_of},
+    restore::Backup,
+};
+use wiber_protocol::{entry::Entry, ids::ClusterId};
+
+use super::{
+    catalog::{Catalog, Listed, Moment, Parts},
+    store::{Lasting, Store},
+    time_text,
+};
+
+/// This many pieces are fetched at the same time, or fewer with this size.
+const PIECES_AT_ONCE: usize = 16;
+const BYTES_AT_ONCE: u64 = 32 << 20;
+const ATTEMPTS: u32 = 5;
+
+/// Where a restore ends.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Until {
+    End,
+    /// Microseconds since the Unix epoch.
+    Time(i64),
+    BeforeEntry(u64),
+}
+
+/// Reads the parts that a function returns.
+pub(super) struct Concatenated<F>(pub F, pub Bytes);
+
+impl<F: FnMut() -> anyhow::Result<Option<Bytes>>> Read for Concatenated<F> {
+    fn read(&mut self, buffer: &mut [u8]) -> io::Result<usize> {
+        while self.1.is_empty() {
+            match (self.0)().map_err(|error| io::Error::other(format!("{error:#}")))? {
+                Some(part) => self.1 = part,
+                None => return Ok(0),
+            }
+        }
+        let len = buffer.len().min(self.1.len());
+        self.1.copy_to_slice(&mut buffer[..len]);
+        Ok(len)
+    }
+}
+
+/// A restore of hours should not fail because the server has stumbled once.
+fn fetch(store: &Store, key: &str) -> anyhow::Result<Bytes> {
+    for attempt in 1.. {
+        match store.get(key) {
+            Err(error) if attempt < ATTEMPTS && !error.is::<Lasting>() => {
+                thread::sleep(attempt * super::PAUSE);
+            }
+            Ok(None) => break,
+            found => return found.map(Option::unwrap_or_default),
+        }
+    }
+    bail!("{store}/{key} is missing")
+}
+
+pub(super) fn parts_of(store: &Store, cluster_id: ClusterId, base: Moment) -> anyhow::Result<Parts> {
+    let key = Catalog::base_key(cluster_id, base, None);
+    serde_json::from_slice(&fetch(store, &key)?).with_context(|| format!("{store}/{key} is damaged"))
+}
+
+pub(super) fn open_base(
+    store: &Store,
+    cluster_id: ClusterId,
+    base: Moment,
+) -> anyhow::Result<Reader<impl Read>> {
+    let mut checksums = (1..).zip(parts_of(store, cluster_id, base)?.checksums);
+    let next = move || {
+        let Some((number, checksum)) = checksums.next() else {
+            return Ok(None);
+        };
+        let key = Catalog::base_key(cluster_id, base, Some(number));
+        let part = fetch(store, &key)?;
+        ensure!(crc32c::crc32c(&part) == checksum, "{store}/{key} is damaged");
+        Ok(Some(part))
+    };
+    let reader = Reader::new(Concatenated(next, Bytes::new()))?;
+    ensure!(
+        (reader.header.cluster_id, reader.header.last_index) == (cluster_id, base.index),
+        "{store}/{} belongs to another backup",
+        Catalog::base_key(cluster_id, base, Some(1))
+    );
+    Ok(reader)
+}
+
+pub(super) fn read_piece(store: &Store, cluster_id: ClusterId, listed: Listed) -> anyhow::Result<Piece> {
+    let key = Catalog::piece_key(cluster_id, listed);
+    let piece = Piece::decode(fetch(store, &key)?).with_context(|| format!("{store}/{key}"))?;
+    let last = piece.entries.last().map(|entry| entry.log_id.index);
+    ensure!(
+        (piece.cluster_id, piece.first_index, last) == (cluster_id, listed.first, Some(listed.end.index)),
+        "{store}/{key} belongs to another backup"
+    );
+    Ok(piece)
+}
+
+/// Reads pieces in their order, several at a time.
+pub(super) fn read_pieces(
+    store: &Store,
+    cluster_id: ClusterId,
+    mut listed: VecDeque<Listed>,
+) -> impl Iterator<Item = (Listed, anyhow::Result<Piece>)> {
+    let rounds = std::iter::from_fn(move || {
+        let mut bytes = 0;
+        let fits = |piece: &&Listed| {
+            bytes += piece.bytes;
+            bytes <= BYTES_AT_ONCE
+        };
+        let count = listed.iter().take(PIECES_AT_ONCE).take_while(fits).count().max(1);
+        let round: Vec<_> = listed.drain(..count.min(listed.len())).collect();
+        let read = thread::scope(|scope| {
+            let spawn = |&piece| scope.spawn(move || (piece, read_piece(store, cluster_id, piece)));
+            let threads: Vec<_> = round.iter().map(spawn).collect();
+            let results = threads
+                .into_iter()
+                .map(|thread| thread.join().expect("reading does not panic"));
+            results.collect::<Vec<_>>()
+        });
+        Some(read).filter(|read| !read.is_empty())
+    });
+    rounds.flatten()
+}
+
+/// Returns the entries of a piece behind the entry `last`, if the piece has the same history.
+pub(super) fn continuation(piece: Piece, last: Option<&Entry>) -> Option<Vec<Entry>> {
+    let Some(last) = last else {
+        return Some(piece.entries);
+    };
+    let (mut entries, known) = (
+        piece.entries,
+        (last.log_id.index + 1).checked_sub(piece.first_index)?,
+    );
+    let shared = entries
+        .drain(..usize::try_from(known).ok()?.min(entries.len()))
+        .next_back();
+    let checksum = shared.map_or(piece.previous, |entry| Some(entry.checksum()));
+    checksum
+        .is_none_or(|checksum| checksum == last.checksum())
+        .then_some(entries)
+}
+
+/// The entries of a backup, up to a moment.
+pub(crate) struct Entries<'a, R> {
+    base: Reader<R>,
+    is_in_base: bool,
+    pieces: Box<dyn Iterator<Item = (Listed, anyhow::Result<Piece>)> + 'a>,
+    /// The rest of the current piece, and the time of the piece or the base.
+    rest: std::vec::IntoIter<Entry>,
+    time_us: i64,
+    until: Until,
+    last: Option<Entry>,
+    has_ended: bool,
+}
+
+/// A base cannot be read. An earlier one may do.
+#[derive(Debug, thiserror::Error)]
+#[error("{0:#}")]
+pub(crate) struct BadBase(pub anyhow::Error);
+
+pub(crate) fn of_file<'a, R: Read>(base: Reader<R>, until: Until) -> anyhow::Result<Backup<Entries<'a, R>>> {
+    let (index, time_us) = (base.header.last_index, base.header.made_at_us);
+    match until {
+        Until::Time(us) if us > time_us => bail!("it ends at {}", time_text(time_us)),
+        Until::BeforeEntry(entry) if entry > index + 1 => bail!("it ends with log entry {index}"),
+        _ => Ok(backup(base, Box::new(std::iter::empty()), until)),
+    }
+}
+
+pub(super) fn of_base<'a>(
+    store: &'a Store,
+    catalog: &Catalog,
+    base: Moment,
+    until: Until,
+) -> Result<Backup<Entries<'a, impl Read + use<'a>>>, BadBase> {
+    let reader = open_base(store, catalog.cluster_id, base).map_err(BadBase)?;
+    let pieces = read_pieces(store, catalog.cluster_id, catalog.chain(base.index).collect());
+    Ok(backup(reader, Box::new(pieces), until))
+}
+
+fn backup<'a, R: Read>(
+    mut base: Reader<R>,
+    pieces: Box<dyn Iterator<Item = (Listed, anyhow::Result<Piece>)> + 'a>,
+    until: Until,
+) -> Backup<Entries<'a, R>> {
+    Backup {
+        snapshot: std::mem::take(&mut base.snapshot),
+        log_format: base.log_format,
+        cut: base.last,
+        entries: Entries {
+            time_us: base.header.made_at_us,
+            base,
+            is_in_base: true,
+            pieces,
+            rest: Vec::new().into_iter(),
+            until,
+            last: None,
+            has_ended: false,
+        },
+    }
+}
+
+impl<R: Read> Entries<'_, R> {
+    fn next_index(&self) -> u64 {
+        let last = self.last.as_ref().map(|entry| entry.log_id.index + 1);
+        last.unwrap_or(self.base.header.first_index)
+    }
+
+    fn read(&mut self) -> anyhow::Result<Option<Entry>> {
+        if self.is_in_base {
+            let entry = self.base.next_entry().map_err(|error| {
+                let (next, needed) = (self.next_index(), self.base.needed_index);
+                let rest = (next > needed + 1 && next <= self.base.header.last_index)
+                    .then(|| format!("; the entries before it can be restored with --before-entry {next}"));
+                BadBase(anyhow!("{error}{}", rest.unwrap_or_default()))
+            })?;
+            if entry.is_some() {
+                return Ok(entry);
+            }
+            self.is_in_base = false;
+        }
+        loop {
+            if let Some(entry) = self.rest.next() {
+                return Ok(Some(entry));
+            }
+            let (index, time_us) = (self.next_index().saturating_sub(1), self.time_us);
+            let whole = Moment { index, time_us };
+            if matches!(self.until, Until::Time(us) if us <= time_us) {
+                return Ok(None);
+            }
+            let Some((listed, piece)) = self.pieces.next() else {
+                return Ok(None);
+            };
+            let entries = piece.and_then(|piece| {
+                let key = Catalog::piece_key(piece.cluster_id, listed);
+                continuation(piece, self.last.as_ref()).with_context(|| format!("{key} has another history"))
+            });
+            let entries = entries.map_err(|error| anyhow!("{error:#}; {}", last_moment(whole)))?;
+            (self.rest, self.time_us) = (entries.into_iter(), listed.end.time_us.max(time_us));
+        }
+    }
+
+    fn next_entry(&mut self) -> anyhow::Result<Option<Entry>> {
+        let index = self.next_index();
+        let entry = match self.until {
+            Until::BeforeEntry(end) if index >= end => None,
+            Until::Time(us) => {
+                let entry = self.read()?;
+                entry.filter(|entry| self.time_us <= us || time_of(entry).is_none_or(|time_us| time_us <= us))
+            }
+            _ => self.read()?,
+        };
+        let needed = self.base.needed_index;
+        ensure!(
+            entry.is_some() || index > needed.max(1) || self.until == Until::End,
+            "the earliest moment that it has is that of log entry {}",
+            needed.max(1)
+        );
+        self.last = entry.clone().or(self.last.take());
+        Ok(entry)
+    }
+}
+
+impl<R: Read> Iterator for Entries<'_, R> {
+    type Item = anyhow::Result<Entry>;
+
+    fn next(&mut self) -> Option<Self::Item> {
+        let next = (!self.has_ended).then(|| self.next_entry().transpose())?;
+        self.has_ended = !matches!(next, Some(Ok(_)));
+        next
+    }
+}
+
+pub(super) fn last_moment(Moment { index, time_us }: Moment) -> String {
+    let time = time_text(time_us);
+    format!(
+        "the last moment before it is {time}, which --before-entry {} restores",
+        index + 1
+    )
+}
+
+impl Catalog {
+    /// Returns the bases from which a moment can be restored, the best one first, and the time of that moment if it is known.
+    pub(super) fn bases_for(&self, until: Until) -> anyhow::Result<(Vec<Moment>, Option<i64>)> {
+        let (ranges, end) = (self.ranges(), self.end().unwrap_or_default());
+        let (first, last) = (ranges.first().zip(ranges.last()))
+            .map(|(first, last)| (first.first, last.last))
+            .context("it has no complete base yet")?;
+        let is_before = |moment: Moment| match until {
+            Until::End => true,
+            Until::Time(us) => moment.time_us <= us,
+            Until::BeforeEntry(index) => moment.index < index,
+        };
+        let reaches = |moment: Moment| match until {
+            Until::End => moment.index >= end.index,
+            Until::Time(us) => moment.time_us >= us,
+            Until::BeforeEntry(index) => moment.index + 1 >= index,
+        };
+        let earlier = self.bases.keys().rev().filter(|base| is_before(**base));
+        let mut bases: Vec<_> = earlier
+            .copied()
+            .filter(|base| reaches(self.reach(*base)))
+            .collect();
+        if matches!(until, Until::BeforeEntry(_)) {
+            // A base has the log from its cut on.
+            bases.extend(self.bases.keys().find(|base| !is_before(**base)));
+        }
+        if !bases.is_empty() {
+            let time_us = match until {
+                Until::End => Some(last.time_us),
+                Until::Time(us) => Some(us),
+                Until::BeforeEntry(_) => None,
+            };
+            return Ok((bases, time_us));
+        }
+        match ranges.iter().rfind(|range| is_before(range.first)) {
+            None => bail!("it begins at {}", time_text(first.time_us)),
+            Some(range) if range.last.index >= end.index => {
+                let (time, index) = (time_text(last.time_us), last.index);
+                bail!(
+                    "it ends at {time}, with log entry {index}; without a moment, the restore takes that one"
+                )
+            }
+            Some(range) => bail!(
+                "{}; {}",
+                self.missing_behind(range.last.index),
+                last_moment(range.last)
+            ),
+        }
+    }
+
+    /// Names the entries that are missing behind `index`.
+    pub(super) fn missing_behind(&self, index: u64) -> String {
+        let starts = self.pieces.iter().map(|piece| piece.first.saturating_sub(1));
+        let next = starts
+            .chain(self.bases.keys().map(|base| base.index))
+            .filter(|last| *last > index)
+            .min();
+        let last = next
+            .or(self.newest.map(|newest| newest.index))
+            .unwrap_or(index + 1);
+        let first = index + 1;
+        format!(
+            "the log entries {first} to {last} are missing ({}/log/{first:020}-…)",
+            self.cluster_id
+        )
+    }
+}

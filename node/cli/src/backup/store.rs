@@ -1,0 +1,157 @@
+//! The place of a continuous backup: a folder or a bucket, with files that are written whole or not at all. All calls block.
+
+use std::{
+    fmt,
+    fs::{self, DirBuilder, File},
+    io::{self, ErrorKind, Write as _},
+    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    path::{Path, PathBuf},
+};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use wiber_folder::atomic_file::sync_folder;
+use wiber_protocol::ids::ClusterId;
+
+use super::s3::Bucket;
+use crate::exit::usage;
+
+/// The ending of a file in a folder while it is written.
+pub(super) const PARTIAL: &str = "partial";
+
+pub(crate) enum Store {
+    Folder(PathBuf),
+    Bucket(Box<Bucket>),
+}
+
+/// An error that will not pass by itself, such as a wrong password.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(super) struct Lasting(pub(super) String);
+
+impl Store {
+    /// Returns whether `place` names a store rather than a backup file.
+    pub(crate) fn is_named_by(place: &Path) -> bool {
+        place.is_dir() || place.to_string_lossy().contains("://")
+    }
+
+    pub(crate) fn open(place: &Path) -> anyhow::Result<Self> {
+        Ok(match place.to_string_lossy().split_once("://") {
+            Some(("s3", rest)) => Self::Bucket(Box::new(Bucket::new(rest).map_err(usage)?)),
+            Some(_) => anyhow::bail!(usage(
+                "a place is a folder or s3://bucket/prefix; name the server in AWS_ENDPOINT_URL"
+            )),
+            None => Self::Folder(place.to_owned()),
+        })
+    }
+
+    pub(super) fn get(&self, key: &str) -> anyhow::Result<Option<Bytes>> {
+        let found = match self {
+            Self::Folder(root) => unless_missing(fs::read(root.join(key))).map(|file| file.map(Bytes::from)),
+            Self::Bucket(bucket) => bucket.get(key),
+        };
+        found.with_context(|| format!("cannot read {self}/{key}"))
+    }
+
+    pub(super) fn put(&self, key: &str, bytes: &Bytes) -> anyhow::Result<()> {
+        let written = match self {
+            Self::Folder(root) => write(&root.join(key), bytes).map_err(classify),
+            Self::Bucket(bucket) => bucket.put(key, bytes),
+        };
+        written.with_context(|| format!("cannot write {self}/{key}"))
+    }
+
+    pub(super) fn delete(&self, key: &str) -> anyhow::Result<()> {
+        let deleted = match self {
+            Self::Folder(root) => {
+                let path = root.join(key);
+                let deleted = unless_missing(fs::remove_file(&path)).map(drop);
+                // A base's folder can go only with its last file.
+                drop(
+                    path.parent()
+                        .filter(|_| key.contains("/base/"))
+                        .map(fs::remove_dir),
+                );
+                deleted
+            }
+            Self::Bucket(bucket) => bucket.delete(key),
+        };
+        deleted.with_context(|| format!("cannot delete {self}/{key}"))
+    }
+
+    /// Returns the key and the size of the files, in any order. It may leave out those that belong to no cluster.
+    pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
+        let mut all = Vec::new();
+        let listed = match self {
+            Self::Folder(root) => walk(root, "", &mut all),
+            Self::Bucket(bucket) => bucket.list(&mut all),
+        };
+        listed
+            .map(|()| all)
+            .with_context(|| format!("cannot list {self}"))
+    }
+}
+
+impl fmt::Display for Store {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        match self {
+            Self::Folder(root) => f.write_str(root.to_string_lossy().trim_end_matches('/')),
+            Self::Bucket(bucket) => f.write_str(&bucket.name),
+        }
+    }
+}
+
+fn classify(error: io::Error) -> anyhow::Error {
+    match error.kind() {
+        ErrorKind::PermissionDenied | ErrorKind::NotADirectory | ErrorKind::ReadOnlyFilesystem => {
+            Lasting(error.to_string()).into()
+        }
+        _ => error.into(),
+    }
+}
+
+fn unless_missing<T>(result: io::Result<T>) -> anyhow::Result<Option<T>> {
+    match result {
+        Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
+        result => result.map(Some).map_err(classify),
+    }
+}
+
+/// A backup contains all messages, so only its owner may read it.
+fn write(path: &Path, bytes: &[u8]) -> io::Result<()> {
+    let folder = path.parent().unwrap_or(path);
+    let new: Vec<_> = folder.ancestors().take_while(|folder| !folder.exists()).collect();
+    DirBuilder::new().recursive(true).mode(0o700).create(folder)?;
+    let partial = path.with_added_extension(format!("{}.{PARTIAL}", std::process::id()));
+    let written = File::options()
+        .write(true)
+        .create(true)
+        .truncate(true)
+        .mode(0o600)
+        .open(&partial);
+    let written = written.and_then(|mut file| file.write_all(bytes).and_then(|()| file.sync_all()));
+    // On a full disk, the rest would take the room of the next attempt.
+    written
+        .and_then(|()| fs::rename(&partial, path))
+        .inspect_err(|_| drop(fs::remove_file(&partial)))?;
+    let parents = new.into_iter().filter_map(Path::parent).chain([folder]);
+    parents.filter(|folder| folder.is_dir()).try_for_each(sync_folder)
+}
+
+fn walk(root: &Path, prefix: &str, all: &mut Vec<(String, u64)>) -> anyhow::Result<()> {
+    for entry in unless_missing(fs::read_dir(root.join(prefix)))?
+        .into_iter()
+        .flatten()
+    {
+        let entry = entry?;
+        let key = format!("{prefix}{}", entry.file_name().to_string_lossy());
+        match unless_missing(fs::metadata(entry.path()))? {
+            Some(about) if about.is_file() => all.push((key, about.len())),
+            Some(_) if !prefix.is_empty() || key.parse::<ClusterId>().is_ok() => {
+                walk(root, &(key + "/"), all)?;
+            }
+            _ => {}
+        }
+    }
+    Ok(())
+}

@@ -1,0 +1,222 @@
+//! Reads a range of a stream's messages from the source.
+//!
+//! A temporary consumer is the fast way. But in a work queue, or with retention by interest, it could delete messages. There,
+//! and wherever the source refuses one, the messages are requested one by one.
+
+use std::{collections::BTreeMap, time::Duration};
+
+use anyhow::{Context as _, bail};
+use bytes::Bytes;
+use data_encoding::BASE64;
+use serde::Deserialize;
+use serde_json::{Value, json};
+use wiber_protocol::import::Message;
+
+use super::{
+    connection::{Received, Transient},
+    source::{self, Refused, Source, Stream, Time},
+};
+
+const PULLED_MESSAGES: usize = 8_192;
+const PULLED_BYTES: u64 = 4 << 20;
+/// A pull that is filled to the byte ends without a word.
+const PULL_SILENCE: Duration = Duration::from_secs(3);
+/// The answers to the open requests must stay below the 64 MiB at which the source drops a client.
+const ASKED_BYTES: u64 = 36 << 20;
+const NO_MESSAGE: u16 = 10_037;
+
+pub(super) struct Messages {
+    stream: String,
+    /// The sequences from `next` to `last` are still to be read.
+    next: u64,
+    last: u64,
+    consumer: Option<String>,
+    /// The number of messages that the consumer has delivered.
+    delivered: u64,
+    /// The number of requests to send at once.
+    window: u64,
+}
+
+#[derive(Deserialize)]
+struct Got {
+    message: Stored,
+}
+
+#[derive(Deserialize)]
+struct Stored {
+    subject: String,
+    seq: u64,
+    time: Time,
+    #[serde(default)]
+    hdrs: String,
+    #[serde(default)]
+    data: String,
+}
+
+impl Messages {
+    /// Without `has_bodies`, the messages may lack their bodies.
+    pub(super) async fn open(
+        source: &mut Source,
+        stream: &Stream,
+        (next, last): (u64, u64),
+        has_bodies: bool,
+    ) -> anyhow::Result<Self> {
+        let mut consumer = None;
+        if stream.config["retention"] == "limits" && next <= last {
+            let minute_ns = 60_000_000_000_u64;
+            let limit = stream.config["consumer_limits"]["inactive_threshold"]
+                .as_u64()
+                .filter(|ns| *ns > 0);
+            let request = json!({ "stream_name": stream.name(), "config": {
+                "deliver_policy": "by_start_sequence", "opt_start_seq": next, "ack_policy": "none", "headers_only": !has_bodies,
+                "mem_storage": true, "num_replicas": 1, "inactive_threshold": minute_ns.min(limit.unwrap_or(minute_ns)),
+            }});
+            consumer = match source
+                .ask::<Value>(&format!("CONSUMER.CREATE.{}", stream.name()), request)
+                .await
+            {
+                Err(error) if error.is::<Refused>() => None,
+                created => created?["name"].as_str().map(str::to_owned),
+            };
+        }
+        Ok(Self {
+            stream: stream.name().to_owned(),
+            next,
+            last,
+            consumer,
+            delivered: 0,
+            window: 1,
+        })
+    }
+
+    /// Returns the next messages in their order, or `None` at the end of the range.
+    pub(super) async fn next(&mut self, source: &mut Source) -> anyhow::Result<Option<Vec<Message>>> {
+        let mut messages = Vec::new();
+        if self.next <= self.last {
+            messages = self.pull(source).await?;
+        }
+        if messages.is_empty() {
+            // The consumer may be on a replica that is behind, so only the leader can say that nothing is left.
+            self.close(source).await?;
+            let size = |messages: &[Message]| messages.iter().map(|of| of.body.len() as u64).sum::<u64>();
+            while self.next <= self.last
+                && messages.len() < PULLED_MESSAGES / 4
+                && size(&messages) < PULLED_BYTES
+            {
+                messages.extend(self.get(source).await?);
+            }
+        }
+        self.next = self.next.max(messages.last().map_or(0, |last| last.sequence + 1));
+        messages.retain(|message| message.sequence <= self.last);
+        if messages.is_empty() {
+            self.close(source).await?;
+        }
+        Ok(Some(messages).filter(|messages| !messages.is_empty()))
+    }
+
+    async fn close(&mut self, source: &mut Source) -> anyhow::Result<()> {
+        let Some(name) = self.consumer.take() else {
+            return Ok(());
+        };
+        match source
+            .ask::<Value>(&format!("CONSUMER.DELETE.{}.{name}", self.stream), Value::Null)
+            .await
+        {
+            // It ends by itself.
+            Err(error) if error.is::<Refused>() => Ok(()),
+            deleted => deleted.map(drop),
+        }
+    }
+
+    async fn pull(&mut self, source: &mut Source) -> anyhow::Result<Vec<Message>> {
+        let mut messages = Vec::new();
+        let Some(name) = &self.consumer else {
+            return Ok(messages);
+        };
+        let subject = format!("{}.CONSUMER.MSG.NEXT.{}.{name}", source.api, self.stream);
+        let bytes = PULLED_BYTES.max(source.max_payload() + (64 << 10));
+        let request = json!({ "batch": PULLED_MESSAGES, "max_bytes": bytes, "no_wait": true });
+        let replies = source.connection.send(&subject, &[request.to_string()]).await?;
+        while messages.len() < PULLED_MESSAGES
+            && let Some(received) = source.connection.next(PULL_SILENCE).await?
+        {
+            if received.reply.starts_with("$JS.ACK.") {
+                messages.push(self.delivered(received)?);
+            } else if received.subject.is_empty() || replies.contains(&received.subject) {
+                break;
+            }
+        }
+        Ok(messages)
+    }
+
+    fn delivered(&mut self, received: Received) -> anyhow::Result<Message> {
+        let parts: Vec<_> = received.reply.split('.').collect();
+        // The longer form has a domain and an account before the stream.
+        let numbers = parts
+            .iter()
+            .skip(if parts.len() == 9 { 5 } else { 7 })
+            .map_while(|part| part.parse().ok());
+        let [sequence, delivery, time_ns, ..] = numbers.collect::<Vec<u64>>()[..] else {
+            bail!("cannot read the reply subject {}", received.reply);
+        };
+        self.delivered += 1;
+        if delivery != self.delivered {
+            bail!(Transient(
+                "a message was lost on its way from the source".to_owned()
+            ));
+        }
+        Ok(Message {
+            sequence,
+            time_us: (time_ns / 1_000).cast_signed(),
+            subject: received.subject,
+            headers: received.headers,
+            body: received.body,
+        })
+    }
+
+    /// Asks for the first message from each of the next sequences on.
+    async fn get(&mut self, source: &mut Source) -> anyhow::Result<Vec<Message>> {
+        let sequences = self.next..(self.next + self.window).min(self.last + 1);
+        let requests: Vec<_> = sequences
+            .clone()
+            .map(|seq| json!({ "seq": seq, "next_by_subj": ">" }).to_string())
+            .collect();
+        let (mut found, mut next) = (BTreeMap::new(), sequences.end);
+        for answer in source
+            .ask_all(&format!("STREAM.MSG.GET.{}", self.stream), &requests)
+            .await?
+        {
+            match source::parse::<Got>(&answer) {
+                Ok(Got { message }) => drop(found.insert(message.seq, message)),
+                Err(error)
+                    if error
+                        .downcast_ref::<Refused>()
+                        .is_some_and(|of| of.err_code == NO_MESSAGE) =>
+                {
+                    next = u64::MAX;
+                }
+                Err(error) => return Err(error),
+            }
+        }
+        self.next = next.max(found.keys().next_back().map_or(0, |last| last + 1));
+        // Within a gap, all requests get the same message.
+        let most = (ASKED_BYTES / source.max_payload().max(1)).clamp(1, 256);
+        self.window = (2 * found.len() as u64).clamp(1, most);
+        let decode = |text: &str| {
+            BASE64
+                .decode(text.as_bytes())
+                .map(Bytes::from)
+                .context("cannot read a message")
+        };
+        let convert = |stored: Stored| {
+            Ok(Message {
+                sequence: stored.seq,
+                time_us: stored.time.0,
+                headers: decode(&stored.hdrs)?,
+                body: decode(&stored.data)?,
+                subject: stored.subject,
+            })
+        };
+        found.into_values().map(convert).collect()
+    }
+}

@@ -1,0 +1,340 @@
+//! One pass over one stream: afterwards the copy is what the source was at the start of the pass.
+//!
+//! The order matters. The consumers are read before the stream, so that they are behind no message that the copy lacks.
+//! Deletions come before new messages, so that the stream's limits discard nothing in the copy.
+
+use std::{
+    fmt,
+    io::{self, IsTerminal as _},
+    time::{Duration, Instant, SystemTime, UNIX_EPOCH},
+};
+
+use anyhow::ensure;
+use wiber_protocol::import::{
+    Answer, MAX_REQUEST_BYTES, MAX_UNACKNOWLEDGED, Message, Position, SourceConsumer, Step, Unacknowledged,
+};
+
+use super::{
+    messages::Messages,
+    snapshot::{self, ConsumerState},
+    source::{Consumer, Source, Stream},
+    target::Target,
+};
+use crate::{output::warn, publish::progress::Progress};
+
+/// With more deleted messages, their list would be too large an answer. Then the stored ones are read instead.
+const MAX_LISTED_GAPS: u64 = 2_000_000;
+const RANGES_AT_ONCE: usize = 65_536;
+/// The source may delete an expired message this much later than Wiber.
+const EXPIRY_DELAY: Duration = Duration::from_secs(2);
+/// Without a terminal, a line says this often how far the pass is.
+const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
+
+pub(super) struct Done {
+    copied: u64,
+    messages: u64,
+    consumers: usize,
+    /// Whether the source's clients have done something during the pass.
+    pub has_changed: bool,
+}
+
+impl fmt::Display for Done {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self {
+            copied,
+            messages,
+            consumers,
+            ..
+        } = self;
+        let plural = |count: u64| if count == 1 { "" } else { "s" };
+        let (first, second) = (plural(*copied), plural(*consumers as u64));
+        write!(
+            f,
+            "copied {copied} message{first}, now {messages} in all, and {consumers} consumer{second}"
+        )
+    }
+}
+
+pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) -> anyhow::Result<Done> {
+    let consumers = source.consumers(name).await?;
+    let is_open = |consumer: &Consumer| consumer.num_ack_pending + consumer.num_redelivered > 0;
+    let states = if consumers.durable.iter().any(is_open) {
+        snapshot::consumer_states(source, name).await?
+    } else {
+        [].into()
+    };
+    let (stream, copy) = begin(source, target, name).await?;
+    let config = stream.config.to_string();
+    target.step(&stream, Step::Configure { config }).await?;
+    let copied = append(source, target, &stream, copy.last).await?;
+    let placed = consumers
+        .durable
+        .iter()
+        .map(|consumer| place(consumer, states.get(&consumer.name)));
+    let size = |consumer: &SourceConsumer| {
+        consumer.config.len()
+            + 40 * (consumer.position.unacknowledged.len() + consumer.position.given_up.len())
+    };
+    for consumers in requests(placed.collect(), size) {
+        for remark in target.step(&stream, Step::Consumers { consumers }).await?.remarks {
+            warn(&format!("{name}: {remark}"));
+        }
+    }
+    if let count @ 1.. = consumers.temporary {
+        warn(&format!(
+            "{name}: left out the consumers without a durable name ({count})"
+        ));
+    }
+    let end = Step::End {
+        consumers: consumers
+            .durable
+            .iter()
+            .map(|consumer| consumer.name.clone())
+            .collect(),
+        last_us: Some(stream.state.last_ts.0).filter(|us| *us > 0),
+    };
+    let (copy, now) = (
+        target.step(&stream, end).await?,
+        source.stream(name, false).await?,
+    );
+    let has_changed = now.state.last_seq != stream.state.last_seq
+        || (now.state.messages != stream.state.messages && !stream.has_ages())
+        || now.config != stream.config
+        || source.consumers(name).await?.durable != consumers.durable;
+    ensure!(
+        has_changed || stream.has_ages() || !copy.can_continue || copy.messages == now.state.messages,
+        "the source has {} messages, but Wiber has {}",
+        now.state.messages,
+        copy.messages
+    );
+    Ok(Done {
+        copied,
+        messages: copy.messages,
+        consumers: consumers.durable.len(),
+        has_changed,
+    })
+}
+
+/// Begins the pass, and deletes what the source has deleted. Returns the source as of that moment, and the copy.
+async fn begin(source: &mut Source, target: &Target<'_>, name: &str) -> anyhow::Result<(Stream, Answer)> {
+    let stream = source.stream(name, false).await?;
+    let config = stream.config.to_string();
+    let check = Step::Check {
+        config: config.clone(),
+        consumers: Vec::new(),
+    };
+    let copy = target.step(&stream, check).await?;
+    let reason = if !copy.can_continue {
+        "Wiber has stored a scheduled message, a marker or an advisory of its own"
+    } else if copy.last > stream.state.last_seq {
+        "the source ends before the copy"
+    } else {
+        let copy = target
+            .step(
+                &stream,
+                Step::Begin {
+                    config: config.clone(),
+                },
+            )
+            .await?;
+        if copy.last == 0 {
+            return Ok((stream, copy));
+        }
+        let (stream, kept, copy) = delete(source, target, stream, copy).await?;
+        if copy.messages >= kept {
+            return Ok((stream, copy));
+        }
+        tokio::time::sleep(EXPIRY_DELAY).await;
+        let (stream, kept, later) = delete(source, target, stream, copy.clone()).await?;
+        if copy.messages >= kept {
+            return Ok((stream, later));
+        }
+        "Wiber has deleted messages that the source still has"
+    };
+    warn(&format!("{name}: {reason}, so the stream is copied anew"));
+    let stream = source.stream(name, false).await?;
+    target.step(&stream, Step::Discard).await?;
+    let copy = target.step(&stream, Step::Begin { config }).await?;
+    Ok((stream, copy))
+}
+
+/// Deletes the messages of the copy that the source no longer has. Returns the source, the number of its messages up to the
+/// copy's last sequence, and the copy.
+async fn delete(
+    source: &mut Source,
+    target: &Target<'_>,
+    stream: Stream,
+    mut copy: Answer,
+) -> anyhow::Result<(Stream, u64, Answer)> {
+    let is_listed = stream.state.num_deleted <= MAX_LISTED_GAPS;
+    let mut stream = source.stream(stream.name(), is_listed).await?;
+    let (first, last) = (stream.state.first_seq.clamp(1, copy.last + 1), copy.last);
+    let mut ranges = vec![(0, first - 1)];
+    let mut gap = |first: u64, last: u64| match ranges.last_mut() {
+        Some((_, end)) if *end + 1 == first => *end = last,
+        _ => ranges.extend((first <= last).then_some((first, last))),
+    };
+    if is_listed {
+        let mut deleted = std::mem::take(&mut stream.state.deleted);
+        deleted.sort_unstable();
+        deleted.dedup();
+        let own = deleted
+            .into_iter()
+            .filter(|sequence| (first..=last).contains(sequence));
+        own.for_each(|sequence| gap(sequence, sequence));
+    } else {
+        let (mut stored, mut next) = (
+            Messages::open(source, &stream, (first, last), false).await?,
+            first,
+        );
+        while let Some(messages) = stored.next(source).await? {
+            for message in messages {
+                gap(next, message.sequence - 1);
+                next = message.sequence + 1;
+            }
+        }
+        gap(next, last);
+    }
+    for some in ranges.chunks(RANGES_AT_ONCE) {
+        copy = target
+            .step(
+                &stream,
+                Step::Delete {
+                    ranges: some.to_vec(),
+                },
+            )
+            .await?;
+    }
+    let deleted: u64 = ranges.iter().map(|(first, last)| last + 1 - first).sum();
+    Ok((stream, last + 1 - deleted, copy))
+}
+
+/// Copies the messages behind the sequence `after`. Returns their number.
+async fn append(
+    source: &mut Source,
+    target: &Target<'_>,
+    stream: &Stream,
+    mut after: u64,
+) -> anyhow::Result<u64> {
+    let (first, last) = (stream.state.first_seq.max(after + 1), stream.state.last_seq);
+    let mut reader = Messages::open(source, stream, (first, last), true).await?;
+    let mut progress = Progress::new(Some((last + 1).saturating_sub(first))).with_verb("copied");
+    let (mut copied, mut said, mut next) = (0, Instant::now(), reader.next(source).await?);
+    let result = async {
+        while let Some(messages) = next.take() {
+            let store = async {
+                let size = |message: &Message| {
+                    32 + message.subject.len() + message.headers.len() + message.body.len()
+                };
+                for messages in requests(messages, size) {
+                    let (last, count) = (messages[messages.len() - 1].sequence, messages.len() as u64);
+                    ensure!(
+                        size(&messages[0]) < MAX_REQUEST_BYTES - (64 << 10),
+                        "message {} has {} bytes, and Wiber takes at most 8 MiB: delete it in the source",
+                        messages[0].sequence,
+                        messages[0].body.len()
+                    );
+                    target
+                        .step(
+                            stream,
+                            Step::Append {
+                                after,
+                                messages,
+                                last,
+                            },
+                        )
+                        .await?;
+                    (after, copied) = (last, copied + count);
+                }
+                Ok(())
+            };
+            let (stored, read) = tokio::join!(store, reader.next(source));
+            next = stored.and(read)?;
+            progress.show(copied, after + 1 - first);
+            if !io::stderr().is_terminal() && said.elapsed() > PROGRESS_PERIOD {
+                warn(&format!("{}: at sequence {after} of {last}", stream.name()));
+                said = Instant::now();
+            }
+        }
+        let messages = Vec::new();
+        target
+            .step(
+                stream,
+                Step::Append {
+                    after,
+                    messages,
+                    last,
+                },
+            )
+            .await
+    }
+    .await;
+    progress.clear();
+    result.map(|_| copied)
+}
+
+/// Splits items into the lists of single requests. A large item has a list of its own.
+fn requests<T>(items: Vec<T>, size: impl Fn(&T) -> usize) -> Vec<Vec<T>> {
+    let (mut lists, mut bytes): (Vec<Vec<T>>, _) = (Vec::new(), 0);
+    for item in items {
+        bytes += size(&item);
+        match lists.last_mut().filter(|_| bytes <= MAX_REQUEST_BYTES / 2) {
+            Some(list) => list.push(item),
+            None => bytes = size(&lists.push_mut(vec![item])[0]),
+        }
+    }
+    lists
+}
+
+fn place(consumer: &Consumer, state: Option<&ConsumerState>) -> SourceConsumer {
+    let state = state.filter(|state| {
+        !state.pending.is_empty() || (consumer.num_ack_pending == 0 && state.delivered == consumer.delivered)
+    });
+    let (delivered, floor) = state.map_or((consumer.delivered, consumer.ack_floor), |of| {
+        (of.delivered, of.ack_floor)
+    });
+    let mut position = Position {
+        created_us: consumer.created.0,
+        delivered: (delivered.consumer_seq, delivered.stream_seq),
+        ack_floor: (floor.consumer_seq, floor.stream_seq),
+        ..Position::default()
+    };
+    if let Some(state) = state {
+        let now_ns = SystemTime::now()
+            .duration_since(UNIX_EPOCH)
+            .unwrap_or_default()
+            .as_nanos();
+        let backoff = consumer.config["backoff"]
+            .as_array()
+            .map_or(&[][..], Vec::as_slice);
+        for (&offset, pending) in state.pending.iter().take(MAX_UNACKNOWLEDGED + 1) {
+            let again = state.redelivered.get(&offset).copied().unwrap_or(0);
+            let began_ns = u128::try_from(pending.timestamp).unwrap_or(0);
+            // The message's worker has stopped. So it waits only for a backoff, or for a delay that the worker has asked for.
+            let wait = backoff
+                .iter()
+                .take(usize::try_from(again + 1).unwrap_or(usize::MAX))
+                .next_back();
+            let wait = wait.or(Some(&consumer.config["ack_wait"]).filter(|_| began_ns > now_ns));
+            let due_ns = wait
+                .and_then(serde_json::Value::as_u64)
+                .map_or(0, |ns| began_ns + u128::from(ns));
+            position.unacknowledged.push(Unacknowledged {
+                offset,
+                delivery: pending.sequence,
+                attempts: again + 1,
+                wait_ms: u64::try_from(due_ns.saturating_sub(now_ns) / 1_000_000).unwrap_or(u64::MAX),
+            });
+        }
+        let given_up = state
+            .redelivered
+            .keys()
+            .filter(|offset| !state.pending.contains_key(offset));
+        position.given_up = given_up.take(MAX_UNACKNOWLEDGED).copied().collect();
+    }
+    SourceConsumer {
+        config: consumer.config.to_string(),
+        position,
+        unacknowledged_count: Some(consumer.num_ack_pending).filter(|count| *count > 0 && state.is_none()),
+    }
+}

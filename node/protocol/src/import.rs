@@ -1,0 +1,174 @@
+//! Copying a stream from `nats-server`: what `wiber import --from` asks of a node, and what the node writes to the log.
+//!
+//! A *pass* makes the copy equal to its source as of one moment. The copy has the source's sequences, so it can be continued
+//! only while nothing else has stored a message in it. All of this needs log format 4.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    codec::{Compact, Fixed},
+    stream_op::ConsumerDefinition,
+    wire,
+};
+
+/// The log format that an import needs.
+pub const IMPORT_FORMAT: u32 = 4;
+/// Maximum size of an encoded [`Request`].
+pub const MAX_REQUEST_BYTES: usize = 16 << 20;
+/// The highest sequence of a stream. JavaScript counts exactly only up to 2^53.
+pub const MAX_SEQUENCE: u64 = 1 << 52;
+/// A consumer keeps this many unacknowledged messages. It delivers the later ones like new ones.
+pub const MAX_UNACKNOWLEDGED: usize = 65_536;
+
+/// What an imported record stands for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Imported {
+    /// A message that had this age on its arrival.
+    Message { age_ms: u64 },
+    /// A deleted message. It takes an offset, because a topic's records in one entry have consecutive ones.
+    Gap,
+}
+
+/// A step of a pass in the log.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[allow(clippy::large_enum_variant, reason = "a record has its operation in a box")]
+pub enum ImportOp {
+    /// Begins a pass. The stream must be a copy of the source with this time of creation, or never have had a message.
+    Begin {
+        created_us: i64,
+    },
+    /// Raises the stream's last sequence from `end` to `last`.
+    Skip {
+        end: u64,
+        last: u64,
+    },
+    Delete {
+        offsets: Vec<u64>,
+    },
+    /// Creates or replaces a consumer.
+    Consumer {
+        name: String,
+        definition: ConsumerDefinition,
+        position: Position,
+    },
+    /// Ends a pass. The source had its last message at this time.
+    End {
+        last_us: Option<i64>,
+    },
+}
+
+/// Where a consumer stands. A pair is the number of a delivery and a sequence.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Position {
+    pub created_us: i64,
+    pub delivered: (u64, u64),
+    pub ack_floor: (u64, u64),
+    /// Sorted by sequence.
+    pub unacknowledged: Vec<Unacknowledged>,
+    /// The messages that have reached `max_deliver`.
+    pub given_up: Vec<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Unacknowledged {
+    pub offset: u64,
+    /// The number of the first delivery.
+    pub delivery: u64,
+    pub attempts: u64,
+    /// The message is delivered again after this time.
+    pub wait_ms: u64,
+}
+
+/// The body of `POST /import` on the admin port. Every request can be repeated.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Request {
+    pub stream: String,
+    /// When the source was created, which tells it from other streams of its name.
+    pub created_us: i64,
+    pub step: Step,
+}
+
+/// The steps of a pass, in their order. Configurations are the JSON of `nats-server`.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum Step {
+    /// Changes nothing. The remarks of the answer say what Wiber refuses.
+    Check { config: String, consumers: Vec<String> },
+    /// Deletes a copy that cannot be continued.
+    Discard,
+    /// Creates the stream unless it exists, and begins the pass.
+    Begin { config: String },
+    /// Deletes the messages in these ranges of sequences. Both ends belong to a range.
+    Delete { ranges: Vec<(u64, u64)> },
+    /// Gives the stream the source's present configuration.
+    Configure { config: String },
+    /// Stores the messages that the copy lacks. The source has no others between `after` and `last`.
+    Append {
+        after: u64,
+        messages: Vec<Message>,
+        last: u64,
+    },
+    /// The remarks of the answer name the consumers that will repeat acknowledged messages.
+    Consumers { consumers: Vec<SourceConsumer> },
+    /// Deletes the durable consumers but these, and ends the pass.
+    End {
+        consumers: Vec<String>,
+        last_us: Option<i64>,
+    },
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Message {
+    pub sequence: u64,
+    pub time_us: i64,
+    pub subject: String,
+    /// The block of headers. It may be empty.
+    pub headers: Bytes,
+    pub body: Bytes,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct SourceConsumer {
+    pub config: String,
+    pub position: Position,
+    /// If set, the source has told only how many messages are unacknowledged. Then all delivered messages above the
+    /// acknowledgement floor count as such.
+    pub unacknowledged_count: Option<u64>,
+}
+
+/// The copy after a step.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Answer {
+    pub last: u64,
+    pub messages: u64,
+    /// False if Wiber has stored a scheduled message, a marker or an advisory since the last pass.
+    pub can_continue: bool,
+    pub max_message_bytes: u64,
+    pub remarks: Vec<String>,
+}
+
+wire! { Compact:
+    enum Imported { 0 => Message { age_ms }, 1 => Gap }
+    enum ImportOp {
+        0 => Begin { created_us },
+        1 => Skip { end, last },
+        2 => Delete { offsets },
+        3 => Consumer { name, definition, position },
+        4 => End { last_us },
+    }
+    struct Position { created_us, delivered, ack_floor, unacknowledged, given_up }
+    struct Unacknowledged { offset, delivery, attempts, wait_ms }
+    struct Request { stream, created_us, step }
+    enum Step {
+        0 => Check { config, consumers },
+        1 => Discard,
+        2 => Begin { config },
+        3 => Delete { ranges },
+        4 => Configure { config },
+        5 => Append { after, messages, last },
+        6 => Consumers { consumers },
+        7 => End { consumers, last_us },
+    }
+    struct Message { sequence, time_us, subject, headers as Fixed, body as Fixed }
+    struct SourceConsumer { config, position, unacknowledged_count }
+}

@@ -1,0 +1,50 @@
+//! The limits of lines and batches, which grow with a `limits.max_message` above its default.
+
+use super::{MAX_BATCH_BYTES, MAX_LINE_BYTES};
+use crate::record::{LARGEST_BODY_BYTES, MAX_BODY_BYTES};
+
+/// Each method returns a limit in bytes, or the answer beyond it without a line end.
+#[derive(Clone, Copy, Debug)]
+pub struct InputLimits {
+    /// How far the limit of a message is above its default.
+    extra_bytes: usize,
+}
+
+impl InputLimits {
+    /// What no cluster exceeds.
+    pub const LARGEST: Self = Self::of(LARGEST_BODY_BYTES);
+    /// The start of [`Self::large_batch`].
+    pub const LARGE_BATCH: &str = "ERR usage: a batch has at most";
+
+    pub const fn of(max_message_bytes: usize) -> Self {
+        Self {
+            extra_bytes: max_message_bytes.saturating_sub(MAX_BODY_BYTES),
+        }
+    }
+
+    /// The limit of the message in a `PUB` line.
+    pub const fn text_bytes(self) -> usize {
+        MAX_BODY_BYTES + self.extra_bytes
+    }
+
+    pub const fn line_bytes(self) -> usize {
+        MAX_LINE_BYTES + self.extra_bytes
+    }
+
+    pub const fn batch_bytes(self) -> usize {
+        MAX_BATCH_BYTES + self.extra_bytes
+    }
+
+    pub fn long_text(self) -> String {
+        format!("ERR usage: a message has at most {} bytes", self.text_bytes())
+    }
+
+    pub fn long_line(self) -> String {
+        format!("ERR usage: a line has at most {} bytes", self.line_bytes())
+    }
+
+    pub fn large_batch(self) -> String {
+        let (start, bytes) = (Self::LARGE_BATCH, self.batch_bytes());
+        format!("{start} {bytes} bytes of messages, ids, keys and headers")
+    }
+}

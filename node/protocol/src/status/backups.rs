@@ -1,0 +1,36 @@
+//! What `wiber backup` tells the nodes, and what their status says about it.
+
+use serde::{Deserialize, Serialize};
+
+use crate::ids::ClusterId;
+
+/// The age of the newest backup of each kind, in milliseconds. `null` if none was reported to the node.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct BackupAges {
+    /// By `wiber backup --follow`.
+    pub continuous_ms: Option<u64>,
+    pub file_ms: Option<u64>,
+}
+
+/// The body of `POST /backup/news`. A time is that of the newest moment that can be restored, in Unix microseconds.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct BackupNews {
+    pub cluster_id: ClusterId,
+    pub event: BackupEvent,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum BackupEvent {
+    Stored {
+        time_us: i64,
+    },
+    /// A continuous backup has the log up to `index`, and will ask for the later entries.
+    Follows {
+        index: Option<u64>,
+        time_us: Option<i64>,
+    },
+    /// No further backups are expected.
+    Ended,
+}

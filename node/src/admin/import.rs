@@ -1,0 +1,43 @@
+//! `POST /import`: a step of copying a stream from `nats-server`, see [`wiber_protocol::import`].
+
+use axum::{
+    Extension, Json,
+    body::Body,
+    http::{HeaderMap, StatusCode},
+    response::{IntoResponse as _, Response},
+};
+use tokio::time::Instant;
+use wiber_broker::{Session, jetstream::error::ApiError, streams::LEADER_TIMEOUT};
+use wiber_protocol::{
+    codec::Reader,
+    import::{Answer, MAX_REQUEST_BYTES},
+};
+
+use super::{Refusal, login::forbidden, members::refuse, post::binary_body};
+
+pub(super) async fn post(Extension(session): Extension<Session>, headers: HeaderMap, body: Body) -> Response {
+    match Box::pin(step(&session, &headers, body)).await {
+        Ok(answer) => Json(answer).into_response(),
+        Err((StatusCode::FORBIDDEN, reason)) => forbidden(reason),
+        Err((status, reason)) => refuse(status, &reason),
+    }
+}
+
+async fn step(session: &Session, headers: &HeaderMap, body: Body) -> Result<Answer, Refusal> {
+    let _memory = session.input().for_large_input(MAX_REQUEST_BYTES).await;
+    let bytes = binary_body(headers, body, "`wiber import --from` sends it", MAX_REQUEST_BYTES).await?;
+    let request = Reader::new(bytes).get("request");
+    let request = request.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
+    let answer = async {
+        let streams = session.streams(Instant::now() + LEADER_TIMEOUT).await?;
+        streams.import(request).await
+    };
+    answer.await.map_err(|error: ApiError| {
+        let status = match error.code {
+            403 => StatusCode::FORBIDDEN,
+            503 => StatusCode::SERVICE_UNAVAILABLE,
+            _ => StatusCode::CONFLICT,
+        };
+        (status, error.description.into())
+    })
+}

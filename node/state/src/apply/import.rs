@@ -1,0 +1,130 @@
+//! Applies the records that copy a stream from another server (`wiber_protocol::import`).
+//!
+//! The source has admitted the messages, so only the cluster's limits can refuse them. The source also decides what is
+//! deleted: a message stays although no consumer wants it yet.
+
+use wiber_protocol::{
+    import::{ImportOp, Imported, MAX_SEQUENCE},
+    record::Record,
+    rpc::PublishOutcome,
+    stream_op::StreamRefusal,
+};
+
+use super::admission::Claims;
+use crate::{
+    Key, State, format_refusal,
+    index::RecentRun,
+    mutant::{self, Mutant},
+    next_lamport,
+    streams::{Changed, StreamCopy, require},
+};
+
+/// Within one index segment, a topic's offsets may be this far apart.
+const MAX_SEGMENT_OFFSETS: u64 = 1 << 31;
+
+impl State {
+    pub(super) fn import_record(&mut self, record: &Record, imported: Imported) -> PublishOutcome {
+        let name = &record.topic;
+        if let Some(refusal) = format_refusal(record, self.format.number) {
+            return refusal;
+        }
+        if let Err(refusal) = self.require_pass(name, record.expect) {
+            return refusal;
+        }
+        let outcome = match imported {
+            Imported::Gap => self.store_gap(record),
+            Imported::Message { .. } => {
+                match self.exceeded_limit(record, self.topics.get(name), &mut Claims::default()) {
+                    Some(refusal @ PublishOutcome::TooManyTracked) => return refusal,
+                    _ => self.store(record),
+                }
+            }
+        };
+        self.streams.note_copied(name, self.topics.high_watermark(name));
+        outcome
+    }
+
+    /// Fails unless a pass is open and has written the stream's last offset, which must be `end` if that is given.
+    fn require_pass(&self, name: &str, end: Option<u64>) -> Changed {
+        let last = self.topics.high_watermark(name);
+        let is_open = self.streams.copy(name) == Some(StreamCopy { last, is_open: true });
+        require(is_open && !self.sweeps.is_deleting(name), StreamRefusal::Outdated)?;
+        match end {
+            Some(end) if end != last && !mutant::is_broken(Mutant::ImportNotFenced) => {
+                Err(PublishOutcome::OffsetMismatch { end: last })
+            }
+            _ => Ok(()),
+        }
+    }
+
+    fn store_gap(&mut self, record: &Record) -> PublishOutcome {
+        let (log_index, topic) = (self.now().log_index, &record.topic);
+        let is_first = self.topics.cancel(topic, |topic| topic.add_gap(log_index));
+        let offset = self.topics.high_watermark(topic);
+        if is_first {
+            self.index.growing.recent.push(RecentRun {
+                log_index,
+                base_offset: offset,
+                topic: topic.clone(),
+            });
+        }
+        self.lamport = next_lamport(self.lamport, record.lamport);
+        PublishOutcome::Published {
+            offset,
+            lamport: self.lamport,
+        }
+    }
+
+    pub(super) fn import(&mut self, record: &Record, op: &ImportOp) -> Changed {
+        let (name, now) = (&record.topic, self.now());
+        match op {
+            ImportOp::Begin { created_us } => {
+                return self.streams.begin_pass(name, *created_us, &mut self.topics);
+            }
+            ImportOp::Skip { end, last } => {
+                self.require_pass(name, Some(*end))?;
+                let topic = self.topics.get(name).ok_or(PublishOutcome::NoSuchTopic)?;
+                let first = topic.first_offset_in_growing(0);
+                let is_too_far = first <= *end && last.saturating_sub(first) > MAX_SEGMENT_OFFSETS;
+                // In the next segment, the request succeeds.
+                self.index.growing.is_ended |= is_too_far;
+                let is_in_entry = topic.growing_runs(now.log_index).next().is_some();
+                let is_valid = (*end..=MAX_SEQUENCE).contains(last);
+                require(is_valid && !is_too_far && !is_in_entry, StreamRefusal::Outdated)?;
+                self.topics.cancel(name, |topic| topic.skip_to(*last));
+                self.streams.note_copied(name, *last);
+            }
+            ImportOp::Delete { offsets } => {
+                self.require_pass(name, None)?;
+                self.topics.cancel(name, |topic| topic.remove_all(offsets));
+            }
+            ImportOp::Consumer {
+                name: consumer,
+                definition,
+                position,
+            } => {
+                self.require_pass(name, None)?;
+                let key = Key::nats(name.clone(), consumer.as_str());
+                let revisions = [
+                    self.streams.get(name).map_or(0, |stream| stream.revision),
+                    self.consumers.get(&key).map_or(0, |consumer| consumer.revision),
+                ];
+                self.streams.check_consumer(
+                    &key,
+                    definition,
+                    revisions,
+                    &self.consumers,
+                    self.max_consumers(),
+                )?;
+                self.consumers
+                    .import(&key, definition, position, now.with(&self.topics));
+                self.streams.consumers_revision = now.log_index;
+            }
+            ImportOp::End { last_us } => {
+                self.require_pass(name, None)?;
+                self.streams.end_pass(name, *last_us);
+            }
+        }
+        Ok(())
+    }
+}
