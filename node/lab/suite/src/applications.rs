@@ -52,7 +52,7 @@ pub(super) fn measure(
     }
     for (at, (job, unit, goal)) in JOBS.into_iter().enumerate() {
         let median = |rounds: &[Vec<Measured>], of: fn(&Measured) -> f64| {
-            jobs::median(rounds.iter().map(|round| of(&round[at])).collect())
+            crate::figures::median(rounds.iter().map(|round| of(&round[at])).collect())
         };
         let own = median(&all[0], |measured| measured.value);
         for ((name, _), rounds) in systems.iter().zip(&all) {

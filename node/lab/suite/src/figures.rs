@@ -109,6 +109,11 @@ impl Figure {
     }
 }
 
+pub(super) fn median(mut values: Vec<f64>) -> f64 {
+    values.sort_by(f64::total_cmp);
+    values[values.len() / 2]
+}
+
 /// Formats a number with thousands separators, and with decimals only for small values.
 pub(super) fn thousands(value: f64) -> String {
     let decimals = match value.abs() {

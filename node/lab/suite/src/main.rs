@@ -16,6 +16,7 @@ mod guard;
 mod history;
 mod home;
 mod jetstream;
+mod jobs;
 mod ledger;
 mod machine;
 mod plan;
@@ -73,7 +74,7 @@ struct SuiteOptions {
     /// The wiber-node executable [default: the one beside this executable]
     #[arg(long, global = true, env = "WIBER_NODE_BIN", value_name = "FILE")]
     node_binary: Option<PathBuf>,
-    /// Another wiber-node, as a further column of the row `applications`
+    /// Another wiber-node, as a further column of the rows `jobs` and `applications`
     #[arg(long, value_name = "FILE")]
     base: Option<PathBuf>,
 }
@@ -166,10 +167,11 @@ fn measure_session(
     guard: &Arc<Guard>,
     results: &mut Results,
 ) -> anyhow::Result<()> {
-    if let &[row @ (Row::Jetstream | Row::Applications)] = rows {
+    if let &[row @ (Row::Jobs | Row::Jetstream | Row::Applications)] = rows {
         say(format_args!("{}: {}", row.name(), row.about()));
         let measured = match row {
             Row::Jetstream => jetstream::measure(plan, home, guard, results),
+            Row::Jobs => jobs::measure(plan, base, home, guard, results),
             _ => applications::measure(plan, base, home, guard, results),
         };
         if let Err(error) = measured {
@@ -204,7 +206,9 @@ fn measure_session(
             }
             Row::Groups => groups::measure(&mut bench),
             Row::Work => groups::work(&mut bench),
-            Row::Jetstream | Row::Applications => unreachable!("this row has a session of its own"),
+            Row::Jobs | Row::Jetstream | Row::Applications => {
+                unreachable!("this row has a session of its own")
+            }
             Row::History => history::measure(&mut bench),
             Row::Subscribers => subscribers::measure(&mut bench),
             Row::Failover => failover::killed_and_stopped(&mut bench),

@@ -7,6 +7,8 @@ use clap::ValueEnum;
 /// A row of the result table: one scenario.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub(super) enum Row {
+    /// Producers and workers of a queue, beside `BullMQ` and Celery.
+    Jobs,
     /// One message in flight.
     Latency,
     /// One connection with many messages in flight.
@@ -44,6 +46,7 @@ pub(super) enum Row {
 impl Row {
     pub(super) fn name(self) -> &'static str {
         match self {
+            Self::Jobs => "jobs",
             Self::Latency => "latency",
             Self::Pipelined => "pipelined",
             Self::Parallel => "parallel",
@@ -65,6 +68,7 @@ impl Row {
 
     pub(super) fn about(self) -> &'static str {
         match self {
+            Self::Jobs => "producers and workers of a queue, on each system in turn",
             Self::Latency => "256 B, 1 in flight",
             Self::Pipelined => "256 B, 256 in flight on one connection",
             Self::Parallel => "256 B, 4,096 in flight over 8 connections",
@@ -108,7 +112,8 @@ impl Row {
             Self::Keys => 5,
             Self::Work => 6,
             Self::Applications => 7,
-            Self::History => 8,
+            Self::History => 9,
+            Self::Jobs => 8,
         }
     }
 }
@@ -143,6 +148,7 @@ pub(super) struct Plan {
     pub(super) floor_write_bytes: usize,
     pub(super) latency_messages: u64,
     pub(super) messages: u64,
+    pub(super) jobs: u64,
     pub(super) large_messages: u64,
     /// Time limit for a single load in the speed rows.
     pub(super) load_limit: Duration,
@@ -181,6 +187,7 @@ impl Plan {
             floor_write_bytes: 1 << 30,
             latency_messages: 5_000,
             messages: 2_000_000,
+            jobs: 100_000,
             large_messages: 40_000,
             load_limit: Duration::from_secs(15),
             history_messages: 10_000_000,
@@ -206,6 +213,7 @@ impl Plan {
                 floor_write_bytes: 128 << 20,
                 latency_messages: 1_000,
                 messages: 200_000,
+                jobs: 40_000,
                 large_messages: 5_000,
                 load_limit: Duration::from_secs(10),
                 history_messages: 200_000,
@@ -227,6 +235,7 @@ impl Plan {
                 floor_write_bytes: 8 << 20,
                 latency_messages: 50,
                 messages: 5_000,
+                jobs: 500,
                 large_messages: 100,
                 load_limit: Duration::from_secs(10),
                 history_messages: 10_000,
@@ -252,7 +261,7 @@ impl Plan {
     pub(super) fn sessions(&self) -> Vec<Vec<Row>> {
         let all = Row::value_variants().iter().copied();
         let wanted: Vec<Row> = all.filter(|row| self.rows.contains(row)).collect();
-        let sessions = (0..=8).map(|session| {
+        let sessions = (0..=9).map(|session| {
             wanted
                 .iter()
                 .copied()

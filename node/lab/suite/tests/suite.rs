@@ -25,6 +25,7 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
             "keys",
             "work",
             "applications",
+            "jobs",
         ])
         .arg("--dir")
         .arg(folder.path())
@@ -56,7 +57,8 @@ fn the_suite_measures_private_clusters_reads_them_back_and_removes_them() {
             "topics",
             "keys",
             "work",
-            "applications"
+            "applications",
+            "jobs"
         ]
     );
     let met = |name: &str| {

@@ -16,7 +16,7 @@ use futures_util::{StreamExt as _, TryStreamExt as _, future::try_join};
 use tokio::time::{sleep, timeout};
 use wiber_protocol::config::NodeSpec;
 
-use crate::plan::Plan;
+use crate::{figures::median, plan::Plan};
 
 /// The name and the unit of each job in the order of a round, and the goal for Wiber's lead.
 pub(super) const JOBS: [(&str, &str, f64); 8] = [
@@ -48,11 +48,6 @@ struct Round<'a> {
     few: u64,
     many: u64,
     measured: Vec<Measured>,
-}
-
-pub(super) fn median(mut values: Vec<f64>) -> f64 {
-    values.sort_by(f64::total_cmp);
-    values[values.len() / 2]
 }
 
 pub(super) fn run(

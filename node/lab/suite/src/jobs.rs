@@ -1,0 +1,96 @@
+//! Measures the row `jobs`: a queue as it is used, with many connections that have one job each. Each round starts each
+//! system anew.
+
+mod libraries;
+mod loads;
+
+use std::{path::Path, sync::Arc, time::Duration};
+
+use anyhow::Context as _;
+
+use self::libraries::Redis;
+use super::{Figure, Row, cluster::Cluster, figures::Results, guard::Guard, home::Home, plan::Plan, say};
+
+/// One result of a round.
+struct Measured {
+    name: String,
+    per_second: f64,
+    /// The processor time of all servers for one job.
+    processor_us: f64,
+}
+
+/// Times the loads on one system.
+struct Round<'a> {
+    system: &'a str,
+    processor_time: &'a dyn Fn() -> Duration,
+    all: &'a mut Vec<Measured>,
+}
+
+impl Round<'_> {
+    /// Runs a load of `count` jobs, which returns the time that they took.
+    fn measure(
+        &mut self,
+        name: &str,
+        count: u64,
+        load: impl FnOnce() -> anyhow::Result<Duration>,
+    ) -> anyhow::Result<()> {
+        let (name, used) = (format!("{name}: {}", self.system), (self.processor_time)());
+        let (took, count) = (load().context(name.clone())?, f64::from(u32::try_from(count)?));
+        self.all.push(Measured {
+            name,
+            per_second: count / took.as_secs_f64(),
+            processor_us: (self.processor_time)().saturating_sub(used).as_secs_f64() * 1e6 / count,
+        });
+        Ok(())
+    }
+}
+
+pub(super) fn measure(
+    plan: &Plan,
+    base: Option<&Path>,
+    home: &Arc<Home>,
+    guard: &Arc<Guard>,
+    results: &mut Results,
+) -> anyhow::Result<()> {
+    let (libraries, mut all) = (libraries::installed(plan), Vec::new());
+    let base = base.map(|base| ("base", Arc::new(home.with_binary(base))));
+    for _ in 0..plan.rounds.min(3) {
+        for (system, home) in [("Wiber", home.clone())].into_iter().chain(base.clone()) {
+            let cluster = Cluster::start(home, guard.clone(), [&[]; 3], &[], "")?;
+            let leader = &cluster.nodes()[cluster.await_settled()?];
+            let mut round = Round {
+                system,
+                processor_time: &|| cluster.processor_times().into_iter().sum(),
+                all: &mut all,
+            };
+            if loads::run(leader, plan, &mut round)? {
+                let address = format!("{}:{}", leader.host, leader.port);
+                (libraries.iter()).try_for_each(|library| library.run("wiber", &address, &mut round))?;
+            }
+            cluster.end()?;
+            rustix::fs::sync();
+        }
+        for library in libraries.iter().filter(|library| library.has_peer) {
+            let redis = Redis::start(&home.folder().join("redis"), guard)?;
+            let mut round = Round {
+                system: library.peer,
+                processor_time: &|| redis.processor_time(),
+                all: &mut all,
+            };
+            library.run(library.peer, &redis.address, &mut round)?;
+        }
+    }
+    while let Some(name) = all.first().map(|first| first.name.clone()) {
+        let rounds: Vec<_> = all.extract_if(.., |measured| measured.name == name).collect();
+        let median = |of: fn(&Measured) -> f64| crate::figures::median(rounds.iter().map(of).collect());
+        let figure = Figure::new(Row::Jobs, name, median(|measured| measured.per_second), "jobs/s");
+        let processor_us = median(|measured| measured.processor_us);
+        results.note(figure.noting(format!("the servers take {processor_us:.1} µs each")));
+    }
+    if libraries.iter().filter(|library| library.has_peer).count() < 2 {
+        say(format_args!(
+            "  the peers need redis-server, node and python3 with celery[redis]"
+        ));
+    }
+    Ok(())
+}

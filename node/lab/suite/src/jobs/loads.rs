@@ -1,0 +1,213 @@
+//! Producers and workers on the line protocol, all in one thread. Every answer is checked.
+
+use std::{
+    cell::Cell,
+    io::Write as _,
+    time::{Duration, Instant},
+};
+
+use anyhow::{Context as _, bail, ensure};
+use futures_util::{StreamExt as _, stream::FuturesUnordered};
+use memchr::{memchr, memmem};
+use tokio::{
+    io::{AsyncReadExt as _, AsyncWriteExt as _},
+    net::TcpStream,
+    time::timeout,
+};
+use wiber_protocol::config::NodeSpec;
+
+use super::Round;
+use crate::{conn::Conn, plan::Plan, topics::send_all};
+
+const CONNECTIONS: usize = 64;
+const IDLE_WORKERS: usize = 1_000;
+const BODY: [u8; 256] = [b'x'; 256];
+
+/// What a connection does with a queue.
+#[derive(Clone, Copy)]
+enum Role {
+    Producer,
+    /// Holds so many jobs.
+    Member(u32),
+    Puller,
+    /// A member that stores a message with each acknowledgement.
+    Finisher,
+}
+
+struct Load<'a> {
+    leader: &'a NodeSpec,
+    queue: &'a str,
+    /// The number of jobs that no producer has begun.
+    unsent: Cell<u64>,
+    /// The number of jobs whose last answer is missing.
+    left: Cell<u64>,
+    /// Whether a producer's answer ends its job.
+    only_produces: bool,
+}
+
+/// Returns false if the nodes have no queues. A group then stands in for them, which deletes nothing.
+pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyhow::Result<bool> {
+    let mut conn = Conn::open(leader)?;
+    let has_queues = conn.ask("QUEUES\n", |_| Ok(())).is_ok();
+    let (many, few) = (plan.jobs, plan.jobs / 25);
+    let [producers, members, pullers] =
+        [Role::Producer, Role::Member(1), Role::Puller].map(|role| [role; CONNECTIONS]);
+    let loads: [(&str, &str, u64, u64, &[Role]); 7] = [
+        ("64 producers, one job each", "a", 0, many, &producers),
+        ("64 workers, one job each", "a", 0, many, &members),
+        ("64 workers that pull", "b", many, many, &pullers),
+        (
+            "one worker, 1,024 acknowledgements at a time",
+            "c",
+            2 * many,
+            2 * many,
+            &[Role::Member(1_024)],
+        ),
+        (
+            "one worker, 1,024 finishes at a time",
+            "d",
+            2 * many,
+            2 * many,
+            &[Role::Finisher],
+        ),
+        ("one producer alone", "e", 0, few, &[Role::Producer]),
+        (
+            "one producer and one worker",
+            "f",
+            0,
+            few,
+            &[Role::Producer, Role::Member(1)],
+        ),
+    ];
+    let idle = [&[Role::Producer][..], &[Role::Member(1); IDLE_WORKERS]].concat();
+    let idle = ("one producer and 1,000 workers", "g", 0, few, &idle[..]);
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .enable_all()
+        .build()?;
+    for (name, queue, backlog, count, roles) in loads.into_iter().chain([idle]) {
+        let declaration = if has_queues {
+            format!("QUEUE {queue} --keep-done 0\n")
+        } else {
+            format!("GROUP {queue} workers --set --start\n")
+        };
+        conn.ask(&declaration, |_| Ok(()))?;
+        send_all(&mut conn, backlog, |n| format!("PUBLISH {queue} 256\n{n:0256}\n"))?;
+        let load = Load {
+            leader,
+            queue,
+            unsent: count.into(),
+            left: count.into(),
+            only_produces: roles.iter().all(|role| matches!(role, Role::Producer)),
+        };
+        let sockets = runtime.block_on(load.connect(roles))?;
+        round.measure(name, count, || runtime.block_on(load.run(sockets)))?;
+    }
+    Ok(has_queues)
+}
+
+impl Load<'_> {
+    /// The members of an empty queue join here, so that joining is not timed.
+    async fn connect(&self, roles: &[Role]) -> anyhow::Result<Vec<(Role, TcpStream)>> {
+        let mut sockets = Vec::new();
+        for role in roles {
+            let mut socket = TcpStream::connect((self.leader.host.as_str(), self.leader.port)).await?;
+            socket.set_nodelay(true)?;
+            if self.is_empty(roles) && matches!(role, Role::Member(_)) {
+                socket.write_all(self.join(1).as_bytes()).await?;
+                while socket.read_u8().await? != b'\n' {}
+            }
+            sockets.push((*role, socket));
+        }
+        Ok(sockets)
+    }
+
+    fn is_empty(&self, roles: &[Role]) -> bool {
+        !self.only_produces && matches!(roles[0], Role::Producer)
+    }
+
+    fn join(&self, in_flight: u32) -> String {
+        format!("WORK {} workers --max-in-flight {in_flight}\n", self.queue)
+    }
+
+    async fn run(&self, sockets: Vec<(Role, TcpStream)>) -> anyhow::Result<Duration> {
+        let (began, have_joined) = (Instant::now(), matches!(sockets[0].0, Role::Producer));
+        let clients = sockets
+            .into_iter()
+            .map(|(role, socket)| self.serve(role, socket, have_joined));
+        let mut clients: FuturesUnordered<_> = clients.collect();
+        let first = timeout(Duration::from_mins(5), clients.next()).await?;
+        first.context("there is no connection")?.map(|()| began.elapsed())
+    }
+
+    /// Returns when the last job has ended on this connection.
+    async fn serve(&self, role: Role, mut socket: TcpStream, has_joined: bool) -> anyhow::Result<()> {
+        let (queue, mut input, mut out) = (self.queue, Vec::with_capacity(1 << 10), Vec::new());
+        match role {
+            Role::Producer => self.publish(&mut out)?,
+            Role::Member(_) if has_joined => {}
+            Role::Member(in_flight) => out.extend(self.join(in_flight).as_bytes()),
+            Role::Finisher => out.extend(self.join(1_024).as_bytes()),
+            Role::Puller => writeln!(out, "PULL {queue} workers --wait 20000")?,
+        }
+        let receipts = memmem::Finder::new(r#""receipt":""#);
+        loop {
+            socket.write_all(&out).await?;
+            out.clear();
+            ensure!(
+                socket.read_buf(&mut input).await? > 0,
+                "the node closed the connection"
+            );
+            let (is_full, mut start) = (input.len() == input.capacity(), 0);
+            while let Some(len) = memchr(b'\n', &input[start..]) {
+                let line = &input[start..start + len];
+                start += len + 1;
+                if line.starts_with(b"RECORD ") {
+                    let rest = &line[receipts.find(line).context("a receipt")? + receipts.needle().len()..];
+                    let receipt = std::str::from_utf8(&rest[..memchr(b'"', rest).context("a receipt")?])?;
+                    self.answer(role, receipt, &mut out)?;
+                } else if self.take(role, line, &mut out)? && self.left.replace(self.left.get() - 1) == 1 {
+                    return Ok(());
+                }
+            }
+            input.drain(..start);
+            if is_full && input.capacity() < 1 << 18 {
+                input.reserve(2 * input.capacity());
+            }
+        }
+    }
+
+    fn publish(&self, out: &mut Vec<u8>) -> anyhow::Result<()> {
+        if let Some(number) = self.unsent.get().checked_sub(1) {
+            self.unsent.set(number);
+            writeln!(out, "PUBLISH {} 256 --id job-{number}", self.queue)?;
+            out.extend_from_slice(&BODY);
+        }
+        Ok(())
+    }
+
+    fn answer(&self, role: Role, receipt: &str, out: &mut Vec<u8>) -> anyhow::Result<()> {
+        let queue = self.queue;
+        if let Role::Finisher = role {
+            return Ok(writeln!(
+                out,
+                "BATCH 1 --ack {queue} workers --receipt {receipt}\nPUBLISH next 2\nok"
+            )?);
+        }
+        writeln!(out, "ACK {queue} workers --receipt {receipt}")?;
+        if let Role::Puller = role {
+            writeln!(out, "PULL {queue} workers --wait 20000")?;
+        }
+        Ok(())
+    }
+
+    /// Takes an answer. Returns whether it ends a job.
+    fn take(&self, role: Role, line: &[u8], out: &mut Vec<u8>) -> anyhow::Result<bool> {
+        let is = |start: &str| line.starts_with(start.as_bytes());
+        Ok(match role {
+            Role::Producer if is("OK published ") => self.publish(out).map(|()| self.only_produces)?,
+            _ if is("OK acked ") || is("OK published ") => true,
+            _ if is("OK subscribed ") || is("OK pulled ") || is("OK batch ") => false,
+            _ => bail!("`{}`", String::from_utf8_lossy(line)),
+        })
+    }
+}
