@@ -147,6 +147,7 @@ test('errors are counted by kind, and handled by job, kind and filter', async ({
   await page.keyboard.press('Enter');
   await expect(jobs(page).locator('tbody tr td:first-child').first()).toHaveText('130');
   await dashboard.press('cancel: all retrying jobs that contain “USER-13”');
+  await expect(jobs(page)).toContainText(/“USER-13” \(10\sjobs\)\?/);
   await dashboard.press('Yes, cancel');
   await expect(jobs(page)).toContainText(/Cancelled 10\sjobs/);
   await jobs(page).getByRole('link', { name: 'show all' }).click();

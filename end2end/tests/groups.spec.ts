@@ -91,7 +91,7 @@ test('a group tells where the messages of a lost member went', async ({ cluster,
   ]);
   heir.send('NACK', '28');
   await page.getByRole('link', { name: '1 dead' }).first().click();
-  await expect(page.locator('.board-jobs')).toContainText(/<b>order 28<\/b>failed without an error text2 of 2/);
+  await expect(page.locator('.board-jobs')).toContainText(/<b>order 28<\/b>failed; no error text is stored2 of 2/);
 
   await page.locator('.pickable').click({ position: { x: 1, y: 10 } });
   await expect(page.locator('#move')).toContainText('Offsets 1–33 will be delivered again');

@@ -65,6 +65,7 @@ struct Counted {
     #[serde(alias = "run", alias = "cancelled", alias = "redriven", alias = "dropped")]
     count: u64,
     more: bool,
+    outdated: u64,
 }
 
 /// Jobs that are published or die after `until_ms` are spared, because the user has not seen them.
@@ -110,19 +111,52 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
                     ApiError::new(text_if(all.count > 0, told(all.count) + " ") + &error.detail)
                 })?;
                 (all.count, all.more, next) = (all.count + step.count, step.is_full, step.next_after);
+                all.outdated += step.outdated;
             }
         }
     }
+    let outdated = text_if(
+        all.outdated > 0,
+        format!(
+            " Left out {} of a deleted topic of this name.",
+            jobs(all.outdated)
+        ),
+    );
     Ok(match all {
-        Counted { count: 0, more: true } => "The group takes no more jobs at once: redrive later.".to_owned(),
+        Counted {
+            count: 0,
+            outdated: 1..,
+            ..
+        } => outdated.trim_start().to_owned(),
+        Counted {
+            count: 0, more: true, ..
+        } => "The group takes no more jobs at once: redrive later.".to_owned(),
         _ => {
             told(all.count)
+                + &outdated
                 + &text_if(
                     all.more,
                     " The group takes no more at once: redrive the rest later.",
                 )
         }
     })
+}
+
+/// Returns the number of the jobs that match in words. A long search ends early.
+async fn count(group_path: String, filter: Filter, until_ms: i64) -> Result<String, ApiError> {
+    const REQUESTS: usize = 10;
+    let (mut body, mut count) = (json!(filter), 0);
+    (body["action"], body["until_ms"]) = ("count".into(), until_ms.into());
+    for _ in 0..REQUESTS {
+        let step: Handled =
+            rest::send("POST", &format!("{group_path}/matching"), Some(Body::json(&body))).await?;
+        count += step.count;
+        let Some(after) = step.next_after else {
+            return Ok(jobs(count));
+        };
+        body["after"] = after.into();
+    }
+    Ok(format!("at least {}", jobs(count)))
 }
 
 /// The actions of a board, one at a time.
@@ -151,11 +185,36 @@ impl Actions {
         let until_ms = self.group.all.read(|topic| topic.at_ms) + 1_000;
         if matches!(request.verb, "cancel" | "drop") {
             self.operation.result.set(None);
+            self.add_count(&request, until_ms);
             self.asked.set(Some((request, until_ms)));
             request_animation_frame(|| focus(".board-question .word"));
         } else {
             self.run(send(self.group.api_path(), request, until_ms));
         }
+    }
+
+    /// Adds the number of its jobs to the question, if the name of the request has only their filter.
+    fn add_count(self, request: &Request, until_ms: i64) {
+        let Chosen::Matching(filter) = &request.chosen else {
+            return;
+        };
+        if !request.name.starts_with(&format!("all {}", filter.state.word())) {
+            return;
+        }
+        let (counting, request) = (
+            count(self.group.api_path(), filter.clone(), until_ms),
+            request.clone(),
+        );
+        leptos::task::spawn_local(async move {
+            let count = counting
+                .await
+                .unwrap_or_else(|error| format!("not counted: {}", error.detail));
+            self.asked.try_update(|asked| {
+                if let Some((open, _)) = asked.as_mut().filter(|(open, _)| *open == request) {
+                    open.name = format!("{} ({count})", open.name);
+                }
+            });
+        });
     }
 
     /// Takes back an open question.

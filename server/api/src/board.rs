@@ -51,12 +51,15 @@ pub struct Charts {
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Handled {
-    /// The number of jobs that this request has changed.
+    /// The number of jobs that this request has changed, or counted.
     pub count: u64,
     /// If more jobs may match, the value of `after` for the next request.
     pub next_after: Option<u64>,
     /// Whether the group has no room for further redriven jobs now.
     pub is_full: bool,
+    /// The dead letters that a redrive has left out, because they come from a deleted topic of the same name.
+    #[serde(default)]
+    pub outdated: u64,
 }
 
 /// Returns the line of a job's error that names the cause, or else how its last attempt has ended.
@@ -68,7 +71,7 @@ pub fn cause(job: &ListedJob) -> &str {
         (Some("ack_timeout"), _) => "no answer within the timeout",
         (Some("member_left"), _) => "its worker crashed or left",
         (_, Some(line)) => line,
-        (Some("nack"), None) => "failed without an error text",
+        (Some("nack"), None) => "failed; no error text is stored",
         (Some("reject"), None) => "rejected without an error text",
         _ if matches!(job.state, JobState::Retrying | JobState::Dead) => "not acknowledged",
         _ => "",

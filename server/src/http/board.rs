@@ -8,7 +8,10 @@ use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use tokio::time::Instant;
 use wiber_api::board::{Charts, Errors, Handled, kind};
-use wiber_client::{Group, Harm, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, Letters, WorkError};
+use wiber_client::{
+    Group, Harm, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, Letters, Settled, WorkError,
+    WorkRefusal,
+};
 use wiber_protocol::{
     group_report::nats_consumer,
     jobs::{LISTED_JOBS, MAX_FIND_BYTES, MAX_LISTED_JOBS},
@@ -43,7 +46,7 @@ pub(super) fn routes(gateway: GatewayState) -> Routes<GatewayState> {
         .summary("get_charts", "Get the last hour of a group")
         .details("The gateway keeps it for the 100 groups that are worst off or busiest, and for those whose page is open.")
         .for_operate("POST /api/groups/{topic}/{group}/matching", handle)
-        .summary("handle_matching_jobs", "Run, cancel or redrive the jobs that match")
+        .summary("handle_matching_jobs", "Run, cancel, redrive or count the jobs that match")
         .details("Repeat the request with `after` until `next_after` is `null`.")
         .errors(&[409, 504])
         .for_operate("POST /api/groups/{topic}/{group}/pause", pause)
@@ -126,11 +129,12 @@ enum Action {
     Run,
     Cancel,
     Redrive,
+    Count,
 }
 
 #[derive(JsonSchema)]
 struct Matching {
-    /// `run` is for retrying jobs and `redrive` for dead ones. `cancel` also drops dead ones.
+    /// `run` is for retrying jobs and `redrive` for dead ones. `cancel` also drops dead ones. `count` changes nothing.
     action: Action,
     /// `waiting`, `running`, `retrying` or `dead`.
     state: JobState,
@@ -146,7 +150,7 @@ struct Matching {
 }
 
 from_params!(Matching {
-    action: one_of(&[("run", Action::Run), ("cancel", Action::Cancel), ("redrive", Action::Redrive)]) => given,
+    action: one_of(&[("run", Action::Run), ("cancel", Action::Cancel), ("redrive", Action::Redrive), ("count", Action::Count)]) => given,
     state: one_of(&JobState::ALL.map(|state| (state.word(), state))[..4]) => given,
     kind: text(),
     find: text_that(FIND),
@@ -164,12 +168,19 @@ async fn handle(
     let Matching { action, state, .. } = asked;
     if !matches!(
         (action, state),
-        (Action::Cancel, _) | (Action::Run, JobState::Retrying) | (Action::Redrive, JobState::Dead)
+        (Action::Cancel | Action::Count, _)
+            | (Action::Run, JobState::Retrying)
+            | (Action::Redrive, JobState::Dead)
     ) {
         return Err(ApiError::invalid(
             "`run` needs the state `retrying`, and `redrive` the state `dead`.",
         ));
     }
+    let drops_all = (action, state) == (Action::Cancel, JobState::Dead)
+        && [&asked.kind, &asked.find, &asked.lane]
+            .iter()
+            .all(|filter| filter.is_none())
+        && nats_consumer(&group).is_none();
     let (group, mut query) = (
         gateway.messages.group(&topic, &group)?,
         query_of(state, asked.after.unwrap_or(0)),
@@ -187,18 +198,47 @@ async fn handle(
     };
     handled.count = match (action, state) {
         _ if offsets.is_empty() => 0,
+        (Action::Count, _) => offsets.len() as u64,
         (Action::Run, _) => group.run(JobsToRun::Offsets(offsets)).await?,
         (Action::Cancel, JobState::Dead) => group.drop_dead_letters(Letters::Offsets(offsets)).await?.count,
         (Action::Cancel, _) => group.cancel(JobsToCancel::Offsets(offsets)).await?,
         (Action::Redrive, _) => {
-            let settled = group.redrive(Letters::Offsets(offsets)).await?;
+            let settled = redrive_current(&group, &offsets).await?;
+            handled.outdated = settled.outdated;
             if settled.is_full {
                 (handled.is_full, handled.next_after) = (true, Some(asked.after.unwrap_or(0)));
             }
             settled.count
         }
     };
+    if drops_all && handled.next_after.is_none() {
+        handled.count += group.drop_deleted_letters().await?.count;
+    }
     Ok(Json(handled))
+}
+
+/// Redrives the sorted dead letters, except those of a former topic. One of these makes a node refuse a whole request. They
+/// come first, so halving finds their end.
+async fn redrive_current(group: &Group, offsets: &[u64]) -> Result<Settled, WorkError> {
+    let (mut total, mut open, mut first) = (Settled::default(), 0..offsets.len(), 0);
+    while !open.is_empty() && !total.is_full {
+        match group
+            .redrive(Letters::Offsets(offsets[first..open.end].to_vec()))
+            .await
+        {
+            Err(WorkError::Refused(WorkRefusal::NoDeadLetter, text)) if text.contains("deleted topic") => {
+                open.start = first + 1;
+            }
+            settled => {
+                let settled = settled?;
+                (total.count, total.is_full, open.end) =
+                    (total.count + settled.count, settled.is_full, first);
+            }
+        }
+        first = open.start.midpoint(open.end);
+    }
+    total.outdated = open.start as u64;
+    Ok(total)
 }
 
 #[derive(JsonSchema)]

@@ -282,3 +282,62 @@ fn lanes_are_set_listed_and_deferred_and_a_wrong_setting_names_its_cause() {
     assert_eq!(jobs(&home, "?lane=c&state=waiting")["jobs"][0]["offset"], 4);
     assert_eq!(call(&home, &format!("DELETE {lane}"), "", 200)["weight"], 1);
 }
+
+fn reject_all(home: &Home, count: usize) {
+    for _ in 0..count {
+        let receipt = pull(home, 20_000)["receipt"].take();
+        post(home, "reject", &json!({"receipt": receipt, "error": "no"}), 200);
+    }
+}
+
+#[test]
+fn a_filtered_redrive_passes_the_letters_of_a_former_topic() {
+    let home = with_queue(&["a", "b", "c"]);
+    reject_all(&home, 3);
+    call(&home, "DELETE /api/topics/q", "", 200);
+    call(&home, "PUT /api/queues/q", "{}", 200);
+    batch(
+        &home,
+        ["d", "e"].iter().map(|key| json!({"topic": "q", "key": key})),
+        200,
+    );
+    reject_all(&home, 2);
+    let act = |action| {
+        post(
+            &home,
+            "matching",
+            &json!({"action": action, "state": "dead", "find": "no"}),
+            200,
+        )
+    };
+    let (counted, redriven) = (act("count"), act("redrive"));
+    assert_eq!(redriven["count"], 2, "{redriven}");
+    assert_eq!(
+        counted["count"].as_u64(),
+        redriven["outdated"].as_u64().map(|outdated| outdated + 2)
+    );
+}
+
+#[test]
+fn dropping_all_dead_jobs_frees_a_key_whose_letter_is_deleted() {
+    let home = with_queue(&["a", "a"]);
+    call(
+        &home,
+        "PUT /api/queues/q",
+        r#"{"order":"key","on_exhausted":"hold"}"#,
+        200,
+    );
+    reject_all(&home, 1);
+    call(&home, "DELETE /api/topics/dead.q.workers", "", 200);
+    assert_eq!(pull(&home, 0), Value::Null);
+    assert_eq!(
+        post(
+            &home,
+            "matching",
+            &json!({"action": "cancel", "state": "dead"}),
+            200
+        )["count"],
+        1
+    );
+    assert_eq!(pull(&home, 20_000)["offset"], 2);
+}

@@ -115,17 +115,26 @@ impl Group {
     /// If an attempt gets no reply, the client repeats it. The count of that attempt is lost, so the error is
     /// [`WorkError::Unknown`], and its text says that the request is complete.
     pub async fn redrive(&self, letters: Letters) -> Result<Settled, WorkError> {
-        self.settle(true, letters).await
+        self.settle(true, letters, 0..u64::MAX).await
     }
 
     /// Marks dead letters like [`Self::redrive`] without delivering them, and frees their parked keys.
     pub async fn drop_dead_letters(&self, letters: Letters) -> Result<Settled, WorkError> {
-        self.settle(false, letters).await
+        self.settle(false, letters, 0..u64::MAX).await
     }
 
-    async fn settle(&self, redrives: bool, letters: Letters) -> Result<Settled, WorkError> {
-        let (consumer, mut total, mut rest) =
-            (nats_consumer(&self.name), Settled::default(), Some(0..u64::MAX));
+    /// Frees the parked keys whose dead letters are deleted. [`Letters::All`] does that, too.
+    pub async fn drop_deleted_letters(&self) -> Result<Settled, WorkError> {
+        self.settle(false, Letters::All, 1..1).await
+    }
+
+    async fn settle(
+        &self,
+        redrives: bool,
+        letters: Letters,
+        within: std::ops::Range<u64>,
+    ) -> Result<Settled, WorkError> {
+        let (consumer, mut total, mut rest) = (nats_consumer(&self.name), Settled::default(), Some(within));
         let mut is_count_lost = false;
         while let Some(within) = rest {
             let request = |_| WorkRequest::Settle {
