@@ -4,8 +4,9 @@ mod cli;
 mod own_name;
 mod rebuild;
 mod signals;
+mod threads;
 
-use std::{process::ExitCode, sync::Arc, time::Duration};
+use std::{process::ExitCode, sync::Arc};
 
 use rand::Rng;
 use tokio_util::sync::CancellationToken;
@@ -50,19 +51,12 @@ pub fn main(commit: &'static str) -> ExitCode {
     run(&args, commit).unwrap_or_else(cli::start_error)
 }
 
-/// An idle thread of the blocking pool ends after this time. The pool uses its threads in turn, so with Tokio's ten seconds
-/// a few calls a second would keep all threads of the largest burst alive, each with megabytes of the allocator's.
-const IDLE_THREAD_LIFE: Duration = Duration::from_millis(100);
-
 /// Fails if the node does not start.
 fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
     let open_files = open_files::raise_limit();
     let (file, own) = cli::read_config(args)?;
-    let mut builder = tokio::runtime::Builder::new_multi_thread();
-    if std::env::var_os("TOKIO_WORKER_THREADS").is_none() {
-        builder.worker_threads(worker_threads());
-    }
-    let runtime = builder.thread_keep_alive(IDLE_THREAD_LIFE).enable_all().build()?;
+    let threads = threads::Threads::start()?;
+    let runtime = &threads.handle;
     let mut signals = runtime.block_on(async { Signals::new(args.started_by) })?;
     let signal = runtime.block_on(async {
         tokio::select! {
@@ -117,13 +111,6 @@ fn run(args: &Args, commit: &'static str) -> anyhow::Result<ExitCode> {
             }
         }
     }
-}
-
-/// Returns the number of worker threads: half the number of processors, from 1 to 8. More threads would be slower,
-/// because messages would pass between threads more often.
-fn worker_threads() -> usize {
-    let processors = std::thread::available_parallelism().map_or(1, std::num::NonZero::get);
-    (processors / 2).clamp(1, 8)
 }
 
 type Prepared = (Start, Serving, DataDir, ConsoleGuard);

@@ -54,7 +54,12 @@ pub(crate) use self::{
     groups::Joined,
     submit::{Pending, Route, Write},
 };
-pub use self::{groups::Joining, life::NotOpened, peers::Peer, start::Start};
+pub use self::{
+    groups::{Joining, pulling::BegunPull},
+    life::NotOpened,
+    peers::Peer,
+    start::Start,
+};
 
 /// The pause before the next look for a leader.
 const LEADER_PAUSE: Duration = Duration::from_millis(5);

@@ -27,7 +27,7 @@ pub use self::{
     consumers::SubjectLimit,
     controls::{CleanError, Controls},
     following::Following,
-    group::{FeedError, MemberFeed, MemberNews, Membership, OnSend},
+    group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
     reading::{ReadEnd, ReadError, Reading},
     report::Report,
     schedules::ScheduleError,

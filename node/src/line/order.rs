@@ -202,6 +202,12 @@ impl<'a> Order<'a> {
         self.turns.push_back((step, turn));
     }
 
+    /// Returns whether every earlier turn is answered.
+    pub(super) fn is_settled(&mut self) -> bool {
+        self.forget_answered();
+        self.turns.is_empty()
+    }
+
     /// Returns what `command` must wait for before the reader may take it.
     pub(super) fn obstacle(&mut self, command: &Command<'_>) -> Option<Obstacle> {
         if self.turns.is_empty() {

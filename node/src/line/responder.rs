@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    Key, Membership, OnSend, Session, Submitted,
+    BegunPull, Key, Membership, OnSend, Session, Submitted,
     budget::output::{Account, Charge},
     platform::pauses::share_thread,
 };
@@ -47,6 +47,8 @@ pub(super) enum Step {
     Publish(Submitted),
     /// The line of a valid command that writes nothing through the connection's writer.
     Command(Box<[u8]>),
+    /// A pull that was submitted behind an answer, and its wait in milliseconds.
+    Pull(Box<(BegunPull, u64)>),
     Jobs(Box<JobsCommand>),
     /// The group and the receipt of a `RECEIPT`.
     Receipt(Box<(Key, String)>),
@@ -96,6 +98,8 @@ pub(super) async fn run(
         input_ended,
         progress,
         has_member_changes: false,
+        is_member: false,
+        awaits_half: false,
         pages: Pages {
             queue: pages,
             account: account.clone(),
@@ -131,6 +135,10 @@ struct Responder<'a> {
     progress: &'a Progress,
     /// Whether a nack, a drain or a leave of this connection may not be committed yet.
     has_member_changes: bool,
+    /// Whether the connection has ever joined a group.
+    is_member: bool,
+    /// See [`Self::await_other_half`].
+    awaits_half: bool,
     pages: Pages,
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
@@ -201,7 +209,14 @@ impl Responder<'_> {
             };
             let before = (self.last_number, self.subscriptions.len());
             match step {
-                Some(Step::Publish(submitted)) => self.publish(submitted, &mut deliveries).await?,
+                Some(Step::Publish(submitted)) => {
+                    self.awaits_half = self.is_member;
+                    self.publish(submitted, &mut deliveries).await?;
+                    if steps.is_empty() && deliveries.is_empty() {
+                        self.await_other_half().await;
+                    }
+                }
+                Some(Step::Pull(pull)) => Box::pin(self.end_pull(*pull, &mut deliveries)).await?,
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
                 Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
                 Some(Step::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
@@ -334,6 +349,15 @@ impl Responder<'_> {
                 done = &mut request => return Ok(done),
                 Some(delivery) = deliveries.recv() => self.deliver(delivery)?,
             }
+            self.await_other_half().await;
+        }
+    }
+
+    /// One commit answers a member's acknowledgement and gives it the next job, but in different tasks. This lets the other task
+    /// run, so that both go out in one write.
+    async fn await_other_half(&mut self) {
+        if std::mem::take(&mut self.awaits_half) {
+            tokio::task::yield_now().await;
         }
     }
 

@@ -39,6 +39,7 @@ mod room;
 mod selector;
 mod setup;
 mod steering;
+mod takers;
 #[cfg(test)]
 mod tests;
 mod turns;

@@ -1,7 +1,7 @@
 //! What the ports ask of consumer groups. Answers by receipt and by offset are ordinary records for [`Broker::submit`].
 
 mod joining;
-mod pulling;
+pub(super) mod pulling;
 mod settling;
 mod steering;
 
@@ -54,6 +54,11 @@ fn has_settings(replica: &Replica, key: &Key, changes: &GroupChanges) -> Option<
         settings
     };
     Some(settings.clone().with(&changes.values()) == settings)
+}
+
+fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
+    let outcomes = GroupRefusal::unless_committed(result)?;
+    outcomes.first().copied().ok_or(GroupRefusal::Unknown)
 }
 
 impl Broker {
@@ -172,8 +177,7 @@ impl Broker {
     }
 
     async fn commit_one(&self, record: Record) -> Result<PublishOutcome, GroupRefusal> {
-        let outcomes = GroupRefusal::unless_committed(self.commit(vec![record], Route::Known).await)?;
-        outcomes.first().copied().ok_or(GroupRefusal::Unknown)
+        only_outcome(self.commit(vec![record], Route::Known).await)
     }
 
     /// Commits the changes that no client waits for, such as the leave of a member. Repeating one does no harm.

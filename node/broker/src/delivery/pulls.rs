@@ -48,7 +48,7 @@ impl Turns {
 /// The records of a pull. If it is dropped before [`Self::into_jobs`], they lose no attempt.
 pub struct Pulled {
     replica: Arc<Replica>,
-    key: Key,
+    pub(crate) key: Key,
     pub(crate) token: u64,
     /// Whether the log may have given records to the pull.
     pub(crate) may_hold: bool,

@@ -15,7 +15,7 @@ use wiber_telemetry::audit::Outcome;
 
 pub use self::feed::{FeedError, MemberFeed, MemberNews};
 use super::{AccessError, Session, audit};
-pub use crate::delivery::OnSend;
+pub use crate::{broker::BegunPull, delivery::OnSend};
 use crate::{
     broker::{Joined, Joining},
     delivery::{self, Job, Pulled},
@@ -178,15 +178,33 @@ impl Session {
         }
     }
 
+    /// Submits a pull without waiting for its commit, if there are jobs. [`Self::pull`] must go on with it. Without a result
+    /// here, that method does everything, and also reports any refusal.
+    pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
+        let replica = self.replica_for(key, false).await.ok()?;
+        // A job that a member has given back goes first.
+        let is_ready = !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key), Ok(None));
+        is_ready.then_some(())?;
+        Some(self.broker.begin_pull(&replica, key, max).await)
+    }
+
     /// Takes up to `max` jobs. If there are none, waits for some until `give_up` completes.
     pub async fn pull(
         &self,
         key: &Key,
         max: u64,
+        begun: Option<BegunPull>,
         give_up: impl Future<Output = ()>,
     ) -> Result<Vec<Job>, GroupRefusal> {
         let replica = self.replica_for(key, false).await?;
-        let pulled = self.broker.pull(&replica, key, max, give_up).await?;
+        let pulled = match begun {
+            Some(begun) => begun.end().await?,
+            None => None,
+        };
+        let pulled = match pulled {
+            None => self.broker.pull(&replica, key, max, give_up).await?,
+            found => found,
+        };
         self.check_keys(&key.topic, None)?;
         let jobs = pulled.map(Pulled::into_jobs).unwrap_or_default();
         count_many(&self.counters().delivered, jobs.len());

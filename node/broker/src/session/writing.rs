@@ -25,6 +25,7 @@ use super::{AccessError, Session, audit::Audited};
 use crate::{
     broker::{Route, Write},
     clock::Moment,
+    delivery::Receipts,
     rights::{Forbidden, SubjectUse, TopicRight},
     write::Stamper,
 };
@@ -74,6 +75,8 @@ pub struct Writer {
     session: Session,
     /// The topic of the last record. The next record reuses this string if it has the same topic.
     topic: Arc<str>,
+    /// The group of the last answer to a job, with its receipts.
+    group: Option<(Key, Receipts)>,
     records: Vec<Record>,
     audited: Vec<Audited>,
     bytes: usize,
@@ -121,6 +124,7 @@ impl Session {
         Writer {
             session: self.clone(),
             topic: Arc::from(""),
+            group: None,
             records: Vec::new(),
             audited: Vec::new(),
             bytes: 0,
@@ -157,12 +161,9 @@ impl Writer {
     }
 
     /// Checks the acknowledgement of a job, for [`Self::publish_all`].
-    pub async fn finish(&self, key: Key, receipt: String) -> Result<Finish, WriteError> {
-        Ok(Finish {
-            receipt: self.receipt(&key, &receipt).await?,
-            text: receipt,
-            key,
-        })
+    pub async fn finish(&mut self, group: (&str, &str), text: String) -> Result<Finish, WriteError> {
+        let (key, receipt) = self.receipt(group, &text).await?;
+        Ok(Finish { key, receipt, text })
     }
 
     pub fn publish(&mut self, message: Message) {
@@ -264,10 +265,17 @@ impl Writer {
     }
 
     /// Adds a worker's answer to a job.
-    pub async fn answer(&mut self, key: &Key, receipt: &str, verdict: Verdict) -> Result<(), WriteError> {
-        let receipt = self.receipt(key, receipt).await?;
+    pub async fn answer(
+        &mut self,
+        group: (&str, &str),
+        receipt: &str,
+        verdict: Verdict,
+    ) -> Result<(), WriteError> {
+        let (key, receipt) = self.receipt(group, receipt).await?;
         let action = WorkAction::Answer { receipt, verdict };
-        self.add(&key.topic, |stamper, _, _| stamper.work_op(key, action));
+        self.add(&key.topic, |stamper, moment, _| {
+            stamper.work_op_at(moment, &key, action)
+        });
         Ok(())
     }
 
@@ -339,11 +347,21 @@ impl Writer {
             .ok_or(WriteError::TooLarge { max_bytes })
     }
 
-    async fn receipt(&self, key: &Key, text: &str) -> Result<Receipt, WriteError> {
-        self.session.authorize(SubjectUse::read(&key.topic, None)).await?;
+    async fn receipt(
+        &mut self,
+        (topic, group): (&str, &str),
+        text: &str,
+    ) -> Result<(Key, Receipt), WriteError> {
+        self.session.authorize(SubjectUse::read(topic, None)).await?;
         let replica = self.session.broker.serving().map_err(AccessError::from)?;
-        let receipt = replica.receipts(&key.topic, &key.name).parse(text);
-        receipt.ok_or(WriteError::ForeignReceipt)
+        let last = (self.group.as_ref()).filter(|(key, _)| (&*key.topic, &*key.name) == (topic, group));
+        if let Some(known) = last.and_then(|(key, receipts)| Some((key.clone(), receipts.parse(text)?))) {
+            return Ok(known);
+        }
+        let (key, receipts) = (Key::group(topic, group), replica.receipts(topic, group));
+        let receipt = receipts.parse(text).ok_or(WriteError::ForeignReceipt)?;
+        self.group = Some((key.clone(), receipts));
+        Ok((key, receipt))
     }
 
     fn add_change(&mut self, topic: &str, id: Option<&str>, op: TopicAction) {

@@ -96,6 +96,8 @@ impl Batcher {
         let mut term_with_lease: Option<u64> = None;
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
         let mut held_back: Option<Submission> = None;
+        // Whether the last batch had several submitters, or met another batch. A lone client should not wait for others.
+        let mut had_company = false;
         // Wait for a free slot first, so that submissions that arrive in the meantime still get into the batch.
         while let Ok(mut slot) = slots.clone().acquire_owned().await {
             let first = match held_back.take() {
@@ -103,6 +105,10 @@ impl Batcher {
                 None => intake.next().await,
             };
             let Some(first) = first else { return };
+            // The other connections with input get their turn, so that their records share the entry.
+            if had_company {
+                tokio::task::yield_now().await;
+            }
             let term = first.term;
             let mut batch = PendingBatch::default();
             let is_disk_full = self.disk_space.is_full();
@@ -125,6 +131,8 @@ impl Batcher {
             if batch.is_empty() {
                 continue;
             }
+            had_company = !batch.is_full()
+                && (batch.submissions.len() > 1 || slots.available_permits() + 1 < BATCHES_IN_FLIGHT);
             if is_disk_full && batch.bytes as u64 >= self.disk_space.budget(Purpose::TopicChange) {
                 batch.finish(&PublishResult::NoRoom);
                 continue;
@@ -142,13 +150,8 @@ impl Batcher {
             let Some(mut batch) = self.fit_format(term, batch, &mut new_topics).await else {
                 continue;
             };
-            if !is_disk_full && !self.advances.is_empty() {
-                let requests = self
-                    .advances
-                    .take(&self.log_format.state.read(), term, &batch.records);
-                // Their nodes get the results by applying the entry.
-                let (submission, _result) = Submission::new(term, requests);
-                batch.add(submission);
+            if !is_disk_full {
+                self.add_advances(term, &mut batch);
             }
             let (clock_ms, format) = (self.clock.now_ms(term), self.log_format.current());
             let proposal = Proposal {
@@ -181,6 +184,17 @@ impl Batcher {
                 }
                 drop(slot);
             });
+        }
+    }
+
+    fn add_advances(&self, term: u64, batch: &mut PendingBatch) {
+        if !self.advances.is_empty() {
+            let requests = self
+                .advances
+                .take(&self.log_format.state.read(), term, &batch.records);
+            // Their nodes get the results by applying the entry.
+            let (submission, _result) = Submission::new(term, requests);
+            batch.add(submission);
         }
     }
 

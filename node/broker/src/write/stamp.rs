@@ -103,6 +103,10 @@ impl Stamper {
 
     /// Creates the record of a change to a group in log format 3.
     pub fn work_op(&self, key: &Key, action: WorkAction) -> Record {
+        self.work_op_at(&self.moment(), key, action)
+    }
+
+    pub(crate) fn work_op_at(&self, moment: &Moment, key: &Key, action: WorkAction) -> Record {
         let op = WorkOp {
             group: key.listed_name(),
             action,
@@ -113,7 +117,7 @@ impl Stamper {
         };
         Record {
             extras: extras.boxed(),
-            ..self.stamped(&self.moment(), key.topic.clone())
+            ..self.stamped(moment, key.topic.clone())
         }
     }
 

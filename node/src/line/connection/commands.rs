@@ -230,15 +230,16 @@ impl Reader<'_> {
             }) => match request {
                 // The messages of a refused finish must not be stored one by one.
                 WorkRequest::Finish { receipt, count } => {
-                    let finish = self.writer.finish(Key::group(topic, group), receipt).await;
+                    let finish = self.writer.finish((topic, group), receipt).await;
                     return self
                         .open_batch(count, Some(finish.map_err(refusals::write)))
                         .await;
                 }
                 WorkRequest::Answer { receipt, verdict } => {
-                    self.writer
-                        .answer(&Key::group(topic, group), &receipt, verdict)
-                        .await
+                    self.writer.answer((topic, group), &receipt, verdict).await
+                }
+                WorkRequest::Pull { max, wait_ms } if !self.writer.is_empty() && self.order.is_settled() => {
+                    return Box::pin(self.pull_at_once(Key::group(topic, group), (max, wait_ms), text)).await;
                 }
                 _ => return self.ask(text).await,
             },
@@ -247,6 +248,22 @@ impl Reader<'_> {
         match written {
             Ok(()) => self.submit_if_full().await,
             Err(error) => self.step(Step::Line(refusals::write(error))).await,
+        }
+    }
+
+    /// Submits a pull right behind the writes before it, so that a worker's answer and its next pull share a commit.
+    async fn pull_at_once(&mut self, key: Key, (max, wait_ms): (u64, u64), text: &[u8]) -> Option<()> {
+        self.submit().await?;
+        // A client that does not read its answers must not hold jobs.
+        let is_next = self.steps.capacity() + 1 >= PENDING_STEPS;
+        let begun = if is_next {
+            self.session.begin_pull(&key, max).await
+        } else {
+            None
+        };
+        match begun {
+            Some(begun) => self.step(Step::Pull(Box::new((begun, wait_ms)))).await,
+            None => self.ask(text).await,
         }
     }
 

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use tokio::{sync::mpsc, time::timeout};
 use wiber_broker::{
-    GroupRefusal, Joining, Key, Kind, Membership,
+    BegunPull, GroupRefusal, Joining, Key, Kind, Membership,
     delivery::compat::{MemberLimits, NewGroup},
     platform::runtime,
 };
@@ -39,7 +39,7 @@ impl Responder<'_> {
                 };
                 return self.join(joining).await;
             }
-            WorkRequest::Pull { max, wait_ms } => self.pull(&key, max, wait_ms, deliveries).await?,
+            WorkRequest::Pull { max, wait_ms } => self.pull((&key, max, None), wait_ms, deliveries).await?,
             WorkRequest::Set { start, changes } => {
                 let config = session.set_group(&key, start, changes).await;
                 config.map(|config| WorkReply::GroupSet(config).write(&mut self.out))
@@ -139,11 +139,21 @@ impl Responder<'_> {
         Ok(())
     }
 
+    pub(super) async fn end_pull(
+        &mut self,
+        (begun, wait_ms): (BegunPull, u64),
+        deliveries: &mut mpsc::Receiver<Queued>,
+    ) -> Result<(), Disconnected> {
+        let (key, max) = (begun.key().clone(), begun.max);
+        let answered = self.pull((&key, max, Some(begun)), wait_ms, deliveries).await?;
+        answered.unwrap_or_else(|error| refusals::group(error, &key, self.session, &mut self.out));
+        Ok(())
+    }
+
     /// Answers `PULL`. The wait also ends with the client's input, because the client may be gone.
     async fn pull(
         &mut self,
-        key: &Key,
-        max: u64,
+        (key, max, begun): (&Key, u64, Option<BegunPull>),
         wait_ms: u64,
         deliveries: &mut mpsc::Receiver<Queued>,
     ) -> Result<Result<(), GroupRefusal>, Disconnected> {
@@ -159,7 +169,7 @@ impl Responder<'_> {
                 }
             }
         };
-        let jobs = self.wait_delivering(self.session.pull(key, max, give_up), deliveries);
+        let jobs = self.wait_delivering(self.session.pull(key, max, begun, give_up), deliveries);
         Ok(jobs.await?.map(|jobs| {
             for job in &jobs {
                 job.write(&key.name, &mut self.out);
@@ -202,6 +212,7 @@ impl Responder<'_> {
         self.flush().await?;
         match Box::pin(self.session.join(joining)).await {
             Ok((membership, feed)) => {
+                self.is_member = true;
                 Reply::Joined { topic, group }.write(&mut self.out);
                 let subscription = self.next_subscription(key.clone());
                 let subscribed = Subscribed {

@@ -8,8 +8,6 @@
 //!   one new record at a time and no redelivery. A sole member is held to one record after a few more timeouts, and later
 //!   gets a redelivery only each time that its silence has doubled.
 
-use std::collections::VecDeque;
-
 use wiber_protocol::{
     group_report::GroupEventKind as Event,
     jobs::JobState,
@@ -25,6 +23,7 @@ use super::{
     pending::{Pending, Place},
     plan::plan_steps,
     room::Room,
+    takers::Takers,
 };
 use crate::mutant::{self, Mutant};
 
@@ -56,9 +55,6 @@ pub(crate) struct Context<'a> {
     /// The tokens of the members that have news.
     pub woken: &'a mut Vec<u64>,
 }
-
-/// Holders in the order of their turns, each with its free capacity.
-type Capacities = VecDeque<(u64, u64)>;
 
 impl Consumer {
     pub(super) fn note(&mut self, date_ms: u64, event: Event, holders: [u64; 2], offset: u64) {
@@ -216,21 +212,26 @@ impl Consumer {
             let waiting = draining.and(self.isolated.first()).map(|(_, offset)| *offset);
             waiting.inspect(|offset| self.reserve_for_isolated(*offset, true));
             for is_silent in [false, true] {
-                let members = self
-                    .holders
-                    .members()
-                    .filter(|(number, holder)| holder.is_silent() == is_silent && Some(*number) != draining);
-                let capacities = members.map(|(number, holder)| {
-                    let is_probed = holder.silent_since_ms.is_some_and(|since_ms| {
-                        has_other_worker || now_ms >= since_ms + BATCH_TIMEOUTS * timeout_ms
-                    });
-                    (number, holder.capacity(if is_probed { 1 } else { u64::MAX }))
-                });
-                let free: Capacities = capacities.filter(|(_, capacity)| *capacity > 0).collect();
+                let free = if is_silent {
+                    let members = self
+                        .holders
+                        .silent()
+                        .filter(|(number, _)| Some(*number) != draining);
+                    Takers::of(members.map(|(number, holder)| {
+                        let is_probed = holder.silent_since_ms.is_some_and(|since_ms| {
+                            has_other_worker || now_ms >= since_ms + BATCH_TIMEOUTS * timeout_ms
+                        });
+                        (number, holder.capacity(if is_probed { 1 } else { u64::MAX }))
+                    }))
+                } else {
+                    Takers::of_ready(&self.holders, draining)
+                };
                 if is_silent && free.is_empty() {
                     break;
                 }
-                let paused_ms = self.redelivery_paused_until_ms(now_ms).filter(|_| is_silent);
+                let paused_ms = is_silent
+                    .then(|| self.redelivery_paused_until_ms(now_ms))
+                    .flatten();
                 wakes.extend(paused_ms);
                 // A member reads its records page by page, so their size does not matter.
                 let wanted = Wanted {
@@ -249,7 +250,8 @@ impl Consumer {
         }
         wakes.extend(self.holders.next_deadline().map(|(due_ms, _)| due_ms));
         self.wake_ms = wakes.into_iter().min();
-        self.has_capacity = self.holders.members().any(|(_, holder)| holder.has_room());
+        self.has_capacity =
+            self.holders.ready_totals().0 > 0 || self.holders.silent().any(|(_, holder)| holder.has_room());
         self.note_if_idle(context.source);
         self.delivered.0 - before.0 + (self.next - before.1).min(plan_steps() as u64)
     }
@@ -269,8 +271,12 @@ impl Consumer {
     /// Ends the silence of the members once nothing is left that they could answer.
     fn end_silence_if_drained(&mut self) {
         if self.pending.len() == self.parked.len() {
-            let silent = self.holders.members().filter(|(_, holder)| holder.is_silent());
-            for number in silent.map(|(number, _)| number).collect::<Vec<_>>() {
+            for number in self
+                .holders
+                .silent()
+                .map(|(number, _)| number)
+                .collect::<Vec<_>>()
+            {
                 self.holders.edit(number, |holder| holder.silent_since_ms = None);
             }
         }
@@ -290,7 +296,7 @@ impl Consumer {
         let number = self.holders.add(Holder::new(&joiner, None, context.now_ms));
         match self.next_isolated(context) {
             Some(offset) => self.give(offset, 0, number, context),
-            None => _ = self.hand_out([(number, max)].into(), Wanted::records(0, 0), context),
+            None => _ = self.hand_out(Takers::of([(number, max)]), Wanted::records(0, 0), context),
         }
         let count = self.holders.get(number).map_or(0, |holder| holder.received);
         if count == 0 {
@@ -332,11 +338,11 @@ impl Consumer {
     }
 
     /// Plans for `takers`, and gives them the records in turn. Returns whether another plan could find more.
-    fn hand_out(&mut self, mut free: Capacities, wanted: Wanted, context: &mut Context<'_>) -> bool {
+    fn hand_out(&mut self, mut free: Takers, wanted: Wanted, context: &mut Context<'_>) -> bool {
         if self.lanes.is_some() {
             return self.hand_out_by_lanes(free, wanted, context);
         }
-        let (source, count) = (context.source, free.iter().map(|(_, capacity)| capacity).sum());
+        let (source, count) = (context.source, free.room);
         let plan = self.plan(source, context.now_ms, Wanted { count, ..wanted }, context.room);
         let start = source.topic.log_start_offset;
         let deleted = plan.abandoned.iter().copied().filter(|offset| *offset < start);
@@ -353,7 +359,7 @@ impl Consumer {
         !free.is_empty() && (plan.is_unfinished || plan.has_other_effects())
     }
 
-    fn hand_out_by_lanes(&mut self, mut free: Capacities, wanted: Wanted, context: &mut Context<'_>) -> bool {
+    fn hand_out_by_lanes(&mut self, mut free: Takers, wanted: Wanted, context: &mut Context<'_>) -> bool {
         let (source, mut steps, mut bytes) = (context.source, plan_steps(), 0);
         self.delivered.1 = self.delivered.1.max(source.topic.log_start_offset - 1);
         for _ in 0..MOST_IN_LANES {
@@ -374,14 +380,10 @@ impl Consumer {
         true
     }
 
-    fn give_in_turn(&mut self, offset: u64, lane: LaneId, free: &mut Capacities, context: &mut Context<'_>) {
-        // The last holder gets the record again only if no other one can take it.
+    fn give_in_turn(&mut self, offset: u64, lane: LaneId, free: &mut Takers, context: &mut Context<'_>) {
         let last = self.pending.get(&offset).map(|pending| pending.holder);
-        let at = free.iter().position(|(number, _)| Some(*number) != last);
-        let (number, capacity) = free
-            .remove(at.unwrap_or(0))
-            .expect("no more records are chosen than the holders can take");
-        free.extend((capacity > 1).then(|| (number, capacity - 1)));
+        let number =
+            (free.take(&self.holders, last)).expect("no more records are chosen than the holders can take");
         self.give(offset, lane, number, context);
     }
 

@@ -62,6 +62,10 @@ pub(super) struct Holders {
     by_number: BTreeMap<u64, Holder>,
     numbers: BTreeMap<u64, u64>,
     members: BTreeSet<u64>,
+    /// The members that are silent; the others that have room, and the sum of that room.
+    silent: BTreeSet<u64>,
+    ready: BTreeSet<u64>,
+    ready_room: u64,
     /// The next deadline and the number of each holder that has records.
     deadlines: BTreeSet<(u64, u64)>,
     pub last_number: u64,
@@ -120,6 +124,14 @@ impl Holder {
         })
     }
 
+    /// Returns whether it is a silent member, and otherwise its room as a member.
+    fn standing(&self) -> (bool, u64) {
+        match (self.node.is_some(), self.is_silent()) {
+            (true, false) => (false, self.capacity(u64::MAX)),
+            (is_member, _) => (is_member, 0),
+        }
+    }
+
     fn next_deadline(&self) -> Option<u64> {
         self.held.values().next().map(|held| held.due_ms)
     }
@@ -144,11 +156,46 @@ impl Holders {
 
     /// Returns the members, beginning with the one whose turn is next.
     pub(super) fn members(&self) -> impl Iterator<Item = (u64, &Holder)> + Clone {
-        let numbers = self
-            .members
-            .range(self.last_served + 1..)
-            .chain(self.members.range(..=self.last_served));
+        self.in_turn(&self.members, self.last_served)
+    }
+
+    /// Like [`Self::members`], for the silent ones.
+    pub(super) fn silent(&self) -> impl Iterator<Item = (u64, &Holder)> {
+        self.in_turn(&self.silent, self.last_served)
+    }
+
+    /// Returns the members that are not silent and have room, in turn from the one behind the number `after`.
+    pub(super) fn ready(&self, after: u64) -> impl Iterator<Item = (u64, &Holder)> {
+        self.in_turn(&self.ready, after)
+    }
+
+    /// Returns how many members are [`Self::ready`], and how many records they can take.
+    pub(super) fn ready_totals(&self) -> (usize, u64) {
+        (self.ready.len(), self.ready_room)
+    }
+
+    fn in_turn<'a>(
+        &'a self,
+        numbers: &'a BTreeSet<u64>,
+        after: u64,
+    ) -> impl Iterator<Item = (u64, &'a Holder)> + Clone {
+        let numbers = numbers.range(after + 1..).chain(numbers.range(..=after));
         numbers.map(|number| (*number, &self.by_number[number]))
+    }
+
+    /// Moves a holder between the lists of members, from one [`Holder::standing`] to another.
+    fn restand(&mut self, number: u64, (was_silent, had_room): (bool, u64), (is_silent, room): (bool, u64)) {
+        for (list, was, is) in [
+            (&mut self.silent, was_silent, is_silent),
+            (&mut self.ready, had_room > 0, room > 0),
+        ] {
+            match (was, is) {
+                (false, true) => _ = list.insert(number),
+                (true, false) => _ = list.remove(&number),
+                _ => {}
+            }
+        }
+        self.ready_room = self.ready_room.wrapping_sub(had_room).wrapping_add(room);
     }
 
     /// Returns the earliest deadline, and the number of its holder.
@@ -168,12 +215,14 @@ impl Holders {
         self.members.extend(holder.node.is_some().then_some(number));
         self.deadlines
             .extend(holder.next_deadline().map(|due_ms| (due_ms, number)));
+        self.restand(number, (false, 0), holder.standing());
         self.by_number.insert(number, holder);
     }
 
     /// Removes a holder that has no records.
     pub(super) fn remove(&mut self, number: u64) {
         if let Some(holder) = self.by_number.remove(&number) {
+            self.restand(number, holder.standing(), (false, 0));
             self.numbers.remove(&holder.token);
             self.members.remove(&number);
         }
@@ -183,7 +232,9 @@ impl Holders {
     pub(super) fn detach(&mut self, number: u64) {
         match self.by_number.get_mut(&number) {
             Some(holder) if !holder.held.is_empty() => {
+                let standing = holder.standing();
                 (holder.node, holder.extends) = (None, false);
+                self.restand(number, standing, (false, 0));
                 self.members.remove(&number);
             }
             _ => self.remove(number),
@@ -201,12 +252,14 @@ impl Holders {
         let Some(holder) = self.by_number.get_mut(&number) else {
             return;
         };
-        let old = holder.next_deadline();
+        let (old, before) = (holder.next_deadline(), holder.standing());
         change(holder);
+        let after = holder.standing();
         let new = holder
             .next_deadline()
             .filter(|_| !mutant::breaks(Invariant::Holders));
         reindex(&mut self.deadlines, &number, old, new);
+        self.restand(number, before, after);
     }
 
     /// Takes a record from its holder, and returns its own deadline. The next record inherits that.

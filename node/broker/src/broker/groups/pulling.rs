@@ -6,8 +6,9 @@ use tokio::time::{Instant, sleep};
 use wiber_protocol::work_op::{WorkAction, WorkOutcome};
 use wiber_state::Key;
 
-use super::{Broker, GroupRefusal};
+use super::{Broker, GroupRefusal, effect, only_outcome};
 use crate::{
+    broker::{Pending, Route, Write},
     delivery::{Pulled, prospect::Prospect},
     replica::Replica,
 };
@@ -17,7 +18,39 @@ const SEARCH_TIME: Duration = Duration::from_secs(1);
 /// The pause after a commit that delivered nothing. This node's state may be behind, or its clock ahead.
 const EMPTY_PAUSE: Duration = Duration::from_millis(2);
 
+/// A pull whose record is submitted. If it is dropped, its jobs lose no attempt.
+pub struct BegunPull {
+    pub max: u64,
+    pulled: Pulled,
+    pending: Pending,
+}
+
+impl BegunPull {
+    pub fn key(&self) -> &Key {
+        &self.pulled.key
+    }
+
+    /// Waits for the commit, and reads the jobs. Returns `None` if there are none.
+    pub(crate) async fn end(mut self) -> Result<Option<Pulled>, GroupRefusal> {
+        let outcome = only_outcome(self.pending.result().await.0).and_then(effect);
+        self.pulled.may_hold = matches!(outcome, Ok(WorkOutcome::Done(1..)) | Err(GroupRefusal::Unknown));
+        let has_jobs = outcome? != WorkOutcome::Done(0) && self.pulled.read().await?;
+        Ok(has_jobs.then_some(self.pulled))
+    }
+}
+
 impl Broker {
+    pub(crate) async fn begin_pull(&self, replica: &Arc<Replica>, key: &Key, max: u64) -> BegunPull {
+        let pulled = Pulled::new(replica, key);
+        let token = pulled.token;
+        let write = Write {
+            records: vec![self.stamper.work_op(key, WorkAction::Pull { token, max })],
+            ..Write::default()
+        };
+        let pending = self.submit(write, Route::Known).await;
+        BegunPull { max, pulled, pending }
+    }
+
     /// Takes up to `max` records. If there are none, waits for some until `give_up` completes, and then returns `None`.
     pub(crate) async fn pull(
         &self,
@@ -67,11 +100,7 @@ impl Broker {
             if let Some(prospect) = replica.pull_obstacle(key)? {
                 return Ok(Err(prospect));
             }
-            let mut pulled = Pulled::new(replica, key);
-            let token = pulled.token;
-            let outcome = self.change_group(key, WorkAction::Pull { token, max }).await;
-            pulled.may_hold = matches!(outcome, Ok(WorkOutcome::Done(1..)) | Err(GroupRefusal::Unknown));
-            if outcome? != WorkOutcome::Done(0) && pulled.read().await? {
+            if let Some(pulled) = self.begin_pull(replica, key, max).await.end().await? {
                 return Ok(Ok(pulled));
             }
             sleep(EMPTY_PAUSE).await;

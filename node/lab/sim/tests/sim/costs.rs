@@ -1,0 +1,119 @@
+//! What a job costs in log entries and in allocations. Most of a node's time goes to entries, whatever they contain.
+
+use std::{cell::Cell, time::Duration};
+
+use futures_util::future::select_all;
+use wiber_sim::{clients::Wire, cluster::Cluster, run::healthy};
+
+const TIMEOUT: Duration = Duration::from_secs(7);
+const WORKERS: usize = 64;
+
+fn at_leader(cluster: &Cluster) -> Wire {
+    let leader = cluster
+        .hosts
+        .iter()
+        .position(|host| host.leads())
+        .expect("a leader");
+    Wire::connect(cluster, leader).expect("a node that listens")
+}
+
+fn entries(cluster: &Cluster) -> u64 {
+    let replicas = cluster.hosts.iter().filter_map(|host| host.replica());
+    replicas
+        .map(|replica| replica.state().next_index())
+        .max()
+        .expect("a node")
+}
+
+async fn fill(cluster: &Cluster, jobs: u64) {
+    let mut wire = at_leader(cluster);
+    wire.send("QUEUE q --keep-done 0").await;
+    assert!(
+        wire.line(TIMEOUT)
+            .await
+            .is_some_and(|line| line.starts_with("OK queue"))
+    );
+    for _ in 0..jobs / 500 {
+        wire.send(&["PUB q job"; 500].join("\n")).await;
+        for _ in 0..500 {
+            assert!(
+                wire.line(TIMEOUT)
+                    .await
+                    .is_some_and(|line| line.starts_with("OK published"))
+            );
+        }
+    }
+}
+
+/// Sends `first`, and acknowledges each job with `then` behind it. It answers `at_once` jobs together, until none is `left`.
+async fn work(mut wire: Wire, [first, then]: [&str; 2], at_once: usize, left: &Cell<u64>) {
+    let mut answers = Vec::new();
+    wire.send(first).await;
+    while left.get() > 0 {
+        let line = wire.line(2 * TIMEOUT).await.expect("a line");
+        if let Some((_, rest)) = line.split_once(r#""receipt":""#) {
+            let (receipt, _) = rest.split_once('"').expect("a receipt");
+            answers.push(format!("ACK q workers --receipt {receipt}{then}"));
+        } else {
+            assert!(line.starts_with("OK "), "{line}");
+            left.set(left.get() - u64::from(line.starts_with("OK acked")));
+        }
+        if answers.len() == at_once {
+            wire.send(&std::mem::take(&mut answers).join("\n")).await;
+        }
+    }
+}
+
+#[test]
+fn workers_with_one_job_each_share_their_log_entries() {
+    const JOBS: u64 = 3_000;
+    let pull = "\nPULL q workers --wait 7000";
+    for commands in [["WORK q workers --max-in-flight 1", ""], [pull.trim(), pull]] {
+        let outcome = healthy(1, 3, async |cluster| {
+            fill(cluster, JOBS).await;
+            let (before, left) = (entries(cluster), Cell::new(JOBS));
+            select_all((0..WORKERS).map(|_| Box::pin(work(at_leader(cluster), commands, 1, &left)))).await;
+            let used = entries(cluster) - before;
+            assert!(
+                used * 20 <= JOBS,
+                "{used} entries for {JOBS} jobs with {commands:?}"
+            );
+        });
+        assert_eq!(outcome.failure, None);
+    }
+}
+
+#[test]
+fn a_pull_shares_the_log_entry_of_the_acknowledgement_before_it() {
+    const JOBS: u64 = 500;
+    let outcome = healthy(1, 3, async |cluster| {
+        fill(cluster, JOBS).await;
+        let (before, pull) = (entries(cluster), "\nPULL q workers");
+        work(at_leader(cluster), [pull.trim(), pull], 1, &Cell::new(JOBS)).await;
+        let used = entries(cluster) - before;
+        assert!(used < JOBS + JOBS / 4, "{used} entries for {JOBS} jobs");
+    });
+    assert_eq!(outcome.failure, None);
+}
+
+/// The count is that of all three nodes. It includes three allocations of this test, and those of the simulated network.
+#[test]
+fn an_acknowledged_job_takes_few_allocations() {
+    const JOBS: u64 = 5_000;
+    let [idle, working] = [0, JOBS].map(|acknowledged| {
+        let counted = allocation_counter::measure(|| {
+            let outcome = healthy(1, 3, async |cluster| {
+                fill(cluster, JOBS).await;
+                let (joining, left) = (
+                    ["WORK q workers --max-in-flight 1000", ""],
+                    Cell::new(acknowledged),
+                );
+                work(at_leader(cluster), joining, 500, &left).await;
+            });
+            assert_eq!(outcome.failure, None);
+        });
+        counted.count_total
+    });
+    let each = (working - idle) / JOBS;
+    assert!(each <= 33, "{each} allocations for each job");
+}
