@@ -52,6 +52,7 @@ with ThreadPoolExecutor(3) as pool:
         pool.submit(passes, from_nats.what_cannot_move_is_named),
         pool.submit(passes, backups.a_place_has_one_cluster_and_one_writer),
         pool.submit(passes, backups.damage_is_named_with_the_last_good_moment),
+        pool.submit(passes, backups.a_file_restores_no_moment_before_its_cleaning),
         pool.submit(passes, backups.what_is_no_longer_kept_is_deleted),
     ]
 sys.exit(not (alone and all(run.result() for run in runs)))

@@ -163,3 +163,19 @@ def what_is_no_longer_kept_is_deleted(lab: Lab, _: float) -> None:
     follower.running.terminate()
     assert follower.running.wait() == 0
     assert restored(lab, place) == (cluster.records("journal"), cluster.records("table"))
+
+
+def a_file_restores_no_moment_before_its_cleaning(lab: Lab, _: float) -> None:
+    cluster, file = Cluster(lab, 1).start(), lab.folder / "backup"
+    cluster.ok("pub", "gone", "x")
+    early = datetime.now(UTC).isoformat()
+    for words in ["topics", "delete", "gone", "--yes"], ["pub", "journal", "one"], ["clean"], ["pub", "table", "two"]:
+        cluster.ok(*words)
+    late = datetime.now(UTC).isoformat()
+    until("a later time", lambda: datetime.now(UTC).timestamp() > datetime.fromisoformat(late).timestamp() + CLOCK_S)
+    cluster.ok("pub", "table", "three")
+    cluster.ok("backup", file)
+    target = Cluster(lab, 1)
+    code, said = target.run("restore", file, "--data-root", target.root, "--at", early)
+    assert code == 1 and "earliest moment" in said, said
+    assert [[record["text"] for record in topic] for topic in restored(lab, file, "--at", late)] == [["one"], ["two"]]

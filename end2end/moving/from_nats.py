@@ -110,21 +110,22 @@ async def move(lab: Lab, count: int) -> None:
     await asyncio.sleep(0.3)
     stops = True
     await using
+    await stream.publish("orders.new", b"the last", headers={"Nats-Msg-Id": "last"})
     between = time.monotonic()
     assert "Wiber has everything" in await asyncio.to_thread(cluster.ok, "import", "--from", url)
     print(
         f"{count} messages: the first pass took {between - began:.1f} s, the second {time.monotonic() - between:.1f} s"
     )
+    moved = copy.jetstream(timeout=60)
+    assert (await moved.publish("orders.new", b"the last", headers={"Nats-Msg-Id": "last"})).duplicate
     for name in "ORDERS", "KV_config", "OBJ_files":
         await assert_same(source, copy, name)
 
-    moved = copy.jetstream(timeout=60)
     assert (await (await moved.object_store("files")).get("picture")).data == picture
     bucket = await moved.key_value("config")
     with suppress(KeyWrongLastSequenceError):
         await bucket.update("colour", b"stale", revision - 1)
     assert await bucket.update("colour", b"green", revision) == revision + 1
-    assert (await moved.publish("orders.new", b"again", headers={"Nats-Msg-Id": str(revision - 1)})).duplicate
     await moved.add_consumer(
         "ORDERS", ConsumerConfig(durable_name="mail", ack_wait=0.1, max_ack_pending=len(unfinished))
     )

@@ -3,6 +3,7 @@
 import asyncio
 import base64
 import os
+from datetime import UTC, datetime, timedelta
 
 import nats
 
@@ -36,7 +37,7 @@ def the_largest_messages_go_every_way_without_an_election(lab: Lab, _: float) ->
     term = cluster.status(0)["term"]
     asyncio.run(flood(cluster))
     bodies = [os.urandom(SIZE), bytes(SIZE), b'"' * SIZE]
-    cluster.ok("queues", "jobs", "--create", "--max-deliveries", 1)
+    cluster.ok("queues", "set", "jobs", "--max-deliveries", 1)
     cluster.ok("pub", "jobs", "--whole", text=bodies[0])
     cluster.ok("pub", "jobs", "--whole", "--delay", "1ms", text=bodies[1])
     until("the delayed message", lambda: len(cluster.records("jobs")) == 2)
@@ -47,9 +48,12 @@ def the_largest_messages_go_every_way_without_an_election(lab: Lab, _: float) ->
     until("the dead letters", lambda: cluster.run("history", "dead.jobs.workers", "-f", "%o,")[1].count(",") == 3)
     worker.kill()
     assert sorted(map(body_of, cluster.records("dead.jobs.workers"))) == sorted(bodies)
+    for when in ("--delay", "3s"), ("--at", (datetime.now(UTC) + timedelta(seconds=3)).isoformat()):
+        cluster.ok("pub", "later", "--whole", *when, text=bodies[0])
     cluster.ok("clean", "--timeout", "2m")
     assert cluster.status(0)["term"] == term
 
+    until("both delayed messages", lambda: cluster.ok("history", "later", "-f", "%o,") == "1,2,")
     cluster.ok("backup", lab.folder / "backup")
     restored, imported = Cluster(lab, 1), Cluster(lab, 1, "limits: { max_message: 8MiB }\n").start()
     restored.ok("restore", lab.folder / "backup", "--data-root", restored.root)

@@ -11,6 +11,7 @@
 
 mod agreement;
 mod applied;
+mod backups;
 mod broker;
 pub mod budget;
 pub mod clock;

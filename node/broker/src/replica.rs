@@ -78,7 +78,7 @@ pub struct Replica {
     pub(crate) disk: disk_state::DiskState,
     /// Whether the node is about to stop the engine. Then the node refuses the requests of peers.
     pub(crate) stopping: AtomicBool,
-    pub(crate) backups: Arc<crate::report::backup::Backups>,
+    pub(crate) backups: Arc<crate::backups::Backups>,
 }
 
 /// The reasons why a node takes part in nothing although it is in a cluster. Each can hold without the other.

@@ -181,6 +181,12 @@ pub(crate) fn read<T>(
     }
     let store = Store::open(place)?;
     let catalog = Catalog::existing(&store)?;
+    if catalog.newest.is_none() && until == Until::End {
+        warn(&format!(
+            "{store}/{} does not say where the backup ends, so its newest pieces may be missing",
+            catalog::HEAD
+        ));
+    }
     let (bases, time_us) = catalog.bases_for(until)?;
     for (at, base) in bases.iter().enumerate() {
         let backup = read::of_base(&store, &catalog, *base, until).map_err(Into::into);

@@ -67,7 +67,7 @@ pub(crate) async fn run(
     let (mut source, target) = (connect().await?, Target::new(nodes));
     let streams = source.stream_names(wanted).await?;
     check(&mut source, &target, &streams).await?;
-    let mut has_changed = false;
+    let mut passes = Vec::new();
     for name in &streams {
         let mut attempt = 1;
         let done = loop {
@@ -85,8 +85,12 @@ pub(crate) async fn run(
                 }
             }
         };
-        has_changed |= done.has_changed;
         print(&format!("{name}: {done}\n"))?;
+        passes.push(done);
+    }
+    let mut has_changed = false;
+    for done in &passes {
+        has_changed = has_changed || done.origin.has_changed(&mut source).await?;
     }
     print(if has_changed {
         "the source is still in use: stop its clients, and run this command again before they switch\n"
@@ -129,7 +133,7 @@ async fn check(source: &mut Source, target: &Target<'_>, streams: &[String]) -> 
     }
     ensure!(
         refusals == 0,
-        "nothing was copied; change these settings in the source, leave them out with --drop-setting NAME, or name the other streams"
+        "nothing was copied; remove these causes, or name only the other streams. --drop-setting NAME leaves out a refused setting"
     );
     Ok(())
 }

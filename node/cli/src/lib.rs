@@ -30,6 +30,7 @@ mod members;
 mod nodes;
 mod output;
 mod outside;
+mod progress;
 mod publish;
 mod queues;
 mod reload;

@@ -12,7 +12,6 @@ pub(crate) mod import;
 mod lines;
 pub(crate) mod options;
 mod plain_text;
-pub(crate) mod progress;
 mod record_options;
 mod report;
 mod result;
@@ -25,10 +24,9 @@ pub(crate) use self::options::{PubOptions, timeout};
 use self::{
     lines::{Lines, NumberedLine},
     options::{Source, check_text},
-    progress::Progress,
     report::Report,
 };
-use crate::{end::Interrupt, exit::Interrupted, output::warn, queues, runtime, topic};
+use crate::{end::Interrupt, exit::Interrupted, output::warn, progress::Progress, queues, runtime, topic};
 
 pub(crate) fn run(options: &PubOptions) -> anyhow::Result<()> {
     let options = &mut options.clone();

@@ -33,7 +33,7 @@ pub(crate) struct RestoreOptions {
     #[arg(value_name = "PLACE")]
     file: PathBuf,
     /// Restore the cluster as it was at this time, such as '2026-11-27 14:38:30' or 10m [default: the newest moment]
-    #[arg(long, value_name = "TIME", value_parser = when::since, conflicts_with = "before_entry")]
+    #[arg(long, value_name = "TIME", value_parser = when::since, allow_hyphen_values = true, conflicts_with = "before_entry")]
     at: Option<i64>,
     /// Restore the log up to the entry before this one
     #[arg(long, value_name = "N")]

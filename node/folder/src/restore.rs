@@ -161,7 +161,11 @@ fn lock_folders(
         })
     };
     check()?;
-    for status in statuses(&config.nodes)?.into_iter().flatten() {
+    for status in statuses(&config.nodes)
+        .context("stop all nodes first")?
+        .into_iter()
+        .flatten()
+    {
         if let Some(cluster_id) = status.cluster_id {
             bail!(
                 "{} runs and is in cluster {cluster_id}. Stop all nodes first",

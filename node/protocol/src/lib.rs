@@ -16,7 +16,6 @@ pub mod group_events;
 pub mod group_op;
 pub mod group_report;
 pub mod ids;
-pub mod import;
 pub mod jobs;
 pub mod lanes;
 pub mod life;
@@ -50,3 +49,5 @@ pub const VERSION: &str = "0.2.0";
 pub fn version_line(commit: &str) -> String {
     format!("{VERSION} ({commit})")
 }
+
+pub use self::stream_op::import;

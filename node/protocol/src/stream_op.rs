@@ -4,18 +4,19 @@
 //! and its sequence is the offset. A *consumer* tracks which messages were delivered and acknowledged.
 
 mod form;
+pub mod import;
 #[cfg(test)]
 mod tests;
 mod timing;
 
 use bytes::Bytes;
 
+use self::import::{IMPORT_FORMAT, ImportOp, Imported};
 /// The name of [`LeaderTaskKind`] in earlier releases.
 #[doc(hidden)]
 pub use self::timing::LeaderTaskKind as DutyKind;
 pub use self::timing::{Fulfilment, LeaderTaskKind, Life, Timing};
 use crate::{
-    import::{IMPORT_FORMAT, ImportOp, Imported},
     pattern::Pattern,
     settings::GroupPolicy,
     topic_op::TopicSettings,

@@ -2,7 +2,7 @@
 
 use axum::{
     Extension, Json,
-    body::Body,
+    body::{Body, HttpBody as _},
     http::{HeaderMap, StatusCode},
     response::{IntoResponse as _, Response},
 };
@@ -24,7 +24,11 @@ pub(super) async fn post(Extension(session): Extension<Session>, headers: Header
 }
 
 async fn step(session: &Session, headers: &HeaderMap, body: Body) -> Result<Answer, Refusal> {
-    let _memory = session.input().for_large_input(MAX_REQUEST_BYTES).await;
+    let bytes = body.size_hint().upper().and_then(|bytes| bytes.try_into().ok());
+    let _memory = session
+        .input()
+        .for_large_input(bytes.unwrap_or(MAX_REQUEST_BYTES).min(MAX_REQUEST_BYTES))
+        .await;
     let bytes = binary_body(headers, body, "`wiber import --from` sends it", MAX_REQUEST_BYTES).await?;
     let request = Reader::new(bytes).get("request");
     let request = request.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;

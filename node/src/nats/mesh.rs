@@ -24,7 +24,7 @@ use wiber_broker::{
     },
     streams::NatsNode,
 };
-use wiber_protocol::{ids::RaftId, membership::Member, pattern::Pattern};
+use wiber_protocol::{ids::RaftId, membership::Member, pattern::Pattern, record::MAX_BODY_BYTES};
 
 use super::{
     Hub, Registered,
@@ -38,6 +38,8 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 const BEATS: u32 = 3;
 /// The first frame of an accepting node that knows `TO`, `WEIGHT` and `NODE`. That of an earlier release is empty.
 const EXTENDED: &[u8] = b"+";
+/// The same of a node that also takes the largest messages.
+const TAKES_LARGE: &[u8] = b"++";
 
 const REPLACED: &str = "the other node has opened a newer connection";
 
@@ -83,8 +85,16 @@ async fn connect(hub: &Hub, node: &NatsNode, id: RaftId, member: &Member) -> any
     };
     let silence = node.timings().silence;
     // The first answer says that the member has accepted the connection.
-    let is_extended = next_frame(&mut frames_in, silence).await?.starts_with(EXTENDED);
-    let outbox = hub.router.lock().open_to(id, is_extended);
+    let first = next_frame(&mut frames_in, silence).await?;
+    let max_body_bytes = match () {
+        () if first.starts_with(TAKES_LARGE) => op::MAX_NODE_BODY_BYTES,
+        () if first.starts_with(EXTENDED) => 2 * MAX_BODY_BYTES,
+        () => MAX_BODY_BYTES,
+    };
+    let outbox = hub
+        .router
+        .lock()
+        .open_to(id, first.starts_with(EXTENDED), max_body_bytes);
     let Closing(outbox, _) = &Closing(outbox, hub);
     let listening = async {
         loop {
@@ -128,7 +138,7 @@ async fn send(
     outbox: Option<&Outbox>,
     silence: Duration,
 ) -> anyhow::Result<Infallible> {
-    let mut frame = Bytes::from_static(if outbox.is_none() { EXTENDED } else { b"" });
+    let mut frame = Bytes::from_static(if outbox.is_none() { TAKES_LARGE } else { b"" });
     loop {
         frames.send(frame).await?;
         let next = async {

@@ -16,6 +16,7 @@ use wiber_storage::LostTail;
 use super::{Broker, flushes::FlushObserver, life::spawn_until};
 use crate::{
     applied::{deliveries::Deliveries, local_members::LocalMembers, watermark::Watermarks},
+    backups::Backups,
     clock::{RunningTime, leader_clock::LeaderClock},
     cluster::{membership::moves, repair::lost_tail},
     history::{Histories, deleted::DeletedEntries},
@@ -24,7 +25,6 @@ use crate::{
     platform::runtime,
     raft::{self, LogStore, Network, Raft, StateMachine},
     replica::Replica,
-    report::backup::Backups,
     upkeep::purge,
     write::{Batcher, Forwarder, Publisher, disk_space::DiskSpace, log_format::LogFormat},
 };

@@ -17,7 +17,7 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// The limits of a connection's open batches, and of those of all connections. Beyond them, the batch is dropped. The bodies may
 /// also have the size of the largest message. Their subjects and headers may have [`MAX_HEADER_BYTES`] more.
 const MAX_OPEN: usize = 50;
-const MAX_BODY_BYTES: usize = 4 << 20;
+const MAX_BYTES: usize = 4 << 20;
 const MAX_HEADER_BYTES: usize = 1 << 20;
 const MAX_TOTAL_BYTES: usize = 128 << 20;
 
@@ -54,7 +54,7 @@ impl Batches {
         draft: &Draft<'_>,
         max_message_bytes: usize,
     ) -> Result<Option<Vec<Draft<'static>>>, ApiError> {
-        let added = self.try_add(client, target, id, draft, max_message_bytes.max(MAX_BODY_BYTES));
+        let added = self.try_add(client, target, id, draft, max_message_bytes.max(MAX_BYTES));
         added.map_err(|error| match self.dropped.get(&client) {
             Some((stream, of, cause)) if error.err_code == 10176 && *stream == target.name && of == id => {
                 cause.clone()
@@ -145,7 +145,8 @@ impl Batches {
             (all + batch.bytes, bodies + batch.body_bytes)
         });
         require_with(
-            bodies <= max_body_bytes && all <= max_body_bytes + MAX_HEADER_BYTES,
+            // A record can have its headers twice, and all records must fit into one log entry.
+            bodies <= max_body_bytes && all - bodies <= MAX_BYTES && all <= max_body_bytes + MAX_HEADER_BYTES,
             (400, 10199),
             format_args!(
                 "atomic publish batch is too large: the open batches of a connection have at most {} of bodies, and 1MiB more with headers",

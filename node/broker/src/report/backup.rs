@@ -1,7 +1,5 @@
 //! Makes a backup of a running node's replica, as a stream of bytes, and the pieces that continue it.
 
-mod news;
-
 use std::{io, sync::Arc, time::Duration};
 
 use async_stream::try_stream;
@@ -10,7 +8,6 @@ use futures_util::Stream;
 use wiber_folder::backup::{Encoder, FULL_PIECE_BYTES, Piece, time_of};
 use wiber_protocol::{entry::Entry, ids::ClusterId};
 
-pub(crate) use self::news::{Backups, FOLLOWER_PATIENCE};
 use crate::{platform::runtime, replica::Replica};
 
 /// Maximum number of backups that a node makes at the same time.

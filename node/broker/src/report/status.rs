@@ -207,7 +207,7 @@ impl StatusBoard {
         if state.is_leader() {
             status.warnings.extend(replica.cleaner.obstacle());
             // After a start, the node has only the time that it has saved.
-            let is_informed = replica.started.elapsed() > backup::FOLLOWER_PATIENCE;
+            let is_informed = replica.started.elapsed() > crate::backups::FOLLOWER_PATIENCE;
             let age_ms = status.backups.and_then(|ages| ages.continuous_ms);
             if let Some(minutes @ 5..) = age_ms.filter(|_| is_informed).map(|ms| ms / 60_000) {
                 status.warnings.push(format!(

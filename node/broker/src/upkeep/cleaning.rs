@@ -19,7 +19,6 @@ use crate::{
     platform::runtime,
     raft::{Decision, Proposal},
     replica::{Replica, leader::Leader},
-    report::backup::FOLLOWER_PATIENCE,
     write::disk_space::Purpose,
 };
 
@@ -235,10 +234,8 @@ async fn await_deletion(replica: &Replica) {
             >= replica.state.read().upkeep.cut.map(|cut| cut.index)
     };
     let (cut, began) = (replica.state.read().upkeep.cut, Instant::now());
-    let is_followed = || {
-        began.elapsed() < FOLLOWER_PATIENCE
-            && cut.is_some_and(|cut| replica.backups.is_followed_below(cut.index))
-    };
+    let is_followed =
+        || cut.is_some_and(|cut| replica.backups.is_followed(replica.log.log(), cut.index, began));
     while !is_purged() && (is_writing() || replica.backups.is_running() || is_followed()) {
         sleep(PERIOD / 20).await;
     }

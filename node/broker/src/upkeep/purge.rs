@@ -9,11 +9,7 @@ use tokio::{
 use wiber_protocol::ids::LogId;
 use wiber_storage::Log;
 
-use crate::{
-    history::Histories,
-    raft::Raft,
-    report::backup::{Backups, FOLLOWER_PATIENCE},
-};
+use crate::{backups::Backups, history::Histories, raft::Raft};
 
 /// Log entries that retention has deleted stay on disk at most this long for a backup that is reading them.
 const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
@@ -35,7 +31,7 @@ pub(crate) async fn run(
             let began = Instant::now();
             while log.has_disk_space()
                 && ((backups.is_running() && began.elapsed() < MAX_BACKUP_WAIT)
-                    || (backups.is_followed_below(at.index) && began.elapsed() < FOLLOWER_PATIENCE))
+                    || backups.is_followed(&log, at.index, began))
             {
                 sleep(PAUSE).await;
             }

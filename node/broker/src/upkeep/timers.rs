@@ -204,21 +204,24 @@ fn needs_tick(state: &State, clock_ms: u64, has_space: bool) -> bool {
 /// Returns the delayed records for the next log entry, in the order of delivery.
 pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
     let between = |earliest, now| {
-        let mut total = 0;
-        let records = state
-            .delayed
-            .in_order((earliest, Origin::default()))
-            .take(RELEASES);
-        records.map_while(move |(due, origin, bytes)| {
-            let fits = total < BATCH_BYTES as u64 / 2;
-            total += bytes;
-            (due <= now && fits).then_some(origin)
-        })
+        let records = state.delayed.in_order((earliest, Origin::default()));
+        records.take(RELEASES).take_while(move |(due, ..)| *due <= now)
     };
+    let mut by_clock = between(Due::ClockMs(0), Due::ClockMs(clock_ms));
     let by_cluster_time = cluster_us.map(|us| between(Due::ClusterUs(i64::MIN), Due::ClusterUs(us)));
-    between(Due::ClockMs(0), Due::ClockMs(clock_ms))
-        .chain(by_cluster_time.into_iter().flatten())
-        .collect()
+    let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
+    // Each kind has half of the entry, and may exceed it by one record. But only one of them may be a large message.
+    for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
+        let start = total;
+        for (_, origin, bytes) in records {
+            if total - start >= BATCH_BYTES as u64 / 2 || total > 2 * BATCH_BYTES as u64 {
+                break;
+            }
+            total += bytes;
+            due.push(origin);
+        }
+    }
+    due
 }
 
 impl Replica {

@@ -23,6 +23,8 @@ use super::{
 /// This many pieces are fetched at the same time, or fewer with this size.
 const PIECES_AT_ONCE: usize = 16;
 const BYTES_AT_ONCE: u64 = 32 << 20;
+/// So many bytes of entries without a time wait for one that has a time.
+const MAX_UNDATED_BYTES: usize = 64 << 20;
 const ATTEMPTS: u32 = 5;
 
 /// Where a restore ends.
@@ -159,7 +161,11 @@ pub(crate) struct Entries<'a, R> {
     rest: std::vec::IntoIter<Entry>,
     time_us: i64,
     until: Until,
+    /// The entries that were read and not returned yet, and the last one that was read.
+    ahead: VecDeque<Entry>,
     last: Option<Entry>,
+    /// The first of the entries that were returned although their time is not known yet.
+    unconfirmed: Option<u64>,
     has_ended: bool,
 }
 
@@ -204,7 +210,9 @@ fn backup<'a, R: Read>(
             pieces,
             rest: Vec::new().into_iter(),
             until,
+            ahead: VecDeque::new(),
             last: None,
+            unconfirmed: None,
             has_ended: false,
         },
     }
@@ -250,14 +258,46 @@ impl<R: Read> Entries<'_, R> {
         }
     }
 
+    /// Returns the next entry if it is known to be no later than `us`. One without a time, such as a deletion by retention,
+    /// needs a later entry or the end of its piece for that.
+    fn read_until(&mut self, us: i64) -> anyhow::Result<Option<Entry>> {
+        let (mut bytes, mut is_ready) = (0, !self.ahead.is_empty());
+        while !is_ready {
+            let entry = self.read()?;
+            let time_us = entry.as_ref().filter(|_| self.time_us > us).map(time_of);
+            let Some(entry) = entry.filter(|_| time_us.flatten() <= Some(us)) else {
+                return match self.unconfirmed {
+                    Some(index) if index > self.base.needed_index => {
+                        bail!(
+                            "the log entries from {index} on have no time; restore with --before-entry {index}"
+                        )
+                    }
+                    Some(_) => bail!("it begins after {}", time_text(us)),
+                    None => Ok(None),
+                };
+            };
+            bytes += entry.payload().len();
+            is_ready = time_us != Some(None) || bytes > MAX_UNDATED_BYTES;
+            self.last = Some(entry.clone());
+            self.ahead.push_back(entry);
+            if is_ready {
+                let first = self
+                    .unconfirmed
+                    .or(self.ahead.front().map(|entry| entry.log_id.index));
+                self.unconfirmed = first.filter(|_| time_us == Some(None));
+            }
+        }
+        Ok(self.ahead.pop_front())
+    }
+
     fn next_entry(&mut self) -> anyhow::Result<Option<Entry>> {
-        let index = self.next_index();
+        let index = self
+            .ahead
+            .front()
+            .map_or(self.next_index(), |entry| entry.log_id.index);
         let entry = match self.until {
             Until::BeforeEntry(end) if index >= end => None,
-            Until::Time(us) => {
-                let entry = self.read()?;
-                entry.filter(|entry| self.time_us <= us || time_of(entry).is_none_or(|time_us| time_us <= us))
-            }
+            Until::Time(us) => self.read_until(us)?,
             _ => self.read()?,
         };
         let needed = self.base.needed_index;
@@ -266,7 +306,9 @@ impl<R: Read> Entries<'_, R> {
             "the earliest moment that it has is that of log entry {}",
             needed.max(1)
         );
-        self.last = entry.clone().or(self.last.take());
+        if self.ahead.is_empty() {
+            self.last = entry.clone().or(self.last.take());
+        }
         Ok(entry)
     }
 }
@@ -324,7 +366,15 @@ impl Catalog {
             return Ok((bases, time_us));
         }
         match ranges.iter().rfind(|range| is_before(range.first)) {
-            None => bail!("it begins at {}", time_text(first.time_us)),
+            None => bail!(
+                "it begins at {}{}",
+                time_text(first.time_us + 999_999),
+                if let Until::Time(us) = until {
+                    format!(", after {}", time_text(us))
+                } else {
+                    String::new()
+                }
+            ),
             Some(range) if range.last.index >= end.index => {
                 let (time, index) = (time_text(last.time_us), last.index);
                 bail!(

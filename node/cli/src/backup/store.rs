@@ -41,6 +41,9 @@ impl Store {
             Some(_) => anyhow::bail!(usage(
                 "a place is a folder or s3://bucket/prefix; name the server in AWS_ENDPOINT_URL"
             )),
+            None if place.starts_with("s3:") => {
+                anyhow::bail!(usage("a bucket is named s3://bucket/prefix, with two slashes"))
+            }
             None => Self::Folder(place.to_owned()),
         })
     }

@@ -19,7 +19,7 @@ use crate::outside::{self, Socket};
 /// The server must answer within this time.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(20);
 /// A server that sends no greeting within this time is taken to wait for TLS.
-const GREETING_TIMEOUT: Duration = Duration::from_secs(2);
+const GREETING_TIMEOUT: Duration = Duration::from_millis(1_500);
 const MAX_LINE_BYTES: u64 = 1 << 20;
 /// `nats-server` drops a client for which more is waiting.
 const MAX_MESSAGE_BYTES: usize = 64 << 20;
@@ -123,6 +123,8 @@ impl Connection {
                     (outside::secure(plain, host, &login.tls()?).await?, info)
                 }
                 Err(_) => {
+                    // The server's own timeout for the handshake may have passed meanwhile.
+                    let plain = outside::connect(host, server.port().unwrap_or(4222)).await?;
                     let mut socket = outside::secure(plain, host, &login.tls()?)
                         .await
                         .context("no greeting")?;

@@ -20,7 +20,7 @@ use super::{
     source::{Consumer, Source, Stream},
     target::Target,
 };
-use crate::{output::warn, publish::progress::Progress};
+use crate::{output::warn, progress::Progress};
 
 /// With more deleted messages, their list would be too large an answer. Then the stored ones are read instead.
 const MAX_LISTED_GAPS: u64 = 2_000_000;
@@ -33,21 +33,32 @@ const PROGRESS_PERIOD: Duration = Duration::from_secs(5);
 pub(super) struct Done {
     copied: u64,
     messages: u64,
-    consumers: usize,
-    /// Whether the source's clients have done something during the pass.
-    pub has_changed: bool,
+    pub origin: Origin,
+}
+
+/// The source at the start of a pass.
+pub(super) struct Origin {
+    stream: Stream,
+    consumers: Vec<Consumer>,
+}
+
+impl Origin {
+    /// Returns whether the source's clients have done something since.
+    pub(super) async fn has_changed(&self, source: &mut Source) -> anyhow::Result<bool> {
+        let (then, name) = (&self.stream, self.stream.name());
+        let now = source.stream(name, false).await?;
+        Ok(now.state.last_seq != then.state.last_seq
+            || (now.state.messages != then.state.messages && !then.has_ages())
+            || now.config != then.config
+            || source.consumers(name).await?.durable != self.consumers)
+    }
 }
 
 impl fmt::Display for Done {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self {
-            copied,
-            messages,
-            consumers,
-            ..
-        } = self;
+        let (Self { copied, messages, .. }, consumers) = (self, self.origin.consumers.len());
         let plural = |count: u64| if count == 1 { "" } else { "s" };
-        let (first, second) = (plural(*copied), plural(*consumers as u64));
+        let (first, second) = (plural(*copied), plural(consumers as u64));
         write!(
             f,
             "copied {copied} message{first}, now {messages} in all, and {consumers} consumer{second}"
@@ -80,9 +91,10 @@ pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) ->
             warn(&format!("{name}: {remark}"));
         }
     }
-    if let count @ 1.. = consumers.temporary {
+    if !consumers.temporary.is_empty() {
+        let names = consumers.temporary.join(", ");
         warn(&format!(
-            "{name}: left out the consumers without a durable name ({count})"
+            "{name}: left out the consumers without a durable name: {names}"
         ));
     }
     let end = Step::End {
@@ -93,25 +105,21 @@ pub(super) async fn run(source: &mut Source, target: &Target<'_>, name: &str) ->
             .collect(),
         last_us: Some(stream.state.last_ts.0).filter(|us| *us > 0),
     };
-    let (copy, now) = (
-        target.step(&stream, end).await?,
-        source.stream(name, false).await?,
-    );
-    let has_changed = now.state.last_seq != stream.state.last_seq
-        || (now.state.messages != stream.state.messages && !stream.has_ages())
-        || now.config != stream.config
-        || source.consumers(name).await?.durable != consumers.durable;
+    let copy = target.step(&stream, end).await?;
+    let (messages, is_exact) = (stream.state.messages, !stream.has_ages() && copy.can_continue);
+    let origin = Origin {
+        stream,
+        consumers: consumers.durable,
+    };
     ensure!(
-        has_changed || stream.has_ages() || !copy.can_continue || copy.messages == now.state.messages,
-        "the source has {} messages, but Wiber has {}",
-        now.state.messages,
+        !is_exact || copy.messages == messages || origin.has_changed(source).await?,
+        "the source has {messages} messages, but Wiber has {}",
         copy.messages
     );
     Ok(Done {
         copied,
         messages: copy.messages,
-        consumers: consumers.durable.len(),
-        has_changed,
+        origin,
     })
 }
 

@@ -77,7 +77,7 @@ pub(super) struct Consumer {
 pub(super) struct Consumers {
     pub durable: Vec<Consumer>,
     /// The number of others that wait for acknowledgements.
-    pub temporary: usize,
+    pub temporary: Vec<String>,
 }
 
 impl Stream {
@@ -236,7 +236,8 @@ impl Source {
         let temporary = all
             .extract_if(.., is_temporary)
             .filter(|of| of.config["ack_policy"] != "none")
-            .count();
+            .map(|of| of.name)
+            .collect();
         for consumer in &mut all {
             self.drop_settings(&mut consumer.config);
         }

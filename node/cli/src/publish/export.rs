@@ -11,12 +11,12 @@ use wiber_protocol::{
     line::{check_headers, check_key},
 };
 
-use super::progress::Progress;
 use crate::{
     exit_codes,
     format::escaped,
     nodes::NodesOptions,
     output::{print, warn},
+    progress::Progress,
     topic,
 };
 
@@ -38,7 +38,7 @@ pub(crate) struct ExportOptions {
 #[serde(tag = "export", rename_all = "lowercase")]
 pub(super) enum Edge {
     Start,
-    End,
+    End { records: u64 },
 }
 
 /// The export of a topic that replaces keys gives up after this many times its records, or of [`CHASED_RECORDS`].
@@ -54,7 +54,7 @@ pub(crate) fn run(options: &ExportOptions) -> anyhow::Result<()> {
 async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
     // A follower's list can lack the newest topics.
     let client = topic::client(topic::leader_first(nodes.to_vec()).await);
-    let mut is_whole = true;
+    let (mut is_whole, mut records) = (true, 0);
     let (mut pages, mut is_found) = (client.topic_pages(Some(pattern)), false);
     while let Some(page) = pages.next().await? {
         for topic in page.iter().filter(|topic| topic.topic != super::import::MARKS) {
@@ -66,7 +66,7 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
             } else {
                 Progress::new(Some(topic.records)).with_verb("exported")
             };
-            let printed = export_topic(&client, topic, &mut progress).await;
+            let printed = export_topic(&client, topic, &mut progress, &mut records).await;
             progress.clear();
             is_whole &= printed?;
         }
@@ -79,14 +79,15 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
         is_whole,
         "the export is incomplete; `wiber backup` copies everything"
     );
-    print_lines(&[Edge::End])
+    print_lines(&[Edge::End { records }])
 }
 
-/// Returns whether an import will give the same records.
+/// Adds the number of printed records to `total`. Returns whether an import will give the same records.
 async fn export_topic(
     client: &Client,
     topic: &TopicDetails,
     progress: &mut Progress,
+    total: &mut u64,
 ) -> anyhow::Result<bool> {
     if let Some(count @ 1..) = topic.delayed {
         warn(&format!("{}: left out {count} delayed messages", topic.topic));
@@ -133,6 +134,7 @@ async fn export_topic(
         }
         print_lines(&page.records)?;
         count += page.records.len() as u64;
+        *total += page.records.len() as u64;
         if replaces
             && next <= page.high_watermark
             && count > CHASED_ROUNDS * topic.records.max(CHASED_RECORDS)

@@ -27,13 +27,13 @@ use super::{
     batch::input::Batch,
     export::Edge,
     lines::{Lines, NumberedLine},
-    progress::Progress,
 };
 use crate::{
     exit_codes,
     from_nats::{self, FromNatsOptions},
     nodes::NodesOptions,
     output::{print, warn},
+    progress::Progress,
     topic,
 };
 
@@ -81,6 +81,8 @@ struct Import {
     topics: BTreeSet<String>,
     /// Whether an export has begun and not ended.
     is_open: bool,
+    /// The number of records before the last start or end of an export.
+    read_before: u64,
     /// The topics that get these settings when their records are stored.
     unfinished: Vec<(String, TopicChanges)>,
 }
@@ -142,8 +144,8 @@ async fn import(options: &ImportOptions, nodes: &[NodeSpec]) -> anyhow::Result<(
     progress.clear();
     result?;
     ensure!(lines.number() > 0, "the input is empty");
-    import.finish_topics(&client).await?;
     ensure!(!import.is_open, "{}", import.broke_off());
+    import.finish_topics(&client).await?;
     import.parts.values().try_for_each(Part::check_end)?;
     let (read, earlier) = (import.read, import.skipped);
     let skipped = (earlier > 0).then(|| format!("; an earlier import has stored the other {earlier}"));
@@ -182,10 +184,19 @@ impl Import {
             )
         })?;
         if fields.contains_key("export") {
-            let is_start = serde_json::from_value::<Edge>(fields.into())? == Edge::Start;
-            if std::mem::replace(&mut self.is_open, is_start) && is_start {
-                self.send(client).await?;
-                bail!(self.broke_off());
+            let edge = serde_json::from_value(fields.into())?;
+            let read = self.read - std::mem::replace(&mut self.read_before, self.read);
+            match (edge, std::mem::replace(&mut self.is_open, edge == Edge::Start)) {
+                (Edge::Start, true) => {
+                    self.send(client).await?;
+                    bail!(self.broke_off());
+                }
+                (Edge::End { records }, _) if records != read => {
+                    warn(&format!(
+                        "the export had {records} records, but the input has {read}"
+                    ));
+                }
+                _ => {}
             }
             return Ok(());
         }

@@ -129,10 +129,8 @@ fn a_topic_beyond_its_limit_is_imported_with_that_limit() {
     from.publish_lines(&["t"], numbered(2).as_bytes());
     from.await_output("history t -f %o,", "1,2,3,");
     let text = from.ok("export t");
-    assert_eq!(
-        import(&to, &text.replace(r#""text":"late""#, r#""text":7"#)).0,
-        Some(1)
-    );
+    let start: String = text.split_inclusive('\n').take(3).collect();
+    assert_eq!(import(&to, &start).0, Some(1));
     assert_eq!(import(&to, &text).0, Some(0));
     assert!(content(&to) == content(&from));
 }

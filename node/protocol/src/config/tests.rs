@@ -401,12 +401,12 @@ fn retention_and_limits_accept_numbers_with_units() {
         ("limits", "max_topics", "0", "a whole number above 0"),
         ("limits", "max_tracked_records", "2M", "a whole number above 0"),
         ("limits", "max_delayed_records", "-1", "a whole number above 0"),
-        ("limits", "max_message", "2MiB", "at most 1MiB"),
+        ("limits", "max_message", "9MiB", "at most 8MiB"),
         (
             "limits",
             "max_message",
             "65536",
-            "a size of at most 1MiB with its unit",
+            "a size of at most 8MiB with its unit",
         ),
     ] {
         let text = format!("{}{section}:\n  {key}: {bad}\n", block(0, ""));

@@ -10,8 +10,8 @@ use bytes::{Bytes, BytesMut};
 
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
-    import::Imported,
     schedule::{SCHEDULES_FORMAT, ScheduleOp},
+    stream_op::import::Imported,
     stream_op::{StreamMessage, StreamOp, Timing},
     topic_op::TopicAction,
     work_op::WorkOp,

@@ -7,10 +7,10 @@ use rand::{RngExt as _, seq::IteratorRandom as _};
 use wiber_broker::{
     jetstream::config::is_subject, observe::counters::count, platform::runtime, streams::Allowed,
 };
-use wiber_protocol::{ids::RaftId, record::MAX_BODY_BYTES};
+use wiber_protocol::ids::RaftId;
 
 use super::{COPY_WORK_BYTES, ConnectionId, Key, OBSERVER, Options, Party, Router, Subscribers};
-use crate::nats::op::{MAX_NODE_BODY_BYTES, Message};
+use crate::nats::op::Message;
 
 /// The receivers of one message.
 #[derive(Default)]
@@ -149,13 +149,10 @@ impl Router {
         let shared = self.memory.share(message.body);
         for (node, queues) in nodes {
             let (bytes, is_redirected) = (message.body.len(), to != message.subject);
-            let link = self.links.with_space(node).filter(|link| {
-                if link.is_extended {
-                    bytes <= MAX_NODE_BODY_BYTES
-                } else {
-                    bytes <= MAX_BODY_BYTES && !is_redirected
-                }
-            });
+            let link = self
+                .links
+                .with_space(node)
+                .filter(|link| bytes <= link.max_body_bytes && (link.is_extended || !is_redirected));
             let Some(outbox) = link.map(|link| &link.outbox) else {
                 count(&self.counters.nats_dropped);
                 continue;

@@ -15,6 +15,7 @@ pub(super) struct Link {
     pub outbox: Arc<Outbox>,
     /// Whether the node knows the operations `TO`, `WEIGHT` and `NODE`, and takes larger messages than a client may send.
     pub is_extended: bool,
+    pub max_body_bytes: usize,
 }
 
 #[derive(Default)]
@@ -75,7 +76,12 @@ impl Links {
 
 impl Router {
     /// Returns the outbox for a new connection to `node`. It begins with all subscriptions of this node's clients.
-    pub(in crate::nats) fn open_to(&mut self, node: RaftId, is_extended: bool) -> Arc<Outbox> {
+    pub(in crate::nats) fn open_to(
+        &mut self,
+        node: RaftId,
+        is_extended: bool,
+        max_body_bytes: usize,
+    ) -> Arc<Outbox> {
         let outbox = Outbox::new(self.memory.clone());
         if is_extended {
             outbox.push(&self.links.presence);
@@ -94,6 +100,7 @@ impl Router {
             Link {
                 outbox: outbox.clone(),
                 is_extended,
+                max_body_bytes,
             },
         );
         outbox

@@ -20,7 +20,7 @@ use super::{LEADER_TIMEOUT, ManagedStream, Stream, Streams};
 use crate::{
     broker::Route,
     jetstream::{config, error::ApiError},
-    rights::TopicRight,
+    rights::SubjectUse,
 };
 
 /// A stream that the user may fill with any messages.
@@ -45,7 +45,8 @@ impl Streams {
         let result = async {
             let ManagedStream(stream) = self.managed(&name)?;
             stream.require_manage(None)?;
-            stream.require(TopicRight::Publish)?;
+            stream.require_read(None)?;
+            stream.require_subjects(SubjectUse::publish(&name, Some(">")))?;
             let import = Import { stream, created_us };
             let remarks = Box::pin(import.step(step)).await?;
             Ok::<_, ApiError>(import.answer(remarks))
@@ -93,12 +94,18 @@ impl Import<'_> {
                 last,
             } => self.append(after, messages, last).await?,
             Step::Consumers { consumers } => return self.place_consumers(consumers).await,
+            Step::End { .. } if self.has_ended() => {}
             Step::End { consumers, last_us } => {
                 self.delete_other_consumers(consumers).await?;
                 self.commit_ops([ImportOp::End { last_us }]).await?;
             }
         }
         Ok(Vec::new())
+    }
+
+    fn has_ended(&self) -> bool {
+        let copy = self.stream.replica.state().streams.copy(self.stream.name);
+        copy.is_some_and(|copy| !copy.is_open)
     }
 
     fn answer(&self, remarks: Vec<String>) -> Answer {

@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// Longer input is refused. This is enough for the largest batch with JSON escapes in UTF-16.
-const MAX_INPUT_BYTES: u64 = 32 << 20;
+const MAX_INPUT_BYTES: u64 = 128 << 20;
 /// The fields that the cluster assigns. They are ignored, so that the output of `wiber history --json` is a batch.
 const ASSIGNED: [&str; 13] = [
     "header_block",
@@ -84,7 +84,7 @@ pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
         .context("cannot read the messages")?;
     ensure!(
         bytes.len() as u64 <= MAX_INPUT_BYTES,
-        "a batch has at most 2 MiB of messages; split the input, or use `wiber import`"
+        "a batch has at most 2 MiB of messages, unless limits.max_message is raised; split the input, or use `wiber import`"
     );
     let text = String::from_utf8(PlainText::new(true).convert(&bytes, true))
         .context("save the messages as UTF-8")?;
@@ -92,19 +92,24 @@ pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
         .lines()
         .map(|line| plain_text::message(line).unwrap_or_default())
         .collect();
-    let mut batch = Batch::default();
+    let (mut batch, mut is_open) = (Batch::default(), false);
     for value in Deserializer::from_str(&lines.join("\n")).into_iter() {
         let values = match value.context("expected one JSON object for each message")? {
             Value::Array(values) => values,
             value => vec![value],
         };
         for value in values {
+            if let Some(edge) = value.get("export") {
+                is_open = edge == "start";
+                continue;
+            }
             let number = batch.ids.len() + 1;
             batch
                 .add(value, format!("{batch_id}-{number}"))
                 .with_context(|| format!("message {number}"))?;
         }
     }
+    ensure!(!is_open, "the export is not whole: its last line is missing");
     ensure!(!batch.ids.is_empty(), "the input has no message (see --help)");
     Ok(batch)
 }

@@ -1,5 +1,5 @@
 //! A stream is copied in two passes while nodes lose power. Each step goes to all nodes at once, like repeats that meet
-//! their originals.
+//! their originals. Then the messages that its consumer has given up are redriven in the same way.
 
 use std::time::Duration;
 
@@ -8,6 +8,7 @@ use serde_json::json;
 use tokio::time::{Instant, sleep, timeout};
 use wiber_protocol::import::{Message, Position, Request, SourceConsumer, Step, Unacknowledged};
 use wiber_sim::{
+    clients::Wire,
     cluster::Cluster,
     dice::Dice,
     host::{End, Host},
@@ -17,6 +18,7 @@ use wiber_state::mutant::{self, Mutant};
 
 const TIMEOUT: Duration = Duration::from_secs(7);
 const UNACKNOWLEDGED: usize = 3;
+const GIVEN_UP: usize = 4;
 
 async fn insist(cluster: &Cluster, dice: &Dice, step: Step) {
     let request = Request {
@@ -93,10 +95,15 @@ async fn pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>) {
             wait_ms: 3_600_000,
         });
     let consumers = vec![SourceConsumer {
-        config: json!({ "name": "c", "durable_name": "c", "ack_policy": "explicit" }).to_string(),
+        config: json!({ "name": "c", "durable_name": "c", "ack_policy": "explicit", "max_deliver": 2 })
+            .to_string(),
         position: Position {
             delivered: (10, source[9].sequence),
             unacknowledged: open.collect(),
+            given_up: source[UNACKNOWLEDGED..][..GIVEN_UP]
+                .iter()
+                .map(|message| message.sequence)
+                .collect(),
             ..Position::default()
         },
         unacknowledged_count: None,
@@ -106,13 +113,32 @@ async fn pass(cluster: &Cluster, dice: &Dice, source: &mut Vec<Message>) {
     insist(cluster, dice, Step::End { consumers, last_us }).await;
 }
 
+/// Redrives what the consumer has given up, at all nodes at once.
+async fn redrive(cluster: &Cluster, dice: &Dice) {
+    let at_node = async |at| {
+        let mut wire = Wire::connect(cluster, at)?;
+        wire.send("REDRIVE S c --all --nats").await?;
+        wire.line(TIMEOUT)
+            .await
+            .filter(|line| line.starts_with("OK redriven"))
+    };
+    cluster.hosts[dice.index(3)].die_after_disk_steps(dice.between(1, 3), true);
+    for _ in 0..100 {
+        if join_all((0..3).map(at_node)).await.iter().any(Option::is_some) {
+            return;
+        }
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
 /// Returns `None` while the node cannot answer.
 async fn has_copy(host: &Host, source: &[Message]) -> Option<bool> {
     let streams = host.session()?.streams(Instant::now() + TIMEOUT).await.ok()?;
     let stream = streams.readable("S").ok()?;
     let (info, consumer) = (stream.info().await.ok()?, stream.consumer_info("c").await.ok()?);
     let counts = [info.messages, consumer.unacknowledged, consumer.undelivered];
-    let mut is_equal = counts == [source.len(), UNACKNOWLEDGED, source.len() - 10].map(|count| count as u64);
+    let mut is_equal =
+        counts == [source.len(), UNACKNOWLEDGED + GIVEN_UP, source.len() - 10].map(|count| count as u64);
     for message in source {
         let request = serde_json::from_value(json!({ "seq": message.sequence })).expect("a request");
         let (_, record) = stream.get(&request).await.ok()?;
@@ -128,6 +154,7 @@ fn is_copied(seed: u64, broken: Option<Mutant>) -> bool {
         let (dice, mut source) = (Dice::new(seed, "import", 0), Vec::new());
         pass(cluster, &dice, &mut source).await;
         pass(cluster, &dice, &mut source).await;
+        redrive(cluster, &dice).await;
         for host in cluster.hosts.iter() {
             host.order(End::PowerLoss);
             for _ in 0..60 {

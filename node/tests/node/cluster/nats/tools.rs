@@ -4,6 +4,15 @@ use super::*;
 
 const SECOND: u64 = 1_000_000_000;
 
+/// Waits for a message of a consumer of the stream `S`, and returns its first line.
+fn pull(cluster: &Cluster, consumer: &str) -> String {
+    let mut client = Client::of(cluster, 0);
+    client.conn.send(format!(
+        "SUB _INBOX.p 1\r\nPUB $JS.API.CONSUMER.MSG.NEXT.S.{consumer} _INBOX.p 0\r\n\r\n"
+    ));
+    client.line()
+}
+
 #[test]
 fn a_description_has_the_versions_and_as_many_replicas_as_were_asked_for() {
     let mut cluster = start();
@@ -93,7 +102,7 @@ fn a_new_ack_wait_reaches_the_messages_that_are_out() {
     let config = |ack_wait: u64| json!({ "ack_policy": "explicit", "ack_wait": ack_wait });
     for ack_wait in [3_600 * SECOND, SECOND] {
         client.add_consumer("S", "c", config(ack_wait));
-        assert_eq!(client.request("$JS.API.CONSUMER.MSG.NEXT.S.c", "", "1"), 1);
+        assert!(pull(&cluster, "c").starts_with("HMSG S 1 $JS.ACK.S.c."));
     }
 }
 
@@ -121,7 +130,7 @@ fn a_start_time_is_exact_to_the_nanosecond_and_a_single_attempt_is_no_redelivery
         "once",
         json!({ "ack_policy": "explicit", "max_deliver": 1, "ack_wait": SECOND / 10 }),
     );
-    client.request("$JS.API.CONSUMER.MSG.NEXT.S.once", "", "1");
+    pull(&cluster, "once");
     let info = wait_for("the end of the attempt", TIMEOUT, || {
         Some(client.api("CONSUMER.INFO.S.once", &json!({}))).filter(|info| info["num_ack_pending"] == 0)
     });

@@ -35,7 +35,7 @@ impl Import<'_> {
             _ => return None,
         };
         Some(format!(
-            "{reason}, so an import would undo their work; to begin again, run `wiber topics delete {name}`"
+            "{reason}, so the import does not touch it. Only if you need nothing that Wiber has there, run `wiber topics delete {name}` and repeat"
         ))
     }
 

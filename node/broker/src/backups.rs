@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::Instant};
 use wiber_folder::atomic_file::AtomicFiles;
 use wiber_protocol::status::{BackupAges, BackupEvent};
+use wiber_storage::Log;
 
 use crate::platform::runtime;
 
@@ -24,7 +25,7 @@ struct Times {
 #[derive(Default)]
 pub(crate) struct Backups {
     /// The number of backups that are reading the whole log.
-    pub(super) running: watch::Sender<usize>,
+    pub(crate) running: watch::Sender<usize>,
     times: watch::Sender<Times>,
     /// The last entry that a continuous backup has, and when it has said so.
     follower: parking_lot::Mutex<Option<(u64, Instant)>>,
@@ -58,9 +59,13 @@ impl Backups {
         *self.running.borrow() > 0
     }
 
-    /// Returns whether a continuous backup will soon ask for an entry up to `index`.
-    pub(crate) fn is_followed_below(&self, index: u64) -> bool {
-        (self.follower.lock()).is_some_and(|(has, at)| has < index && at.elapsed() < FOLLOWER_PATIENCE)
+    /// Returns whether the deletion of the log up to `cut`, which has waited since `began`, waits on for a continuous backup.
+    /// It does not if that backup has missed an entry already.
+    pub(crate) fn is_followed(&self, log: &Log, cut: u64, began: Instant) -> bool {
+        let deleted = log.purged().map_or(0, |(_, index)| index);
+        let needs =
+            |(has, at): (u64, Instant)| (deleted..cut).contains(&has) && at.elapsed() < FOLLOWER_PATIENCE;
+        began.elapsed() < FOLLOWER_PATIENCE && self.follower.lock().is_some_and(needs)
     }
 
     /// Loads the times from the file at `path`, and then saves their changes. So a backup that has stopped is still missed
