@@ -210,12 +210,17 @@ fn tools(group: Group, filter: Memo<Filter>, list: Loaded<JobList>, actions: Act
     };
     // The buttons must not seem to mean a text that is only typed.
     let is_applied = move || typed.read().trim() == filter.read().find;
+    // A parked job whose dead letter is deleted is counted, but not listed.
+    let has_jobs = move || {
+        list.read(|list| !list.jobs.is_empty())
+            || (!is_filtered() && group.read(|_, group| count_of(group, filter.read().state)) > 0)
+    };
     let buttons = [0, 1].map(|at| {
         let verb = move || {
             verbs(filter.read().state)
                 .get(at)
                 .copied()
-                .filter(|_| may_operate && is_applied() && list.read(|list| !list.jobs.is_empty()))
+                .filter(|_| may_operate && is_applied() && has_jobs())
         };
         button(
             "word",

@@ -6,7 +6,7 @@ use leptos_router::hooks::use_location;
 use serde::de::IgnoredAny;
 use serde_json::json;
 use wiber_api::{board::Errors, role::UserRole};
-use wiber_protocol::{jobs::JobState, progress::Harm};
+use wiber_protocol::progress::Harm;
 
 use super::{
     Group, Groups,
@@ -86,17 +86,11 @@ fn causes(group: Group, errors: Loaded<Errors>) -> Memo<Causes> {
         )
     });
     memo(move || {
-        let state = match worst.get() {
-            Some(Harm::Dead | Harm::Parked) => JobState::Dead,
-            _ => JobState::Retrying,
-        };
+        let is_about_dead = matches!(worst.get(), Some(Harm::Dead | Harm::Parked));
         let error = errors.read(|errors| {
+            let counts_dead = is_about_dead || errors.kinds.iter().all(|of| of.retrying == 0);
             let count = |of: &&wiber_api::board::ErrorKind| {
-                if state == JobState::Dead {
-                    of.dead
-                } else {
-                    of.retrying
-                }
+                if counts_dead { of.dead } else { of.retrying }
             };
             let most = errors.kinds.iter().rev().max_by_key(count)?;
             let (text, all) = (&most.text, errors.kinds.iter().map(|of| count(&of)).sum::<u64>());

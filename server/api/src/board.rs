@@ -80,7 +80,8 @@ pub fn cause(job: &ListedJob) -> &str {
 
 /// Python ends a traceback with the cause and JavaScript begins with it, and both indent the rest.
 fn cause_line(error: &str) -> Option<&str> {
-    let mut lines = error.lines().filter(|line| line.contains(char::is_alphanumeric));
+    let lines = error.lines().filter(|line| line.contains(char::is_alphanumeric));
+    let mut lines = lines.map(|line| line.trim_start().strip_prefix("[cause]: ").unwrap_or(line));
     let is_noise = |line: &str| {
         line.starts_with(char::is_whitespace) || line.ends_with(':') || line.starts_with("Node.js v")
     };
@@ -163,6 +164,10 @@ mod tests {
             (
                 "TypeError: x is null\n    at run (/a.js:1:2) {\n  code: 7\n}\n\nNode.js v20.1.0",
                 "TypeError: x is null",
+            ),
+            (
+                "TypeError: fetch failed\n    at a {\n  [cause]: Error: certificate expired\n      at b\n}",
+                "Error: certificate expired",
             ),
             ("HTTP Error 503: order 404", "HTTP Error 503: order #"),
             (

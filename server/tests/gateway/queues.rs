@@ -292,15 +292,11 @@ fn reject_all(home: &Home, count: usize) {
 
 #[test]
 fn a_filtered_redrive_passes_the_letters_of_a_former_topic() {
-    let home = with_queue(&["a", "b", "c"]);
-    reject_all(&home, 3);
-    call(&home, "DELETE /api/topics/q", "", 200);
-    call(&home, "PUT /api/queues/q", "{}", 200);
-    batch(
-        &home,
-        ["d", "e"].iter().map(|key| json!({"topic": "q", "key": key})),
-        200,
-    );
+    let home = with_queue(&["a", "b"]);
+    let headers =
+        json!({"dead-topic": "q", "dead-group": "workers", "dead-offset": "99", "dead-error": "no"});
+    let letter = json!({"topic": "dead.q.workers", "message": "old", "headers": headers});
+    batch(&home, std::iter::repeat_n(letter, 3), 200);
     reject_all(&home, 2);
     let act = |action| {
         post(
@@ -311,10 +307,9 @@ fn a_filtered_redrive_passes_the_letters_of_a_former_topic() {
         )
     };
     let (counted, redriven) = (act("count"), act("redrive"));
-    assert_eq!(redriven["count"], 2, "{redriven}");
     assert_eq!(
-        counted["count"].as_u64(),
-        redriven["outdated"].as_u64().map(|outdated| outdated + 2)
+        [&counted["count"], &redriven["count"], &redriven["outdated"]],
+        [5, 2, 3]
     );
 }
 
