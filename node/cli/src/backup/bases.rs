@@ -102,6 +102,7 @@ impl Follower<'_> {
             follows_gap: self.begin_base(base, reader.header.cluster_id == self.cluster_id)?,
             ..Parts::default()
         };
+        self.report();
         let (key, mut bytes) = (|part| Catalog::base_key(self.cluster_id, base, part), 0);
         loop {
             let entry = reader.next_entry().context("cannot take a base")?;

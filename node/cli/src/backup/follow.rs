@@ -43,6 +43,7 @@ pub(super) struct Follower<'a> {
     pub keep: Duration,
     pub progress: Mutex<Progress>,
     pub has_ended: AtomicBool,
+    reporting: Mutex<()>,
 }
 
 pub(super) struct Progress {
@@ -131,6 +132,7 @@ fn follow(
             keep,
             progress: Mutex::new(progress),
             has_ended: AtomicBool::new(false),
+            reporting: Mutex::new(()),
         };
         print(&format!(
             "backing up cluster {} to {store}\n",
@@ -138,7 +140,7 @@ fn follow(
         ))?;
         let ended = thread::scope(|scope| {
             let bases = scope.spawn(|| follower.keep_bases(has_begun));
-            scope.spawn(|| follower.report());
+            scope.spawn(|| follower.keep_reporting());
             let ended = follower.store_pieces(claim, || stops.load(Relaxed) || bases.is_finished());
             follower.has_ended.store(true, Relaxed);
             ended.and(bases.join().expect("taking bases does not panic"))
@@ -256,29 +258,34 @@ impl Follower<'_> {
         Ok(bytes.len() >= FULL_PIECE_BYTES)
     }
 
-    /// Tells the nodes how far the backup is, also while the place fails.
-    fn report(&self) {
-        loop {
-            let event = {
-                let progress = self.progress.lock();
-                let ranges = || progress.catalog.ranges().pop();
-                let position = progress.position.map(|(moment, _)| moment);
-                let newest = position
-                    .filter(|_| progress.is_restorable())
-                    .or_else(|| Some(ranges()?.last));
-                BackupEvent::Follows {
-                    index: position.map(|moment| moment.index),
-                    time_us: newest.map(|moment| moment.time_us),
-                }
-            };
-            // A node that does not answer now gets the next report.
-            drop(
-                self.runtime
-                    .block_on(nodes::tell(self.nodes, self.cluster_id, event)),
-            );
-            if !self.pause(ROUND / 2) {
-                return;
+    /// Tells the nodes how far the backup is, so that they keep the later entries for it.
+    pub(super) fn report(&self) {
+        // An older report must not arrive last.
+        let _turn = self.reporting.lock();
+        let event = {
+            let progress = self.progress.lock();
+            let ranges = || progress.catalog.ranges().pop();
+            let position = progress.position.map(|(moment, _)| moment);
+            let newest = position
+                .filter(|_| progress.is_restorable())
+                .or_else(|| Some(ranges()?.last));
+            BackupEvent::Follows {
+                index: position.map(|moment| moment.index),
+                time_us: newest.map(|moment| moment.time_us),
             }
+        };
+        // A node that does not answer now gets the next report.
+        drop(
+            self.runtime
+                .block_on(nodes::tell(self.nodes, self.cluster_id, event)),
+        );
+    }
+
+    /// Reports until the claim ends, also while the place fails.
+    fn keep_reporting(&self) {
+        self.report();
+        while self.pause(ROUND / 2) {
+            self.report();
         }
     }
 }
