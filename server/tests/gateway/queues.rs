@@ -295,7 +295,7 @@ fn a_filtered_redrive_passes_the_letters_of_a_former_topic() {
     let home = with_queue(&["a", "b"]);
     let headers =
         json!({"dead-topic": "q", "dead-group": "workers", "dead-offset": "99", "dead-error": "no"});
-    let letter = json!({"topic": "dead.q.workers", "message": "old", "headers": headers});
+    let letter = json!({"topic": "dead.q.workers", "text": "old", "headers": headers});
     batch(&home, std::iter::repeat_n(letter, 3), 200);
     reject_all(&home, 2);
     let act = |action| {
