@@ -29,7 +29,7 @@ async def fetch(client: Client, stream: str, consumer: str, count: int) -> list[
     return []
 
 
-async def content(client: Client, stream: str) -> AsyncIterator[tuple[object, ...]]:
+async def content(client: Client, stream: str) -> AsyncIterator[tuple[int, int, str, object, bytes]]:
     """Yields the sequence, the time in microseconds, the subject, the headers and the body of each message."""
     config = {"name": "reader", "ack_policy": "none"}
     left = (await call(client, f"CONSUMER.CREATE.{stream}.reader", {"stream_name": stream, "config": config}))[
@@ -51,16 +51,20 @@ async def assert_same(source: Client, copy: Client, stream: str) -> None:
     states = [(await call(client, f"STREAM.INFO.{stream}"))["state"] for client in (source, copy)]
     for name in "messages", "first_seq", "last_seq", "num_deleted", "num_subjects", "consumer_count":
         assert states[0].get(name) == states[1].get(name), f"{stream}: {states}"
-    for name in (await call(source, f"CONSUMER.NAMES.{stream}"))["consumers"]:
-        theirs, ours = [await call(client, f"CONSUMER.INFO.{stream}.{name}") for client in (source, copy)]
-        for info in theirs, ours:
-            info["delivered"] = info["delivered"]["stream_seq"], info["delivered"]["consumer_seq"]
-        for field in "delivered", "num_pending", "num_ack_pending":
-            assert theirs[field] == ours[field], f"{name}: {theirs} and {ours}"
-    copied = content(copy, stream)
+    copied, stored = content(copy, stream), []
     async for message in content(source, stream):
         assert message == (ours_next := await anext(copied)), f"{message} became {ours_next}"
+        stored.append((message[0], message[2]))
     assert await anext(copied, None) is None
+    for name in (await call(source, f"CONSUMER.NAMES.{stream}"))["consumers"]:
+        theirs, ours = [await call(client, f"CONSUMER.INFO.{stream}.{name}") for client in (source, copy)]
+        for field in "stream_seq", "consumer_seq":
+            assert theirs["delivered"][field] == ours["delivered"][field], f"{name}: {theirs} and {ours}"
+        assert theirs["num_ack_pending"] == ours["num_ack_pending"], f"{name}: {theirs} and {ours}"
+        # The count of nats-server can be off by one after a message was deleted right behind its publish.
+        wanted, position = theirs["config"].get("filter_subject"), theirs["delivered"]["stream_seq"]
+        waiting = sum(sequence > position and wanted in (None, subject) for sequence, subject in stored)
+        assert ours["num_pending"] == waiting, f"{name}: {waiting} messages wait, not as in {ours}"
 
 
 async def move(lab: Lab, count: int) -> None:
