@@ -11,6 +11,7 @@ pub mod nats;
 mod node;
 mod peer;
 mod program;
+mod rare;
 mod reload;
 mod security;
 pub mod socket;

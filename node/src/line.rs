@@ -23,7 +23,7 @@ use wiber_net::{
     vanished::Watch,
 };
 
-use crate::security::Gate;
+use crate::{rare::rare, security::Gate};
 
 pub use self::{connection::run as serve_client, subscription::LAG_RECORDS};
 
@@ -75,8 +75,8 @@ pub async fn serve(listener: Listener, gate: Arc<Gate>, clients: Arc<Clients>, s
             wiber_broker::observe::counters::count(&counters.connections_open);
             tokio::select! {
                 biased;
-                () = stop.cancelled() => {}
-                () = slot.vanished() => {}
+                () = rare(stop.cancelled()) => {}
+                () = rare(slot.vanished()) => {}
                 () = connection::over_tcp(stream, &gate, clients) => {}
             }
             wiber_broker::observe::counters::uncount(&counters.connections_open);

@@ -42,7 +42,7 @@ use self::{
     jetstream::JetStream,
     router::{ConnectionId, Router},
 };
-use crate::security::Gate;
+use crate::{rare::rare, security::Gate};
 
 pub(crate) use self::greeting::Info;
 pub use self::pipes::Pipes;
@@ -153,9 +153,9 @@ impl Port {
                 };
                 tokio::select! {
                     biased;
-                    () = port.stop.cancelled() => {}
-                    () = port.node.session.await_end_of_service() => {}
-                    () = slot.vanished() => {}
+                    () = rare(port.stop.cancelled()) => {}
+                    () = rare(port.node.session.await_end_of_service()) => {}
+                    () = rare(slot.vanished()) => {}
                     served = serve => if let Err(error) = served {
                         tracing::debug!(target: "nats", "cannot serve {peer}: {error}");
                     },

@@ -27,7 +27,7 @@ use self::{
 use super::{
     Clients,
     order::{Order, Progress},
-    responder::{self, Step},
+    responder::{self, Head, Step},
     strangers,
 };
 use crate::{
@@ -80,6 +80,7 @@ pub(super) async fn serve(
         turn_bytes: 0,
         pending_publish: None,
         batch: None,
+        heads: Vec::new(),
         read_bytes: IDLE_READ_BYTES,
         large_input: None,
     };
@@ -117,6 +118,8 @@ struct Reader<'a> {
     /// The `PUBLISH` command whose body has not been read yet.
     pending_publish: Option<Message>,
     batch: Option<OpenBatch>,
+    /// The batches in the writer. If there are any, it has no other records.
+    heads: Vec<Head>,
     /// The size of the read buffer for the next read, in bytes.
     read_bytes: usize,
     /// The permit to receive a large line, body or batch, and the client's deadline to send all of it.
@@ -160,7 +163,7 @@ impl Reader<'_> {
                 }
             }
             // Publishes that arrived together are submitted together.
-            if self.submit().await.is_none() {
+            if self.submit().await.is_none() || self.announce_batch().await.is_none() {
                 return false;
             }
             match self.receive(&mut input, &mut lines).await {

@@ -27,7 +27,10 @@ use wiber_protocol::{
 };
 
 use super::{Clients, order::Progress, refusals, subscription::Form};
-use crate::socket::{Input, Output};
+use crate::{
+    rare::rare,
+    socket::{Input, Output},
+};
 
 /// Output is written to the socket when it reaches this size in bytes, or when no command or page is waiting.
 const FLUSH_BYTES: usize = 64 << 10;
@@ -40,11 +43,15 @@ const PENDING_PAGES: usize = 2;
 /// Maximum number of subscriptions of one connection. At this limit, a further subscription is refused.
 const MAX_SUBSCRIPTIONS: usize = 1_024;
 
+/// The place of a batch's first record in its submission, and the number of its messages. The answer to the `BATCH` line
+/// goes there.
+pub(super) type Head = (usize, u64);
+
 /// What the responder has to answer next.
 pub(super) enum Step {
     /// A finished answer.
     Line(Vec<u8>),
-    Publish(Submitted),
+    Publish(Submitted, Vec<Head>),
     /// The line of a valid command that writes nothing through the connection's writer.
     Command(Box<[u8]>),
     /// A pull that was submitted behind an answer, and its wait in milliseconds.
@@ -110,9 +117,9 @@ pub(super) async fn run(
     let finished = tokio::select! {
         biased;
         // The client then looks for another node. Clients that connect after that are told the reason.
-        () = session.await_end_of_service() => Err(Disconnected),
+        () = rare(session.await_end_of_service()) => Err(Disconnected),
         finished = responder.answer_all(steps, deliveries) => finished,
-        () = account.disconnected() => Err(Disconnected),
+        () = rare(account.disconnected()) => Err(Disconnected),
     };
     if let Some(input) = finished.ok()? {
         return Some((input, responder.write));
@@ -209,9 +216,9 @@ impl Responder<'_> {
             };
             let before = (self.last_number, self.subscriptions.len());
             match step {
-                Some(Step::Publish(submitted)) => {
+                Some(Step::Publish(submitted, heads)) => {
                     self.awaits_half = self.is_member;
-                    self.publish(submitted, &mut deliveries).await?;
+                    self.publish(submitted, &heads, &mut deliveries).await?;
                     if steps.is_empty() && deliveries.is_empty() {
                         self.await_other_half().await;
                     }

@@ -26,7 +26,10 @@ use wiber_net::{
 };
 
 use super::{Access, Login, Rules, transport::ACCEPTED, users::Account};
-use crate::socket::{Input, Output};
+use crate::{
+    rare::rare,
+    socket::{Input, Output},
+};
 
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).
 pub(crate) const TLS_START: [u8; 2] = [22, 3];
@@ -258,7 +261,7 @@ impl Gate {
         let expiry = OptionFuture::from(slot.map(|slot| slot.await_expiry(caller.authenticated.clone())));
         tokio::select! {
             biased;
-            () = caller.revoked() => None,
+            () = rare(caller.revoked()) => None,
             output = serve(stream, caller.clone()) => Some(output),
             Some(()) = expiry => None,
         }
@@ -276,7 +279,7 @@ impl Gate {
         {
             tokio::select! {
                 biased;
-                () = caller.revoked() => {}
+                () = rare(caller.revoked()) => {}
                 () = serve(input, output, session) => {}
             }
         }

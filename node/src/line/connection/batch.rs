@@ -1,5 +1,5 @@
 //! Collects the parts of a `BATCH`. Nothing is submitted before the last part has arrived. Then all parts go into one
-//! submission, which is never split between log entries.
+//! submission, which is never split between log entries. Batches that arrive together share a submission.
 //!
 //! A batch that grows large needs the same permit as a large message, with the same timeout. The connection holds one
 //! permit for the whole batch and meanwhile waits only for its client, so connections cannot wait for each other in a
@@ -21,6 +21,8 @@ pub(super) type Part = Result<Message, Vec<u8>>;
 #[derive(Default)]
 pub(super) struct OpenBatch {
     count: usize,
+    /// Whether the responder has the answer to the `BATCH` line.
+    is_announced: bool,
     /// The acknowledgement that the batch finishes, or the answer line that refuses it.
     finish: Option<Result<Finish, Vec<u8>>>,
     parts: Vec<Part>,
@@ -51,19 +53,22 @@ impl OpenBatch {
 }
 
 impl Reader<'_> {
-    pub(super) async fn open_batch(
-        &mut self,
-        count: usize,
-        finish: Option<Result<Finish, Vec<u8>>>,
-    ) -> Option<()> {
-        self.step(Step::line(Reply::Batch { count: count as u64 }))
-            .await?;
+    pub(super) fn open_batch(&mut self, count: usize, finish: Option<Result<Finish, Vec<u8>>>) {
         self.batch = Some(OpenBatch {
             count,
             finish,
             ..OpenBatch::default()
         });
-        Some(())
+    }
+
+    /// Answers the `BATCH` line of the open batch now, because the client may wait for that.
+    pub(super) async fn announce_batch(&mut self) -> Option<()> {
+        let Some(batch) = self.batch.as_mut().filter(|batch| !batch.is_announced) else {
+            return Some(());
+        };
+        batch.is_announced = true;
+        let count = batch.count as u64;
+        self.step(Step::line(Reply::Batch { count })).await
     }
 
     /// Adds a `PUBLISH` to the open batch. Outside a batch, publishes or refuses it at once.
@@ -92,12 +97,16 @@ impl Reader<'_> {
 
     /// Publishes the open batch, if there is one. If a part is missing or refused, refuses all parts.
     pub(super) async fn close_batch(&mut self) -> Option<()> {
-        let Some(batch) = self.batch.take() else {
+        let Some(batch) = &self.batch else {
             return Some(());
         };
         // A client that does not read its answers must not keep the permit.
         self.large_input = None;
         let is_valid = batch.is_complete() && batch.parts.iter().all(Result::is_ok);
+        if !is_valid || matches!(batch.finish, Some(Err(_))) {
+            self.announce_batch().await?;
+        }
+        let batch = self.batch.take()?;
         let finish = match batch.finish.transpose() {
             Ok(finish) => finish,
             Err(refusal) if is_valid => {
@@ -106,9 +115,14 @@ impl Reader<'_> {
             Err(_) => None,
         };
         if is_valid {
+            let head = (self.writer.len(), batch.count as u64);
             let messages = batch.parts.into_iter().flatten().collect();
             self.writer.publish_all(finish.as_ref(), messages);
-            return self.submit().await;
+            if batch.is_announced {
+                return self.submit().await;
+            }
+            self.heads.push(head);
+            return self.submit_if_full().await;
         }
         for part in batch.parts {
             let answer = part.map_or_else(Step::Line, |message| {

@@ -54,6 +54,13 @@ impl Reader<'_> {
         {
             return Next::Drop;
         }
+        // A full disk refuses a submission as a whole, and must not refuse an acknowledgement for a batch beside it.
+        if self.batch.is_none()
+            && parsed.as_ref().is_ok_and(begins_batch) == self.heads.is_empty()
+            && self.submit().await.is_none()
+        {
+            return Next::Drop;
+        }
         match parsed {
             Ok(Command::Publish(publish)) => {
                 let body_bytes = publish.body_bytes;
@@ -200,7 +207,10 @@ impl Reader<'_> {
                 let body = LineSplitter::body_in(text, body.as_bytes());
                 self.writer.publish_text(topic, id, body).await
             }
-            Command::Batch { count } => return self.open_batch(count, None).await,
+            Command::Batch { count } => {
+                self.open_batch(count, None);
+                return Some(());
+            }
             Command::Topic(change) => Box::pin(self.change_topic(&change)).await?,
             Command::Ack {
                 topic,
@@ -231,9 +241,8 @@ impl Reader<'_> {
                 // The messages of a refused finish must not be stored one by one.
                 WorkRequest::Finish { receipt, count } => {
                     let finish = self.writer.finish((topic, group), receipt).await;
-                    return self
-                        .open_batch(count, Some(finish.map_err(refusals::write)))
-                        .await;
+                    self.open_batch(count, Some(finish.map_err(refusals::write)));
+                    return Some(());
                 }
                 WorkRequest::Answer { receipt, verdict } => {
                     self.writer.answer((topic, group), &receipt, verdict).await
@@ -334,7 +343,8 @@ impl Reader<'_> {
             // If the client does not read its answers, the responder's queue fills up, and the node stops reading from
             // the client.
             let place = self.steps.reserve().await.ok()?;
-            place.send(Step::Publish(self.writer.submit().await?));
+            let submitted = self.writer.submit().await?;
+            place.send(Step::Publish(submitted, std::mem::take(&mut self.heads)));
             self.sent_steps += 1;
         }
         Some(())
@@ -350,6 +360,13 @@ impl Reader<'_> {
             Some(()) => finish(self.step(answer).await),
             None => Next::Drop,
         }
+    }
+}
+
+fn begins_batch(command: &Command<'_>) -> bool {
+    match command {
+        Command::Work(work) => matches!(work.request, WorkRequest::Finish { .. }),
+        command => matches!(command, Command::Batch { .. }),
     }
 }
 

@@ -1,7 +1,8 @@
 //! Answers the commands for consumer groups that are not submitted like publishes.
 
-use std::time::Duration;
+use std::{pin::pin, time::Duration};
 
+use futures_util::{FutureExt as _, future::maybe_done};
 use tokio::{sync::mpsc, time::timeout};
 use wiber_broker::{
     BegunPull, GroupRefusal, Joining, Key, Kind, Membership,
@@ -169,8 +170,14 @@ impl Responder<'_> {
                 }
             }
         };
-        let jobs = self.wait_delivering(self.session.pull(key, max, begun, give_up), deliveries);
-        Ok(jobs.await?.map(|jobs| {
+        let shares_commit = begun.is_some();
+        let mut jobs = pin!(maybe_done(self.session.pull(key, max, begun, give_up)));
+        // Reading a job takes one turn. The answer before it waits for that, so that both go out in one write.
+        if shares_commit && jobs.as_mut().now_or_never().is_none() {
+            tokio::task::yield_now().await;
+        }
+        self.wait_delivering(jobs.as_mut(), deliveries).await?;
+        Ok(jobs.take_output().expect("the pull has ended").map(|jobs| {
             for job in &jobs {
                 job.write(&key.name, &mut self.out);
             }

@@ -12,7 +12,7 @@ use wiber_protocol::{
     work_op::{Receipt, Verdict, WorkOp, WorkOutcome},
 };
 
-use super::{Disconnected, Queued, Responder};
+use super::{Disconnected, Head, Queued, Responder};
 use crate::line::refusals;
 
 const TOPIC_BUSY: &str =
@@ -24,45 +24,47 @@ impl Responder<'_> {
     pub(super) async fn publish(
         &mut self,
         submitted: Submitted,
+        heads: &[Head],
         deliveries: &mut mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
         let (named, result) = self
             .wait_delivering(self.session.result(submitted), deliveries)
             .await?;
         self.listed.facts.lock().sent += named.len() as u64;
-        self.answer_publishes(&named, result);
+        self.answer_publishes(&named, heads, result);
         Ok(())
     }
 
-    fn answer_publishes(&mut self, named: &Named, result: PublishResult) {
+    fn answer_publishes(&mut self, named: &Named, mut heads: &[Head], result: PublishResult) {
         let (outcomes, forwarded) = match result {
             PublishResult::Committed(outcomes) => (outcomes, false),
             PublishResult::Forwarded(outcomes) => (outcomes, true),
             PublishResult::NoRoom => {
                 let reason = "the leader's disk is full, or those of its followers: nothing was published";
-                return self.for_each(named, |_| Reply::Unavailable { reason });
+                return self.for_each(named, heads, |_| Reply::Unavailable { reason });
             }
             PublishResult::NotLeader => {
                 let serving = self.session.check_serving();
-                return self.for_each(named, |_| match &serving {
+                return self.for_each(named, heads, |_| match &serving {
                     Err(Unavailable::OutOfService(reason)) => Reply::Unavailable { reason },
                     _ => Reply::NotLeader,
                 });
             }
             PublishResult::Unreachable(member) => {
-                return self.for_each(named, |_| Reply::Redirect {
+                return self.for_each(named, heads, |_| Reply::Redirect {
                     host: &member.host,
                     port: member.port,
                 });
             }
-            PublishResult::Unknown => return self.for_each(named, |_| Reply::TimeoutWaitingCommit),
+            PublishResult::Unknown => return self.for_each(named, heads, |_| Reply::TimeoutWaitingCommit),
         };
-        let mut records = named.requests().zip(named.iter()).zip(outcomes.iter().copied());
-        while let Some(((request, (topic, id)), outcome)) = records.next() {
+        let mut records = named.requests().zip(named.iter()).zip(outcomes).enumerate();
+        while let Some((at, ((request, (topic, id)), outcome))) = records.next() {
+            self.answer_head(&mut heads, at);
             match request {
                 Some(Request::Work(op)) => self.answer_work(topic, op, outcome),
                 Some(Request::Finish(group, count)) => {
-                    for ((request, (to, id)), of_message) in records.by_ref().take(*count) {
+                    for (_, ((request, (to, id)), of_message)) in records.by_ref().take(*count) {
                         match (outcome, of_message) {
                             (PublishOutcome::BatchRefused, PublishOutcome::Duplicate { .. }) => {
                                 WorkRefusal::AlreadyStored.write(id, &mut self.out);
@@ -167,13 +169,22 @@ impl Responder<'_> {
         reply.write(&mut self.out);
     }
 
-    fn for_each<'a>(&mut self, named: &'a Named, reply: impl Fn(&'a str) -> Reply<'a>) {
-        let answered = named
-            .requests()
-            .zip(named.iter())
-            .filter(|(request, _)| !matches!(request, Some(Request::Finish(..))));
-        for (_, (_, id)) in answered {
-            reply(id).write(&mut self.out);
+    fn for_each<'a>(&mut self, named: &'a Named, mut heads: &[Head], reply: impl Fn(&'a str) -> Reply<'a>) {
+        for (at, (request, (_, id))) in named.requests().zip(named.iter()).enumerate() {
+            self.answer_head(&mut heads, at);
+            if !matches!(request, Some(Request::Finish(..))) {
+                reply(id).write(&mut self.out);
+            }
+        }
+    }
+
+    /// Answers a `BATCH` line, if the first of `heads` begins with the record `at`.
+    fn answer_head(&mut self, heads: &mut &[Head], at: usize) {
+        if let [(first, count), later @ ..] = *heads
+            && *first == at
+        {
+            Reply::Batch { count: *count }.write(&mut self.out);
+            *heads = later;
         }
     }
 }

@@ -109,6 +109,46 @@ fn one_refused_part_refuses_its_batch_and_no_other_publish() {
 }
 
 #[test]
+fn batches_that_arrive_together_are_decided_and_answered_one_by_one() {
+    let cluster = one();
+    let conn = &mut cluster.conn(0);
+    conn.ask("GROUP jobs g --set --start");
+    publish(conn, "PUB jobs x");
+    let job: serde_json::Value =
+        serde_json::from_str(&conn.ask("PULL jobs g")["RECORD ".len()..]).expect("a job");
+    conn.line();
+    let finish = format!(
+        "BATCH 1 --ack jobs g --receipt {}",
+        job["receipt"].as_str().expect("a receipt")
+    );
+    let exchanges = [
+        (
+            "BATCH 2\nPUBLISH t 0 --id a\nPUBLISH t 0 --id b",
+            "OK batch 2|OK published a 1|OK published b 2",
+        ),
+        (
+            "BATCH 1\nPUBLISH t 0 --id c --expect 9",
+            "OK batch 1|ERR offset_mismatch 2",
+        ),
+        (
+            &format!("{finish}\nPUBLISH t 0 --id d"),
+            "OK batch 1|OK published d 3",
+        ),
+        ("BATCH 1\nPUBLISH t 0 --ttl 0", "OK batch 1|ERR usage"),
+        ("BATCH 1\nPUBLISH t 0 --id e", "OK batch 1|OK published e 4"),
+        ("PUBLISH t 0 --id f", "OK published f 5"),
+        ("BATCH 1\nPUBLISH t 0 --id g", "OK batch 1|OK published g 6"),
+        ("BATCH 2\nPUBLISH t 0 --id h\n", "OK batch 2"),
+    ];
+    conn.send(exchanges.map(|(commands, _)| commands).join("\n"));
+    for start in exchanges.iter().flat_map(|(_, answers)| answers.split('|')) {
+        let line = conn.line();
+        assert!(line.starts_with(start), "`{line}` instead of `{start}`");
+    }
+    assert_eq!(publish(conn, "PUBLISH t 0"), 7);
+}
+
+#[test]
 fn a_batch_without_a_clear_end_stores_nothing() {
     let cluster = one();
     for line in ["BATCH", "BATCH 0", "BATCH 1001", "BATCH two", "BATCH 1 2"] {

@@ -1,0 +1,76 @@
+//! Waits for something rare in a task that is woken often.
+//!
+//! A task polls all its futures at each wake-up. A connection has five that only wait for its end, and most take a lock.
+
+use std::{
+    pin::pin,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering},
+    },
+    task::{Context, Poll, Wake, Waker},
+};
+
+use parking_lot::Mutex;
+
+struct Bell {
+    has_rung: AtomicBool,
+    task: Mutex<Waker>,
+}
+
+impl Wake for Bell {
+    fn wake(self: Arc<Self>) {
+        self.has_rung.store(true, Ordering::SeqCst);
+        self.task.lock().wake_by_ref();
+    }
+}
+
+/// Polls `future` only after it has asked for that.
+pub(crate) async fn rare<F: Future>(future: F) -> F::Output {
+    let (mut future, mut task) = (pin!(future), Waker::noop().clone());
+    let bell = Arc::new(Bell {
+        has_rung: true.into(),
+        task: task.clone().into(),
+    });
+    std::future::poll_fn(|context| {
+        if !task.will_wake(context.waker()) {
+            task = context.waker().clone();
+            *bell.task.lock() = task.clone();
+        }
+        if bell.has_rung.load(Ordering::SeqCst) && bell.has_rung.swap(false, Ordering::SeqCst) {
+            future
+                .as_mut()
+                .poll(&mut Context::from_waker(&bell.clone().into()))
+        } else {
+            Poll::Pending
+        }
+    })
+    .await
+}
+
+#[cfg(test)]
+mod tests {
+    use std::sync::atomic::AtomicUsize;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn only_its_own_wake_up_polls_a_future_and_reaches_the_last_task() {
+        let ((sender, mut receiver), polls) =
+            (tokio::sync::oneshot::channel(), Arc::new(AtomicUsize::new(0)));
+        let counted = polls.clone();
+        let mut waiting = Box::pin(rare(std::future::poll_fn(move |context| {
+            counted.fetch_add(1, Ordering::SeqCst);
+            receiver.poll_unpin(context)
+        })));
+        for _ in 0..3 {
+            assert!(waiting.as_mut().now_or_never().is_none());
+        }
+        let other_task = tokio::spawn(waiting);
+        tokio::task::yield_now().await;
+        assert_eq!((polls.load(Ordering::SeqCst), sender.send(7)), (1, Ok(())));
+        assert_eq!(other_task.await.expect("it ends"), Ok(7));
+    }
+}
