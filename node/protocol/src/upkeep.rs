@@ -312,6 +312,7 @@ fn check_count(places: &[CopyPlace], records: usize) -> Result<(), DecodeError> 
 /// The records of one topic in a [`Chunk`]. Each is decoded only when it is needed.
 pub struct SkimmedChunk {
     batch: Skimmed,
+    /// Sorted by offset.
     places: Vec<CopyPlace>,
 }
 
@@ -333,14 +334,20 @@ impl SkimmedChunk {
                 ..place
             })
         };
-        Ok(Self {
-            batch,
-            places: places.into_iter().zip(positions).filter_map(of_topic).collect(),
-        })
+        let mut places: Vec<_> = places.into_iter().zip(positions).filter_map(of_topic).collect();
+        places.sort_by_key(|place| place.offset);
+        Ok(Self { batch, places })
     }
 
-    pub fn places(&self) -> &[CopyPlace] {
-        &self.places
+    /// Returns the records from `offset` on.
+    pub fn places_from(&self, offset: u64) -> &[CopyPlace] {
+        &self.places[self.places.partition_point(|place| place.offset < offset)..]
+    }
+
+    /// See [`Skimmed::detach`].
+    pub fn detach(&mut self) -> usize {
+        self.places.shrink_to_fit();
+        self.batch.detach() + size_of_val(&self.places[..])
     }
 
     pub fn record(&self, place: &CopyPlace) -> Result<Copied, DecodeError> {

@@ -1,6 +1,8 @@
 //! Keeps the applied entries of which a reader has taken only a part. The next key or the next job is often in the same entry.
 //! The places of their records take less memory, so these stay known for longer. An entry with many topics is kept for the
 //! readers of the other topics.
+//!
+//! So workers that take a backlog job by job read each entry and each chunk from the disk once.
 
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -9,9 +11,9 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use tokio::time::Instant;
-use wiber_protocol::{codec::DecodeError, entry::Entry};
-use wiber_state::{Directory, EntryNote, Outline, Pieces};
+use tokio::{sync::Semaphore, time::Instant};
+use wiber_protocol::{codec::DecodeError, entry::Entry, upkeep::SkimmedChunk};
+use wiber_state::{Directory, EntryNote, Outline, Pieces, Selection};
 
 /// Beyond this size, a [`Cache`] drops the value that was added first.
 const MAX_BYTES: usize = 16 << 20;
@@ -20,14 +22,33 @@ const MAX_AGE: Duration = Duration::from_mins(1);
 /// The memory that the tables need for one value, with the longest name of a topic.
 const OVERHEAD_BYTES: usize = 512;
 
+/// Readers whose offsets are in the same run of this length take turns at the disk.
+const NEIGHBOURS: u64 = 256;
+
 /// A log index, a topic, and the first offset of a piece, or `None` for the whole entry.
 pub(crate) type Key = (u64, Arc<str>, Option<u64>);
 
-#[derive(Default)]
 pub(crate) struct Outlines {
     pub records: Cache<Key, Outline>,
     pub places: Cache<Key, Pieces>,
+    pub chunks: Cache<Key, SkimmedChunk>,
+    /// The log index of each whole entry in `records`, by its topic, the index at which that was created, and its first offset.
+    starts: Cache<(Arc<str>, Option<u64>, u64), u64>,
     directories: Cache<u64, Directory>,
+    turns: [Semaphore; 64],
+}
+
+impl Default for Outlines {
+    fn default() -> Self {
+        Self {
+            records: Cache::default(),
+            places: Cache::default(),
+            chunks: Cache::default(),
+            starts: Cache::default(),
+            directories: Cache::default(),
+            turns: std::array::from_fn(|_| Semaphore::new(1)),
+        }
+    }
 }
 
 impl Outlines {
@@ -35,7 +56,38 @@ impl Outlines {
     pub(crate) fn clear(&self) {
         self.records.clear();
         self.places.clear();
+        self.chunks.clear();
+        self.starts.clear();
         self.directories.clear();
+    }
+
+    /// Returns the turn for reading the next selected record from the disk. The reader before may have read its entry.
+    pub(crate) fn turn(&self, unread: &Selection) -> &Semaphore {
+        let run = unread.created_index.unwrap_or(0) + unread.next_offset() / NEIGHBOURS;
+        &self.turns[usize::try_from(run).unwrap_or(0) % self.turns.len()]
+    }
+
+    /// Returns the kept entry that may have the next selected record. It needs no index, which may be in a file.
+    pub(crate) fn around(&self, topic: &Arc<str>, unread: &Selection) -> Option<Arc<Outline>> {
+        let at = |offset| (topic.clone(), unread.created_index, offset);
+        let log_index = **(self.starts.0.lock().values)
+            .range(at(0)..=at(unread.next_offset()))
+            .next_back()?
+            .1;
+        self.records.get(&(log_index, topic.clone(), None))
+    }
+
+    /// Keeps a whole entry, whose records of the selection's topic begin at `base_offset`.
+    pub(crate) fn put_entry(&self, key: Key, (of, base_offset): (&Selection, u64), outline: Outline) {
+        (self.starts).put((key.1.clone(), of.created_index, base_offset), 0, key.0.into());
+        if let Some(pieces) = outline.pieces() {
+            self.places.put(key.clone(), pieces.size_bytes(), pieces.into());
+        }
+        self.put(key, outline);
+    }
+
+    pub(crate) fn put_chunk(&self, key: Key, mut chunk: SkimmedChunk) {
+        self.chunks.put(key, chunk.detach(), chunk.into());
     }
 
     /// Returns `None` if the entry has few topics.
@@ -57,11 +109,6 @@ impl Outlines {
     }
 
     pub(crate) fn put(&self, key: Key, mut outline: Outline) {
-        if key.2.is_none()
-            && let Some(pieces) = outline.pieces()
-        {
-            self.places.put(key.clone(), pieces.size_bytes(), pieces.into());
-        }
         self.records.put(key, outline.detach(), outline.into());
     }
 }

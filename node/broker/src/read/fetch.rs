@@ -143,6 +143,7 @@ impl Replica {
         // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
         // This also lets the answer to an acknowledgement go out before the record that it has made room for.
         tokio::task::yield_now().await;
+        let mut turn = None;
         while !page.is_full() {
             let (source, first_index) = {
                 let state = self.complete_state().await?;
@@ -151,10 +152,19 @@ impl Replica {
             let Some(source) = source else { break };
             let (next, mut read) = (page.unread.next_offset(), Ok(()));
             if let Some(source) = page.add_hot(self.log.log(), source)? {
+                if turn.is_none() && page.wants_few() {
+                    let turns = self.outlines.turn(&page.unread);
+                    turn = turns.try_acquire().ok();
+                    if turn.is_none() {
+                        turn = turns.acquire().await.ok();
+                        continue;
+                    }
+                }
                 let reader = self.live_reader();
                 let cold = runtime::blocking(move || (page.add_cold(&reader, source), page));
                 (read, page) = cold.await?;
             }
+            turn = None;
             if read.is_ok() && page.unread.next_offset() == next {
                 if !page.is_next_stored(&self.state.read()) {
                     break;

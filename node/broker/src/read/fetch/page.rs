@@ -50,6 +50,10 @@ impl Page {
         self.unread.is_empty() || self.left_bytes == 0
     }
 
+    pub(super) fn wants_few(&self) -> bool {
+        self.unread.has_at_most(FEW_RECORDS)
+    }
+
     /// Looks up the next record. Returns `None` if the topic's offsets have begun at 1 again.
     pub(super) fn source(&self, state: &State) -> Option<Source> {
         if Some(state.topics.get(&self.topic)?.created_index) != self.unread.created_index {
@@ -69,8 +73,9 @@ impl Page {
 
     /// Adds the records of log entries that are in memory. Returns the part of `source` that must be read from files.
     pub(super) fn add_hot(&mut self, log: &Log, source: Source) -> io::Result<Option<Source>> {
-        let Source::Entries(Found::Positions(mut positions)) = source else {
-            return Ok(Some(source));
+        let mut positions = match source {
+            Source::Entries(Found::Positions(positions)) => positions,
+            source => return Ok((self.add_kept(&source)? == 0).then_some(source)),
         };
         for (taken, position) in positions.iter().enumerate() {
             if self.is_full() {
@@ -98,17 +103,37 @@ impl Page {
         Ok(None)
     }
 
+    /// Adds records of an entry or a chunk that an earlier reader has left. Returns their number.
+    fn add_kept(&mut self, source: &Source) -> io::Result<usize> {
+        if let Source::Chunk(place) = source {
+            let kept = self.outlines.chunks.get(&(place.entry, self.topic.clone(), None));
+            kept.map_or(Ok(0), |chunk| self.add_chunk(&chunk))
+        } else {
+            let kept = self.outlines.around(&self.topic, &self.unread);
+            kept.map_or(Ok(0), |outline| self.add_outline(&outline))
+        }
+    }
+
+    fn add_chunk(&mut self, chunk: &SkimmedChunk) -> io::Result<usize> {
+        let created_index = self.unread.created_index;
+        self.add_each(|offset| {
+            let mut copies = chunk
+                .places_from(offset)
+                .iter()
+                .take_while(|copy| copy.offset == offset);
+            let copy = copies.find(|copy| Some(copy.origin.log_index) >= created_index)?;
+            chunk.record(copy).map(Committed::of_copy).transpose()
+        })
+    }
+
     /// Adds records from files. Blocks. Fails with `NotFound` if the log was cut there in the meantime.
     pub(super) fn add_cold(&mut self, reader: &LiveReader, source: Source) -> io::Result<()> {
         match source {
             Source::Chunk(place) => {
                 let chunk = SkimmedChunk::new(&reader.entry(place.entry)?, &self.topic).map_err(damaged)?;
-                for copy in chunk.places() {
-                    if copy.offset == self.unread.next_offset()
-                        && Some(copy.origin.log_index) >= self.unread.created_index
-                    {
-                        self.add(Committed::of_copy(chunk.record(copy).map_err(damaged)?));
-                    }
+                if self.add_chunk(&chunk)? < chunk.places_from(1).len() {
+                    self.outlines
+                        .put_chunk((place.entry, self.topic.clone(), None), chunk);
                 }
                 Ok(())
             }
@@ -147,7 +172,8 @@ impl Page {
         if !self.is_full() {
             let outline = Outline::of(entry, position, &self.topic).map_err(damaged)?;
             if self.add_outline(&outline)? < outline.count() {
-                self.outlines.put(self.key(position, None), outline);
+                let start = (&self.unread, position.base_offset);
+                self.outlines.put_entry(self.key(position, None), start, outline);
             }
         }
         Ok(())
@@ -168,12 +194,7 @@ impl Page {
         if let Some(outline) = self.outlines.records.get(&whole) {
             return self.add_outline(&outline).map(|_| true);
         }
-        let Some(pieces) = self
-            .outlines
-            .places
-            .get(&whole)
-            .filter(|_| self.unread.has_at_most(FEW_RECORDS))
-        else {
+        let Some(pieces) = self.outlines.places.get(&whole).filter(|_| self.wants_few()) else {
             return Ok(false);
         };
         let mut has_read = false;

@@ -1,4 +1,4 @@
-//! What a job costs in log entries and in allocations. Most of a node's time goes to entries, whatever they contain.
+//! What a job costs in log entries, reads and allocations. Most of a node's time goes to entries, whatever they contain.
 
 use std::{cell::Cell, time::Duration};
 
@@ -92,6 +92,33 @@ fn a_pull_shares_the_log_entry_of_the_acknowledgement_before_it() {
         work(at_leader(cluster), [pull.trim(), pull], 1, &Cell::new(JOBS)).await;
         let used = entries(cluster) - before;
         assert!(used < JOBS + JOBS / 4, "{used} entries for {JOBS} jobs");
+    });
+    assert_eq!(outcome.failure, None);
+}
+
+#[test]
+fn workers_with_one_job_each_read_a_cleaned_backlog_once() {
+    const JOBS: u64 = 3_000;
+    let outcome = healthy(1, 1, async |cluster| {
+        fill(cluster, JOBS).await;
+        let host = &cluster.hosts[0];
+        let replica = host.replica().expect("a running node");
+        replica.erase().await.expect("a leader");
+        while replica.state().upkeep.unerased().is_some() {
+            tokio::time::sleep(Duration::from_millis(100)).await;
+        }
+        assert!(replica.state().chunk_of("q", JOBS).is_some());
+        // Other entries push the chunks out of the log's memory.
+        let mut wire = at_leader(cluster);
+        for _ in 0..100 {
+            wire.send(&format!("PUB other {}", "x".repeat(10_000))).await;
+            wire.line(TIMEOUT).await.expect("an answer");
+        }
+        let (before, left) = (host.disk().counts().reads, Cell::new(JOBS));
+        let joining = ["WORK q workers --max-in-flight 1", ""];
+        select_all((0..WORKERS).map(|_| Box::pin(work(at_leader(cluster), joining, 1, &left)))).await;
+        let reads = host.disk().counts().reads - before;
+        assert!((1..JOBS / 5).contains(&reads), "{reads} reads for {JOBS} jobs");
     });
     assert_eq!(outcome.failure, None);
 }
