@@ -19,7 +19,7 @@ function ofWiber(): Library {
   return {
     add: () => queue.enqueue(DATA),
     work(handle) {
-      const worker = new wiber.Worker(queue, (job) => handle(job.data), { concurrency: CONCURRENCY });
+      const worker = new wiber.Worker(queue, async (job) => handle(job.data), { concurrency: CONCURRENCY });
       return () => worker.stop();
     },
   };

@@ -7,14 +7,20 @@ import { Queue } from "./queue.js";
 export class Job<Data = unknown> extends StoredRecord<Data> {
   /** The number of this attempt, from 1. */
   readonly attempt: number;
-  /** It aborts when the handler should stop. Its reason is `JobCancelled`, `JobLost` or `TimedOut`. */
-  readonly signal: AbortSignal;
+  readonly #stop: AbortController;
   readonly #messages: Message[];
 
   /** @internal */
-  constructor(fields: Fields, signal: AbortSignal, messages: Message[]) {
+  constructor(fields: Fields, stop: AbortController, messages: Message[]) {
     super(fields);
-    [this.attempt, this.signal, this.#messages] = [fields.delivery, signal, messages];
+    this.attempt = fields.delivery;
+    this.#stop = stop;
+    this.#messages = messages;
+  }
+
+  /** It aborts when the handler should stop. Its reason is `JobCancelled`, `JobLost` or `TimedOut`. */
+  get signal(): AbortSignal {
+    return this.#stop.signal;
   }
 
   /** Adds a further job when the handler returns, in one commit with the end of this one. */

@@ -20,7 +20,7 @@ import { Job } from "./job.js";
 import { escaped, GROUP, line } from "./line.js";
 import { log } from "./log.js";
 import { type Fields, Message } from "./message.js";
-import { Latch, type Places, sleep } from "./time.js";
+import { after, Latch, type Places, sleep } from "./time.js";
 import { inSpan } from "./tracing.js";
 
 /** Only the answer to an extension tells of a cancellation. After the loss of a node, the cluster waits just 6 s for one. */
@@ -46,10 +46,11 @@ export class Lease {
   /** It ends before any answer but a finish, because such an answer can bring the job back at once. */
   takesReceipts = true;
   readonly ended = new Latch();
+  /** Node makes the signal at its first use, which takes longer than the rest of a short job. */
   readonly #stop = new AbortController();
+  #isStopped = false;
   readonly #messages: Message[] = [];
   readonly #job: Job;
-  readonly #name: string;
 
   /** `delivery` and `via` are replaced when the job is delivered again. */
   constructor(
@@ -57,12 +58,21 @@ export class Lease {
     public delivery: Fields,
     public via: Connection,
   ) {
-    this.#job = new Job(delivery, this.#stop.signal, this.#messages);
-    this.#name = `the job ${delivery.id} of ${delivery.topic}`;
+    this.#job = new Job(delivery, this.#stop, this.#messages);
+  }
+
+  get #name(): string {
+    return `the job ${this.#job.id} of ${this.#job.topic}`;
+  }
+
+  #abort(reason: Error): void {
+    this.#isStopped = true;
+    this.#stop.abort(reason);
   }
 
   async run(): Promise<void> {
-    void this.#extend();
+    const pauseMs = Math.min(HURRIED_MS, this.delivery.ack_timeout_ms / 3);
+    const firstPause = setTimeout(() => void this.#extend(pauseMs), pauseMs);
     try {
       const ended = await this.shift.places.during(() => this.#call());
       const failure = "value" in ended ? await this.#finish(ended.value) : ended;
@@ -73,43 +83,51 @@ export class Lease {
         log.warn(`${this.#name} may run again, because its answer may not be stored: ${error}`);
     }
     this.takesReceipts = false;
+    clearTimeout(firstPause);
     this.ended.set();
   }
 
-  async #call(): Promise<Ended> {
-    const [job, { handler, maxRunMs, stopping }, returned] = [this.#job, this.shift, new Latch()];
-    if (stopping.isSet || job.signal.aborted) return { error: new Defer(0) };
-    const ending = inSpan(job.topic, job.id, job.headers, () => handler(job)).then(
-      (value) => ({ value }),
-      (error: unknown) => ({ error }),
-    );
-    void ending.then(() => returned.set());
-    if (await returned.wait(maxRunMs)) return ending;
-    this.#stop.abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
-    return (await returned.wait(STOP_MS)) ? ending : { error: job.signal.reason };
+  #call(): Promise<Ended> {
+    const { handler, maxRunMs, stopping } = this.shift;
+    const job = this.#job;
+    return new Promise((resolve) => {
+      if (stopping.isSet || this.#isStopped) return resolve({ error: new Defer(0) });
+      const end = (ended: Ended) => {
+        cancel();
+        resolve(ended);
+      };
+      inSpan(job.topic, job.id, job.headers, () => handler(job)).then(
+        (value) => end({ value }),
+        (error: unknown) => end({ error }),
+      );
+      let cancel = after(maxRunMs, () => {
+        this.#abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
+        cancel = after(STOP_MS, () => resolve({ error: job.signal.reason }));
+      });
+    });
   }
 
-  async #extend(): Promise<void> {
+  /** Begins after the first pause, which most jobs do not reach. */
+  async #extend(pauseMs: number): Promise<void> {
     let [waitedMs, timeoutMs, expired] = [0, this.delivery.ack_timeout_ms, ""];
-    for (let pauseMs = Math.min(HURRIED_MS, timeoutMs / 3); !(await this.ended.wait(pauseMs)); ) {
+    do {
       const { receipt, topic } = this.delivery;
       waitedMs += pauseMs;
       if (expired === receipt) {
-        if (this.takesReceipts)
-          this.#stop.abort(new JobLost("the job is no longer this worker's, and may run elsewhere"));
+        if (this.takesReceipts) this.#abort(new JobLost("the job is no longer this worker's, and may run elsewhere"));
       } else if (waitedMs >= Math.min(EXTEND_MS, timeoutMs / 3) || this.via.closed.isSet || this.via.silentTicks > 0) {
         waitedMs = 0;
         try {
           timeoutMs = (await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }))).document();
           pauseMs = Math.min(HURRIED_MS, timeoutMs / 3);
         } catch (error) {
-          if (codeOf(error) === "cancelled") return this.#stop.abort(new JobCancelled("the job was cancelled"));
+          if (codeOf(error) === "cancelled") return this.#abort(new JobCancelled("the job was cancelled"));
           // The next pause gives a new delivery the time to arrive.
           if (OVER.includes(codeOf(error))) expired = receipt;
           else log.info(`cannot extend ${this.#name}: ${error}`);
         }
       }
-    }
+    } while (!(await this.ended.wait(pauseMs)));
   }
 
   /** Returns the job's result, if it asks for one. A value that cannot be stored must not repeat the job. */
@@ -137,10 +155,9 @@ export class Lease {
     for (;;) {
       const [{ receipt, topic }, messages] = [this.delivery, result ? [...further, result] : further];
       try {
-        const first = line(
-          messages.length > 0 ? ["BATCH", messages.length, "--ack", topic, GROUP] : ["ACK", topic, GROUP],
-          { receipt },
-        );
+        if (messages.length === 0)
+          return void (await this.shift.cluster.ask(`ACK ${topic} ${GROUP} --receipt ${receipt}\n`));
+        const first = `BATCH ${messages.length} --ack ${topic} ${GROUP} --receipt ${receipt}\n`;
         const [ids, needs] = [messages.map((of) => of.id), messages.map((of) => of.declaration)];
         await this.shift.cluster.ask(Message.batch(first, messages, ids), { count: messages.length + 1, needs });
         return undefined;

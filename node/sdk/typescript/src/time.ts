@@ -7,6 +7,17 @@ export function sleep(ms: number): Promise<void> {
   return new Promise((resolve) => setTimeout(resolve, ms));
 }
 
+/** Calls `wake` after `ms`, however long that is. Returns a function that takes that back. */
+export function after(ms: number, wake: () => void, keepsProcess = true): () => void {
+  let timer: NodeJS.Timeout;
+  const wait = (leftMs: number) => {
+    timer = leftMs > LONGEST_MS ? setTimeout(wait, LONGEST_MS, leftMs - LONGEST_MS) : setTimeout(wake, leftMs);
+    if (!keepsProcess) timer.unref();
+  };
+  wait(ms);
+  return () => clearTimeout(timer);
+}
+
 /** Something that happens once. Unlike a promise in a race, it keeps nothing of the waits that have ended. */
 export class Latch {
   isSet = false;
@@ -32,15 +43,12 @@ export class Latch {
 
   /** Returns whether it has happened within `ms`. */
   async wait(ms = Number.POSITIVE_INFINITY, keepsProcess = true): Promise<boolean> {
-    for (; ms > LONGEST_MS; ms -= LONGEST_MS) if (await this.wait(LONGEST_MS, keepsProcess)) return true;
-    let timer: NodeJS.Timeout | undefined;
-    let forget = () => {};
+    let [cancel, forget] = [() => {}, () => {}];
     await new Promise<void>((resolve) => {
-      timer = setTimeout(resolve, ms);
-      if (!keepsProcess) timer.unref();
+      cancel = after(ms, resolve, keepsProcess);
       forget = this.listen(resolve);
     });
-    clearTimeout(timer);
+    cancel();
     forget();
     return this.isSet;
   }
