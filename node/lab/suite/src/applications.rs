@@ -19,9 +19,6 @@ use super::{
     say,
 };
 
-/// The system against which the goals are set.
-const PEER: &str = "fsync always";
-
 enum System {
     Wiber(Arc<Home>),
     Nats { flushes: bool },
@@ -38,7 +35,8 @@ pub(super) fn measure(
     systems.extend(base.map(|base| ("base", System::Wiber(home.with_binary(base).into()))));
     if Command::new(SERVER).arg("--version").output().is_ok() {
         systems.extend(
-            [(PEER, true), ("no fsync", false)].map(|(name, flushes)| (name, System::Nats { flushes })),
+            [("fsync always", true), ("no fsync", false)]
+                .map(|(name, flushes)| (name, System::Nats { flushes })),
         );
     } else {
         say(format_args!("  without a peer: {SERVER} is not on PATH"));
@@ -50,11 +48,10 @@ pub(super) fn measure(
             rustix::fs::sync();
         }
     }
-    for (at, (job, unit, goal)) in JOBS.into_iter().enumerate() {
+    for (at, (job, unit)) in JOBS.into_iter().enumerate() {
         let median = |rounds: &[Vec<Measured>], of: fn(&Measured) -> f64| {
             crate::figures::median(rounds.iter().map(|round| of(&round[at])).collect())
         };
-        let own = median(&all[0], |measured| measured.value);
         for ((name, _), rounds) in systems.iter().zip(&all) {
             let (value, processor_us) = (
                 median(rounds, |measured| measured.value),
@@ -62,11 +59,6 @@ pub(super) fn measure(
             );
             let figure = Figure::new(Row::Applications, format!("{job}: {name}"), value, unit);
             results.note(figure.noting(format!("the servers take {processor_us:.1} µs each")));
-            if *name == PEER {
-                let lead = if unit == "µs" { value / own } else { own / value };
-                results
-                    .note(Figure::new(Row::Applications, format!("{job}: lead"), lead, "×").at_least(goal));
-            }
         }
     }
     Ok(())

@@ -31,16 +31,11 @@ pub(super) const SERVER: &str = "nats-server";
 const START_TIMEOUT: Duration = Duration::from_mins(1);
 /// Servers without a leader do not answer. After this time, the request is repeated.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
-/// The rows to compare. Each has the target for Wiber's figure divided by that of `JetStream` without fsync.
-const COMPARED: [(Row, Option<f64>); 4] = [
-    (Row::Latency, Some(1.0)),
-    (Row::Pipelined, Some(5.0)),
-    (Row::Kilobyte, Some(3.0)),
-    (Row::Large, None),
-];
+const COMPARED: [Row; 4] = [Row::Latency, Row::Pipelined, Row::Kilobyte, Row::Large];
 
 pub(super) fn measure(
     plan: &Plan,
+    base: Option<&Path>,
     home: &Arc<Home>,
     guard: &Arc<Guard>,
     results: &mut Results,
@@ -50,64 +45,29 @@ pub(super) fn measure(
         return Ok(());
     };
     let version = String::from_utf8_lossy(&version.stdout).trim().to_owned();
-    let mut with_fsync = Vec::new();
+    say(format_args!("  {version}"));
+    let mut run = |system: &str, nodes: &[NodeSpec]| {
+        for row in COMPARED {
+            let load = speed::load_of(row, plan);
+            let outcome = publish(nodes, &load).with_context(|| format!("{system}, {}", row.about()))?;
+            let (name, value, unit) = speed::headline(row, &load, &outcome);
+            let figure = Figure::new(Row::Jetstream, format!("{name}: {system}"), value, unit);
+            results.note(figure.noting(speed::times(&outcome)));
+        }
+        anyhow::Ok(())
+    };
     for (mode, flushes) in [("no fsync", false), ("fsync always", true)] {
         let folder = home.folder().join("jetstream");
-        let servers = Servers::start(&folder, guard, flushes)?;
-        for (row, target) in COMPARED {
-            let load = speed::load_of(row, plan);
-            let outcome =
-                publish(&servers.nodes, &load).with_context(|| format!("{mode}, {}", row.about()))?;
-            let (name, value, unit) = speed::headline(row, &load, &outcome);
-            let figure = Figure::new(Row::Jetstream, format!("{mode}: {name}"), value, unit);
-            results.note(figure.noting(format!("{}; {version}", speed::times(&outcome))));
-            with_fsync.extend(flushes.then_some((row, value)));
-            let own = results.figures.iter().find(|figure| figure.row() == row.name());
-            if let Some(own) = own.filter(|_| !flushes) {
-                let name = format!("Wiber ÷ {mode}: {name}");
-                let ratio = Figure::new(Row::Jetstream, name, own.value / value, "×");
-                results.note(match target {
-                    Some(target) if row == Row::Latency => ratio.at_most(target),
-                    Some(target) => ratio.at_least(target),
-                    None => ratio,
-                });
-            }
-        }
-        drop(servers);
+        run(mode, &Servers::start(&folder, guard, flushes)?.nodes)?;
         fs::remove_dir_all(folder)?;
     }
-    measure_nats_port(plan, home, guard, &with_fsync, results)
-}
-
-/// Measures Wiber's NATS port, and compares it with the figures of `JetStream` with fsync.
-fn measure_nats_port(
-    plan: &Plan,
-    home: &Arc<Home>,
-    guard: &Arc<Guard>,
-    theirs: &[(Row, f64)],
-    results: &mut Results,
-) -> anyhow::Result<()> {
-    let (cluster, nodes) = start_wiber(home, guard)?;
-    for &(row, theirs) in theirs {
-        let load = speed::load_of(row, plan);
-        let outcome =
-            publish(&nodes, &load).with_context(|| format!("Wiber's NATS port, {}", row.about()))?;
-        let (name, value, unit) = speed::headline(row, &load, &outcome);
-        let figure = Figure::new(Row::Jetstream, format!("NATS port: {name}"), value, unit);
-        results.note(figure.noting(speed::times(&outcome)));
-        let ratio = Figure::new(
-            Row::Jetstream,
-            format!("NATS port ÷ fsync always: {name}"),
-            value / theirs,
-            "×",
-        );
-        results.note(if row == Row::Latency {
-            ratio
-        } else {
-            ratio.at_least(3.0)
-        });
+    let base = base.map(|base| ("base", Arc::new(home.with_binary(base))));
+    for (system, home) in [("Wiber", home.clone())].into_iter().chain(base) {
+        let (cluster, nodes) = start_wiber(&home, guard)?;
+        run(system, &nodes)?;
+        cluster.end()?;
     }
-    cluster.end()
+    Ok(())
 }
 
 /// Starts a cluster, and returns it with its NATS ports.

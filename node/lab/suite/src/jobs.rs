@@ -87,7 +87,7 @@ pub(super) fn measure(
         let processor_us = median(|measured| measured.processor_us);
         results.note(figure.noting(format!("the servers take {processor_us:.1} µs each")));
     }
-    if libraries.iter().filter(|library| library.has_peer).count() < 2 {
+    if plan.only.is_empty() && libraries.iter().filter(|library| library.has_peer).count() < 2 {
         say(format_args!(
             "  the peers need redis-server, node and python3 with celery[redis]"
         ));

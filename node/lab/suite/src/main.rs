@@ -74,9 +74,12 @@ struct SuiteOptions {
     /// The wiber-node executable [default: the one beside this executable]
     #[arg(long, global = true, env = "WIBER_NODE_BIN", value_name = "FILE")]
     node_binary: Option<PathBuf>,
-    /// Another wiber-node, as a further column of the rows `jobs` and `applications`
+    /// Another wiber-node, as a further column of the rows `jobs`, `jetstream` and `applications`
     #[arg(long, value_name = "FILE")]
     base: Option<PathBuf>,
+    /// In the row `jobs`, only the loads with this in their names, for example to profile one
+    #[arg(long, value_name = "TEXT")]
+    only: Vec<String>,
 }
 
 #[derive(Clone, Debug, clap::Subcommand)]
@@ -127,7 +130,8 @@ fn measure(options: &SuiteOptions, home: &Arc<Home>) -> anyhow::Result<Results> 
     };
     // Each subscriber is a connection.
     wiber_net::open_files::raise_limit();
-    let plan = Plan::new(&options.rows, scale);
+    let mut plan = Plan::new(&options.rows, scale);
+    plan.only.clone_from(&options.only);
     let guard = Arc::new(Guard::start(home.folder(), plan.time_limit)?);
     say(format_args!(
         "the floor: disk and loopback in {}",
@@ -170,7 +174,7 @@ fn measure_session(
     if let &[row @ (Row::Jobs | Row::Jetstream | Row::Applications)] = rows {
         say(format_args!("{}: {}", row.name(), row.about()));
         let measured = match row {
-            Row::Jetstream => jetstream::measure(plan, home, guard, results),
+            Row::Jetstream => jetstream::measure(plan, base, home, guard, results),
             Row::Jobs => jobs::measure(plan, base, home, guard, results),
             _ => applications::measure(plan, base, home, guard, results),
         };

@@ -143,6 +143,7 @@ impl Scale {
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     rows: Vec<Row>,
+    pub(super) only: Vec<String>,
     /// Timeout for the whole run. After this time, the guard ends the process.
     pub(super) time_limit: Duration,
     pub(super) floor_write_bytes: usize,
@@ -183,6 +184,7 @@ impl Plan {
         };
         let full = Self {
             rows: rows.to_vec(),
+            only: Vec::new(),
             time_limit: Duration::from_mins(90),
             floor_write_bytes: 1 << 30,
             latency_messages: 5_000,
@@ -255,6 +257,11 @@ impl Plan {
                 ..full
             },
         }
+    }
+
+    /// Returns whether a load of the row `jobs` is wanted.
+    pub(super) fn has_load(&self, name: &str) -> bool {
+        self.only.is_empty() || self.only.iter().any(|text| name.contains(text))
     }
 
     /// The rows to measure, grouped by session, in the order of [`Row`].

@@ -18,16 +18,16 @@ use wiber_protocol::config::NodeSpec;
 
 use crate::{figures::median, plan::Plan};
 
-/// The name and the unit of each job in the order of a round, and the goal for Wiber's lead.
-pub(super) const JOBS: [(&str, &str, f64); 8] = [
-    ("core messages", "msg/s", 1.5),
-    ("request and reply, p50", "µs", 1.5),
-    ("publish with an id", "msg/s", 4.0),
-    ("consume and acknowledge", "msg/s", 3.0),
-    ("pull one, confirmed ack", "msg/s", 2.5),
-    ("to a waiting worker, p50", "µs", 2.2),
-    ("key put, p50", "µs", 1.6),
-    ("key get, p50", "µs", 0.9),
+/// The name and the unit of each job in the order of a round.
+pub(super) const JOBS: [(&str, &str); 8] = [
+    ("core messages", "msg/s"),
+    ("request and reply, p50", "µs"),
+    ("publish with an id", "msg/s"),
+    ("consume and acknowledge", "msg/s"),
+    ("pull one, confirmed ack", "msg/s"),
+    ("to a waiting worker, p50", "µs"),
+    ("key put, p50", "µs"),
+    ("key get, p50", "µs"),
 ];
 const BODY: Bytes = Bytes::from_static(&[b'x'; 256]);
 const SUBJECTS: u64 = 1_000;

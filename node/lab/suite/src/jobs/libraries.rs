@@ -52,7 +52,9 @@ pub(super) fn installed(plan: &Plan) -> Vec<Library> {
         },
     ];
     let runs = |[runner, file]: [&str; 2]| Path::new(file).exists() && succeeds(&[runner, "--version"]);
-    all.into_iter().filter(|library| runs(library.program)).collect()
+    all.into_iter()
+        .filter(|library| plan.has_load(library.language) && runs(library.program))
+        .collect()
 }
 
 impl Library {

@@ -54,7 +54,7 @@ pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyh
         [Role::Producer, Role::Member(1), Role::Puller].map(|role| [role; CONNECTIONS]);
     let loads: [(&str, &str, u64, u64, &[Role]); 7] = [
         ("64 producers, one job each", "a", 0, many, &producers),
-        ("64 workers, one job each", "a", 0, many, &members),
+        ("64 workers, one job each", "h", many, many, &members),
         ("64 workers that pull", "b", many, many, &pullers),
         (
             "one worker, 1,024 acknowledgements at a time",
@@ -84,7 +84,8 @@ pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyh
     let runtime = tokio::runtime::Builder::new_current_thread()
         .enable_all()
         .build()?;
-    for (name, queue, backlog, count, roles) in loads.into_iter().chain([idle]) {
+    let loads = loads.into_iter().chain([idle]);
+    for (name, queue, backlog, count, roles) in loads.filter(|(name, ..)| plan.has_load(name)) {
         let declaration = if has_queues {
             format!("QUEUE {queue} --keep-done 0\n")
         } else {
