@@ -24,6 +24,8 @@ const OVERHEAD_BYTES: usize = 512;
 
 /// Readers whose offsets are in the same run of this length take turns at the disk.
 const NEIGHBOURS: u64 = 256;
+/// Few entries have more records of a topic than this.
+const REACH: u64 = 4_096;
 
 /// A log index, a topic, and the first offset of a piece, or `None` for the whole entry.
 pub(crate) type Key = (u64, Arc<str>, Option<u64>);
@@ -71,7 +73,7 @@ impl Outlines {
     pub(crate) fn around(&self, topic: &Arc<str>, unread: &Selection) -> Option<Arc<Outline>> {
         let at = |offset| (topic.clone(), unread.created_index, offset);
         let log_index = **(self.starts.0.lock().values)
-            .range(at(0)..=at(unread.next_offset()))
+            .range(at(unread.next_offset().saturating_sub(REACH))..=at(unread.next_offset()))
             .next_back()?
             .1;
         self.records.get(&(log_index, topic.clone(), None))

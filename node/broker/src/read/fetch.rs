@@ -38,6 +38,8 @@ pub const PAGE_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
 /// How long a read waits for a node that is installing a snapshot, or the chunks that follow one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
+/// How long a read waits for a neighbour that may be reading the same entry. That one may be stalled by its client.
+const TURN_TIMEOUT: Duration = Duration::from_millis(3);
 
 /// The reason why records could not be read.
 #[derive(Debug, thiserror::Error)]
@@ -143,7 +145,7 @@ impl Replica {
         // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
         // This also lets the answer to an acknowledgement go out before the record that it has made room for.
         tokio::task::yield_now().await;
-        let mut turn = None;
+        let (mut turn, mut has_waited) = (None, false);
         while !page.is_full() {
             let (source, first_index) = {
                 let state = self.complete_state().await?;
@@ -152,11 +154,15 @@ impl Replica {
             let Some(source) = source else { break };
             let (next, mut read) = (page.unread.next_offset(), Ok(()));
             if let Some(source) = page.add_hot(self.log.log(), source)? {
-                if turn.is_none() && page.wants_few() {
+                if !has_waited && page.has_neighbours(&source) {
                     let turns = self.outlines.turn(&page.unread);
                     turn = turns.try_acquire().ok();
                     if turn.is_none() {
-                        turn = turns.acquire().await.ok();
+                        turn = Box::pin(timeout(TURN_TIMEOUT, turns.acquire()))
+                            .await
+                            .ok()
+                            .and_then(Result::ok);
+                        has_waited = true;
                         continue;
                     }
                 }
@@ -164,7 +170,7 @@ impl Replica {
                 let cold = runtime::blocking(move || (page.add_cold(&reader, source), page));
                 (read, page) = cold.await?;
             }
-            turn = None;
+            drop(turn.take());
             if read.is_ok() && page.unread.next_offset() == next {
                 if !page.is_next_stored(&self.state.read()) {
                     break;

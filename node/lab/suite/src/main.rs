@@ -53,7 +53,7 @@ struct SuiteOptions {
     /// The rows to measure [default: all]
     #[arg(value_name = "ROW")]
     rows: Vec<Row>,
-    /// Fewer messages and repetitions: three minutes instead of twenty
+    /// Fewer messages and repetitions
     #[arg(long)]
     quick: bool,
     /// A minimal run, to test the suite itself

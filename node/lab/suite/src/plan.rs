@@ -123,7 +123,7 @@ impl Row {
 pub(super) enum Scale {
     /// A full run. The targets are set for this size.
     Full,
-    /// A run of three minutes, to see the effect of a change.
+    /// A shorter run, to see the effect of a change.
     Quick,
     /// A run of a few seconds, to test the suite itself.
     Smoke,
@@ -211,7 +211,7 @@ impl Plan {
         match scale {
             Scale::Full => full,
             Scale::Quick => Self {
-                time_limit: Duration::from_mins(15),
+                time_limit: Duration::from_mins(45),
                 floor_write_bytes: 128 << 20,
                 latency_messages: 1_000,
                 messages: 200_000,

@@ -54,9 +54,8 @@ impl Reader<'_> {
         {
             return Next::Drop;
         }
-        // A full disk refuses a submission as a whole, and must not refuse an acknowledgement for a batch beside it.
-        if self.batch.is_none()
-            && parsed.as_ref().is_ok_and(begins_batch) == self.heads.is_empty()
+        if let (Ok(command), None) = (&parsed, &self.batch)
+            && !goes_with(command, !self.heads.is_empty())
             && self.submit().await.is_none()
         {
             return Next::Drop;
@@ -363,10 +362,20 @@ impl Reader<'_> {
     }
 }
 
-fn begins_batch(command: &Command<'_>) -> bool {
+/// Returns whether the writer may keep its records for `command`. Batches go apart from other writes: a full disk refuses a
+/// submission as a whole, and must not refuse an acknowledgement for a batch beside it.
+fn goes_with(command: &Command<'_>, has_batches: bool) -> bool {
     match command {
-        Command::Work(work) => matches!(work.request, WorkRequest::Finish { .. }),
-        command => matches!(command, Command::Batch { .. }),
+        Command::Work(WorkCommand {
+            request: WorkRequest::Pull { .. },
+            ..
+        }) => true,
+        Command::Batch { .. }
+        | Command::Work(WorkCommand {
+            request: WorkRequest::Finish { .. },
+            ..
+        }) => has_batches,
+        _ => !has_batches,
     }
 }
 

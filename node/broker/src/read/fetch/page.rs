@@ -50,8 +50,11 @@ impl Page {
         self.unread.is_empty() || self.left_bytes == 0
     }
 
-    pub(super) fn wants_few(&self) -> bool {
+    /// Returns whether other readers may want the rest of `source`. That is likely if they shared an entry just before it.
+    pub(super) fn has_neighbours(&self, source: &Source) -> bool {
         self.unread.has_at_most(FEW_RECORDS)
+            && (matches!(source, Source::Chunk(_))
+                || self.outlines.around(&self.topic, &self.unread).is_some())
     }
 
     /// Looks up the next record. Returns `None` if the topic's offsets have begun at 1 again.
@@ -194,7 +197,12 @@ impl Page {
         if let Some(outline) = self.outlines.records.get(&whole) {
             return self.add_outline(&outline).map(|_| true);
         }
-        let Some(pieces) = self.outlines.places.get(&whole).filter(|_| self.wants_few()) else {
+        let Some(pieces) = self
+            .outlines
+            .places
+            .get(&whole)
+            .filter(|_| self.unread.has_at_most(FEW_RECORDS))
+        else {
             return Ok(false);
         };
         let mut has_read = false;
@@ -240,19 +248,11 @@ impl Page {
         while !self.is_full()
             && let Some(record) = record_at(self.unread.next_offset())
         {
-            self.add([record.map_err(damaged)?]);
+            let committed = record.map_err(damaged)?;
+            self.left_bytes = self.left_bytes.saturating_sub(committed.record.size_bytes());
+            self.unread.advance(committed.offset + 1);
+            self.records.push(committed);
         }
         Ok(self.records.len() - before)
-    }
-
-    /// Takes a record only if it is the next selected one, so a missing record is never passed.
-    fn add(&mut self, records: impl IntoIterator<Item = Committed>) {
-        for committed in records {
-            if committed.offset == self.unread.next_offset() && !self.is_full() {
-                self.left_bytes = self.left_bytes.saturating_sub(committed.record.size_bytes());
-                self.unread.advance(committed.offset + 1);
-                self.records.push(committed);
-            }
-        }
     }
 }
