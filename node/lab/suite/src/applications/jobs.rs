@@ -191,6 +191,16 @@ impl Round<'_> {
             ..Default::default()
         };
         patiently(async || producer.create_stream(&config).await).await?;
+        // The producer's server may not know the stream's subjects yet. A refused message shows that it does, and stores nothing.
+        let mut refused = HeaderMap::new();
+        refused.insert("Nats-Expected-Stream", "other");
+        patiently(async || {
+            (producer
+                .client()
+                .request_with_headers("jobs.0", refused.clone(), BODY))
+            .await
+        })
+        .await?;
         let publish = async |at: u64| {
             let mut headers = HeaderMap::new();
             headers.insert("Nats-Msg-Id", at.to_string());
