@@ -66,6 +66,7 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
         );
         (facts.counts, facts.signs) = (replica.job_counts(state, key)?, signs.unwrap_or_default());
         (facts.parked_keys, facts.is_paused) = (consumer.parked_count(), consumer.is_paused(now_ms));
+        facts.last_dead_ms = consumer.last_dead_letter_ms();
         facts.has_worker = (key.kind == Kind::Group).then(|| consumer.workers(now_ms) > 0);
         facts.is_full = pending >= consumer.definition.max_pending;
         facts.next_attempt_in_ms = facts
@@ -151,13 +152,14 @@ impl Broker {
     /// Keeps the list of the groups in trouble up to date. Runs as long as the runtime.
     pub async fn watch_groups(self: Arc<Self>) {
         let (replica, [shortest, longest]) = (self.loaded().await, PAUSES);
+        let began_ms = replica.cluster_clock.moment().corrected_us / 1_000;
         let earlier = (!replica.state.read().consumers.is_empty()).then(|| earlier_losses(&replica));
         // The dead letters that a node finds while it replays its log are not new.
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
         // A node without groups may just have copied the whole history.
-        let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)));
+        let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
         let (mut applied, mut first_read) = (replica.watermarks.applied(), 0);
         loop {
             applied.mark_unchanged();

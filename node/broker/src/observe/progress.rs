@@ -42,6 +42,8 @@ pub(crate) struct Facts {
     pub in_paused_lanes: u64,
     pub signs: Signs,
     pub parked_keys: u64,
+    /// The date of the last dead letter, while the group's events have it.
+    pub last_dead_ms: Option<i64>,
     pub is_paused: bool,
     /// Whether the node knows no leader, so that no group can get on.
     pub is_out: bool,

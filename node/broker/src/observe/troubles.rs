@@ -129,12 +129,15 @@ pub(crate) struct Watch {
     last_round: Option<Instant>,
     /// The losses that are not new in the first round.
     earlier: Losses,
+    /// The date of the node's start. A dead letter from then on is new in the first round, too.
+    began_ms: i64,
 }
 
 impl Watch {
-    pub(crate) fn new(earlier: Losses) -> Self {
+    pub(crate) fn new(earlier: Losses, began_ms: i64) -> Self {
         Self {
             earlier,
+            began_ms,
             ..Self::default()
         }
     }
@@ -163,8 +166,9 @@ impl Watch {
                 };
                 all.get(&key).copied().unwrap_or_else(new)
             } else {
+                let is_new = sample.facts.last_dead_ms >= Some(self.began_ms);
                 let seen = Seen {
-                    dead_letters: sample.line.dead_letters,
+                    dead_letters: sample.line.dead_letters.saturating_sub(is_new.into()),
                     lost: earlier.get(&key).copied().unwrap_or(0),
                     ..Seen::default()
                 };
@@ -297,9 +301,20 @@ mod tests {
     }
 
     #[test]
+    fn a_dead_letter_between_the_start_and_the_first_round_is_new() {
+        let samples = [("old", 999), ("new", 1_000)].map(|(name, date_ms)| {
+            let mut sample = sample(name, |line| line.dead_letters = 1);
+            sample.facts.last_dead_ms = Some(date_ms);
+            sample
+        });
+        let found = Watch::new(Losses::new(), 1_000).next(&samples, Instant::now());
+        assert_eq!(names(&found, Trouble::DeadLetters), ["new"]);
+    }
+
+    #[test]
     fn a_loss_is_trouble_from_the_first_round_until_a_day_has_passed_without_one() {
         let earlier = Losses::from([((String::new(), "g".to_owned()), 5)]);
-        let (mut watch, start) = (Watch::new(earlier), Instant::now());
+        let (mut watch, start) = (Watch::new(earlier, 0), Instant::now());
         for (hours, lost, newly_lost) in [
             (0, 7, 2),
             (20, 8, 3),

@@ -1,7 +1,9 @@
 //! What a consumer tells its node and the listings. Nothing here decides anything.
 
 use wiber_protocol::{
-    group_report::{GroupMember, GroupReport, LockedKey, OffsetRange, ParkedKey, PendingRecords},
+    group_report::{
+        GroupEventKind, GroupMember, GroupReport, LockedKey, OffsetRange, ParkedKey, PendingRecords,
+    },
     line::GroupLine,
     work::GroupConfig,
 };
@@ -15,6 +17,13 @@ const MAX_LISTED_PENDING: usize = 65_536;
 const MAX_PARKED: usize = 100;
 
 impl Consumer {
+    /// Returns the date of the last dead letter, while the events have it.
+    pub fn last_dead_letter_ms(&self) -> Option<i64> {
+        let mut events = self.events.0.iter();
+        let last = events.rfind(|event| event.kind == GroupEventKind::DeadLettered);
+        last.map(|event| event.at_ms)
+    }
+
     pub fn holder(&self, token: u64) -> Option<&Holder> {
         self.holders.get(self.holders.number_of(token)?)
     }
