@@ -7,7 +7,8 @@ const MERGE: &str = "-Wl,--icf=all";
 const PACK: &str = "-Wl,-z,pack-relative-relocs";
 
 fn main() -> Result<(), Box<dyn Error>> {
-    println!("cargo::rerun-if-changed=build.rs");
+    // Two packages use this script, so it has no one path. Without any such line, each changed file would run it again.
+    println!("cargo::rerun-if-env-changed=RUSTC_LINKER");
     let (out, target) = (env::var("OUT_DIR")?, env::var("TARGET")?);
     let flags = env::var("CARGO_ENCODED_RUSTFLAGS")?;
     let (source, program) = (Path::new(&out).join("empty.rs"), Path::new(&out).join("empty"));
