@@ -34,8 +34,8 @@ pub(crate) async fn rare<F: Future>(future: F) -> F::Output {
     });
     std::future::poll_fn(|context| {
         if !task.will_wake(context.waker()) {
-            task = context.waker().clone();
-            *bell.task.lock() = task.clone();
+            task.clone_from(context.waker());
+            bell.task.lock().clone_from(&task);
         }
         if bell.has_rung.load(Ordering::SeqCst) && bell.has_rung.swap(false, Ordering::SeqCst) {
             future
