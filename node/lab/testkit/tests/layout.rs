@@ -153,13 +153,14 @@ fn no_crate_has_an_import_circle_between_its_top_level_modules() {
 }
 
 /// The modules of `node/src` that are no port. So a new module counts as a port until somebody says otherwise.
-const NO_PORTS: [&str; 10] = [
+const NO_PORTS: [&str; 11] = [
     "free_space",
     "lib",
     "logging",
     "main",
     "node",
     "program",
+    "rare",
     "reload",
     "security",
     "watching",
