@@ -31,7 +31,8 @@ async def fetch(client: Client, stream: str, consumer: str, count: int) -> list[
 
 async def content(client: Client, stream: str) -> AsyncIterator[tuple[int, int, str, object, bytes]]:
     """Yields the sequence, the time in microseconds, the subject, the headers and the body of each message."""
-    config = {"name": "reader", "ack_policy": "none"}
+    # On a busy machine, a page takes longer than the 5 s after which an unused consumer is deleted.
+    config = {"name": "reader", "ack_policy": "none", "inactive_threshold": 600 * 10**9}
     left = (await call(client, f"CONSUMER.CREATE.{stream}.reader", {"stream_name": stream, "config": config}))[
         "num_pending"
     ]
@@ -41,6 +42,7 @@ async def content(client: Client, stream: str) -> AsyncIterator[tuple[int, int, 
         await client.publish(f"$JS.API.CONSUMER.MSG.NEXT.{stream}.reader", b"%d" % count, inbox.subject)
         for _ in range(count):
             message = await inbox.next_msg(60)
+            assert message.reply, f"{stream}: {message.headers} instead of a message"
             *_, sequence, _, time_ns, _ = message.reply.split(".")
             yield int(sequence), int(time_ns) // 1000, message.subject, message.headers, message.data
         left -= count
