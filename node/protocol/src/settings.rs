@@ -6,7 +6,8 @@
 //! 1. Append a row with a free tag, and with `since` and a log format that no release has. Its default must be the
 //!    behaviour without the setting, and never changes, because stored settings omit their defaults.
 //! 2. Write its rule in `node/state`, which finds it in `consumer.definition.settings` or in `topic.bounds()`.
-//! 3. If the log format is new, the compiler asks for `NEWEST_VERSION` in `node/storage/src/format.rs`.
+//! 3. If the log format is new, the compiler asks for `NEWEST_LOG_FORMAT` in `upkeep.rs`, and for `NEWEST_VERSION` in
+//!    `node/storage/src/format.rs`.
 //!
 //! ```text
 //! /// Whether the group delivers nothing.

@@ -39,7 +39,11 @@ const CANCEL_ERASE: u8 = 17;
 const FREE_DONE: u8 = 18;
 
 /// The log format of new clusters.
-pub const NEWEST_LOG_FORMAT: u32 = crate::settings::newest_format();
+pub const NEWEST_LOG_FORMAT: u32 = 5;
+const _: () = assert!(
+    crate::settings::newest_format() <= NEWEST_LOG_FORMAT,
+    "a setting has a newer log format: raise `NEWEST_LOG_FORMAT`"
+);
 /// The environment variable with which a node keeps its cluster from switching beyond a log format.
 pub const PIN_VARIABLE: &str = "WIBER_MAX_LOG_FORMAT";
 

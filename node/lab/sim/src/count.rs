@@ -189,7 +189,7 @@ counts! {
     WorkerStalled "fault: worker stalls beyond its deadline",
     ScheduleRun "work: run of a schedule stored once and not early",
     GroupsConverted "work: groups converted to log format 3",
-    SwitchedWithConsumers "work: log with groups or consumers switched from format 3 to 4",
+    SwitchedWithConsumers "work: log with groups or consumers switched from format 3 or 4 to a later one",
     GroupSettings "work: a group has the settings that the log names",
     KeyOrder "work: delivery is the only pending one of its key, and the oldest",
     Finished "work: result stored once, with its acknowledgement",

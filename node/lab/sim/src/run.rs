@@ -378,7 +378,7 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     settle::run(cluster, clients, was_ahead).await;
 }
 
-/// Asks one leader after the other to switch a log in format 3 to the newest format, as `wiber switch-format` does. Never ends.
+/// Asks one leader after the other to switch a log in format 3 or later to the newest one, as `wiber switch-format` does. Never ends.
 async fn switch_format(cluster: &Cluster) {
     let Some(delay) = cluster.world.settings().switches_after else {
         return std::future::pending().await;
@@ -386,10 +386,10 @@ async fn switch_format(cluster: &Cluster) {
     sleep(delay).await;
     loop {
         let leader = cluster.hosts.iter().find(|host| host.leads());
+        let newest = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
         if let Some(replica) = leader.and_then(|host| host.replica())
-            && replica.state().log_format() == 3
+            && (3..newest).contains(&replica.state().log_format())
         {
-            let newest = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
             let result = timeout(
                 Duration::from_secs(1),
                 replica.switch_format(newest, "switch-format"),

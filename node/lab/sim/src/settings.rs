@@ -44,7 +44,7 @@ pub(crate) struct Settings {
     pub format_2_after: Option<Duration>,
     /// The log format in which the cluster begins.
     pub first_log_format: u32,
-    /// When an operator switches a log in format 3 to the newest format, counted from the first fault.
+    /// When an operator switches a log in format 3 or later to the newest format, counted from the first fault.
     pub switches_after: Option<Duration>,
     /// When workers begin, which replace most other clients. `None` if there are none.
     pub workers_after: Option<Duration>,
@@ -80,7 +80,8 @@ impl Settings {
         }
         let dice = Dice::new(seed, "format", 0);
         if settings.first_log_format == 3 && dice.permille(400) {
-            settings.first_log_format = NEWEST_LOG_FORMAT;
+            let formats = [4, NEWEST_LOG_FORMAT, NEWEST_LOG_FORMAT];
+            settings.first_log_format = Dice::new(seed, "founding", 0).pick(&formats);
         }
         settings.switches_after = dice.permille(700).then(|| dice.pause(500, 7_000));
         let dice = Dice::new(seed, "stale file", 0);

@@ -84,6 +84,7 @@ impl RandomLog {
                 max_bytes: None,
                 max_message_bytes: 9,
             })),
+            800 => Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())),
             30.. if self.one_in(40)
                 && let Some(step) = self.upkeep() =>
             {

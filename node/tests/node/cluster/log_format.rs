@@ -109,7 +109,18 @@ fn a_new_cluster_begins_in_the_newest_format() {
 }
 
 #[test]
-fn only_the_operator_takes_an_older_cluster_to_format_4_and_each_switch_names_its_cause() {
+fn the_requests_of_format_4_take_an_older_cluster_no_further() {
+    let cluster = start_in_format("3");
+    for request in ["QUEUE q", "PAUSE q workers", "CANCEL q workers --key k"] {
+        cluster.await_answer(0, request, "OK ");
+    }
+    await_status(&cluster, "/log_format", &4.into());
+    assert_eq!(switch(&cluster).0, 200);
+    await_status(&cluster, "/log_format", &NEWEST_LOG_FORMAT.into());
+}
+
+#[test]
+fn only_the_operator_takes_an_older_cluster_to_the_newest_format_and_each_switch_names_its_cause() {
     let mut cluster = start_in_format("1");
     let await_switch = |cluster: &Cluster, format: u32, cause: &str| {
         await_status(cluster, "/log_format", &format.into());
