@@ -2,6 +2,7 @@
 
 mod check;
 mod random_log;
+mod released;
 mod saved;
 mod schedules;
 mod settings;

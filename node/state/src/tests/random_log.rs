@@ -1,5 +1,7 @@
 //! Makes a random log that passes through the log formats and uses every part of the state. The same seed gives the same log.
 
+mod jobs;
+
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp, GroupSettings},
     ids::LogId,
@@ -29,6 +31,9 @@ pub(super) struct RandomLog {
     term: u64,
     clock_ms: u64,
     downtime_ms: u64,
+    newest_format: u32,
+    /// The number of lanes in a log that is mostly about jobs. 0 in any other.
+    lanes: u64,
 }
 
 fn record(topic: &str, set: impl FnOnce(&mut Extras)) -> Record {
@@ -69,6 +74,23 @@ impl RandomLog {
             term: 1,
             clock_ms: 0,
             downtime_ms: 0,
+            newest_format: u32::MAX,
+            lanes: 0,
+        }
+    }
+
+    /// Begins a log that is mostly about jobs.
+    pub(super) fn of_jobs(seed: u64) -> Self {
+        let mut log = Self::new(seed);
+        log.lanes = log.pick([1, 3, 20]).unwrap();
+        log
+    }
+
+    /// Keeps the log from switching beyond this format, which is 4 or later.
+    pub(super) fn up_to_format(self, newest_format: u32) -> Self {
+        Self {
+            newest_format,
+            ..self
         }
     }
 
@@ -84,7 +106,7 @@ impl RandomLog {
                 max_bytes: None,
                 max_message_bytes: 9,
             })),
-            800 => Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())),
+            800 if self.newest_format >= 5 => Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())),
             30.. if self.one_in(40)
                 && let Some(step) = self.upkeep() =>
             {
@@ -158,6 +180,10 @@ impl RandomLog {
         }
         let mut records = Vec::new();
         for _ in 0..self.below(6) {
+            if self.lanes > 0 {
+                records.extend(self.records_of_jobs());
+                continue;
+            }
             let topic = self.pick(TOPICS).unwrap();
             if self.state.log_format() >= 4 && self.one_in(6) {
                 records.extend(self.steering(topic));

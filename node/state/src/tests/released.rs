@@ -1,0 +1,48 @@
+//! Tests that the entries of released log formats are applied as their releases applied them. A node that decided otherwise
+//! would differ from the others in its cluster, and from its own past after a restart.
+//!
+//! Release 6999ccec has computed the checksums, from the same random logs. They pass through the log formats 1 to 4. A change
+//! of the generator must leave these logs as they are.
+
+use super::random_log::RandomLog;
+
+const ENTRIES: u64 = 1_500;
+
+/// Returns the checksum of all outcomes and deliveries of a log, and of its saved state at the end of each index segment.
+fn checksum(log: RandomLog) -> u32 {
+    let (mut log, mut sum) = (log.up_to_format(4), 0);
+    for _ in 0..ENTRIES {
+        let applied = log.step();
+        let grants: Vec<_> = applied.deliveries.iter().map(|of| &of.grants).collect();
+        let told = format!("{:?} {grants:?} {:?}", applied.outcomes, applied.woken);
+        sum = crc32c::crc32c_append(sum, told.as_bytes());
+        if log.state.index.growing.is_empty() {
+            sum = crc32c::crc32c_append(sum, &log.state.snapshot().encode().unwrap());
+        }
+    }
+    sum
+}
+
+#[test]
+fn logs_about_everything_give_the_released_outcomes_and_states() {
+    let sums = [0, 1, 2, 3].map(|seed| checksum(RandomLog::new(seed)));
+    assert_eq!(sums, [0x3c16_e673, 0x9a2b_d1dc, 0x8cda_df39, 0xe560_57be]);
+}
+
+#[test]
+fn logs_about_jobs_give_the_released_outcomes_and_states() {
+    let sums = [0, 1, 2, 3, 4, 5, 6, 7].map(|seed| checksum(RandomLog::of_jobs(seed)));
+    assert_eq!(
+        sums,
+        [
+            0x14d9_e919,
+            0xa905_0ad9,
+            0x5e3c_6d8b,
+            0x62a4_966c,
+            0xa722_75fa,
+            0x3dbf_fe5c,
+            0x5236_f150,
+            0xbe86_dca2
+        ]
+    );
+}
