@@ -210,12 +210,9 @@ impl State {
                     let groups = std::mem::take(&mut self.groups);
                     self.consumers.convert(&groups, self.now().with(&self.topics));
                 }
-                let opens_ledgers = *number >= 4 && !self.format.at_least(4);
                 self.format.raise(*number, *limits);
-                if opens_ledgers {
-                    self.topics.notes_causes = true;
-                    self.consumers.open_ledgers(self.now().with(&self.topics));
-                }
+                self.topics.notes_causes = self.format.at_least(4);
+                self.consumers.enter_era(self.now().with(&self.topics));
             }
             Change::Upkeep(step) => {
                 self.upkeep

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use wiber_protocol::lanes::LaneList;
 
-use crate::{Consumer, Key, NoteAt, Plan, State, Stream, Topic, Wanted, consumers::Source};
+use crate::{Consumer, Key, NoteAt, Plan, State, Stream, Topic, Wanted};
 
 impl State {
     /// Returns whether this node has all records of its state. After a snapshot, it lacks some until it has applied the
@@ -68,25 +68,25 @@ impl State {
 
     /// Plans for a consumer at the time `now_ms`. The consumer need not be a replicated one.
     pub fn plan(&self, key: &Key, consumer: &Consumer, now_ms: u64, wanted: Wanted) -> Plan {
-        let source = Source::of(&self.topics, key, consumer);
+        let source = consumer.source(key, &self.topics);
         consumer.plan(source, now_ms, wanted, self.consumers.room())
     }
 
     /// Lists up to `limit` lanes of a consumer whose names sort after `after`. The times are those of the replicated clock.
     pub fn lanes(&self, key: &Key, now_ms: u64, after: &str, limit: usize) -> Option<LaneList> {
         let consumer = self.consumers.get(key)?;
-        let source = Source::of(&self.topics, key, consumer);
+        let source = consumer.source(key, &self.topics);
         Some(consumer.list_lanes(source, self.consumers.room(), now_ms, after, limit))
     }
 
     /// Returns the offset at which a consumer's search for new records stands.
     pub fn position(&self, key: &Key, consumer: &Consumer) -> u64 {
-        consumer.position(Source::of(&self.topics, key, consumer))
+        consumer.position(key, &self.topics)
     }
 
     /// Counts the records that wait for their keys or lanes behind the search of a consumer.
     pub fn passed_count(&self, key: &Key) -> u64 {
-        let passed = |consumer: &Consumer| consumer.passed_records(Source::of(&self.topics, key, consumer)).0;
+        let passed = |consumer: &Consumer| consumer.passed_count(key, &self.topics);
         self.consumers.get(key).map_or(0, passed)
     }
 }

@@ -31,7 +31,7 @@ impl Replica {
             let state = self.state.read();
             let consumer = state.consumers.get(key)?;
             let position = state.position(key, consumer);
-            (consumer.definition.clone(), consumer.newest_below, position)
+            (consumer.definition.clone(), consumer.newest_below(), position)
         };
         let selector = Selector {
             newest_below,

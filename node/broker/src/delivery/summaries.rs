@@ -97,7 +97,7 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
             consumer.searched_line(&key, &state.topics),
             uncounted(&state, &key, consumer, known),
             consumer.definition.clone(),
-            consumer.newest_below,
+            consumer.newest_below(),
             consumer.cancelled_in_backlog(&key, &state.topics),
         )
     };
@@ -125,10 +125,10 @@ async fn summarise(replica: &Replica, key: Key, before: &Summary) -> Option<Row>
 /// Returns a backlog whose `first` is the offset at which the search begins.
 fn uncounted(state: &State, key: &Key, consumer: &Consumer, known: Backlog) -> Backlog {
     // A group can be moved back.
-    let is_same = known.revision == consumer.revision && known.next <= consumer.next;
+    let is_same = known.revision == consumer.revision && known.next <= consumer.next_offset();
     Backlog {
         revision: consumer.revision,
-        next: consumer.next,
+        next: consumer.next_offset(),
         first: state
             .position(key, consumer)
             .max(if is_same { known.first } else { 0 }),

@@ -101,7 +101,10 @@ impl Advances {
             {
                 due.push((
                     advance.key.clone(),
-                    (consumer.turns.knows(node), consumer.turns.ahead_of(node)),
+                    (
+                        consumer.nats.turns.knows(node),
+                        consumer.nats.turns.ahead_of(node),
+                    ),
                     *receiver,
                     message,
                 ));

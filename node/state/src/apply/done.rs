@@ -66,7 +66,10 @@ impl State {
             }
             return;
         }
-        let with_letters = self.consumers.on_topic(name).filter(|(_, of)| of.exhausted > 0);
+        let with_letters = self
+            .consumers
+            .on_topic(name)
+            .filter(|(_, of)| of.progress.exhausted > 0);
         let with_letters: Vec<_> = with_letters.map(|(key, _)| key.clone()).collect();
         for key in with_letters {
             let dead: Arc<str> = key.dead_topic().into();

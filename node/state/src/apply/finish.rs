@@ -97,14 +97,9 @@ impl State {
                 self.ids
                     .remember(&finish.mark(at), FINISHES, *offset, self.clock_ms);
                 let env = self.now().with(&self.topics);
-                self.consumers.edit(&finish.key, env, |consumer, context| {
-                    consumer.remember_result(
-                        finish.receipt.offset,
-                        &finish.messages[at].topic,
-                        *offset,
-                        context,
-                    );
-                });
+                let (job, topic) = (finish.receipt.offset, &finish.messages[at].topic);
+                self.consumers
+                    .remember_result(&finish.key, job, topic, *offset, env);
             }
         }
     }

@@ -136,11 +136,7 @@ impl State {
         self.consumers.settle(name, &self.topics);
         if !self.format.at_least(3) {
             let env = self.now().with(&self.topics);
-            for key in self.consumers.busy(name).cloned().collect::<Vec<_>>() {
-                self.consumers.edit(&key, env, |consumer, context| {
-                    consumer.finish(offset, context.source);
-                });
-            }
+            self.consumers.forget_message(name, offset, env);
         }
         Ok(())
     }
@@ -187,8 +183,7 @@ impl State {
                     self.consumers.get(&key).ok_or(gone)?.revision == *replaces,
                     StreamRefusal::Outdated,
                 )?;
-                self.consumers
-                    .edit(&key, env, |consumer, context| consumer.restart(*offset, context));
+                self.consumers.reset(&key, *offset, env);
                 // A sequence that the stream has not reached is probably a mistake.
                 *offset <= self.topics.next_offset(&key.topic)
             }

@@ -2,9 +2,6 @@
 
 use std::collections::BTreeMap;
 
-use wiber_protocol::jobs::JobState;
-
-use super::{Consumer, Kind};
 use crate::sorted::recount;
 
 /// While all consumers together have this many pending records, only those with fewer than [`ASSURED`] deliver new ones.
@@ -23,14 +20,14 @@ const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 
 /// What one consumer takes of the limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Load {
+pub(crate) struct Load {
     pub pending: u64,
     pub retrying: u64,
-    error_bytes: u64,
+    pub error_bytes: u64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(super) struct Loads {
+pub(crate) struct Loads {
     sum: Load,
     /// The number of groups with each positive number of retrying jobs, which is rounded down.
     steps: BTreeMap<u64, usize>,
@@ -47,8 +44,17 @@ pub(crate) struct Room {
     has_error_bytes: bool,
 }
 
+/// What the limits leave to the lanes of one consumer.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct LaneRoom {
+    /// Whether a job may have its first delivery.
+    pub takes_new: bool,
+    /// The consumer's number of retrying jobs, if it is among those with the most in a full cluster.
+    pub crowding: Option<u64>,
+}
+
 impl Loads {
-    pub(super) fn update(&mut self, old: Load, new: Load) {
+    pub(crate) fn update(&mut self, old: Load, new: Load) {
         let sum = &mut self.sum;
         sum.pending = sum.pending + new.pending - old.pending;
         sum.retrying = sum.retrying + new.retrying - old.retrying;
@@ -64,7 +70,7 @@ impl Loads {
         }
     }
 
-    pub(super) fn room(&self) -> Room {
+    pub(crate) fn room(&self) -> Room {
         let most = || self.steps.last_key_value().map_or(1, |(count, _)| *count);
         Room {
             pending: MAX_PENDING.saturating_sub(self.sum.pending),
@@ -81,7 +87,7 @@ impl Loads {
 
 impl Room {
     /// Returns how many more records may become pending in a consumer with this `load` and limit.
-    pub(super) fn for_new(self, load: Load, max_pending: u64) -> u64 {
+    pub(crate) fn for_new(self, load: Load, max_pending: u64) -> u64 {
         if load.retrying >= self.retrying {
             return 0;
         }
@@ -89,35 +95,17 @@ impl Room {
         max_pending.saturating_sub(load.pending).min(shared)
     }
 
-    /// Returns whether a group with this `load` is among those that have the most retrying jobs in a full cluster.
-    pub(super) fn is_crowded_by(self, load: Load) -> bool {
-        load.retrying >= self.retrying
-    }
-
-    /// Like [`Self::for_new`], for the lanes that have few retrying jobs.
-    pub(super) fn for_lanes(self, load: Load, max_pending: u64) -> u64 {
+    /// Like [`Self::for_new`], for a consumer with lanes. It may go on with those that have few retrying jobs.
+    pub(crate) fn for_lanes(self, load: Load, max_pending: u64) -> LaneRoom {
         let retrying = if self.spares_lanes { 0 } else { load.retrying };
-        self.for_new(Load { retrying, ..load }, max_pending)
-    }
-
-    pub(super) fn has_place_for_error(self, load: Load) -> bool {
-        self.has_error_bytes || load.error_bytes < ASSURED_ERROR_BYTES
-    }
-}
-
-impl Consumer {
-    pub(super) fn load(&self) -> Load {
-        let retries_apart = self.kind == Kind::Group && self.ledger.is_some();
-        let retrying = if retries_apart {
-            self.tally.of(JobState::Retrying)
-        } else {
-            0
-        };
-        Load {
-            pending: self.pending_count() - retrying,
-            retrying,
-            error_bytes: self.tally.error_bytes,
+        LaneRoom {
+            takes_new: self.for_new(Load { retrying, ..load }, max_pending) > 0,
+            crowding: (load.retrying >= self.retrying).then_some(load.retrying),
         }
+    }
+
+    pub(crate) fn has_place_for_error(self, load: Load) -> bool {
+        self.has_error_bytes || load.error_bytes < ASSURED_ERROR_BYTES
     }
 }
 

@@ -113,7 +113,7 @@ impl<'a> Selector<'a> {
     }
 
     /// Like [`Self::scan`], with the key of each record.
-    pub(super) fn scan_keys<'t>(
+    pub(crate) fn scan_keys<'t>(
         self,
         topic: &'t Topic,
         from: u64,
@@ -126,7 +126,7 @@ impl<'a> Selector<'a> {
 
     /// Returns the key of a stored record, and its size if it is wanted.
     #[inline]
-    pub(super) fn visit<'t>(
+    pub(crate) fn visit<'t>(
         self,
         topic: &Topic,
         offset: u64,

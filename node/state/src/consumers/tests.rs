@@ -117,7 +117,7 @@ impl Case {
         }
         let snapshot = Snapshot::decode(&self.state.snapshot().encode().unwrap()).unwrap();
         let restored = State::restore(StateLimits::default(), snapshot, []).unwrap();
-        assert_eq!(*restored.consumers.all, *self.state.consumers.all);
+        assert_eq!(restored.consumers.whole(), self.state.consumers.whole());
         outcomes
     }
 
@@ -210,7 +210,7 @@ impl Case {
         Receipt {
             consumer: self.group().id,
             offset,
-            delivery: self.group().pending[&offset].delivery,
+            delivery: self.group().pending()[&offset].delivery,
         }
     }
 
@@ -231,7 +231,7 @@ impl Case {
             .map(|due_letter| due_letter.offset)
             .collect();
         for &offset in &offsets {
-            let key = self.group().pending[&offset].key.as_deref().map(str::to_owned);
+            let key = self.group().pending()[&offset].key.as_deref().map(str::to_owned);
             let group_op = Some(group_op(GroupAction::DeadLetter {
                 topic: "t".to_owned(),
                 offset,

@@ -259,9 +259,9 @@ fn a_rare_match_does_not_stall_behind_an_unacknowledged_message() {
     );
     case.ack(2_002, Ack::Done);
     assert_eq!(case.deliver(), [(2_003, 1)]);
-    assert_eq!(case.consumer().ack_floor, (0, 0));
+    assert_eq!(case.consumer().progress.ack_floor, (0, 0));
     case.ack(1, Ack::Done);
-    assert_eq!(case.consumer().ack_floor, (2, 2_002));
+    assert_eq!(case.consumer().progress.ack_floor, (2, 2_002));
 }
 
 #[test]
@@ -465,7 +465,7 @@ fn a_late_return_to_a_new_consumer_makes_it_skip_nothing() {
     );
     case.ack(25, Ack::Unsent(1));
     let (last, _) = case.deliver().pop().unwrap();
-    assert_eq!(case.consumer().next, last + 1);
+    assert_eq!(case.consumer().next_offset(), last + 1);
 }
 
 /// Returns the settings of a consumer with this timeout and number of attempts.

@@ -54,7 +54,7 @@ fn delivery_times(cluster: &Cluster, at: usize) -> Vec<u64> {
                 &Change::decode(&entry).expect("a change"),
             );
             let group = state.consumers.get(&Key::group("q", "workers"));
-            let delivered = group.map_or(0, |group| group.delivered.0);
+            let delivered = group.map_or(0, |group| group.progress.delivered.0);
             times.resize(usize::try_from(delivered).expect("a count"), state.clock_ms);
         }
     }

@@ -264,7 +264,7 @@ impl Driver<'_> {
                     && consumer.pending_count() == 0
                     && let Some(topic) = state.topics.get(&key.topic)
                 {
-                    known = Selector::of(&key.topic, filters).leap(topic, known.max(consumer.next));
+                    known = Selector::of(&key.topic, filters).leap(topic, known.max(consumer.next_offset()));
                 }
                 prospect = Prospect::of(
                     &served.replica,
@@ -281,25 +281,27 @@ impl Driver<'_> {
                 let stays_idle = idle_for.is_some() && idle_for == self.idle_for;
                 self.idle_for = idle_for;
                 if !wants.only_look && !stays_idle {
-                    searched = (consumer.resets, plan.skip_to);
+                    searched = (consumer.nats.resets, plan.skip_to);
                 }
             }
-            let grants =
-                (consumer.delivered.0 + 1..)
-                    .zip(&prospect.plan.offsets)
-                    .map(|(sequence, &offset)| Grant {
-                        offset,
-                        attempt: consumer.attempts(offset) + 1,
-                        sequence,
-                    });
-            let turns = (consumer.turns.ahead_of(node), consumer.turns.count_with(node));
+            let grants = (consumer.progress.delivered.0 + 1..)
+                .zip(&prospect.plan.offsets)
+                .map(|(sequence, &offset)| Grant {
+                    offset,
+                    attempt: consumer.attempts(offset) + 1,
+                    sequence,
+                });
+            let turns = (
+                consumer.nats.turns.ahead_of(node),
+                consumer.nats.turns.count_with(node),
+            );
             Round {
                 wants,
                 revision: consumer.revision,
                 grants: grants.collect(),
                 turns,
                 may_advance: prospect.plan.is_at_end && turns.0 == 0 && served.may_advance(consumer),
-                replays_until_us: config.replays().then_some(consumer.created_us),
+                replays_until_us: config.replays().then_some(consumer.nats.created_us),
                 prospect,
             }
         });

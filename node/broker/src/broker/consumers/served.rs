@@ -47,14 +47,14 @@ pub(super) struct Own {
     pub local: Option<Consumer>,
     /// The consumer's configuration and its revision.
     config: (Arc<ConsumerConfig>, u64),
-    /// A number of [`Consumer::resets`], and the offset below which a waiting pull has found no new message since then. A
+    /// A number of resets, and the offset below which a waiting pull has found no new message since then. A
     /// wider filter does not bring back what was passed.
     pub searched: (u64, u64),
 }
 
 impl Own {
     pub(super) fn searched(&self, consumer: &Consumer) -> u64 {
-        if self.searched.0 == consumer.resets {
+        if self.searched.0 == consumer.nats.resets {
             self.searched.1
         } else {
             0
@@ -126,7 +126,7 @@ impl NatsConsumer {
     /// Returns whether this is a replicated consumer whose stream has unread messages on this node.
     pub fn has_unread(&self) -> bool {
         let is_behind = |consumer: &Consumer, state: &State| {
-            consumer.next <= state.topics.high_watermark(&self.key.topic)
+            consumer.next_offset() <= state.topics.high_watermark(&self.key.topic)
         };
         !self.is_local && self.look(&self.own.lock(), is_behind) == Some(true)
     }
@@ -138,7 +138,7 @@ impl NatsConsumer {
         let is_informed = self.replica.has_working_leader()
             && (is_current || mutant::is_broken(Mutant::HeartbeatsWhileBehind))
             && !(self.is_local && self.is_failing.load(Relaxed));
-        self.with_state(|consumer| consumer.delivered)
+        self.with_state(|consumer| consumer.progress.delivered)
             .filter(|_| is_informed)
     }
 

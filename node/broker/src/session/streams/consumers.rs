@@ -267,7 +267,7 @@ impl ManagedConsumer<'_> {
             };
             require(is_allowed, (400, 10204), text)?;
         }
-        let floor = stream.with_consumer(name, |consumer| consumer.ack_floor.1)?;
+        let floor = stream.with_consumer(name, |consumer| consumer.progress.ack_floor.1)?;
         let offset = sequence.unwrap_or(floor + 1).min(u64::MAX / 2);
         match stream.session.broker.consumers.local(stream.name, name) {
             Some(local) => local.change_local(|consumer| consumer.reset(consumer.revision + 1, offset)),

@@ -146,9 +146,9 @@ impl Stream<'_> {
         let (mut info, definition, newest_below, next) = self.with_consumer(name, |consumer| {
             let info = ConsumerInfo {
                 config: ConsumerConfig::stored(&consumer.definition),
-                created_us: consumer.created_us,
-                delivered: (consumer.delivered, consumer.delivered_us),
-                ack_floor: (consumer.ack_floor, consumer.acknowledged_us),
+                created_us: consumer.nats.created_us,
+                delivered: (consumer.progress.delivered, consumer.nats.delivered_us),
+                ack_floor: (consumer.progress.ack_floor, consumer.nats.acknowledged_us),
                 unacknowledged: consumer.pending_count(),
                 redelivered: consumer.redelivered_count(),
                 undelivered: passed,
@@ -157,8 +157,8 @@ impl Stream<'_> {
             (
                 info,
                 consumer.definition.clone(),
-                consumer.newest_below,
-                consumer.next,
+                consumer.newest_below(),
+                consumer.next_offset(),
             )
         })?;
         let selector = Selector {

@@ -45,7 +45,7 @@ fn a_crashing_job_costs_its_neighbours_at_most_two_attempts() {
             dead.extend(case.write_dead_letters());
         }
         assert_eq!(
-            (dead, case.group().pending_count(), case.group().next),
+            (dead, case.group().pending_count(), case.group().next_offset()),
             (vec![poison], 0, 21)
         );
     }
@@ -172,7 +172,7 @@ fn one_stuck_record_stops_no_other() {
             offsets: vec![first..=first + 99],
         });
     }
-    assert_eq!((case.held(1), case.group().next), (vec![(1, 1)], 3_002));
+    assert_eq!((case.held(1), case.group().next_offset()), (vec![(1, 1)], 3_002));
 }
 
 #[test]

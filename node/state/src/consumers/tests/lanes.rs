@@ -277,7 +277,7 @@ fn a_rate_counts_repeats_and_outlives_an_empty_lane() {
     }
     case.pass(2_000);
     case.fill("-");
-    assert_eq!(case.group().lanes.as_ref().unwrap().len(), 1);
+    assert_eq!(case.group().backlog.lane_count(), Some(1));
 }
 
 #[test]
@@ -294,7 +294,7 @@ fn a_group_without_lanes_keeps_its_order_under_a_rate_and_pays_nothing_after_it(
     case.set(|group| group.rate = Some(None));
     case.join(1, 99);
     assert!(case.held(1).into_iter().map(|(offset, _)| offset).eq(7..=21));
-    assert!(case.group().lanes.is_none());
+    assert!(!case.group().backlog.has_lanes());
 }
 
 #[test]

@@ -2,6 +2,8 @@
 
 use proptest::prelude::*;
 
+use std::collections::BTreeMap;
+
 use super::*;
 
 #[test]
@@ -33,7 +35,7 @@ fn a_waiting_group_with_a_filter_rests_until_a_record_matches() {
     case.join(1, 8);
     case.fill("ab-");
     let (key, group) = (Key::group("t", "g"), case.group());
-    assert_eq!((group.next, case.state.position(&key, group)), (2, 5));
+    assert_eq!((group.next_offset(), case.state.position(&key, group)), (2, 5));
     assert_eq!(group.line(&key, &case.state.topics).lag, 0);
     case.fill("atbt");
     assert_eq!(case.held(1), [(6, 1), (8, 1)]);
@@ -94,7 +96,7 @@ proptest! {
             }
             prop_assert_eq!(case.group().line(&Key::group("t", "g"), &case.state.topics).lag, open.len() as u64);
         }
-        prop_assert!(open.is_empty() && case.group().locks.is_empty(), "{open:?}");
+        prop_assert!(open.is_empty() && case.group().backlog.lock_count() == 0, "{open:?}");
     }
 }
 

@@ -40,6 +40,7 @@ impl NatsConsumer {
                 .max_deliveries()
                 .is_none_or(|max| max > 1 && consumer.pending_count() == 0)
             && consumer
+                .nats
                 .delivered_us
                 .is_some_and(|us| (self.now_us() - us).abs() < ACTIVE_US)
     }
@@ -71,7 +72,7 @@ impl Driver<'_> {
         let end = pull
             .expires
             .map_or(latest, |expires| latest.min(expires - MARGIN));
-        let is_new_here = |consumer: &Consumer| !consumer.turns.knows(served.broker.stamper.node());
+        let is_new_here = |consumer: &Consumer| !consumer.nats.turns.knows(served.broker.stamper.node());
         let (count, until) = if end > now && !round.wants.has_byte_limit {
             (
                 pull.messages

@@ -43,13 +43,13 @@ impl NatsConsumer {
             return;
         };
         // The plan has also numbered the messages that were deleted since.
-        for (sequence, offer) in (consumer.delivered.0 + 1..).zip(&mut offers) {
+        for (sequence, offer) in (consumer.progress.delivered.0 + 1..).zip(&mut offers) {
             offer.grant.sequence = sequence;
         }
         let now_us = self.now_us();
         for offer in &offers[..self.send(round.wants.added, &offers)] {
             consumer.grant(offer.grant.offset, 0);
-            consumer.delivered_us = Some(now_us);
+            consumer.nats.delivered_us = Some(now_us);
         }
     }
 
@@ -136,7 +136,7 @@ impl Driver<'_> {
     /// Counts the new messages from the offset `from` on. The last count was `taken` messages earlier.
     pub(super) async fn remaining(&mut self, from: u64, taken: usize) -> Result<u64, DeliveryError> {
         let (served, replica) = (self.served, &self.served.replica);
-        let selection = served.with_state(|consumer| (consumer.definition.clone(), consumer.newest_below));
+        let selection = served.with_state(|consumer| (consumer.definition.clone(), consumer.newest_below()));
         let (definition, newest_below) = selection.ok_or(DeliveryError::Deleted)?;
         let selector = Selector {
             newest_below,

@@ -18,7 +18,7 @@ impl Import<'_> {
         let deletes = state.streams.deletes_consumed(name);
         let mut consumers = state.consumers.of_topic(Key::nats(name, ""));
         let used = consumers.find(|(_, consumer)| {
-            consumer.delivered_us.is_some()
+            consumer.nats.delivered_us.is_some()
                 && (deletes
                     || !ConsumerConfig::stored(&consumer.definition)
                         .durable_name

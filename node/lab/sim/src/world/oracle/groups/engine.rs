@@ -422,7 +422,7 @@ impl Inner {
                 }
             }
             let pulls = std::mem::take(&mut model.account.pulls);
-            let checked = std::mem::replace(&mut model.account.checked, group.delivered.0);
+            let checked = std::mem::replace(&mut model.account.checked, group.progress.delivered.0);
             for holder in group
                 .members()
                 .chain(pulls.iter().filter_map(|token| group.holder(*token)))

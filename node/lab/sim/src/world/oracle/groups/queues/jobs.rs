@@ -439,8 +439,9 @@ impl Jobs {
     /// Checks that no member idles beside a job that may start, and notes the lanes that wait with nothing running.
     fn check_lanes(&mut self, Step { world, state }: Step<'_>, group: &Consumer, records: &Records) {
         let (settings, now_ms) = (&self.settings, state.clock_ms);
-        self.lanes.note_unseen(group.delivered.0 - self.checked, now_ms);
-        self.checked = group.delivered.0;
+        self.lanes
+            .note_unseen(group.progress.delivered.0 - self.checked, now_ms);
+        self.checked = group.progress.delivered.0;
         let pending: Vec<_> = group
             .open_records()
             .map(|(offset, _)| &self.all[&offset])

@@ -1,0 +1,390 @@
+//! The list of all consumers. Every change of one goes through [`Consumers::update`], which keeps the indexes of the list in step.
+
+mod by_filter;
+mod erasing;
+mod filters;
+mod groups;
+mod import;
+mod lanes;
+mod letters;
+mod losses;
+mod needs;
+mod requests;
+mod summary;
+mod work;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound,
+    sync::Arc,
+};
+
+pub(crate) use self::letters::is_pinned;
+use self::{
+    by_filter::ByFilter,
+    filters::Filters,
+    summary::{BUSY, Facts, PUSHING, Summary, WITH_MEMBERS},
+};
+use super::{
+    consumer::Consumer,
+    context::{Context, Env},
+    key::{Key, Kind},
+    room::Room,
+    rules::counts::Ended,
+};
+use crate::{
+    Invariant,
+    invariant::Checked,
+    journal::{Changes, Journaled},
+    sorted::recount,
+    topic::Work,
+};
+
+/// Maximum number of groups and NATS consumers together.
+pub const MAX_CONSUMERS: usize = 100_000;
+
+/// All consumers, sorted by topic.
+#[derive(Clone, Debug, Default)]
+pub struct Consumers {
+    /// A sealed segment shares the consumers, and each is copied at its next change.
+    all: Journaled<Key, Arc<Consumer>>,
+    summary: Summary,
+    /// The number of NATS consumers of each stream.
+    of_streams: BTreeMap<Arc<str>, usize>,
+    /// By [`Kind`].
+    filters: [Filters; 2],
+    /// The groups that wait for a matching record, and are otherwise idle.
+    idle: ByFilter,
+    /// The consumers whose ledgers wait for a matching record.
+    quiet: ByFilter,
+    /// The offsets that consumers have ended in the current entry, as far as that can delete records.
+    ended: Vec<(Key, Ended, Vec<u64>)>,
+    /// The rest of the current entry, see [`crate::State::begin`].
+    erasing: Option<Erasing>,
+    /// The tokens of the members for which the current entry has news.
+    woken: Vec<u64>,
+    /// The topics whose consumers the current entry has changed.
+    touched: Vec<Arc<str>>,
+}
+
+/// How far the walk of `erasing.rs` has come.
+#[derive(Clone, Debug)]
+struct Erasing {
+    with_keys: bool,
+    next: Bound<Key>,
+    /// The first pending record to look at in that consumer.
+    offset: u64,
+}
+
+impl Consumers {
+    pub(crate) fn new(all: Journaled<Key, Arc<Consumer>>) -> Self {
+        let mut consumers = Self::default();
+        for (key, consumer) in all.iter() {
+            consumers
+                .summary
+                .update(key, Facts::default(), Facts::of(key, consumer));
+            consumers.count(key, consumer, true);
+        }
+        consumers.summary.changed_pins.clear();
+        Self { all, ..consumers }
+    }
+
+    pub fn get(&self, key: &Key) -> Option<&Consumer> {
+        self.all.get(key).map(Arc::as_ref)
+    }
+
+    pub fn nats(&self, stream: &str, name: &str) -> Option<&Consumer> {
+        self.get(&Key::nats(stream, name))
+    }
+
+    pub fn len(&self) -> usize {
+        self.all.len()
+    }
+
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty()
+    }
+
+    /// Returns the number of NATS consumers of a stream.
+    pub fn count_in(&self, stream: &str) -> usize {
+        self.of_streams.get(stream).copied().unwrap_or(0)
+    }
+
+    pub fn starting_at<'a>(
+        &'a self,
+        start: Bound<&Key>,
+    ) -> impl Iterator<Item = (&'a Key, &'a Consumer)> + use<'a> {
+        let later = self.all.range((start, Bound::Unbounded));
+        later.map(|(key, consumer)| (key, &**consumer))
+    }
+
+    /// Returns the groups of a topic, or its NATS consumers, from the name `first` on.
+    pub fn of_topic(&self, first: Key) -> impl Iterator<Item = (&Key, &Consumer)> {
+        self.starting_at(Bound::Included(&first))
+            .take_while(move |(key, _)| key.kind == first.kind && key.topic == first.topic)
+    }
+
+    pub fn pushing(&self) -> impl Iterator<Item = &Key> {
+        self.summary.sets[PUSHING].iter()
+    }
+
+    /// Returns the consumers of a topic that have unacknowledged messages.
+    pub(crate) fn busy(&self, stream: &Arc<str>) -> impl Iterator<Item = &Key> {
+        self.summary.sets[BUSY]
+            .range(Key::group(stream.clone(), "")..)
+            .take_while(move |key| key.topic == *stream)
+    }
+
+    /// Returns the groups that have members.
+    pub fn with_members(&self) -> impl Iterator<Item = (&Key, &Consumer)> {
+        self.summary.sets[WITH_MEMBERS]
+            .iter()
+            .filter_map(|key| Some((key, self.get(key)?)))
+    }
+
+    /// Returns when each consumer needs its next dead letter, the earliest first.
+    pub fn due_letters(&self) -> impl Iterator<Item = &(u64, Key)> {
+        self.summary.due_letters.iter()
+    }
+
+    /// Returns the time of the replicated clock at which a group next has to act on a deadline.
+    pub fn wake_ms(&self) -> Option<u64> {
+        let firsts = self
+            .summary
+            .wakes
+            .first()
+            .into_iter()
+            .chain(self.summary.lane_wakes.first());
+        firsts.map(|(wake_ms, _)| *wake_ms).min()
+    }
+
+    /// Returns the group and the token of each holder that has a deadline up to this time.
+    pub fn holders_due_by(&self, until_ms: u64) -> impl Iterator<Item = (&Key, u64)> {
+        let waking = self
+            .summary
+            .wakes
+            .iter()
+            .take_while(move |(wake_ms, _)| *wake_ms <= until_ms);
+        let groups = waking.filter_map(|(_, key)| Some((key, self.get(key)?)));
+        groups.flat_map(move |(key, group)| group.holders.due_by(until_ms).map(move |token| (key, token)))
+    }
+
+    /// Returns an early time after `clock_ms` at which a consumer can deliver a record again, if there is any such time. `apply`
+    /// does nothing then.
+    pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {
+        let first_later = |retries: &BTreeSet<(u64, Key)>| {
+            // This spares most calls the key of the search.
+            retries.last().filter(|(last_ms, _)| *last_ms > clock_ms)?;
+            let mut later = retries.range((clock_ms + 1, Key::group("", ""))..);
+            later.next().map(|(retry_ms, _)| *retry_ms)
+        };
+        self.summary.retries.iter().filter_map(first_later).min()
+    }
+
+    /// Returns the time of the replicated clock at which the next unused consumer is deleted.
+    pub(crate) fn expiry_ms(&self) -> Option<u64> {
+        self.summary.expiries.first().map(|(due_ms, _)| *due_ms)
+    }
+
+    pub(crate) fn room(&self) -> Room {
+        self.summary.loads.room()
+    }
+
+    pub(crate) fn take_ended(&mut self) -> Vec<(Key, Ended, Vec<u64>)> {
+        std::mem::take(&mut self.ended)
+    }
+
+    pub(crate) fn encoded_bytes(&self) -> u64 {
+        self.summary.bytes
+    }
+
+    /// Returns the number of consumers that changed in the growing segment.
+    pub(crate) fn changed(&self) -> usize {
+        self.all.changed()
+    }
+
+    pub(crate) fn take_changes(&mut self) -> Changes<Key, Arc<Consumer>> {
+        self.all.take_changes()
+    }
+
+    pub(crate) fn whole(&self) -> Changes<Key, Arc<Consumer>> {
+        self.all.whole()
+    }
+
+    pub(crate) fn touch(&mut self, topic: &Arc<str>) {
+        if self.touched.last() != Some(topic) {
+            self.touched.push(topic.clone());
+        }
+    }
+
+    /// Ends an entry. Adds the touched topics to `topics`, and returns the tokens of the members that have news.
+    pub(crate) fn end_entry(&mut self, topics: &mut Vec<Arc<str>>) -> Vec<u64> {
+        topics.append(&mut self.touched);
+        std::mem::take(&mut self.woken)
+    }
+
+    /// Adds a consumer whose name is free.
+    pub(crate) fn insert(&mut self, key: Key, consumer: Consumer) {
+        self.summary
+            .update(&key, Facts::default(), Facts::of(&key, &consumer));
+        self.count(&key, &consumer, true);
+        self.all.insert(key, Arc::new(consumer));
+    }
+
+    /// Returns whether the consumer existed.
+    pub(crate) fn remove(&mut self, key: &Key) -> bool {
+        let Some(consumer) = self.all.remove(key) else {
+            return false;
+        };
+        self.summary
+            .update(key, Facts::of(key, &consumer), Facts::default());
+        self.count(key, &consumer, false);
+        if consumer.ledger.is_some() {
+            self.ended.push((key.clone(), Ended::Interest, Vec::new()));
+        }
+        self.woken
+            .extend(consumer.holders.members().map(|(_, member)| member.token));
+        true
+    }
+
+    /// Deletes the groups and the NATS consumers of a topic: a few, and more as far as `work` allows. Returns whether none
+    /// is left.
+    pub(crate) fn remove_some(&mut self, topic: &Arc<str>, work: &mut Work) -> bool {
+        const FEW: usize = 16;
+        let (first, mut removed) = (Key::group(topic.clone(), ""), 0);
+        while let Some((key, consumer)) = self
+            .all
+            .range(&first..)
+            .next()
+            .filter(|(key, _)| key.topic == *topic)
+        {
+            if !work.take(4 * Work::REMOVAL) && removed >= FEW {
+                return false;
+            }
+            work.spend(consumer.pending_count());
+            self.remove(&key.clone());
+            removed += 1;
+        }
+        true
+    }
+
+    /// Changes a consumer. Returns `None` if it does not exist.
+    fn edit<T>(
+        &mut self,
+        key: &Key,
+        env: Env<'_>,
+        change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        let (room, mut ended) = (self.room(), std::mem::take(&mut self.ended));
+        let result = self.update(key, |consumer, woken| {
+            let source = consumer.source(key, env.topics);
+            consumer.backlog.end_idling(source);
+            let mut context = Context {
+                source,
+                now_ms: env.now.clock_ms,
+                date_ms: env.now.date_ms,
+                log_index: env.now.log_index,
+
+                room,
+                woken,
+            };
+            let result = change(consumer, &mut context);
+            consumer.close_change(&context, |kind, offset| match ended.last_mut() {
+                Some((of, same, offsets)) if *same == kind && of == key => offsets.push(offset),
+                _ => ended.push((key.clone(), kind, vec![offset])),
+            });
+            result
+        });
+        self.ended = ended;
+        result
+    }
+
+    /// Like [`Self::edit`], for a change after which a group may have something to deliver.
+    fn edit_and_dispatch<T>(
+        &mut self,
+        key: &Key,
+        env: Env<'_>,
+        change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        self.touch(&key.topic);
+        self.edit(key, env, |consumer, context| {
+            let result = change(consumer, context);
+            consumer.schedule_dispatch(context.now_ms);
+            result
+        })
+    }
+
+    pub(crate) fn check(&self) -> Checked {
+        for (key, consumer) in self.all.iter() {
+            consumer.check_parts(&[&*key.topic, &key.name])?;
+        }
+        let rebuilt = Self::new(self.all.clone());
+        let [own, other] = [self, &rebuilt].map(|of| {
+            (
+                &of.summary,
+                &of.of_streams,
+                &of.filters,
+                of.idle.groups(),
+                of.quiet.groups(),
+            )
+        });
+        Invariant::Consumers.require(own == other, &[])
+    }
+
+    /// Every change goes through this function, which keeps the summary up to date. `change` may add tokens to wake.
+    fn update<T>(&mut self, key: &Key, change: impl FnOnce(&mut Consumer, &mut Vec<u64>) -> T) -> Option<T> {
+        let count = self.all.len();
+        self.all.edit(key, |consumer| {
+            let consumer = Arc::make_mut(consumer);
+            let old = Facts::of(key, consumer);
+            let (last_skip, definition) = (
+                consumer.backlog.skips().last_number(),
+                consumer.definition.clone(),
+            );
+            if consumer.backlog.is_idle() {
+                self.idle.set(key, &definition.filters, false);
+            }
+            let was_quiet = consumer.is_quiet();
+            let result = change(consumer, &mut self.woken);
+            consumer.tidy(count);
+            if was_quiet != consumer.is_quiet()
+                || (was_quiet && !Arc::ptr_eq(&definition, &consumer.definition))
+            {
+                self.quiet.set(key, &definition.filters, false);
+                self.quiet
+                    .set(key, &consumer.definition.filters, consumer.is_quiet());
+            }
+
+            if consumer.backlog.is_idle() {
+                self.idle.set(key, &consumer.definition.filters, true);
+            }
+            if !Arc::ptr_eq(&definition, &consumer.definition) {
+                self.filters[key.kind as usize].remove(key, &definition.filters);
+                self.filters[key.kind as usize].add(key, &consumer.definition.filters);
+            }
+            if consumer.backlog.skips().last_number() != last_skip {
+                self.woken.extend(consumer.members().map(|member| member.token));
+            }
+            self.summary.update(key, old, Facts::of(key, consumer));
+            result
+        })
+    }
+
+    fn count(&mut self, key: &Key, consumer: &Consumer, adds: bool) {
+        if consumer.backlog.is_idle() {
+            self.idle.set(key, &consumer.definition.filters, adds);
+        }
+        if consumer.is_quiet() {
+            self.quiet.set(key, &consumer.definition.filters, adds);
+        }
+        if key.kind == Kind::Nats {
+            recount(&mut self.of_streams, &key.topic, adds);
+        }
+        let filters = &mut self.filters[key.kind as usize];
+        if adds {
+            filters.add(key, &consumer.definition.filters);
+        } else {
+            filters.remove(key, &consumer.definition.filters);
+        }
+    }
+}

@@ -1,0 +1,152 @@
+//! Removes what the consumers still have of deleted records, from log format 4 on.
+//!
+//! Each cut of the log removes the errors that workers have reported. An erasure also removes keys: a job whose key has no
+//! stored record ends, unless a worker has it. So no stored record is delivered earlier than it would have been.
+
+use std::{ops::Bound, sync::Arc};
+
+use super::{Consumers, Erasing};
+use crate::{
+    consumers::{
+        consumer::Consumer,
+        context::{Context, Env, Source},
+        job::Place,
+        transition::Transition,
+    },
+    mutant,
+};
+
+/// What a part of a consumer has of deleted records.
+#[derive(Default)]
+struct Traces {
+    /// The offsets of the pending records with an error.
+    errors: Vec<u64>,
+    /// The offsets of the pending records that keep a key.
+    jobs: Vec<u64>,
+    /// The free keys.
+    keys: Vec<Arc<str>>,
+    /// The offset at which the next part begins.
+    rest: Option<u64>,
+}
+
+impl Consumers {
+    pub(crate) fn begin_erasing(&mut self, with_keys: bool) {
+        self.erasing = Some(Erasing {
+            with_keys,
+            next: Bound::Unbounded,
+            offset: 0,
+        });
+    }
+
+    pub(crate) fn is_erasing(&self) -> bool {
+        self.erasing.is_some()
+    }
+
+    /// Goes on for a few milliseconds.
+    pub(crate) fn erase_on(&mut self, env: Env<'_>) {
+        let most = if mutant::has_tiny_steps() { 4 } else { 4_096 };
+        let mut visited = 0;
+        while visited < most
+            && let Some(walk) = self.erasing.take()
+            && let Some((key, consumer)) = self.all.range((walk.next.as_ref(), Bound::Unbounded)).next()
+        {
+            let traces = consumer.traces(&walk, most, consumer.source(key, env.topics));
+            let steps = consumer.observers.history.outdated_errors(key, env.topics);
+            visited += 1 + consumer.pending().len().min(most) + consumer.observers.history.len() / 8;
+            let lanes = consumer
+                .backlog
+                .lane_count()
+                .filter(|_| walk.with_keys && traces.rest.is_none());
+            let key = key.clone();
+            if !(steps.is_empty() && traces.errors.is_empty()) {
+                self.update(&key, |consumer, _| {
+                    consumer.observers.history.forget_errors(&steps);
+                    for offset in &traces.errors {
+                        consumer.erase_error(*offset);
+                    }
+                });
+            }
+            if !(traces.jobs.is_empty() && traces.keys.is_empty()) {
+                self.edit(&key, env, |consumer, context| {
+                    consumer.drop_keys(&traces, context);
+                    consumer.schedule_dispatch(context.now_ms);
+                });
+            }
+            if let Some(count) = lanes {
+                // The name of a lane is a part of a key.
+                self.edit(&key, env, |consumer, context| {
+                    if consumer.backlog.has_lanes() {
+                        consumer
+                            .backlog
+                            .review_lanes(0, &mut { usize::MAX }, context.source);
+                    }
+                });
+                visited += count;
+            }
+            let (next, offset) = match traces.rest {
+                Some(offset) => (Bound::Included(key), offset),
+                None => (Bound::Excluded(key), 0),
+            };
+            self.erasing = Some(Erasing { next, offset, ..walk });
+        }
+    }
+}
+
+impl Consumer {
+    /// Looks at `most` pending records, and after the last one at the free keys.
+    fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> Traces {
+        let is_gone = |key: &str| {
+            walk.with_keys
+                && source
+                    .topic
+                    .table()
+                    .is_none_or(|table| table.of_key(key).is_none())
+        };
+        // Without a copy, a job ends or loses its error as soon as its record is deleted.
+        let end = if walk.with_keys || self.pending().has_copies() {
+            u64::MAX
+        } else {
+            source.topic.log_start_offset
+        };
+        let (mut traces, mut later) = (Traces::default(), self.pending().range(walk.offset..end));
+        for (offset, pending) in later.by_ref().take(most) {
+            let is_deleted = || source.size_of(*offset, pending.copy).is_none();
+            if pending.error.is_some() && is_deleted() {
+                traces.errors.push(*offset);
+            }
+            if !pending.is_at_worker() && pending.key.as_deref().is_some_and(is_gone) && is_deleted() {
+                traces.jobs.push(*offset);
+            }
+        }
+        traces.rest = later.next().map(|(offset, _)| *offset);
+        if traces.rest.is_none() && walk.with_keys {
+            let free = self.backlog.free_keys();
+            traces.keys.extend(free.filter(|key| is_gone(key)).cloned());
+        }
+        traces
+    }
+
+    fn drop_keys(&mut self, traces: &Traces, context: &Context<'_>) {
+        let source = context.source;
+        let lost = &traces.jobs[..traces
+            .jobs
+            .partition_point(|offset| *offset < source.topic.log_start_offset)];
+        if let Some((first, last)) = lost.first().zip(lost.last()) {
+            self.backlog.note_skip(*first, *last);
+        }
+        for offset in &traces.jobs {
+            if self
+                .pending()
+                .get(offset)
+                .is_some_and(|of| of.place == Place::Parked)
+            {
+                self.pass(*offset, Transition::Unparked, context);
+            } else {
+                self.abandon(*offset, context);
+            }
+        }
+        for key in &traces.keys {
+            self.backlog.release_key(key, source);
+        }
+    }
+}

@@ -1,0 +1,96 @@
+//! Finds the consumers of a topic by subject, so that a consumer with other subjects costs no work.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    ops::Bound::{Excluded, Included, Unbounded},
+    sync::Arc,
+};
+
+use wiber_protocol::pattern::Pattern;
+
+use crate::consumers::key::{Key, Kind};
+
+type Names = BTreeSet<Arc<str>>;
+
+/// The consumers of one kind of each topic, by the text before the first wildcard of each filter. Groups without a filter are left
+/// out, because their place here would take more memory than they do.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Filters(BTreeMap<Arc<str>, BTreeMap<Box<str>, Names>>);
+
+fn prefixes(filters: &[Pattern]) -> impl Iterator<Item = &str> {
+    filters
+        .iter()
+        .map(Pattern::prefix)
+        .chain(filters.is_empty().then_some(""))
+}
+
+impl Filters {
+    pub(super) fn add(&mut self, key: &Key, filters: &[Pattern]) {
+        for prefix in prefixes(filters).filter(|_| key.kind == Kind::Nats || !filters.is_empty()) {
+            let of_stream = self.0.entry(key.topic.clone()).or_default();
+            of_stream
+                .entry(prefix.into())
+                .or_default()
+                .insert(key.name.clone());
+        }
+    }
+
+    pub(super) fn remove(&mut self, key: &Key, filters: &[Pattern]) {
+        let Some(of_stream) = self.0.get_mut(&key.topic) else {
+            return;
+        };
+        for prefix in prefixes(filters) {
+            if of_stream
+                .get_mut(prefix)
+                .is_some_and(|names| names.remove(&key.name) && names.is_empty())
+            {
+                of_stream.remove(prefix);
+            }
+        }
+        if of_stream.is_empty() {
+            self.0.remove(&key.topic);
+        }
+    }
+
+    /// Returns the consumers that may want `subject`. Among those with the same prefix, the one behind `after` comes first.
+    pub(crate) fn covering<'a>(
+        &'a self,
+        stream: &str,
+        subject: &'a str,
+        after: &'a str,
+    ) -> impl Iterator<Item = &'a Arc<str>> + use<'a> {
+        let (of_stream, dots) = (
+            self.0.get(stream),
+            subject.match_indices('.').map(|(at, _)| at + 1),
+        );
+        let sets = [0]
+            .into_iter()
+            .chain(dots)
+            .chain([subject.len()])
+            .filter_map(move |end| of_stream?.get(&subject[..end]));
+        sets.flat_map(move |names| {
+            names
+                .range::<str, _>((Excluded(after), Unbounded))
+                .chain(names.range::<str, _>((Unbounded, Included(after))))
+        })
+    }
+
+    /// Returns the consumers that may share subjects with `filters`.
+    pub(crate) fn near<'a>(
+        &'a self,
+        stream: &'a str,
+        filters: &'a [Pattern],
+    ) -> impl Iterator<Item = &'a Arc<str>> {
+        prefixes(filters).flat_map(move |prefix| {
+            let later = self
+                .0
+                .get(stream)
+                .into_iter()
+                .flat_map(move |all| all.range::<str, _>((Excluded(prefix), Unbounded)));
+            let longer = later
+                .take_while(move |(other, _)| other.starts_with(prefix))
+                .flat_map(|(_, names)| names);
+            self.covering(stream, prefix, "").chain(longer)
+        })
+    }
+}

@@ -1,0 +1,174 @@
+//! Creates, changes, moves and deletes groups, and moves all consumers to a newer log format.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    jobs::queue_defaults,
+    record::Origin,
+    rpc::PublishOutcome,
+    work::GroupChanges,
+    work_op::WorkOutcome,
+};
+
+use super::{Consumers, MAX_CONSUMERS};
+use crate::{
+    Groups,
+    consumers::{
+        compat::Era,
+        consumer::Consumer,
+        context::Env,
+        key::{Key, Kind},
+        rules::setup::{changed, changes_of},
+    },
+};
+
+impl Consumers {
+    /// Returns why a group cannot be created or changed like this.
+    pub(crate) fn declaration_refusal(&self, key: &Key, changes: &GroupChanges) -> Option<PublishOutcome> {
+        let old = self.get(key).map(|group| &*group.definition);
+        let new = changed(old, changes);
+        match old {
+            _ if key.kind == Kind::Nats => Some(PublishOutcome::NoSuchGroup),
+            _ if new.holds() && !new.by_key() => Some(PublishOutcome::Work(WorkOutcome::HoldNeedsOrder)),
+            _ if new.settings.lanes == 0
+                && (changes.lane_rate.flatten().is_some()
+                    || changes.lane_max_running.flatten().is_some()) =>
+            {
+                Some(PublishOutcome::Work(WorkOutcome::NeedsLanes))
+            }
+            Some(_) if self.get(key).is_some_and(|group| group.reworks_too_many(&new)) => {
+                Some(PublishOutcome::Work(WorkOutcome::TooManyRetrying))
+            }
+            None if self.len() >= MAX_CONSUMERS => Some(PublishOutcome::TooManyGroups),
+            _ => None,
+        }
+    }
+
+    /// Like [`Self::define_group`], with the start and the defaults of a queue.
+    pub(crate) fn declare(
+        &mut self,
+        origin: Origin,
+        key: Key,
+        changes: &GroupChanges,
+        env: Env<'_>,
+    ) -> PublishOutcome {
+        let start = Some(env.topics.log_start_offset(&key.topic));
+        if self.get(&key).is_some() {
+            return self.define_group(origin, key, start, changes, env);
+        }
+        let all = queue_defaults().with(&changes.values()).all();
+        self.define_group(origin, key, start, &(&all).into(), env)
+    }
+
+    pub(super) fn define_group(
+        &mut self,
+        origin: Origin,
+        key: Key,
+        start: Option<u64>,
+        changes: &GroupChanges,
+        env: Env<'_>,
+    ) -> PublishOutcome {
+        let old = self.get(&key).map(|group| &*group.definition);
+        let new = changed(old, changes);
+        PublishOutcome::Work(match (old, start) {
+            (None, None) => return PublishOutcome::NoSuchGroup,
+            _ if let Some(refusal) = self.declaration_refusal(&key, changes) => return refusal,
+            (None, Some(start)) => {
+                let start = start.clamp(1, env.topics.next_offset(&key.topic));
+                let mut group = Consumer::new_group(origin, Era::of(env.now.format), new, start);
+                group.open(&key, env.topics);
+                self.insert(key, group);
+                WorkOutcome::Created
+            }
+            (Some(old), _) => {
+                if new != *old {
+                    self.edit_and_dispatch(&key, env, |group, context| group.configure(new.into(), context));
+                }
+                WorkOutcome::Done(0)
+            }
+        })
+    }
+
+    /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
+    pub(crate) fn restart_groups(&mut self, topic: &Arc<str>, env: Env<'_>) {
+        let groups = self.of_topic(Key::group(topic.clone(), ""));
+        for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.edit_and_dispatch(&key, env, |group, context| group.seek(1, context));
+        }
+    }
+
+    /// Applies a change in the form of the older log formats, which the released verbs still use.
+    pub(crate) fn change_group(
+        &mut self,
+        origin: Origin,
+        topic: &Arc<str>,
+        op: &GroupOp,
+        env: Env<'_>,
+    ) -> PublishOutcome {
+        let (key, end) = (
+            Key::group(topic.clone(), op.group.as_str()),
+            env.topics.next_offset(topic),
+        );
+        let is_changed = match &op.action {
+            GroupAction::Ack { offsets } => self.edit_and_dispatch(&key, env, |group, context| {
+                let is_delivered = offsets
+                    .iter()
+                    .all(|range| group.has_reached(*range.end(), context.source));
+                for range in offsets.iter().filter(|_| is_delivered) {
+                    group.acknowledge_range(range, context);
+                }
+                is_delivered
+            }),
+            GroupAction::Seek { next_offset } => self.edit_and_dispatch(&key, env, |group, context| {
+                group.seek((*next_offset).clamp(1, end), context);
+                true
+            }),
+            GroupAction::Delete => self.remove(&key).then(|| {
+                self.touch(topic);
+                true
+            }),
+            // A member has begun to join just before the switch.
+            GroupAction::Create {
+                next_offset,
+                settings,
+            } if self.get(&key).is_none() => {
+                return match self.define_group(origin, key, Some(*next_offset), &changes_of(*settings), env) {
+                    PublishOutcome::Work(_) => PublishOutcome::GroupChanged,
+                    refusal => refusal,
+                };
+            }
+            // These come from a coordinator that has not noticed the switch yet.
+            _ => Some(false),
+        };
+        match is_changed {
+            Some(true) => PublishOutcome::GroupChanged,
+            Some(false) => PublishOutcome::OutOfGroupRange,
+            None => PublishOutcome::NoSuchGroup,
+        }
+    }
+
+    /// Takes over the groups of log format 1 or 2. Call it before [`Self::enter_era`].
+    pub(crate) fn convert(&mut self, groups: &Groups, env: Env<'_>) {
+        let origin = Origin {
+            log_index: env.now.log_index,
+            ordinal: 0,
+        };
+        for (topic, name, old) in groups.iter() {
+            let group = Consumer::of_old_group(old, origin, env.topics.offsets(topic), env.now.clock_ms);
+            self.insert(Key::group(topic, name), group);
+        }
+    }
+
+    /// Makes all consumers follow the log's present format.
+    pub(crate) fn enter_era(&mut self, env: Env<'_>) {
+        let era = Era::of(env.now.format);
+        let older = self.all.iter().filter(|(_, consumer)| consumer.era < era);
+        for key in older.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
+            self.update(&key, |consumer, _| {
+                consumer.enter(era);
+                consumer.open_ledger(&key, env.topics);
+            });
+        }
+    }
+}

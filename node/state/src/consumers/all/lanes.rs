@@ -1,0 +1,105 @@
+//! Sorts the new records of each entry into the lanes of their consumers, and shares the work of one entry among these.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{Consumers, summary::WITH_LANES};
+use crate::{
+    Topics,
+    consumers::{consumer::Consumer, key::Key, parts::backlog::plan_steps},
+    now::Now,
+};
+
+/// The consumers of one entry share the steps of this many plans.
+const PLANS_PER_ENTRY: usize = 2;
+
+impl Consumers {
+    pub fn has_lanes(&self) -> bool {
+        !self.summary.sets[WITH_LANES].is_empty()
+    }
+
+    fn with_lanes(&self, topic: &Arc<str>) -> impl Iterator<Item = (&Key, &Consumer)> {
+        let later = self.summary.sets[WITH_LANES].range(Key::group(topic.clone(), "")..);
+        let keys = later.take_while(move |key| key.topic == *topic);
+        keys.filter_map(|key| Some((key, self.get(key)?)))
+    }
+
+    /// Builds the topics' indexes of lanes, which are not saved.
+    pub(crate) fn index_lanes(&self, topics: &mut Topics) {
+        for key in &self.summary.sets[WITH_LANES] {
+            if let Some((parts, indexed_to)) = self.get(key).and_then(|of| of.backlog.lane_index()) {
+                topics.index_lanes(&key.topic, parts, indexed_to);
+            }
+        }
+    }
+
+    /// Sorts the new records of the `changed` topics, and goes on with the consumers that are due.
+    pub(crate) fn sort_into_lanes<'a>(
+        &mut self,
+        changed: impl Iterator<Item = &'a Arc<str>>,
+        topics: &mut Topics,
+        now: Now,
+    ) {
+        for name in std::mem::take(&mut self.summary.changed_parts) {
+            topics.drop_lanes(&name, |parts| {
+                self.with_lanes(&name)
+                    .any(|(_, of)| of.backlog.lane_index().is_some_and(|(own, _)| own == parts))
+            });
+        }
+        if !self.has_lanes() {
+            return;
+        }
+        let due = self
+            .summary
+            .lane_wakes
+            .iter()
+            .take_while(|(wake_ms, _)| *wake_ms <= now.clock_ms);
+        let mut keys: BTreeMap<_, _> = due
+            .take(plan_steps())
+            .map(|(_, key)| (key.clone(), false))
+            .collect();
+        for topic in changed.collect::<BTreeSet<_>>() {
+            let end = topics.next_offset(topic);
+
+            let concerned = self
+                .with_lanes(topic)
+                .filter(|(_, consumer)| consumer.backlog.lanes_have_news(end));
+            keys.extend(concerned.map(|(key, _)| (key.clone(), true)));
+        }
+        // Each entry begins with another consumer, so that none is always left without steps.
+        let mut keys: Vec<_> = keys.into_iter().collect();
+        let first = now.log_index.wrapping_mul(0x9e37_79b9) % (keys.len() as u64).max(1);
+        keys.rotate_left(usize::try_from(first).unwrap_or(0));
+        let mut left = PLANS_PER_ENTRY * plan_steps();
+        for (key, has_changed) in keys {
+            let Some((parts, from)) = self.get(&key).and_then(|of| of.backlog.lane_index()) else {
+                continue;
+            };
+            let mut steps = left.min(plan_steps());
+            left -= steps;
+            let mut indexed_to = topics.next_offset(&key.topic);
+            if parts > 0 && indexed_to > from + steps as u64 {
+                let beyond = topics
+                    .table(&key.topic)
+                    .and_then(|table| table.starting_at(from).nth(steps));
+                indexed_to = beyond.map_or(indexed_to, |row| row.offset);
+                left = left.saturating_sub(steps / 2);
+            }
+            topics.index_lanes(&key.topic, parts, indexed_to);
+            self.edit_and_dispatch(&key, now.with(topics), |consumer, context| {
+                consumer.backlog.release_lanes(now.clock_ms, &mut steps);
+                consumer.sort_pending(&mut steps, context);
+                consumer.backlog.advance_lanes(
+                    indexed_to,
+                    has_changed,
+                    &mut steps,
+                    now.clock_ms,
+                    context.source,
+                );
+            });
+            left += steps;
+        }
+    }
+}

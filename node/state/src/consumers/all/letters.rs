@@ -1,0 +1,81 @@
+//! Applies the records about dead letters, and keeps retention away from the letters that jobs still need.
+
+use wiber_protocol::{rpc::PublishOutcome, settings::TopicPolicy};
+
+use super::Consumers;
+use crate::{
+    Topic, Topics,
+    consumers::{
+        consumer::Consumer,
+        context::{Context, Env},
+        key::Key,
+    },
+};
+
+/// The description of a dead-letter topic that has settings only to be spared by the cluster's retention.
+const PINNED: &str = "kept while redriven or parked records need these dead letters";
+
+fn pinned() -> TopicPolicy {
+    let mut pinned = TopicPolicy::DEFAULT;
+    PINNED.clone_into(&mut pinned.description);
+    pinned
+}
+
+/// Returns whether these are no user's settings, but only spare a dead-letter topic the cluster's retention.
+pub(crate) fn is_pinned(settings: &TopicPolicy) -> bool {
+    settings.description == PINNED && *settings == pinned()
+}
+
+impl Consumers {
+    /// Like [`Self::edit_and_dispatch`], for a change that concerns the dead-letter topic.
+    pub(super) fn with_dead_topic<T>(
+        &mut self,
+        key: &Key,
+        env: Env<'_>,
+        change: impl FnOnce(&mut Consumer, Option<&Topic>, &mut Context<'_>) -> T,
+    ) -> Option<T> {
+        let name = key.dead_topic();
+        let dead = env.topics.get(&name);
+        // The topic may have been deleted with its settings.
+        self.summary.changed_pins.insert(name.into());
+        self.edit_and_dispatch(key, env, |consumer, context| change(consumer, dead, context))
+    }
+
+    /// Returns why the record at `offset` cannot be moved to the dead-letter topic, or `None` if it can.
+    pub(crate) fn dead_letter_refusal(
+        &self,
+        key: &Key,
+        offset: u64,
+        clock_ms: u64,
+    ) -> Option<PublishOutcome> {
+        match self.get(key) {
+            Some(consumer) if consumer.needs_dead_letter(offset, clock_ms) => None,
+            Some(_) => Some(PublishOutcome::OutOfGroupRange),
+            None => Some(PublishOutcome::NoSuchGroup),
+        }
+    }
+
+    /// Notes that the dead letter of the record at `offset` was just stored.
+    pub(crate) fn dead_letter_stored(&mut self, key: &Key, offset: u64, env: Env<'_>) {
+        self.with_dead_topic(key, env, |consumer, dead, context| {
+            dead.map(|dead| consumer.note_dead_letter(offset, dead, context))
+        });
+    }
+
+    /// Spares dead-letter topics the cluster's retention while records need them, and no longer. A topic with settings of
+    /// its own keeps these.
+    /// Retention has reached the entry `expired`.
+    pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
+        for name in std::mem::take(&mut self.summary.changed_pins) {
+            let Some(topic) = topics.existing(&name) else {
+                continue;
+            };
+            let is_needed = self.summary.pins.contains_key(&name);
+            if is_needed && topic.settings().is_none() {
+                topics.edit(&name, 0, |topic| topic.configure(pinned()));
+            } else if !is_needed && topic.settings().is_some_and(is_pinned) {
+                topics.edit(&name, 0, |topic| topic.follow_retention(expired));
+            }
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! Makes the consumers of a topic follow the deletion of its records: NATS consumers, and from log format 4 on groups.
+//!
+//! A deleted message must keep neither its key nor its place. So at the end of each entry, the consumers with pending messages
+//! look at the deleted offsets. If that is too much work, a sweep does it a moment later.
+
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+
+use wiber_protocol::{jobs::JobState, pattern::Pattern};
+
+use super::{Consumers, summary::BUSY};
+use crate::{
+    Topics,
+    consumers::{
+        compat::Era,
+        consumer::{Consumer, Grant},
+        context::Env,
+        job::Place,
+        key::{Key, Kind},
+        parts::ledger::Ledger,
+        selector::Selector,
+        transition::Transition,
+    },
+    topic::{Purge, Work},
+};
+
+/// [`Consumers::settle`] leaves out a topic with more consumers, and a consumer with more waiting keys and cancelled jobs.
+const SETTLED_CONSUMERS: usize = 16;
+const SETTLED_ITEMS: usize = 1_024;
+
+impl Consumers {
+    /// Makes the consumers stop waiting for `offsets` and those below the stream's start, and returns their last
+    /// deliveries. Does nothing and returns `None` if `work` is not enough.
+    pub(crate) fn forget_lost(
+        &mut self,
+        name: &Arc<str>,
+        offsets: &[u64],
+        work: &mut Work,
+        env: Env<'_>,
+    ) -> Option<Vec<(Key, Grant)>> {
+        let (start, mut lost) = (env.topics.log_start_offset(name), Vec::new());
+        for key in self.busy(name) {
+            work.take(Work::REMOVAL + offsets.len() as u64).then_some(())?;
+            let mut own = Vec::new();
+            for offset in self.get(key).into_iter().flat_map(|of| of.lost(start, offsets)) {
+                if Era::of(env.now.format).weighs_all_work() {
+                    work.take(Work::VISIT).then_some(())?;
+                }
+                if let Some(offset) = offset {
+                    work.take(2 * Work::REMOVAL).then_some(())?;
+                    own.push(offset);
+                }
+            }
+            lost.extend((!own.is_empty()).then(|| (key.clone(), own)));
+        }
+        let mut grants = Vec::new();
+        for (key, mut offsets) in lost {
+            if key.kind == Kind::Group {
+                offsets.sort_unstable();
+                self.edit_and_dispatch(&key, env, |group, context| group.lose(&offsets, context));
+                continue;
+            }
+            self.edit(&key, env, |consumer, context| {
+                let forgotten = offsets
+                    .iter()
+                    .filter_map(|offset| consumer.follow_deletion(*offset, context));
+                grants.extend(forgotten.map(|grant| (key.clone(), grant)));
+            });
+        }
+        Some(grants)
+    }
+
+    /// Makes the NATS consumers forget a deleted message at once, as log format 2 does.
+    pub(crate) fn forget_message(&mut self, stream: &Arc<str>, offset: u64, env: Env<'_>) {
+        for key in self.busy(stream).cloned().collect::<Vec<_>>() {
+            self.edit(&key, env, |consumer, context| {
+                consumer.pass(offset, Transition::Ended(JobState::Cancelled), context);
+            });
+        }
+    }
+
+    /// Returns the topics whose first record is behind a pending one.
+    pub(crate) fn behind_start(&self, topics: &Topics) -> BTreeSet<Arc<str>> {
+        let is_behind = |key: &&Key| {
+            let first = self.get(key).and_then(|consumer| consumer.pending().first());
+            first.is_some_and(|(offset, _)| *offset < topics.log_start_offset(&key.topic))
+        };
+        let busy = self.summary.sets[BUSY].iter();
+        busy.filter(is_behind).map(|key| key.topic.clone()).collect()
+    }
+
+    /// Makes the groups of a topic follow the deletion of their pending records below `end`, from the group `next` and its
+    /// `offset` on. Returns false if `work` is used up first. Then the two say where to go on.
+    pub(crate) fn lose_deleted_jobs(
+        &mut self,
+        name: &Arc<str>,
+        (next, offset): (&mut Arc<str>, &mut u64),
+        end: u64,
+        work: &mut Work,
+        env: Env<'_>,
+    ) -> bool {
+        let mut from = Bound::Included(Key::group(name.clone(), next.clone()));
+        while let Some(key) = self.summary.sets[BUSY]
+            .range((from, Bound::Unbounded))
+            .next()
+            .cloned()
+            && (key.kind, &key.topic) == (Kind::Group, name)
+            && let Some((group, topic)) = self.get(&key).zip(env.topics.get(name))
+        {
+            let first = if key.name == *next { *offset } else { 0 };
+            let (mut deleted, mut rest) = (Vec::new(), (!work.take(Work::SEARCH)).then_some(first));
+            for (&offset, pending) in group.pending().range(first..end) {
+                if rest.is_some() || !work.take(2 * Work::SEARCH) {
+                    rest = Some(offset);
+                    break;
+                }
+                if pending.minds_deletion() && topic.size_of(offset).is_none() {
+                    deleted.push(offset);
+                    work.spend(Work::REMOVAL);
+                }
+            }
+            if !deleted.is_empty() {
+                self.edit_and_dispatch(&key, env, |group, context| group.lose(&deleted, context));
+            }
+            if let Some(rest) = rest {
+                (*next, *offset) = (key.name, rest);
+                return false;
+            }
+            from = Bound::Excluded(key);
+        }
+        true
+    }
+
+    /// Cancels the redriven jobs that a purge selects, from the consumer `next` and [`Purge::next`] on. Returns false if `work` is
+    /// used up first. Then the two say where to go on.
+    pub(crate) fn purge_redriven(
+        &mut self,
+        next: &mut Key,
+        purge: &mut Purge,
+        work: &mut Work,
+        env: Env<'_>,
+    ) -> bool {
+        let mut from = Bound::Included(next.clone());
+        while let Some(key) = self.summary.sets[BUSY]
+            .range((from, Bound::Unbounded))
+            .next()
+            .cloned()
+            && key.topic == next.topic
+            && let Some(consumer) = self.get(&key)
+        {
+            let first = if key == *next { purge.next } else { 0 };
+            let (mut selected, mut rest) = (Vec::new(), (!work.take(Work::VISIT)).then_some(first));
+            let end = if consumer.pending().has_redriven() {
+                purge.before
+            } else {
+                first
+            };
+            let source = consumer.source(&key, env.topics);
+            for (&offset, pending) in consumer.pending().range(first..end) {
+                if rest.is_some() || !work.take(Work::SEARCH + purge.filter_work()) {
+                    rest = Some(offset);
+                    break;
+                }
+                if pending.copy.is_some()
+                    && pending.place != Place::Parked
+                    && purge.selects(source.key_of(offset, pending.copy).map(AsRef::as_ref))
+                {
+                    selected.push(offset);
+                    work.spend(Work::REMOVAL);
+                }
+            }
+            if !selected.is_empty() {
+                self.edit_and_dispatch(&key, env, |consumer, context| {
+                    consumer.purge(&selected, context);
+                });
+            }
+            if let Some(rest) = rest {
+                (*next, purge.next) = (key, rest);
+                return false;
+            }
+            from = Bound::Excluded(key);
+        }
+        true
+    }
+
+    /// Makes the consumers of a stream stop waiting for deleted messages, from the consumer `next` and its `offset` on.
+    /// Returns false if `work` is used up first. Then the two say where to go on. If a purge of the subjects `purged` has deleted the
+    /// messages, the positions of the consumers also move past them.
+    pub(crate) fn forget_deleted_pending(
+        &mut self,
+        stream: &Arc<str>,
+        next: &mut Arc<str>,
+        offset: &mut u64,
+        purged: Option<&Pattern>,
+        work: &mut Work,
+        env: Env<'_>,
+    ) -> bool {
+        let firsts =
+            purged.and_then(|subjects| Some((subjects, first_offsets(env.topics, stream, subjects)?)));
+        let mut from = Bound::Included(Key::nats(stream.clone(), next.clone()));
+        loop {
+            let following = self
+                .starting_at(from.as_ref())
+                .next()
+                .map(|(key, consumer)| (key.clone(), consumer.pending_count() + consumer.kept_count()));
+            let Some((key, pending)) = following.filter(|(key, _)| key.topic == *stream) else {
+                break;
+            };
+            from = Bound::Excluded(key.clone());
+            if pending == 0 && firsts.is_none() && work.take(Work::SEARCH) {
+                continue;
+            }
+            let first = if key.name == *next { *offset } else { 0 };
+            if !work.take(Work::REMOVAL) {
+                (*next, *offset) = (key.name, first);
+                return false;
+            }
+
+            let rest = self.edit(&key, env, |consumer, context| {
+                let filters = &consumer.definition.filters;
+                let moved = firsts.and_then(|(subjects, [of_all, of_subjects])| {
+                    let is_covered =
+                        !filters.is_empty() && filters.iter().all(|filter| subjects.covers(filter.as_str()));
+                    let is_touched =
+                        filters.is_empty() || filters.iter().any(|filter| filter.overlaps(subjects));
+                    let to = if is_covered { of_subjects } else { of_all };
+                    is_touched.then(|| (to, consumer.floor_below(to, context.source)))
+                });
+                let rest = consumer.forget_deleted(first, work, context);
+                if let Some((to, floor)) = moved.filter(|_| rest.is_none()) {
+                    consumer.follow_purge(to, floor);
+                }
+                rest
+            });
+            if let Some(rest) = rest.flatten() {
+                (*next, *offset) = (key.name, rest);
+                return false;
+            }
+        }
+        true
+    }
+}
+
+impl Consumers {
+    /// Adds the gone jobs of a topic's consumers to their counters, if that is little work. Call it before and after records
+    /// are cancelled, so that they are not taken for lost ones.
+    pub(crate) fn settle(&mut self, name: &Arc<str>, topics: &Topics) {
+        self.settle_if(name, topics, |seen, sums| seen != sums);
+    }
+
+    /// Like [`Self::settle`], for the consumers that have not seen all of the topic's losses.
+    pub(crate) fn settle_losses(&mut self, name: &Arc<str>, topics: &Topics) {
+        self.settle_if(name, topics, |seen, sums| seen.0 != sums.0);
+    }
+
+    fn settle_if(&mut self, name: &Arc<str>, topics: &Topics, is_behind: fn((u64, u64), (u64, u64)) -> bool) {
+        let Some(topic) = topics.get(name).filter(|_| !self.is_empty()) else {
+            return;
+        };
+        let (sums, all) = (topic.lost_and_cancelled(), || self.on_topic(name));
+        let is_due = |consumer: &Consumer| {
+            consumer
+                .ledger
+                .as_deref()
+                .map(Ledger::seen)
+                .is_some_and(|seen| is_behind(seen, sums))
+                && !consumer.backlog.counts_lanes_late()
+                && consumer.backlog.counting_work() <= SETTLED_ITEMS
+        };
+        let few = all().take(if all().nth(SETTLED_CONSUMERS).is_none() {
+            SETTLED_CONSUMERS
+        } else {
+            0
+        });
+        let keys: Vec<_> = few
+            .filter(|(_, of)| is_due(of))
+            .map(|(key, _)| key.clone())
+            .collect();
+        for key in keys {
+            self.update(&key, |consumer, _| {
+                consumer.settle_counts(consumer.source(&key, topics));
+            });
+        }
+    }
+}
+
+/// Returns the offsets below which a stream has no message at all, and none with these subjects.
+fn first_offsets(topics: &Topics, stream: &str, subjects: &Pattern) -> Option<[u64; 2]> {
+    const MOST_VISITS: usize = 1_024;
+    let topic = topics.get(stream)?;
+    let mut visits = Selector::of(stream, std::slice::from_ref(subjects))
+        .scan(topic, 0)
+        .enumerate();
+    let matching = visits
+        .find(|(at, (_, size))| size.is_some() || *at == MOST_VISITS)
+        .map(|(_, (offset, _))| offset);
+    Some([topic.next_stored(0), matching].map(|first| first.unwrap_or(topic.high_watermark + 1)))
+}

@@ -1,0 +1,151 @@
+//! Whether consumers still need a stored record. `retention: done`, NATS's retention by interest and schedules ask this.
+
+use std::{
+    ops::Bound,
+    sync::{Arc, LazyLock},
+};
+
+use wiber_protocol::stream_op::AckPolicy;
+
+use super::{Consumers, summary::UNFILTERED};
+use crate::{
+    Topics,
+    consumers::{
+        consumer::Consumer,
+        context::Source,
+        job::Place,
+        key::{Key, Kind},
+    },
+    mutant::{self, Mutant},
+    topic::Work,
+};
+
+static NO_NAME: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
+
+impl Consumer {
+    /// A message that a NATS consumer has given up is needed, because it has no dead letter.
+    fn needs(&self, offset: u64, source: Source<'_>) -> bool {
+        let is_open = self
+            .pending()
+            .get(&offset)
+            .map(|pending| pending.place != Place::Parked);
+        is_open.unwrap_or_else(|| self.nats.kept().contains(&offset) || self.backlog.awaits(offset, source))
+    }
+}
+
+impl Consumers {
+    /// Returns the groups and then the NATS consumers of a topic.
+    pub fn on_topic<'a>(&'a self, topic: &'a Arc<str>) -> impl Iterator<Item = (&'a Key, &'a Consumer)> {
+        self.starting_at(Bound::Included(&Key::group(topic.clone(), NO_NAME.clone())))
+            .take_while(move |(key, _)| key.topic == *topic)
+    }
+
+    /// Returns whether a group or a NATS consumer has not ended the record at `offset`. A deleted record counts while it runs. One
+    /// that a NATS consumer has given up does not, because it would hold back a schedule for ever.
+    pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
+        let is_stored = topics.get(topic).is_some_and(|of| of.size_of(offset).is_some());
+        self.on_topic(topic).any(|(key, consumer)| {
+            match consumer.pending().get(&offset).map(|pending| pending.place) {
+                Some(Place::Held) => true,
+                Some(Place::Parked) => false,
+                Some(Place::Waiting | Place::Queued | Place::Due) => is_stored,
+                None => is_stored && consumer.backlog.awaits(offset, consumer.source(key, topics)),
+            }
+        })
+    }
+
+    /// Visits no consumer whose filter is about other keys. The search begins behind the consumer `after`, so that it is short when
+    /// consumers answer in the order of their names.
+    pub(crate) fn any_needs(
+        &self,
+        topics: &Topics,
+        topic: &Arc<str>,
+        offset: u64,
+        after: Option<&Key>,
+        work: &mut Work,
+    ) -> bool {
+        let row = topics.table(topic).and_then(|table| table.get(offset));
+        let subject = row.and_then(|row| row.key()).unwrap_or(topic);
+        let behind = |kind| {
+            after
+                .filter(|after| after.kind == kind)
+                .map_or(&*NO_NAME, |after| &after.name)
+        };
+        let (first, last) = (
+            Key::group(topic.clone(), NO_NAME.clone()),
+            Key::group(topic.clone(), behind(Kind::Group).clone()),
+        );
+        let plain = &self.summary.sets[UNFILTERED];
+        let later = plain.range((Bound::Excluded(&last), Bound::Unbounded));
+        let plain = later
+            .take_while(|key| key.topic == *topic)
+            .chain(plain.range(&first..=&last))
+            .cloned();
+        let filtered = [Kind::Group, Kind::Nats].into_iter().flat_map(|kind| {
+            let names = self.filters[kind as usize].covering(topic, subject, behind(kind));
+            names.map(move |name| Key {
+                topic: topic.clone(),
+                kind,
+                name: name.clone(),
+            })
+        });
+        plain.chain(filtered).any(|key| {
+            work.spend(Work::SEARCH);
+            self.get(&key)
+                .is_some_and(|consumer| consumer.needs(offset, consumer.source(&key, topics)))
+        })
+    }
+
+    /// Returns whether a consumer has ended a stored record since it was created or moved.
+    pub(crate) fn any_has_ended(
+        &self,
+        topics: &Topics,
+        topic: &Arc<str>,
+        offset: u64,
+        work: &mut Work,
+    ) -> bool {
+        self.on_topic(topic).any(|(key, consumer)| {
+            work.spend(Work::SEARCH);
+            let source = consumer.source(key, topics);
+            let first = consumer.ledger.as_ref().map_or(u64::MAX, |ledger| ledger.first());
+            consumer.definition.ack_policy != AckPolicy::None
+                && (offset >= first.max(consumer.newest_below())
+                    || mutant::is_broken(Mutant::SkippedCountsAsDone))
+                && consumer.backlog.selects(offset, source)
+                && !consumer.needs(offset, source)
+        })
+    }
+
+    /// The rule of NATS's retention by interest: returns whether a NATS consumer still has to deliver the message at `offset`,
+    /// or waits for its acknowledgement. The search begins behind the consumer `after`. Without `after`, the message is new,
+    /// and a matching filter is enough.
+    pub(crate) fn need(
+        &self,
+        topics: &Topics,
+        stream: &Arc<str>,
+        offset: u64,
+        after: Option<&str>,
+        work: &mut Work,
+    ) -> bool {
+        let row = topics.table(stream).and_then(|table| table.get(offset));
+        let subject = row.and_then(|row| row.key()).unwrap_or(stream);
+        let mut names =
+            self.filters[Kind::Nats as usize].covering(stream, subject, after.unwrap_or_default());
+        names.any(|name| {
+            work.spend(Work::SEARCH);
+            let key = Key::nats(stream.clone(), name.clone());
+            self.get(&key).is_some_and(|consumer| {
+                let is_open = consumer.nats.kept().contains(&offset)
+                    || consumer
+                        .pending()
+                        .get(&offset)
+                        .is_some_and(|pending| pending.copy.is_none());
+                let is_needed = after.is_none()
+                    || (is_open && !mutant::is_broken(Mutant::InterestIgnoresPending))
+                    || (consumer.backlog.is_ahead(offset, consumer.source(&key, topics))
+                        && !consumer.backlog.is_cancelled_ahead(offset));
+                is_needed && consumer.selector(stream).matches(subject)
+            })
+        })
+    }
+}

@@ -1,0 +1,160 @@
+//! Applies the requests of NATS consumers.
+
+use wiber_protocol::{
+    pattern::Pattern,
+    record::Record,
+    stream_op::{Ack, AckPolicy, ConsumerDefinition, ConsumerStart, DeliveryRequest},
+};
+
+use super::Consumers;
+use crate::{
+    consumers::{
+        compat::Era,
+        consumer::{Consumer, Grant},
+        context::Env,
+        key::{Key, Kind},
+        rules::nats::{AdvisoryKind, Delivery},
+    },
+    now::Now,
+    overlaps::PatternSet,
+};
+
+/// The offsets that answers have finished, and the advisories for them.
+type Answered = (Vec<u64>, Vec<(AdvisoryKind, Grant)>);
+
+impl Consumers {
+    pub(crate) fn define(
+        &mut self,
+        key: Key,
+        record: &Record,
+        definition: &ConsumerDefinition,
+        start: ConsumerStart,
+        env: Env<'_>,
+    ) {
+        let active_ms = env.now.clock_ms.saturating_add(definition.rules.pause_ms);
+
+        let updated = self.edit(&key, env, |consumer, context| {
+            consumer.active_ms = active_ms;
+            if consumer.era.has_receipts() {
+                consumer.skip_to(start.offset);
+            }
+            if consumer.era.moves_timeouts() {
+                consumer.move_timeouts(definition, context);
+            }
+            consumer.configure(definition.clone().into(), context);
+        });
+        if updated.is_none() {
+            let mut consumer = Consumer::new(
+                env.now.log_index,
+                record.corrected_us,
+                definition.clone().into(),
+                start,
+            );
+            consumer.active_ms = active_ms;
+            consumer.enter(Era::of(env.now.format));
+            consumer.open(&key, env.topics);
+            self.insert(key, consumer);
+        }
+    }
+
+    /// `is_kept` says whether the stream deletes a message when no consumer needs it.
+    pub(crate) fn deliver(
+        &mut self,
+        key: &Key,
+        record: &Record,
+        request: &DeliveryRequest,
+        is_kept: bool,
+        env: Env<'_>,
+    ) -> Option<Delivery> {
+        self.edit(key, env, |consumer, context| {
+            consumer.note_use(context.now_ms);
+            let mut delivery = Delivery::default();
+            if consumer.revision == request.revision {
+                delivery = consumer.serve(request, record, context);
+            }
+            let awaits_sending = is_kept && consumer.definition.ack_policy == AckPolicy::None;
+            for grant in delivery.grants.iter().filter(|_| awaits_sending) {
+                consumer.keep(grant.offset);
+            }
+            Delivery {
+                receiver: request.receiver,
+                receipt_id: consumer.receipt_id(),
+                awaits_sending,
+                ..delivery
+            }
+        })
+    }
+
+    /// Applies answers by offset. `reason` is that of a termination.
+    pub(crate) fn acknowledge(
+        &mut self,
+        key: &Key,
+        record: &Record,
+        (acks, reason): (&[(u64, Ack)], &str),
+        by_interest: bool,
+        env: Env<'_>,
+    ) -> Option<Answered> {
+        let (mut done, mut events) = (Vec::new(), Vec::new());
+        self.edit(key, env, |consumer, context| {
+            consumer.note_use(context.now_ms);
+            for &(offset, ack) in acks {
+                let kind = match ack {
+                    Ack::Terminate => Some(AdvisoryKind::Terminated),
+                    Ack::Retry(_) => Some(AdvisoryKind::Naked),
+                    Ack::Done => consumer
+                        .sample(offset, context.now_ms)
+                        .map(AdvisoryKind::Acknowledged),
+                    _ => None,
+                };
+                events.extend(kind.and_then(|kind| Some((kind, consumer.last_grant(offset)?))));
+                if !reason.is_empty() {
+                    consumer.note_error(offset, Some(reason), context);
+                }
+                if by_interest && consumer.covers_earlier(ack) {
+                    done.extend(consumer.open_below(offset));
+                }
+                done.extend(consumer.acknowledge(offset, ack, context).then_some(offset));
+                if !reason.is_empty() {
+                    consumer.remember_error(offset, reason, context);
+                }
+                if matches!(ack, Ack::Done | Ack::Terminate) || !consumer.era.has_receipts() {
+                    consumer.nats.acknowledged_us = Some(record.corrected_us);
+                }
+            }
+        })?;
+        Some((done, events))
+    }
+
+    pub(crate) fn reset(&mut self, key: &Key, offset: u64, env: Env<'_>) {
+        self.edit(key, env, |consumer, context| consumer.restart(offset, context));
+    }
+
+    /// Returns the NATS consumers that were unused for too long, as many as one entry may delete.
+    pub(crate) fn expired(&self, now: Now) -> Vec<Key> {
+        let most = if Era::of(now.format).has_receipts() {
+            now.format.expiries_per_entry()
+        } else {
+            usize::MAX
+        };
+        let due = self
+            .summary
+            .expiries
+            .iter()
+            .take_while(|(due_ms, _)| *due_ms <= now.clock_ms);
+        due.take(most).map(|(_, key)| key.clone()).collect()
+    }
+
+    /// Returns whether another consumer of the stream may want one of the subjects of `filters`.
+    pub(crate) fn share_subjects(&self, key: &Key, filters: &[Pattern]) -> bool {
+        let own = PatternSet::of(filters);
+        let others = self.filters[Kind::Nats as usize]
+            .near(&key.topic, filters)
+            .filter(|other| **other != key.name);
+        others
+            .filter_map(|other| self.nats(&key.topic, other))
+            .any(|other| {
+                let theirs = &other.definition.filters;
+                filters.is_empty() || theirs.is_empty() || own.overlaps(theirs)
+            })
+    }
+}

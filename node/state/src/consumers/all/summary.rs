@@ -1,0 +1,130 @@
+//! Indexes each consumer by what it waits for, so that an entry costs no work for the idle ones among 100,000.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use crate::{
+    Invariant,
+    consumers::{
+        consumer::Consumer,
+        key::{Key, Kind},
+        parts::pending::Wait,
+        room::{Load, Loads},
+    },
+    mutant,
+    sorted::{recount, reindex},
+};
+
+/// What the [`Summary`] knows about one consumer.
+#[derive(Clone, Copy, Default)]
+pub(super) struct Facts {
+    load: Load,
+    bytes: u64,
+    expiry_ms: Option<u64>,
+    wake_ms: Option<u64>,
+    letter_due_ms: Option<u64>,
+    retries_ms: [Option<u64>; 2],
+    /// Whether the consumer belongs to each of [`Summary::sets`].
+    sets: [bool; 6],
+    needs_letters: bool,
+    lane_parts: u64,
+    lane_wake_ms: Option<u64>,
+}
+
+/// The push consumers.
+pub(super) const PUSHING: usize = 0;
+/// The groups that have members.
+pub(super) const WITH_MEMBERS: usize = 1;
+/// The groups whose members can take more records.
+pub(super) const WITH_CAPACITY: usize = 2;
+/// The consumers with unacknowledged messages. Before log format 4, only those of NATS.
+pub(super) const BUSY: usize = 3;
+/// The groups without a filter.
+pub(super) const UNFILTERED: usize = 4;
+/// The consumers with lanes or limits.
+pub(super) const WITH_LANES: usize = 5;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Summary {
+    pub loads: Loads,
+    pub bytes: u64,
+    /// The time at which each unused consumer is deleted.
+    pub expiries: BTreeSet<(u64, Key)>,
+    /// The time of each group's next dispatch.
+    pub wakes: BTreeSet<(u64, Key)>,
+    /// The time of each consumer's next dead letter.
+    pub due_letters: BTreeSet<(u64, Key)>,
+    /// The time of each consumer's next redelivery, and of its last one. They are rounded up to seconds, so that they seldom change.
+    pub retries: [BTreeSet<(u64, Key)>; 2],
+    pub sets: [BTreeSet<Key>; 6],
+    /// The number of consumers that need the records of each dead-letter topic.
+    pub pins: BTreeMap<Arc<str>, usize>,
+    /// The dead-letter topics whose number has changed in the current entry.
+    pub changed_pins: BTreeSet<Arc<str>>,
+    /// The time at which each consumer goes on sorting or reviewing its lanes.
+    pub lane_wakes: BTreeSet<(u64, Key)>,
+    /// The topics of which a consumer has stopped using an index of lanes in the current entry.
+    pub changed_parts: BTreeSet<Arc<str>>,
+}
+
+impl Facts {
+    pub(super) fn of(key: &Key, consumer: &Consumer) -> Self {
+        let (pending, backlog, definition) = (consumer.pending(), &consumer.backlog, &consumer.definition);
+        let wake_ms = consumer.pace.wake_ms.or_else(|| consumer.give_up_ms());
+        let last_retry_ms = pending.last_ms(Wait::Retry).max(backlog.lanes_end_ms());
+        Self {
+            load: consumer.load(),
+            bytes: (key.topic.len() + key.name.len()) as u64 + consumer.encoded_bytes(),
+            expiry_ms: consumer.expiry_ms(),
+            wake_ms: wake_ms.into_iter().chain(pending.first_ms(Wait::End)).min(),
+            letter_due_ms: pending
+                .first_ms(Wait::Letter)
+                .filter(|_| definition.rules.has_dead_letters),
+            retries_ms: [consumer.due_ms(), last_retry_ms]
+                .map(|due_ms| Some(due_ms?.div_ceil(1_000).saturating_mul(1_000))),
+            sets: [
+                definition.is_push,
+                consumer.holders.member_count() > 0,
+                consumer.pace.has_capacity && !backlog.is_idle(),
+                (key.kind == Kind::Nats || consumer.era.counts_jobs())
+                    && consumer.pending_count() + consumer.kept_count() > 0,
+                key.kind == Kind::Group && definition.filters.is_empty(),
+                backlog.has_lanes(),
+            ],
+            lane_parts: backlog.lane_index().map_or(0, |(parts, _)| parts),
+            lane_wake_ms: backlog.lanes_wake_ms(),
+            needs_letters: pending.has_copies(),
+        }
+    }
+}
+
+impl Summary {
+    pub(super) fn update(&mut self, key: &Key, old: Facts, new: Facts) {
+        self.loads.update(old.load, new.load);
+        self.bytes = self.bytes + new.bytes - old.bytes;
+        reindex(&mut self.expiries, key, old.expiry_ms, new.expiry_ms);
+        reindex(&mut self.wakes, key, old.wake_ms, new.wake_ms);
+        reindex(&mut self.due_letters, key, old.letter_due_ms, new.letter_due_ms);
+        reindex(&mut self.lane_wakes, key, old.lane_wake_ms, new.lane_wake_ms);
+        if old.lane_parts > 0 && old.lane_parts != new.lane_parts {
+            self.changed_parts.insert(key.topic.clone());
+        }
+        for (at, retries) in self.retries.iter_mut().enumerate() {
+            reindex(retries, key, old.retries_ms[at], new.retries_ms[at]);
+        }
+        for (set, change) in self.sets.iter_mut().zip(old.sets.into_iter().zip(new.sets)) {
+            match change {
+                (false, true) => _ = set.insert(key.clone()),
+                (true, false) if !mutant::breaks(Invariant::Consumers) => _ = set.remove(key),
+                _ => {}
+            }
+        }
+        if old.needs_letters != new.needs_letters {
+            let topic: Arc<str> = key.dead_topic().into();
+            recount(&mut self.pins, &topic, new.needs_letters);
+            self.changed_pins.insert(topic);
+        }
+    }
+}

@@ -1,0 +1,323 @@
+//! Applies the requests of workers and operators to single consumers, and dispatches at the end of each entry.
+
+use std::{collections::BTreeSet, ops::Bound, sync::Arc};
+
+use wiber_protocol::{
+    life::LifeStepKind as Step,
+    record::{Origin, Record},
+    rpc::PublishOutcome,
+    stream_op::Ack,
+    work_op::{Expiry, Receipt, Verdict, WorkAction, WorkOutcome},
+};
+
+use super::{Consumers, summary::WITH_CAPACITY};
+use crate::{
+    Topics,
+    consumers::{
+        consumer::{Consumer, Grant},
+        context::Env,
+        key::{Key, Kind},
+        parts::{
+            holders::{Holder, MAX_MEMBERS},
+            observers::dismissal::Dismissal,
+        },
+        transition::Transition,
+    },
+    mutant::{self, Mutant},
+};
+
+/// The dispatches of one entry visit about this many records, and each group counts as [`GROUP_WORK`] of them. The other
+/// groups stay due, and the leader appends further entries.
+const DISPATCH_WORK: u64 = 32_768;
+const GROUP_WORK: u64 = 8;
+
+impl Consumers {
+    /// Applies a change of a group. Also returns the offset of the record that it finishes.
+    pub(crate) fn change_work(
+        &mut self,
+        origin: Origin,
+        record: &Record,
+        key: &Key,
+        action: &WorkAction,
+        env: Env<'_>,
+    ) -> (PublishOutcome, Option<u64>) {
+        let outcome = match action {
+            WorkAction::Define { start, changes } => {
+                return (self.define_group(origin, key.clone(), *start, changes, env), None);
+            }
+            // The state declares a queue, because that concerns the topic, too.
+            WorkAction::Declare(_) => None,
+            WorkAction::Run { offsets, resumes } => self.edit_and_dispatch(key, env, |group, context| {
+                WorkOutcome::Done(group.run(offsets, *resumes, context))
+            }),
+            WorkAction::Cancel { offsets } => {
+                self.edit_and_dispatch(key, env, |group, context| group.cancel(offsets, context))
+            }
+            WorkAction::SetLane { lane, changes } => {
+                self.edit_and_dispatch(key, env, |group, _| group.backlog.set_lane(lane, changes))
+            }
+            WorkAction::Dismiss { harms } => {
+                let counts = self
+                    .get(key)
+                    .map(|of| of.counts(key, env.topics, env.now.clock_ms, None));
+                self.edit(key, env, |group, context| {
+                    let (lost, exhausted) =
+                        (counts.map_or(0, |counts| counts.lost), group.progress.exhausted);
+                    group.observers.dismissal = Dismissal::new(harms, lost, exhausted, context.date_ms);
+                    WorkOutcome::Done(harms.len() as u64)
+                })
+            }
+            WorkAction::Answer { receipt, verdict } => {
+                let (outcome, is_done) = self.answer(key, *receipt, verdict, env);
+                return (PublishOutcome::Work(outcome), is_done.then_some(receipt.offset));
+            }
+            WorkAction::Join(joiner) => self.edit_and_dispatch(key, env, |group, context| {
+                if group.holders.member_count() >= MAX_MEMBERS {
+                    return WorkOutcome::TooManyMembers;
+                }
+                if group.holders.number_of(joiner.token).is_none() {
+                    group.join(
+                        Holder::new(joiner, Some(record.node.clone()), context.now_ms),
+                        context.date_ms,
+                    );
+                }
+                WorkOutcome::Done(0)
+            }),
+            WorkAction::Pull { token, max } => self.edit_and_dispatch(key, env, |group, context| {
+                let is_new = group.holders.number_of(*token).is_none() && *max > 0;
+                WorkOutcome::Done(if is_new {
+                    group.pull(*token, *max, context)
+                } else {
+                    0
+                })
+            }),
+            WorkAction::Drain { token } => self.edit_and_dispatch(key, env, |group, _| {
+                if let Some(number) = group.holders.number_of(*token) {
+                    group.holders.drain(number, group.era.drains_for_good());
+                }
+                WorkOutcome::Done(0)
+            }),
+            WorkAction::Leave { token, parting } => self.edit_and_dispatch(key, env, |group, context| {
+                if let Some(number) = group.holders.number_of(*token) {
+                    group.leave(number, *parting, context);
+                    group.pace.has_capacity &= group.holders.member_count() > 0;
+                }
+                WorkOutcome::Done(0)
+            }),
+            WorkAction::Abandon { offset } => self.edit_and_dispatch(key, env, |consumer, context| {
+                let is_deleted = context
+                    .source
+                    .size_of(*offset, consumer.copy_of(*offset))
+                    .is_none();
+                if is_deleted && consumer.needs_dead_letter(*offset, context.now_ms) {
+                    consumer.abandon(*offset, context);
+                }
+                WorkOutcome::Done(is_deleted.into())
+            }),
+            WorkAction::Settle {
+                redrives,
+                scope,
+                letters,
+            } => self.with_dead_topic(key, env, |consumer, dead, context| {
+                let dead = dead.filter(|dead| dead.created_index == *scope);
+
+                consumer.settle(letters, *redrives, dead, context)
+            }),
+        };
+        (
+            outcome.map_or(PublishOutcome::NoSuchGroup, PublishOutcome::Work),
+            None,
+        )
+    }
+
+    /// Fails unless the receipt is current.
+    pub(crate) fn check_receipt(&self, key: &Key, receipt: Receipt) -> Result<(), Expiry> {
+        let checked = self.get(key).ok_or(Expiry::Remade)?.check(receipt);
+        checked.or_else(|expiry| {
+            if mutant::is_broken(Mutant::FinishNotFenced) {
+                Ok(())
+            } else {
+                Err(expiry)
+            }
+        })
+    }
+
+    /// Returns the earlier messages that an answer also ends, by the policy `all`.
+    pub(crate) fn covered_by(&self, key: &Key, receipt: Receipt, verdict: &Verdict) -> Vec<u64> {
+        let ends = matches!(verdict, Verdict::Ack | Verdict::Reject { .. });
+        let consumer = self
+            .get(key)
+            .filter(|consumer| ends && consumer.covers_earlier(Ack::Done));
+        consumer
+            .into_iter()
+            .flat_map(|consumer| consumer.open_below(receipt.offset))
+            .collect()
+    }
+
+    /// Learns what it can from an answer whose receipt is not current.
+    pub(crate) fn note_refused(
+        &mut self,
+        key: &Key,
+        receipt: Receipt,
+        (expiry, verdict): (Expiry, &Verdict),
+        env: Env<'_>,
+    ) {
+        let is_last = self
+            .get(key)
+            .and_then(|group| group.pending().get(&receipt.offset))
+            .is_some_and(|pending| pending.delivery == receipt.delivery);
+        match (expiry, verdict) {
+            (_, Verdict::Extend) | (Expiry::Redelivered, Verdict::Unsent) => {}
+            (Expiry::Redelivered, _) => self.note_late_answer(key, receipt, env),
+            (Expiry::Cancelled, _) if is_last => {
+                self.edit_and_dispatch(key, env, |group, context| {
+                    group.pass(receipt.offset, Transition::Stopped, context);
+                });
+            }
+            _ => {}
+        }
+    }
+
+    /// After a timeout, a member has the new deliveries in its buffer behind the old ones. Its refused answers to the old
+    /// ones show that it works. If the new ones timed out meanwhile, it would never catch up.
+    fn note_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
+        let late = self.get(key).and_then(|group| {
+            let number = group.pending().get(&receipt.offset)?.holder;
+            (receipt.delivery <= group.holders.get(number)?.last_timed_out).then_some(number)
+        });
+        if let Some(number) = late {
+            self.edit_and_dispatch(key, env, |group, context| {
+                group
+                    .holders
+                    .note_answer(number, receipt.delivery, group.timeout_ms(1, context.now_ms));
+            });
+        }
+    }
+
+    /// Also returns whether the record is done.
+    fn answer(
+        &mut self,
+        key: &Key,
+        receipt: Receipt,
+        verdict: &Verdict,
+        env: Env<'_>,
+    ) -> (WorkOutcome, bool) {
+        if let Err(expiry) = self.check_receipt(key, receipt) {
+            self.note_refused(key, receipt, (expiry, verdict), env);
+            return (WorkOutcome::Expired(expiry), false);
+        }
+        let consumers = self.len();
+        let answered = self.edit_and_dispatch(key, env, |consumer, context| {
+            if key.kind == Kind::Nats {
+                consumer.note_use(context.now_ms);
+            } else {
+                let pending = consumer.pending().len();
+                consumer
+                    .observers
+                    .answered
+                    .note_verdict(receipt.delivery, verdict, pending, consumers);
+            }
+            (
+                consumer.apply_verdict(receipt.offset, verdict, context),
+                consumer.timeout_ms(1, 0),
+            )
+        });
+        let (is_done, timeout_ms) = answered.unwrap_or_default();
+        (WorkOutcome::Done(timeout_ms), is_done)
+    }
+
+    /// Notes that the finish of the job at the offset `job` has published the record at `offset` of `topic`.
+    pub(crate) fn remember_result(
+        &mut self,
+        key: &Key,
+        job: u64,
+        topic: &Arc<str>,
+        offset: u64,
+        env: Env<'_>,
+    ) {
+        self.edit(key, env, |consumer, context| {
+            if let Some(step) = consumer.remember(Step::Produced, job, context) {
+                (step.number, step.text) = (offset, Some(topic.clone()));
+            }
+        });
+    }
+
+    /// Wakes the idle groups that want a record. Call it before the record is stored.
+    pub(crate) fn wake_idle_groups(&mut self, record: &Record, env: Env<'_>) {
+        let key = record.extras().key.as_deref();
+        if let Some(groups) = key
+            .and_then(|key| self.idle.matching(&record.topic, key))
+            .map(|of| of.cloned().collect::<Vec<_>>())
+        {
+            for group in groups {
+                self.edit(&group, env, |_, _| ());
+            }
+        }
+        self.end_quiet(record, env.topics);
+    }
+
+    /// Stops the cursors of the quiet consumers that select a record. Call it before the record is stored.
+    fn end_quiet(&mut self, record: &Record, topics: &Topics) {
+        let key = record.extras().key.as_deref();
+        let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {
+            return;
+        };
+        let matching = matching.filter(|of| key.is_some() || of.kind == Kind::Nats);
+        for key in matching.cloned().collect::<Vec<_>>() {
+            self.update(&key, |consumer, _| {
+                if let Some(ledger) = &mut consumer.ledger {
+                    ledger.end_quiet(topics.next_offset(&key.topic));
+                }
+            });
+        }
+    }
+
+    /// Dispatches for the groups that are due, and for the groups with free capacity of the `changed` topics.
+    /// Returns the messages that NATS consumers have given up.
+    pub(crate) fn dispatch<'a>(
+        &mut self,
+        changed: impl Iterator<Item = &'a Arc<str>>,
+        env: Env<'_>,
+    ) -> Vec<(Key, Grant)> {
+        let (summary, now_ms) = (&self.summary, env.now.clock_ms);
+        let due = summary.wakes.iter().take_while(|(wake_ms, _)| *wake_ms <= now_ms);
+        let most = usize::try_from(DISPATCH_WORK / GROUP_WORK).unwrap_or(usize::MAX);
+        let mut keys: Vec<Key> = due.take(most).map(|(_, key)| key.clone()).collect();
+        if !summary.sets[WITH_CAPACITY].is_empty() {
+            for topic in changed.collect::<BTreeSet<_>>() {
+                let later = summary.sets[WITH_CAPACITY]
+                    .range((Bound::Included(Key::group(topic.clone(), "")), Bound::Unbounded));
+                let is_not_due = |key: &&Key| {
+                    self.get(key)
+                        .is_some_and(|group| group.pace.wake_ms.is_none_or(|ms| ms > now_ms))
+                };
+                keys.extend(
+                    later
+                        .take_while(|key| key.topic == *topic)
+                        .filter(is_not_due)
+                        .cloned(),
+                );
+            }
+        }
+        let (mut work, mut given_up) = (0, Vec::new());
+        for key in keys {
+            if work < DISPATCH_WORK {
+                work += GROUP_WORK
+                    + match key.kind {
+                        Kind::Group => self.edit(&key, env, Consumer::dispatch).unwrap_or(0),
+                        Kind::Nats => {
+                            let grants = self
+                                .edit(&key, env, |consumer, context| consumer.give_up(context))
+                                .unwrap_or_default();
+                            given_up.extend(grants.iter().map(|grant| (key.clone(), *grant)));
+                            GROUP_WORK * grants.len() as u64
+                        }
+                    };
+                self.touch(&key.topic);
+            } else {
+                self.edit(&key, env, |group, _| group.schedule_dispatch(now_ms));
+            }
+        }
+        given_up
+    }
+}

@@ -1,0 +1,77 @@
+//! What consumers did differently in older log formats.
+//!
+//! An entry keeps the rules of its format for good, because a node applies it again after a restart, and older releases apply
+//! it in the same cluster. The rest of the engine is written for the newest format, and asks a consumer's [`Era`] for each
+//! difference by name.
+
+use super::job::Pending;
+use crate::now::Format;
+
+/// The log format whose rules a consumer follows. A switch of the format moves all consumers to the next era.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Era {
+    /// Only NATS consumers. A consumer that lives on one node, outside the log, stays in this era.
+    #[default]
+    Format2,
+    Format3,
+    Format4,
+}
+
+impl Era {
+    pub(crate) fn of(format: Format) -> Self {
+        match format.number {
+            ..=2 => Self::Format2,
+            3 => Self::Format3,
+            _ => Self::Format4,
+        }
+    }
+
+    /// Whether deliveries have numbers, failures have causes, and steps are remembered. NATS consumers then also follow
+    /// `nats-server` more closely, in their delays, expiry and changes of filters.
+    pub(crate) fn has_receipts(self) -> bool {
+        self >= Self::Format3
+    }
+
+    /// Removes the fields that this era does not store.
+    pub(crate) fn reduce(self, job: &mut Pending) {
+        if !self.has_receipts() {
+            (job.delivery, job.failure) = (0, None);
+        }
+    }
+
+    /// Whether jobs are counted by their states. That also brings lanes, and makes groups follow the deletion of records.
+    pub(crate) fn counts_jobs(self) -> bool {
+        self >= Self::Format4
+    }
+
+    /// Whether the errors of workers share a limit, and a shortened one keeps its end instead of its start.
+    pub(crate) fn limits_errors(self) -> bool {
+        self >= Self::Format4
+    }
+
+    /// Whether a member that drains takes no further job even if it gives one back.
+    pub(crate) fn drains_for_good(self) -> bool {
+        self >= Self::Format4
+    }
+
+    /// Whether a new consumer leaves alone the dead letters of its deleted namesake, and a redrive those of a former topic.
+    pub(crate) fn knows_own_letters(self) -> bool {
+        self >= Self::Format4
+    }
+
+    /// Whether a new `ack_wait` also applies to the messages that are out.
+    pub(crate) fn moves_timeouts(self) -> bool {
+        self >= Self::Format4
+    }
+
+    /// Whether costly filters, and visits that find nothing, count towards the work of an entry.
+    pub(crate) fn weighs_all_work(self) -> bool {
+        self >= Self::Format4
+    }
+
+    /// Returns how long a worker that extends has after the loss of its node, to extend its jobs at another one. A worker needs up
+    /// to four seconds to notice that its node is frozen.
+    pub(crate) fn grace_ms(self) -> u64 {
+        if self >= Self::Format4 { 6_000 } else { 3_000 }
+    }
+}

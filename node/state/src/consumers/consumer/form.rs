@@ -1,0 +1,212 @@
+//! The encoding of consumers. In log format 2, a checkpoint has the `base` of each NATS consumer. From format 3 on, a delta has
+//! the consumers that changed. All numbers are varints.
+//!
+//! ```text
+//! changes = count · { topic bytes · is_nats flag · name bytes · exists flag · [base · rest] }*
+//! base    = definition · id · revision · created_us · newest_below · next · delivered (2) · ack_floor (2)
+//!         · redeliveries · exhausted · active_ms · count · { node bytes · missed turns }*
+//!         · delivered_us option · acknowledged_us option · count · { offset · attempts · sequence · due_ms }*
+//! rest    = { place · failure + 8 × fate · delivery · holder · losses · key option · error option · copy option } for each pending
+//!         · locks
+//!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
+//!         · wake_ms option · has_capacity + is_idle + 4 × has_more · count · { skip (3) }* · events · resets · count · { kept offset }*
+//!         · history · [more]
+//! more    = inherited dead letters · counts of the ledger · cancelled jobs · letters · deferral · missed jobs
+//!         · settings of lanes · dismissal · counts of the locks · lanes   (log format 4)
+//! ```
+
+use std::sync::Arc;
+
+use bytes::{Bytes, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader},
+    put,
+    settings::TAGGED_FORMAT,
+    stream_op::{ConsumerDefinition, ConsumerStart},
+};
+
+use super::Consumer;
+use crate::{
+    consumers::{
+        compat::Era,
+        key::{Key, Kind},
+        parts::{
+            holders::Holders,
+            ledger::Ledger,
+            marks::Marks,
+            observers::{answered::Answered, dismissal::Dismissal, history::History},
+        },
+    },
+    journal::Changes,
+    mutant::{self, Mutant},
+};
+
+/// Says that the fields of log format 4 follow.
+const HAS_MORE: u64 = 4;
+
+/// Returns the approximate memory use of `changes`.
+pub(crate) fn size_bytes(changes: &Changes<Key, Arc<Consumer>>) -> usize {
+    let consumers = changes.iter().filter_map(|(_, consumer)| consumer.as_deref());
+    usize::try_from(consumers.map(Consumer::encoded_bytes).sum::<u64>()).unwrap_or(usize::MAX)
+}
+
+pub(crate) fn put_changes(out: &mut BytesMut, changes: &Changes<Key, Arc<Consumer>>, format: u32) {
+    put!(out, changes.len() as u64);
+    for (key, consumer) in changes {
+        put!(out, *key, consumer.is_some());
+        if let Some(consumer) = consumer {
+            consumer.put_base(out, format);
+            consumer.put_rest(out);
+        }
+    }
+}
+
+pub(crate) fn read_changes(reader: &mut Reader) -> Result<Changes<Key, Arc<Consumer>>, DecodeError> {
+    reader.list("consumers", |reader| {
+        let key: Key = reader.get("consumer")?;
+        if !reader.flag("consumer exists")? {
+            return Ok((key, None));
+        }
+        let consumer = Consumer::read(key.kind, reader)?;
+        Ok((key, Some(consumer)))
+    })
+}
+
+impl Consumer {
+    pub(crate) fn encode(&self, format: u32) -> Bytes {
+        // A large buffer that grows would leave its earlier sizes with the allocator.
+        let mut out = BytesMut::with_capacity(usize::try_from(self.encoded_bytes() / 2).unwrap_or(0));
+        self.put_base(&mut out, format);
+        self.put_rest(&mut out);
+        out.freeze()
+    }
+
+    pub(crate) fn read(kind: Kind, reader: &mut Reader) -> Result<Arc<Self>, DecodeError> {
+        let mut consumer = Self::read_start(kind, Era::Format3, reader)?;
+        consumer.read_rest(reader)?;
+        Ok(consumer.into())
+    }
+
+    /// Returns about the size of the encoding. Long keys make it larger.
+    pub(crate) fn encoded_bytes(&self) -> u64 {
+        let seen = self.observers.events.0.len() + self.observers.history.len();
+        (128 + self.definition.config.len()
+            + 64 * (self.pending.len() + self.holders.iter().len() + seen)
+            + self.ledger.as_ref().map_or(0, |ledger| ledger.encoded_bytes())
+            + self.backlog.encoded_bytes()
+            + 8 * (self.marks.ranges().len() + self.nats.kept().len())) as u64
+            + self.pending.tally().error_bytes
+    }
+
+    pub(crate) fn put_base(&self, out: &mut BytesMut, format: u32) {
+        if mutant::is_broken(Mutant::SettingNotInCheckpoint) && format >= TAGGED_FORMAT {
+            let mut definition = ConsumerDefinition::clone(&self.definition);
+            definition.settings.backoff_ms.clear();
+            definition.put_for(out, format);
+        } else {
+            self.definition.put_for(out, format);
+        }
+        let (nats, backlog) = (&self.nats, &self.backlog);
+        put!(out, self.id, self.revision, nats.created_us);
+        put!(out, backlog.newest_below(), backlog.next(), self.progress);
+        put!(out, self.active_ms, nats.turns.0);
+        put!(out, nats.delivered_us, nats.acknowledged_us);
+        self.pending.put_base(out);
+    }
+
+    pub(crate) fn read_base(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Self::read_start(Kind::Nats, Era::Format2, reader)
+    }
+
+    fn read_start(kind: Kind, era: Era, reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut definition: ConsumerDefinition = reader.get("consumer definition")?;
+        if let (Kind::Group, [keys]) = (kind, &*definition.filters) {
+            // Log format 3 stores the keys of a group only as its filter.
+            definition.settings.keys = Some(keys.to_string());
+        }
+        let mut number = || reader.varint("consumer position");
+        let (id, revision, created_us) = (number()?, number()?, number()?.cast_signed());
+        let start = ConsumerStart {
+            newest_below: number()?,
+            offset: number()?,
+        };
+        let mut consumer = Self::of_kind(kind, era, id, definition.into(), start);
+        (consumer.revision, consumer.nats.created_us) = (revision, created_us);
+        (consumer.progress, consumer.active_ms) = reader.get("consumer position")?;
+        consumer.observers.answered = Answered::after(consumer.progress.delivered.0);
+        let nats = &mut consumer.nats;
+        nats.turns.0 = reader.get("consumer nodes")?;
+        (nats.delivered_us, nats.acknowledged_us) = reader.get("last delivery and acknowledgement")?;
+        consumer.pending.read_base(reader)?;
+        Ok(consumer)
+    }
+
+    fn put_rest(&self, out: &mut BytesMut) {
+        self.pending.put_rest(out);
+        self.backlog.put_locks(out);
+        self.marks.encode(out);
+        self.holders.encode(out);
+        let waiting = u64::from(self.pace.has_capacity) + u64::from(self.backlog.is_idle());
+        let flags = waiting + HAS_MORE * u64::from(self.ledger.is_some());
+        put!(out, self.pace.wake_ms, flags, *self.backlog.skips());
+        put!(out, self.observers.events, self.nats.resets, *self.nats.kept());
+        if mutant::is_broken(Mutant::HistoryNotInCheckpoint) {
+            put!(out, History::default());
+        } else {
+            put!(out, self.observers.history);
+        }
+        if let Some(ledger) = &self.ledger {
+            self.put_more(ledger, out);
+        }
+    }
+
+    fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        self.pending.read_rest(reader)?;
+        self.backlog.read_locks(reader)?;
+        self.marks = Marks::read(reader)?;
+        self.holders = Holders::read(reader)?;
+        self.pace.wake_ms = reader.get("wake time")?;
+        let flags = reader.varint("capacity")?;
+        self.pace.has_capacity = flags % HAS_MORE > 0;
+        self.backlog.read_skips(flags % HAS_MORE > 1, reader)?;
+        self.observers.events = reader.get("events")?;
+        self.nats.resets = reader.get("resets")?;
+        self.nats.restore(reader.get("kept messages")?);
+        self.observers.history = reader.get("history")?;
+        if flags >= HAS_MORE {
+            self.enter(Era::Format4);
+            self.read_more(reader)?;
+        }
+        Ok(())
+    }
+
+    fn put_more(&self, ledger: &Ledger, out: &mut BytesMut) {
+        put!(out, self.marks.inherited());
+        ledger.put_counts(out);
+        put!(out, *self.backlog.noted_cancelled());
+        ledger.put_letters(out);
+        put!(out, self.pace.deferred_until_ms);
+        ledger.put_missed(out);
+        self.backlog.put_special_lanes(out);
+        if mutant::is_broken(Mutant::DismissalNotInCheckpoint) {
+            put!(out, Dismissal::default());
+        } else {
+            put!(out, self.observers.dismissal);
+        }
+        self.backlog.put_counts(out);
+        self.backlog.put_lanes(&self.pending, out);
+    }
+
+    fn read_more(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        self.marks.restore(reader.varint("inherited dead letters")?);
+        let ledger = self.ledger.insert(Ledger::read_counts(reader)?.into());
+        self.backlog.read_cancelled(reader)?;
+        ledger.read_letters(reader)?;
+        self.pace.deferred_until_ms = reader.get("deferral")?;
+        ledger.read_missed(reader)?;
+        self.backlog.read_special_lanes(reader)?;
+        self.observers.dismissal = reader.get("dismissed harms")?;
+        self.backlog.read_counts(reader)?;
+        self.backlog.read_lanes(&mut self.pending, reader)
+    }
+}

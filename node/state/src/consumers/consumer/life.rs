@@ -1,0 +1,369 @@
+//! Carries out the transitions of jobs. No other file can change a pending job.
+//!
+//! Holders, locks, lanes, ledger, history and meter each know something about a job. If every rule updated them itself, one
+//! rule would forget one of them. So a rule only names a [`Transition`], and [`Consumer::pass`] tells all parts. A new part
+//! that must follow jobs gets one line there.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    jobs::JobState,
+    life::LifeStepKind as StepKind,
+    stream_op::{AckPolicy, ConsumerDefinition},
+};
+
+use super::Consumer;
+use crate::consumers::{
+    compat::Era,
+    context::{Context, Source},
+    job::{LaneId, Pending, Place, Rare},
+    parts::{
+        holders::Held,
+        observers::{Seen, history::Step},
+    },
+    transition::Transition,
+};
+
+/// A counted delivery of one message.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Grant {
+    pub offset: u64,
+    /// The delivery attempt, from 1.
+    pub attempt: u64,
+    /// The number of the delivery among all of the consumer, from 1.
+    pub sequence: u64,
+}
+
+/// Who gets a job.
+#[derive(Clone, Copy)]
+pub(crate) enum Receiver<'a> {
+    /// The member or pull of a group with this number.
+    Holder(u64),
+    /// A client of a NATS consumer at this node.
+    Node(&'a Arc<str>),
+}
+
+impl Consumer {
+    /// Carries out a transition of the job at `offset`, if that is pending. [`Self::deliver`] begins an attempt.
+    pub(crate) fn pass(&mut self, offset: u64, transition: Transition<'_>, context: &Context<'_>) {
+        let Some(job) = self.pending.get(&offset) else {
+            return;
+        };
+        let renewed_ms = self.timeout_ms(job.attempts, context.now_ms);
+        self.holders.note(transition, job, context.now_ms, renewed_ms);
+        self.progress.note(transition, job);
+        self.tell_observers(offset, transition, context);
+        if let Some(state) = transition.final_state() {
+            self.count_end(offset, state);
+        }
+
+        let taken = if transition.keeps_place() {
+            self.unlist(offset)
+        } else {
+            self.take(offset)
+        };
+        let mut job = taken.expect("the job was pending a moment ago");
+        if transition.change(&mut job) {
+            self.list(offset, job);
+        } else {
+            self.close(offset, &job, context);
+        }
+    }
+
+    /// Begins an attempt of the job at `offset`. A job from the backlog becomes pending in this `lane`.
+    pub(crate) fn deliver(
+        &mut self,
+        offset: u64,
+        lane: LaneId,
+        receiver: Receiver<'_>,
+        context: &mut Context<'_>,
+    ) -> Grant {
+        let holder = match receiver {
+            Receiver::Holder(number) => number,
+            Receiver::Node(_) => 0,
+        };
+        let transition = self.next_delivery(offset, holder, context.now_ms);
+        self.tell_observers(offset, transition, context);
+        let grant = self.begin_attempt(offset, lane, transition, (context.now_ms, context.log_index));
+        if (self.pending.get(&offset)).is_some_and(|job| job.key.is_none() && job.copy.is_none())
+            && let Some(key) = self.backlog.lock_delivered(offset, context.source)
+        {
+            self.pending.label(offset, |job| job.key = Some(key));
+        }
+
+        let shown = match (receiver, self.holders.get(holder)) {
+            (Receiver::Node(node), _) => (0, Some(node.clone())),
+            (_, Some(of)) if of.node.is_some() => (holder, of.address.clone()),
+            _ => (0, None),
+        };
+        if let Some(step) = self.remember(StepKind::Delivered, offset, context) {
+            (step.number, step.text) = shown;
+        }
+        let token = self.holders.get(holder).map(|of| of.token);
+        context
+            .woken
+            .extend(token.filter(|token| context.woken.last() != Some(token)));
+        grant
+    }
+
+    /// Like [`Self::deliver`], for a consumer that lives outside the log. It has no locks and no history.
+    pub fn grant(&mut self, offset: u64, now_ms: u64) -> Grant {
+        self.begin_attempt(offset, 0, self.next_delivery(offset, 0, now_ms), (now_ms, 0))
+    }
+
+    /// Makes a job pending from attempt 1, because it is redriven. Its dead letter `copy` stands in if its record is deleted.
+    pub(crate) fn requeue(&mut self, offset: u64, copy: Option<u64>, context: &Context<'_>) {
+        // A parked job has kept its lock.
+        let key = self.take(offset).and_then(|parked| parked.rare?.key);
+        let own = key.as_ref().or_else(|| context.source.key_of(offset, copy));
+        let job = Pending {
+            sequence: self.progress.next_delivery(),
+            lane: self.backlog.lane_for(own.map(AsRef::as_ref)),
+            rare: Rare {
+                key,
+                error: None,
+                copy,
+            }
+            .boxed(),
+            ..Pending::default()
+        };
+        self.list(offset, job);
+        if self.definition.by_key() {
+            self.lock_or_queue(offset, context);
+        }
+    }
+
+    /// Makes a job pending that has had its attempts elsewhere: in an older log format, or on another server. It replaces any
+    /// other job at this offset.
+    pub(crate) fn adopt(&mut self, offset: u64, job: Pending) {
+        self.take(offset);
+        self.list(offset, job);
+    }
+
+    /// Gives a pending job that the search has not chosen the lock of its key, or queues it for the lock.
+    pub(crate) fn lock_or_queue(&mut self, offset: u64, context: &Context<'_>) {
+        let unlocked = self.pending.get(&offset).filter(|job| job.key.is_none());
+        let Some(key) = unlocked.and_then(|job| context.source.key_of(offset, job.copy)) else {
+            return;
+        };
+        self.pending.label(offset, |job| job.key = Some(key.clone()));
+        if !self.backlog.lock_or_queue(key, offset) {
+            self.pass(offset, Transition::Queued, context);
+        }
+    }
+
+    /// Counts the end of a job. For a pending one, [`Self::pass`] calls this.
+    pub(crate) fn count_end(&mut self, offset: u64, state: JobState) {
+        if state == JobState::Done {
+            self.observers.meter.count_done();
+        }
+        if let Some(ledger) = &mut self.ledger {
+            ledger.count_end(offset, state, self.pending.get(&offset));
+        }
+    }
+
+    /// Adds a step that is no transition to the history of the job at `offset`.
+    pub(crate) fn remember(
+        &mut self,
+        kind: StepKind,
+        offset: u64,
+        context: &Context<'_>,
+    ) -> Option<&mut Step> {
+        let observers = self.era.has_receipts().then_some(&mut self.observers)?;
+        Some(match self.pending.get(&offset) {
+            Some(job) => {
+                let lane = self.backlog.lane_name(job.lane);
+                observers.add_step(kind, Seen { offset, job, lane }, context)
+            }
+            None => observers.history.add(kind, offset, None, context),
+        })
+    }
+
+    fn tell_observers(&mut self, offset: u64, transition: Transition<'_>, context: &Context<'_>) {
+        if let Some(job) = self.pending.get(&offset).filter(|_| self.era.has_receipts()) {
+            let lane = self.backlog.lane_name(job.lane);
+            self.observers
+                .note(transition, Seen { offset, job, lane }, context);
+        }
+    }
+
+    fn next_delivery(&self, offset: u64, holder: u64, now_ms: u64) -> Transition<'static> {
+        Transition::Delivered {
+            delivery: self.progress.next_delivery(),
+            holder,
+            due_ms: self.timeout_ms(self.attempts(offset) + 1, now_ms),
+        }
+    }
+
+    fn begin_attempt(
+        &mut self,
+        offset: u64,
+        lane: LaneId,
+        delivered: Transition<'_>,
+        (now_ms, log_index): (u64, u64),
+    ) -> Grant {
+        let sequence = self.progress.next_delivery();
+        let mut job = self.take(offset).unwrap_or_else(|| Pending {
+            sequence,
+            lane,
+            ..Pending::default()
+        });
+        delivered.change(&mut job);
+        self.progress.count_delivery(offset, &job);
+        self.backlog.note_start(job.lane, now_ms);
+        if job.copy.is_none() {
+            self.backlog.advance_to(offset + 1);
+        }
+        let attempt = job.attempts;
+        if job.place == Place::Held {
+            let due_ms = self.timeout_ms(attempt, now_ms);
+            self.holders.hold(
+                &job,
+                Held {
+                    offset,
+                    due_ms,
+                    log_index,
+                },
+            );
+        }
+        if self.definition.ack_policy == AckPolicy::None {
+            self.progress.ack_floor = self.progress.delivered;
+            self.count_end(offset, JobState::Done);
+        } else {
+            self.list(offset, job);
+        }
+        Grant {
+            offset,
+            attempt,
+            sequence,
+        }
+    }
+
+    /// Frees what a job has kept until its end: its key, and the floor of acknowledgements.
+    fn close(&mut self, offset: u64, job: &Pending, context: &Context<'_>) {
+        if let Some(next) =
+            (job.key.as_ref()).and_then(|key| self.backlog.unlock(key, offset, context.source))
+        {
+            self.pass(next, Transition::Unqueued, context);
+        }
+        let first = self.pending.first().map(|(first, job)| (*first, job));
+        self.progress.move_floor(offset, first, self.backlog.first_free());
+    }
+
+    /// Like [`Self::unlist`], and also takes the job from its holder or from its lane's turn. Its key stays locked.
+    fn take(&mut self, offset: u64) -> Option<Pending> {
+        let mut job = self.unlist(offset)?;
+        if job.place == Place::Held {
+            job.due_ms = self.holders.release(job.holder, job.delivery);
+        }
+        if matches!(job.place, Place::Held | Place::Due) {
+            job.place = Place::Waiting;
+        }
+        Some(job)
+    }
+
+    /// Takes a job out of its schedule and out of the sums, including those by which `max_running` counts.
+    fn unlist(&mut self, offset: u64) -> Option<Pending> {
+        let job = self.pending.remove(offset)?;
+        self.backlog.count_pending(offset, &job, false);
+        Some(job)
+    }
+
+    /// Adds a job to the sums of the consumer and its lane, and to the schedule of what it waits for.
+    fn list(&mut self, offset: u64, mut job: Pending) {
+        self.pending.tidy(&mut job);
+        self.backlog.count_pending(offset, &job, true);
+        self.pending.insert(offset, job);
+    }
+}
+
+/// Changes of many jobs at once. They tell no observer.
+impl Consumer {
+    /// Replaces the definition.
+    pub fn redefine(&mut self, revision: u64, definition: Arc<ConsumerDefinition>) {
+        if !self.era.has_receipts() {
+            // The search visits the records again that the old filters have skipped since the last delivery.
+            self.backlog.move_to(self.progress.delivered.1 + 1);
+        }
+        let offsets: Vec<_> = self.pending.concerned_by(definition.max_deliveries()).collect();
+        let unlisted = |offset| Some((offset, self.unlist(offset)?));
+        let concerned: Vec<_> = offsets.into_iter().filter_map(unlisted).collect();
+        (self.revision, self.definition) = (revision, definition);
+        self.share_rules();
+        for (offset, job) in concerned {
+            self.list(offset, job);
+        }
+    }
+
+    /// Follows a switch of the log's format.
+    pub(crate) fn enter(&mut self, era: Era) {
+        let gets_receipts = era.has_receipts() && !self.era.has_receipts();
+        self.era = era;
+        self.share_rules();
+        if gets_receipts {
+            // The number of a delivery is known only for a first attempt.
+            self.relist_from(0, |job| {
+                job.delivery = if job.attempts == 1 { job.sequence } else { 0 }
+            });
+        }
+    }
+
+    /// Forgets the pending jobs below `first` without ending them. None of them may have a holder or a lock that stays.
+    pub(crate) fn forget_below(&mut self, first: u64) {
+        self.relist_from(first, |_| {});
+    }
+
+    /// Forgets the offsets of dead letters, because their topic was made anew.
+    pub(crate) fn forget_copies(&mut self) {
+        if self.pending.has_copies() {
+            self.relist_from(0, |job| job.copy = None);
+        }
+    }
+
+    /// Makes the lanes follow the definition.
+    pub(crate) fn configure_lanes(&mut self, has_new_filter: bool, source: Source<'_>) {
+        self.backlog
+            .configure_lanes(has_new_filter, &self.pending, source);
+    }
+
+    /// After a change of the lanes, moves the pending jobs into the new ones, as far as `steps` allow.
+    pub(crate) fn sort_pending(&mut self, steps: &mut usize, context: &Context<'_>) {
+        while let Some((offset, lane)) = self.backlog.sort_pending(&self.pending, steps, context.source) {
+            self.pass(offset, Transition::Sorted(lane), context);
+        }
+    }
+
+    /// Removes a job's error in a change that has no context.
+    pub(crate) fn erase_error(&mut self, offset: u64) {
+        if let Some(mut job) = self.unlist(offset) {
+            Transition::Reported(None).change(&mut job);
+            self.list(offset, job);
+        }
+    }
+
+    /// Ends a change of the consumer. The cluster has this number of `consumers`, which share the memory of their observers.
+    pub(crate) fn tidy(&mut self, consumers: usize) {
+        self.backlog.flush_lanes();
+        let found = self.backlog.take_found();
+        if let Some(ledger) = &mut self.ledger {
+            ledger.count_found(found);
+        }
+        self.observers.history.trim(consumers);
+        self.observers.meter.trim(&self.pending, consumers);
+    }
+
+    fn share_rules(&mut self) {
+        self.pending.set_rules(self.era, self.definition.max_deliveries());
+        self.backlog.set_rules(self.era, self.definition.clone());
+    }
+
+    /// Lists the jobs from the offset `first` on again, changing each, and forgets the earlier ones.
+    fn relist_from(&mut self, first: u64, change: impl Fn(&mut Pending)) {
+        self.backlog.forget_pending();
+        for (offset, job) in self.pending.clear().range(first..) {
+            let mut job = job.clone();
+            change(&mut job);
+            self.list(*offset, job);
+        }
+    }
+}

@@ -1,0 +1,68 @@
+//! What a consumer may know of the rest of the state while it changes. It gets nothing else, so it decides alike on every node.
+
+use std::sync::Arc;
+
+use wiber_protocol::jobs::JobState;
+
+use super::{job::Fate, room::Room};
+use crate::{Topic, Topics, now::Now};
+
+/// What the consumers need of the rest of the state.
+#[derive(Clone, Copy)]
+pub(crate) struct Env<'a> {
+    pub topics: &'a Topics,
+    pub now: Now,
+}
+
+impl Now {
+    pub(crate) fn with(self, topics: &Topics) -> Env<'_> {
+        Env { topics, now: self }
+    }
+}
+
+/// The surroundings of one change of one consumer.
+pub(crate) struct Context<'a> {
+    pub source: Source<'a>,
+    /// The replicated clock, by which all deadlines are set. It stands while the cluster is down.
+    pub now_ms: u64,
+    /// Cluster time, for what is only shown.
+    pub date_ms: u64,
+    pub log_index: u64,
+    pub room: Room,
+    /// The tokens of the members that have news.
+    pub woken: &'a mut Vec<u64>,
+}
+
+/// The records that a consumer can deliver.
+#[derive(Clone, Copy)]
+pub(crate) struct Source<'a> {
+    pub name: &'a str,
+    pub topic: &'a Topic,
+    /// The dead-letter topic, if pending records have copies there.
+    pub dead: Option<&'a Topic>,
+}
+
+impl<'a> Source<'a> {
+    /// Returns the size of a record, or `None` if neither the record nor its copy is stored.
+    pub(crate) fn size_of(self, offset: u64, copy: Option<u64>) -> Option<u64> {
+        self.topic.size_of(offset).or_else(|| self.dead?.size_of(copy?))
+    }
+
+    /// Returns what the deletion of a record, and of its copy, makes of its job.
+    pub(crate) fn fate_of(self, offset: u64, copy: Option<u64>) -> Fate {
+        let state = match copy {
+            Some(copy) => self.dead.map_or(JobState::Cancelled, |dead| dead.fate_of(copy)),
+            None => self.topic.fate_of(offset),
+        };
+        if state == JobState::Lost {
+            Fate::Lost
+        } else {
+            Fate::Purged
+        }
+    }
+
+    pub(crate) fn key_of(self, offset: u64, copy: Option<u64>) -> Option<&'a Arc<str>> {
+        let key = |topic: &'a Topic, offset| topic.table()?.get(offset)?.key;
+        key(self.topic, offset).or_else(|| key(self.dead?, copy?))
+    }
+}

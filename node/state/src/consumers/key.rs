@@ -1,0 +1,94 @@
+//! The name of a consumer, and of its dead-letter topic.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    codec::Compact,
+    group_op::{MAX_GROUP_BYTES, nats_consumer, nats_group},
+    record::MAX_TOPIC_BYTES,
+    wire,
+};
+
+/// The length of the hash in a shortened name, in hexadecimal digits.
+const HASH_DIGITS: usize = 16;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Kind {
+    #[default]
+    Group,
+    Nats,
+}
+
+/// The name of a consumer.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Key {
+    pub topic: Arc<str>,
+    pub kind: Kind,
+    pub name: Arc<str>,
+}
+
+wire! { Compact:
+    struct Key { topic, kind, name }
+    enum Kind [Group, Nats]
+}
+
+impl Key {
+    pub fn group(topic: impl Into<Arc<str>>, name: impl Into<Arc<str>>) -> Self {
+        Self {
+            topic: topic.into(),
+            kind: Kind::Group,
+            name: name.into(),
+        }
+    }
+
+    pub fn nats(stream: impl Into<Arc<str>>, name: impl Into<Arc<str>>) -> Self {
+        Self {
+            kind: Kind::Nats,
+            ..Self::group(stream, name)
+        }
+    }
+
+    /// The inverse of [`Self::listed_name`].
+    pub fn listed(topic: impl Into<Arc<str>>, listed: &str) -> Self {
+        match nats_consumer(listed) {
+            Some(name) => Self::nats(topic, name),
+            None => Self::group(topic, listed),
+        }
+    }
+
+    /// Returns the name under which the consumer is listed as a group.
+    pub fn listed_name(&self) -> String {
+        match self.kind {
+            Kind::Group => self.name.to_string(),
+            Kind::Nats => nats_group(&self.name),
+        }
+    }
+
+    pub fn dead_topic(&self) -> String {
+        dead_letter_topic(&self.topic, &self.name)
+    }
+}
+
+/// Returns the name of a group's dead-letter topic: `dead.<topic>.<group>`. If the name is too long, a hash replaces
+/// the end of `<topic>`, and also of the long name of a NATS consumer.
+pub fn dead_letter_topic(topic: &str, group: &str) -> String {
+    let name = format!("dead.{topic}.{group}");
+    if name.len() <= MAX_TOPIC_BYTES {
+        return name;
+    }
+    let shortened = |text: &str, bytes: usize| {
+        if text.len() <= bytes {
+            return text.to_owned();
+        }
+        let (kept, hash) = (
+            text.floor_char_boundary(bytes - "~".len() - HASH_DIGITS),
+            blake3::hash(text.as_bytes()).to_hex(),
+        );
+        format!("{}~{}", &text[..kept], &hash[..HASH_DIGITS])
+    };
+    let group = shortened(group, MAX_GROUP_BYTES);
+    format!(
+        "dead.{}.{group}",
+        shortened(topic, MAX_TOPIC_BYTES - "dead..".len() - group.len())
+    )
+}

@@ -1,0 +1,11 @@
+//! The parts of a consumer. Each keeps its fields to itself, and none knows the consumer.
+
+pub(super) mod backlog;
+pub(super) mod holders;
+pub(super) mod ledger;
+pub(super) mod marks;
+pub(super) mod nats;
+pub(super) mod observers;
+pub(super) mod pending;
+pub(super) mod progress;
+pub(super) mod takers;

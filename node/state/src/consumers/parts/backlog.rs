@@ -1,0 +1,294 @@
+//! The *backlog*: the jobs of a consumer that have not had their first delivery.
+//!
+//! There can be a hundred million, so none of them takes memory here. They are the topic's records from the offset at which the
+//! *search* stands, and those that the search has passed for one of two reasons:
+//!
+//! - Their key is locked. The lock notes where the key's records begin (`order.rs`).
+//! - The consumer has lanes or limits. Each lane notes where its records begin (`sorting.rs`).
+//!
+//! `plan.rs` finds the next jobs without lanes, and `picking.rs` with them.
+
+mod ahead;
+mod counting;
+mod form;
+mod lane;
+mod lanes;
+mod listing;
+mod locks;
+mod order;
+mod picking;
+mod plan;
+mod rotation;
+mod skips;
+mod sorting;
+mod split;
+mod turns;
+mod window;
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use wiber_protocol::stream_op::{ConsumerDefinition, ConsumerStart};
+
+pub use self::plan::Plan;
+use self::{
+    lanes::{Lanes, Special},
+    locks::Locks,
+    skips::Skips,
+};
+pub(crate) use self::{listing::Standing, picking::Pick};
+use crate::{
+    consumers::{compat::Era, context::Source, key::Kind, selector::Selector},
+    mutant::{self, Mutant},
+};
+
+/// One search visits at most this many records, so that it holds the lock of the state only briefly.
+pub(crate) fn plan_steps() -> usize {
+    if mutant::has_tiny_steps() { 8 } else { 16_384 }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Backlog {
+    kind: Kind,
+    era: Era,
+    definition: Arc<ConsumerDefinition>,
+    /// See [`ConsumerStart::newest_below`].
+    newest_below: u64,
+    /// The search for the next new record begins at this offset.
+    next: u64,
+    /// Whether a group with a filter waits for a matching record. Meanwhile the search counts as being at the end of the topic,
+    /// so other records cost the group nothing.
+    is_idle: bool,
+    /// The jobs that were cancelled while they waited here. Those that the consumer has come to may stay for a while.
+    cancelled: BTreeSet<u64>,
+    locks: Locks,
+    /// `None` without lanes and limits.
+    lanes: Option<Box<Lanes>>,
+    /// They stay while the consumer has no lanes.
+    special_lanes: Special,
+    skips: Skips,
+    /// The number of jobs that the search has come to in the current change.
+    found: i64,
+}
+
+impl Backlog {
+    pub(crate) fn new(
+        kind: Kind,
+        era: Era,
+        definition: Arc<ConsumerDefinition>,
+        start: ConsumerStart,
+    ) -> Self {
+        Self {
+            kind,
+            era,
+            definition,
+            newest_below: start.newest_below,
+            next: start.offset.max(1),
+            ..Self::default()
+        }
+    }
+
+    /// Takes the consumer's new era or definition. [`Self::configure_lanes`] makes the lanes follow.
+    pub(crate) fn set_rules(&mut self, era: Era, definition: Arc<ConsumerDefinition>) {
+        (self.era, self.definition) = (era, definition);
+    }
+
+    pub(crate) fn kind(&self) -> Kind {
+        self.kind
+    }
+
+    pub(crate) fn newest_below(&self) -> u64 {
+        self.newest_below
+    }
+
+    pub(crate) fn selector<'a>(&'a self, stream: &'a str) -> Selector<'a> {
+        Selector {
+            filters: &self.definition.filters,
+            ..self.selector_without_filters(stream)
+        }
+    }
+
+    fn selector_without_filters<'a>(&self, stream: &'a str) -> Selector<'a> {
+        Selector {
+            newest_below: self.newest_below,
+            needs_key: self.kind == Kind::Group,
+            ..Selector::of(stream, &[])
+        }
+    }
+
+    /// Returns whether every record is a job.
+    pub(crate) fn selects_all(&self) -> bool {
+        self.definition.filters.is_empty() && self.newest_below == 0
+    }
+
+    pub(crate) fn selects(&self, offset: u64, source: Source<'_>) -> bool {
+        let selector = self.selector(source.name);
+        selector.filters.is_empty()
+            || source
+                .key_of(offset, None)
+                .map_or_else(|| selector.matches_without_key(), |key| selector.matches(key))
+    }
+
+    /// Returns where the search stood after the last change. See [`Self::position`].
+    pub(crate) fn next(&self) -> u64 {
+        self.next
+    }
+
+    /// Returns the offset at which the search for new records stands.
+    pub(crate) fn position(&self, source: Source<'_>) -> u64 {
+        if self.is_idle {
+            source.topic.high_watermark + 1
+        } else {
+            self.next
+        }
+    }
+
+    /// Sets the search, which must not pass a job that this consumer has to deliver.
+    pub(crate) fn move_to(&mut self, offset: u64) {
+        self.next = offset;
+    }
+
+    /// Moves the search forward to `offset`, unless it is further.
+    pub(crate) fn advance_to(&mut self, offset: u64) {
+        self.next = self.next.max(offset);
+    }
+
+    /// Returns whether only the search itself may pass records, because it must note where a key or a lane goes on.
+    pub(crate) fn has_order(&self) -> bool {
+        self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some()
+    }
+
+    /// Returns where the search stands after a node has found no new job below `offset`. It passes no cancelled job.
+    pub(crate) fn skipped_to(&self, offset: u64) -> u64 {
+        if self.has_order() {
+            return self.next;
+        }
+        let cancelled = self.cancelled.range(self.next..).next();
+        self.next
+            .max(cancelled.map_or(offset, |first| offset.min(*first)))
+    }
+
+    /// Forgets the locks and the backlogs of the lanes, and goes on at `next`. The rates go on.
+    pub(crate) fn restart(&mut self, next: u64, source: Source<'_>) {
+        (self.next, self.locks) = (next, Locks::default());
+        if let Some(lanes) = &mut self.lanes {
+            lanes.restart(source.topic, !self.definition.filters.is_empty());
+        }
+    }
+
+    /// Returns how many jobs the search has come to since the last call.
+    pub(crate) fn take_found(&mut self) -> i64 {
+        std::mem::take(&mut self.found)
+    }
+
+    pub(crate) fn is_idle(&self) -> bool {
+        self.is_idle
+    }
+
+    /// Becomes idle if the consumer `has_nothing_to_do`, and only a record that matches its filter can change that.
+    pub(crate) fn idle_if(&mut self, has_nothing_to_do: bool, source: Source<'_>) {
+        self.is_idle = has_nothing_to_do
+            && !self.definition.filters.is_empty()
+            && self.locks.is_empty()
+            && self.lanes.is_none()
+            && self.next == source.topic.high_watermark + 1;
+    }
+
+    pub(crate) fn end_idling(&mut self, source: Source<'_>) {
+        (self.next, self.is_idle) = (self.position(source), false);
+    }
+
+    /// Returns whether the search, its lane or the lock of its key has yet to come to a stored record, cancelled or not.
+    pub(crate) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
+        let passed_from = || self.locks.passed_from(source.key_of(offset, None)?);
+        offset >= self.position(source)
+            || (self.locks.passed_count() > 0 && passed_from().is_some_and(|from| offset >= from))
+            || self.waits_in_lane(offset, source)
+    }
+
+    /// Returns whether a stored record waits for its first delivery.
+    pub(crate) fn awaits(&self, offset: u64, source: Source<'_>) -> bool {
+        self.is_ahead(offset, source) && !self.is_cancelled_ahead(offset) && self.selects(offset, source)
+    }
+
+    /// Returns an offset below which no job waits behind the search that could start, if any does.
+    pub(crate) fn first_free(&self) -> Option<u64> {
+        self.locks
+            .first_ready()
+            .into_iter()
+            .chain(self.lowest_in_lanes())
+            .min()
+    }
+
+    /// Returns an offset below which no job waits.
+    pub(crate) fn first_waiting(&self, source: Source<'_>) -> u64 {
+        let behind = self
+            .locks
+            .first_passed()
+            .into_iter()
+            .chain(self.lowest_in_lanes());
+        behind.fold(self.position(source), u64::min)
+    }
+
+    fn lowest_in_lanes(&self) -> Option<u64> {
+        self.lanes.as_ref()?.low()
+    }
+
+    /// Returns how many keys, lanes and cancelled jobs a count of the waiting jobs must visit.
+    pub(crate) fn counting_work(&self) -> usize {
+        self.cancelled.len() + self.locks.passed_count() + self.lane_count().unwrap_or(0)
+    }
+
+    pub(crate) fn skips(&self) -> &Skips {
+        &self.skips
+    }
+
+    /// Tells the members that the records from `first` to `last` were deleted before their delivery.
+    pub(crate) fn note_skip(&mut self, first: u64, last: u64) {
+        self.skips.add(first, last);
+    }
+
+    /// Tells the members if retention has deleted the records from `from` on, which had no delivery.
+    fn tell_skip(&mut self, from: u64, source: Source<'_>) {
+        self.skips.add_unless_told(from, source.topic.log_start_offset);
+    }
+}
+
+/// Jobs that are cancelled before their first delivery.
+impl Backlog {
+    pub(crate) fn cancel(&mut self, offset: u64) {
+        if !mutant::is_broken(Mutant::CancelledJobDelivered) {
+            self.cancelled.insert(offset);
+        }
+    }
+
+    pub(crate) fn is_cancelled_ahead(&self, offset: u64) -> bool {
+        self.cancelled.contains(&offset)
+    }
+
+    /// Returns all that are noted, also those that no longer matter.
+    pub(crate) fn noted_cancelled(&self) -> &BTreeSet<u64> {
+        &self.cancelled
+    }
+
+    /// Returns those that are stored, and that the consumer has yet to come to.
+    pub(crate) fn cancelled(&self, source: Source<'_>) -> impl Iterator<Item = u64> {
+        let all = self.cancelled.iter().copied();
+        all.filter(move |offset| self.is_stored_ahead(*offset, source))
+    }
+
+    /// Forgets those below `first`, and all that no longer matter.
+    pub(crate) fn keep_cancelled_from(&mut self, first: u64, source: Source<'_>) {
+        self.cancelled = self.cancelled(source).filter(|offset| *offset >= first).collect();
+    }
+
+    /// Forgets the oldest ones as far as they no longer matter.
+    pub(crate) fn trim_cancelled(&mut self, source: Source<'_>) {
+        while (self.cancelled.first()).is_some_and(|first| !self.is_stored_ahead(*first, source)) {
+            self.cancelled.pop_first();
+        }
+    }
+
+    fn is_stored_ahead(&self, offset: u64, source: Source<'_>) -> bool {
+        source.topic.size_of(offset).is_some() && self.is_ahead(offset, source)
+    }
+}

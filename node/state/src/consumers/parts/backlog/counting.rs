@@ -1,0 +1,121 @@
+//! Counts the jobs that wait in lanes. A deletion tells no lane, so the topic's index says what is left of a backlog.
+
+use std::iter::successors;
+
+use super::{Backlog, lane::Lane};
+use crate::consumers::{context::Source, job::LaneId};
+
+/// With more lanes, a deleted job counts as waiting until the next review.
+const MOST_COUNTED_LANES: usize = 8_192;
+/// Under a filter, and after a change to fewer parts, not every record of a backlog is a job. One count visits this many. Beyond
+/// them, a deleted job may count as waiting until its lane comes to it.
+pub(super) const COUNTED_RECORDS: u64 = 2_048;
+
+impl Backlog {
+    /// Returns whether a stored record in the range of a backlog is a job that waits there. Also returns its key.
+    pub(super) fn is_in_backlog<'a>(&self, offset: u64, source: Source<'a>) -> (bool, Option<&'a str>) {
+        let row = source.topic.table().and_then(|table| table.get(offset));
+        let (key, size) = self.selector(source.name).visit(source.topic, offset, row);
+        (
+            size.is_some() && offset >= self.lanes().sorting.reached_earlier(key),
+            key,
+        )
+    }
+
+    /// Returns whether every record in the range of a backlog is a job.
+    pub(super) fn has_plain_backlogs(&self) -> bool {
+        let lanes = self.lanes();
+        self.selects_all()
+            && lanes
+                .sorting
+                .earlier
+                .iter()
+                .all(|split| split.parts <= lanes.parts)
+    }
+
+    /// Counts the backlog of a lane without the deleted records.
+    pub(super) fn stored_backlog(&self, lane: &Lane, visits: &mut u64, source: Source<'_>) -> u64 {
+        if lane.backlog == 0 {
+            return 0;
+        }
+        let (parts, end) = (self.lanes().parts, self.lanes().sorted_to(self.next));
+        let mut stored = source.topic.count_in_lane(parts, &lane.name, lane.from..end);
+        if !self.has_plain_backlogs() && stored <= *visits {
+            *visits -= stored;
+            let next = |from| source.topic.next_in_lane(parts, &lane.name, from..end);
+            let records = successors(next(lane.from), |offset| next(offset + 1));
+            stored = records
+                .filter(|offset| self.is_in_backlog(*offset, source).0)
+                .count() as u64;
+        }
+        stored.min(lane.backlog)
+    }
+
+    /// Takes the deleted records out of a lane's backlog, and tells the members.
+    pub(super) fn recount(&mut self, id: LaneId, visits: &mut u64, source: Source<'_>) {
+        let lane = self.lanes().get(id);
+        let (deleted, from) = (
+            lane.backlog - self.stored_backlog(lane, visits, source),
+            lane.from,
+        );
+        if deleted > 0 {
+            self.lanes_mut().shorten(id, deleted, from);
+            self.tell_skip(from, source);
+        }
+    }
+
+    /// Returns about how many jobs wait in lanes, at once.
+    pub(crate) fn backlog_of_lanes(&self) -> u64 {
+        let lanes = self.lanes.as_ref();
+        lanes.map_or(0, |lanes| {
+            lanes.backlog.saturating_add_signed(lanes.sorting.unsorted.max(0))
+        })
+    }
+
+    /// Counts the jobs behind the search that are in no lane yet.
+    pub(super) fn unsorted(&self, source: Source<'_>) -> u64 {
+        self.count_unsorted(source)
+            .unwrap_or(self.lanes().sorting.unsorted.max(0).cast_unsigned())
+    }
+
+    /// Counts them exactly, if they are few.
+    pub(super) fn count_unsorted(&self, source: Source<'_>) -> Option<u64> {
+        let Some(from) = self.lanes().sorting.again_from else {
+            return Some(0);
+        };
+        let records = source
+            .topic
+            .records_from(from)
+            .take_while(|(offset, _)| *offset < self.next);
+        let jobs = records.filter(|(offset, _)| self.is_in_backlog(*offset, source).0);
+        (source.topic.count(from..self.next) <= COUNTED_RECORDS).then(|| jobs.count() as u64)
+    }
+
+    /// Returns whether a deletion may not show in the count of the waiting jobs at once.
+    pub(crate) fn counts_lanes_late(&self) -> bool {
+        self.lanes.as_ref().is_some_and(|lanes| {
+            let is_plain = lanes.sorting.again_from.is_none() && self.has_plain_backlogs();
+            !is_plain
+                && lanes
+                    .low()
+                    .is_some_and(|low| self.next.saturating_sub(low) > COUNTED_RECORDS)
+        })
+    }
+
+    /// Counts the jobs that wait behind the search, including cancelled ones. Also returns the lowest offset of one.
+    pub(super) fn waiting_in_lanes(&self, source: Source<'_>) -> (u64, Option<u64>) {
+        let Some(lanes) = &self.lanes else {
+            return (0, None);
+        };
+        let (unsorted, mut visits) = (self.unsorted(source), COUNTED_RECORDS);
+        if lanes.len() > MOST_COUNTED_LANES {
+            return (self.backlog_of_lanes(), lanes.low());
+        }
+        let sorted = lanes
+            .iter()
+            .map(|(_, lane)| self.stored_backlog(lane, &mut visits, source));
+        let count = unsorted + sorted.sum::<u64>();
+        let lowest = lanes.lowest().filter(|_| count > 0);
+        (count, lowest.and_then(|offset| source.topic.next_stored(offset)))
+    }
+}

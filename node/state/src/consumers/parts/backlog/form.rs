@@ -1,0 +1,238 @@
+//! The encoding of a backlog's fields, and their check. `consumer/form.rs` says where each piece stands. All numbers are varints.
+//!
+//! ```text
+//! locks  = count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
+//! counts = count · { key bytes · passed }*
+//! lanes  = parts · sorting · time · count of turns · window · count · { id · lane }* · { id } for each pending record
+//! ```
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{DecodeError, Reader},
+    put,
+    stream_op::ConsumerDefinition,
+};
+
+use super::{Backlog, lane::Lane, lanes::Lanes, locks::Lock, window::Window};
+use crate::{
+    consumers::{
+        compat::Era,
+        job::{LaneId, Pending, Place},
+        key::Kind,
+        parts::pending::PendingJobs,
+    },
+    mutant::{self, Mutant},
+};
+
+impl Backlog {
+    /// Returns about the size of the encoding.
+    pub(crate) fn encoded_bytes(&self) -> usize {
+        let lanes = self.lanes.as_ref().map_or(0, |lanes| {
+            let earlier = lanes.sorting.earlier.iter().map(|split| split.from.len());
+            1 + lanes.len() + earlier.sum::<usize>()
+        });
+        64 * (self.lock_count() + lanes) + 8 * self.cancelled.len() + 32 * self.special_lanes.len()
+    }
+
+    pub(crate) fn put_locks(&self, out: &mut BytesMut) {
+        let left_out = if mutant::is_broken(Mutant::LocksNotInCheckpoint) {
+            usize::MAX
+        } else {
+            0
+        };
+        put!(out, self.locks.len().saturating_sub(left_out) as u64);
+        for (key, lock) in self.locks.iter().skip(left_out) {
+            put!(out, *key, lock.from, lock.is_taken, lock.has_passed, lock.queued);
+        }
+    }
+
+    pub(crate) fn read_locks(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        for _ in 0..reader.count("locks")? {
+            let key = reader.get("locked key")?;
+            let lock = Lock {
+                from: reader.get("lock")?,
+                is_taken: reader.get("lock")?,
+                has_passed: reader.get("lock")?,
+                passed_count: 0,
+                queued: reader.get("lock")?,
+            };
+            self.locks.put(key, lock);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn read_skips(&mut self, is_idle: bool, reader: &mut Reader) -> Result<(), DecodeError> {
+        (self.is_idle, self.skips) = (is_idle, reader.get("skips")?);
+        Ok(())
+    }
+
+    pub(crate) fn read_cancelled(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        self.cancelled = reader.get("cancelled jobs")?;
+        Ok(())
+    }
+
+    pub(crate) fn put_special_lanes(&self, out: &mut BytesMut) {
+        put!(out, self.special_lanes);
+    }
+
+    pub(crate) fn read_special_lanes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        self.special_lanes = reader.get("settings of lanes")?;
+        Ok(())
+    }
+
+    pub(crate) fn put_counts(&self, out: &mut BytesMut) {
+        let counted = || self.locks.iter().filter(|(_, lock)| lock.passed_count > 0);
+        put!(out, counted().count() as u64);
+        for (key, lock) in counted() {
+            put!(out, *key, lock.passed_count);
+        }
+    }
+
+    pub(crate) fn read_counts(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        for _ in 0..reader.count("passed keys")? {
+            self.locks
+                .set_passed_count(&reader.get("passed key")?, reader.get("passed records")?);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn put_lanes(&self, jobs: &PendingJobs, out: &mut BytesMut) {
+        put!(out, self.lanes.is_some());
+        let Some(lanes) = &self.lanes else { return };
+        put!(
+            out,
+            lanes.parts,
+            lanes.sorting,
+            lanes.turns.time,
+            lanes.turns.count
+        );
+        if mutant::is_broken(Mutant::RateNotInCheckpoint) {
+            put!(out, Window::default());
+        } else {
+            put!(out, lanes.window);
+        }
+        put!(out, lanes.len() as u64);
+        for (id, lane) in lanes.iter() {
+            put!(
+                out,
+                id,
+                lane.name,
+                lane.from,
+                lane.backlog,
+                lane.has_rest,
+                lane.free_keys
+            );
+            put!(
+                out,
+                lane.window,
+                lane.deferred_until_ms,
+                lane.opens_ms,
+                lane.turn,
+                lane.is_above_share
+            );
+            put!(out, lane.starves_since, lane.last_turn, lane.earlier_turns);
+        }
+        for pending in jobs.values() {
+            put!(out, pending.lane);
+        }
+    }
+
+    /// Call it when the pending jobs and the settings of lanes are read.
+    pub(crate) fn read_lanes(
+        &mut self,
+        jobs: &mut PendingJobs,
+        reader: &mut Reader,
+    ) -> Result<(), DecodeError> {
+        if !reader.flag("has lanes")? {
+            return Ok(());
+        }
+        let mut lanes = Lanes::default();
+        (lanes.parts, lanes.sorting) = reader.get("lanes")?;
+        (lanes.turns.time, lanes.turns.count) = reader.get("turns")?;
+        lanes.window = reader.get("rate")?;
+        for _ in 0..reader.count("lanes")? {
+            let (id, what): (LaneId, _) = (reader.get("lane")?, "lane");
+            if (id as usize) < lanes.all.len() || id as usize > 4 * wiber_protocol::lanes::MAX_LANES {
+                return Err(DecodeError::unknown(what, id));
+            }
+            lanes.all.resize_with(id as usize, || None);
+            lanes.all.push(Some(Lane {
+                name: reader.get(what)?,
+                from: reader.get(what)?,
+                backlog: reader.get(what)?,
+                has_rest: reader.get(what)?,
+                free_keys: reader.get(what)?,
+                window: reader.get(what)?,
+                deferred_until_ms: reader.get(what)?,
+                opens_ms: reader.get(what)?,
+                turn: reader.get(what)?,
+                is_above_share: reader.get(what)?,
+                starves_since: reader.get(what)?,
+                last_turn: reader.get(what)?,
+                earlier_turns: reader.get(what)?,
+                ..Lane::default()
+            }));
+        }
+        for offset in jobs.keys().copied().collect::<Vec<_>>() {
+            let id: LaneId = reader.get("lane of a job")?;
+            if !matches!(lanes.all.get(id as usize), Some(Some(_))) {
+                return Err(DecodeError::unknown("lane of a job", id));
+            }
+            jobs.label(offset, |job| job.lane = id);
+        }
+        self.lanes = Some(self.completed(lanes, jobs).into());
+        Ok(())
+    }
+
+    /// Adds what follows from the saved fields of `lanes`, the pending records and the settings.
+    fn completed(&self, mut lanes: Lanes, jobs: &PendingJobs) -> Lanes {
+        lanes.turns.has_holders = self.kind == Kind::Group;
+        lanes.resolve(&self.definition.settings, &self.special_lanes);
+        for (offset, pending) in jobs.iter() {
+            lanes.count(*offset, pending, true);
+        }
+        let settings: Vec<_> = lanes
+            .iter()
+            .map(|(id, lane)| (id, lanes.settings_of(&lane.name)))
+            .collect();
+        for (id, settings) in settings {
+            lanes.edit(id).settings = settings;
+        }
+        for (id, lane) in (0..).zip(&mut lanes.all) {
+            let Some(lane) = lane else {
+                lanes.free.insert(id);
+                continue;
+            };
+            lanes.ids.insert(lane.name.clone(), id);
+            lanes.backlog += lane.backlog;
+            lanes.turns.index(id, lane);
+        }
+        lanes.changed = Vec::new();
+        lanes
+    }
+
+    /// Returns whether the backlog follows these rules of its consumer.
+    pub(crate) fn follows(&self, era: Era, definition: &Arc<ConsumerDefinition>) -> bool {
+        self.era == era && self.definition == *definition
+    }
+
+    /// Returns whether the lists and sums of the lanes agree with what is saved of them.
+    pub(crate) fn lanes_agree(&self, jobs: &PendingJobs) -> bool {
+        if self.lanes.is_none() {
+            let is_in_lane = |job: &Pending| job.lane > 0 || job.place == Place::Due;
+            return !jobs.values().any(is_in_lane);
+        }
+        let mut restored = Self {
+            kind: self.kind,
+            definition: self.definition.clone(),
+            special_lanes: self.special_lanes.clone(),
+            ..Self::default()
+        };
+        let mut saved = BytesMut::new();
+        self.put_lanes(jobs, &mut saved);
+        let read = restored.read_lanes(&mut jobs.clone(), &mut Reader::new(saved.freeze()));
+        read.is_ok() && restored.lanes == self.lanes
+    }
+}

@@ -1,0 +1,154 @@
+//! One lane: where its backlog begins, what it runs, and what its limits allow.
+
+use std::{
+    collections::{BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use wiber_protocol::settings::LanePolicy;
+
+use super::{ahead::Ahead, window::Window};
+use crate::mutant::{self, Mutant};
+
+/// A round of the virtual clock. All weights up to 16 divide it.
+pub(super) const ROUND: u64 = 720_720;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lane {
+    pub name: Arc<str>,
+    /// The lane's jobs from this offset up to the search have had no delivery. It means nothing without a backlog.
+    pub from: u64,
+    /// Their number. After a deletion it is too high for a while, but never too low.
+    pub backlog: u64,
+    /// Whether this is the lane for the rest, and the search stands at a job for which no lane is free.
+    pub has_rest: bool,
+    /// The next offsets of the free keys that have passed records. Some may be outdated.
+    pub free_keys: BTreeSet<u64>,
+    pub window: Window,
+    /// The times at which its deferral ends, and at which its rate allows the next job. Each stays until `Lanes::release`.
+    pub deferred_until_ms: u64,
+    pub opens_ms: u64,
+    /// See `rotation.rs`.
+    pub turn: (u64, u64),
+    pub is_above_share: bool,
+    /// By the count of turns: since when it runs no job, its last turn, and those before it as far as its weight reaches.
+    pub starves_since: u64,
+    pub last_turn: u64,
+    pub earlier_turns: VecDeque<u64>,
+
+    // The rest follows from the fields above, the pending records and the settings.
+    pub settings: Arc<LanePolicy>,
+    /// The pending records whose time has come.
+    pub due: BTreeSet<u64>,
+    /// The numbers of all pending records, and of those that are waiting, at a worker, with a holder and retrying.
+    pub pending: u32,
+    pub waiting: u32,
+    pub running: u32,
+    pub held: u32,
+    pub retrying: u32,
+    pub spot: Spot,
+    pub ahead: Ahead,
+}
+
+impl Lane {
+    pub(super) fn has_new_job(&self) -> bool {
+        self.backlog > 0 || self.has_rest || !self.free_keys.is_empty()
+    }
+
+    /// Returns whether a job may start unless a limit forbids it. Only a search can tell for certain.
+    pub(super) fn has_job(&self) -> bool {
+        self.has_new_job() || !self.due.is_empty()
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        !self.has_new_job() && self.pending == 0
+    }
+
+    pub(super) fn held_until_ms(&self) -> u64 {
+        self.deferred_until_ms.max(self.opens_ms)
+    }
+
+    /// Returns how many more jobs may run at once.
+    pub(super) fn places(&self) -> u64 {
+        let most = self
+            .settings
+            .max_running
+            .filter(|_| !mutant::is_broken(Mutant::LaneRunsTooMany));
+        most.unwrap_or(u64::MAX).saturating_sub(self.running.into())
+    }
+
+    /// Returns whether the lane's own limits let a job start.
+    pub(super) fn is_open(&self) -> bool {
+        !self.settings.paused && self.places() > 0 && self.held_until_ms() == 0
+    }
+
+    /// Returns the number of the oldest turn among as many as the lane's weight, or 0 if it has had fewer.
+    pub(super) fn first_turn_of_round(&self) -> u64 {
+        match usize::try_from(self.settings.weight - 1).unwrap_or(usize::MAX) {
+            0 => self.last_turn,
+            earlier => self
+                .earlier_turns
+                .len()
+                .checked_sub(earlier)
+                .map_or(0, |at| self.earlier_turns[at]),
+        }
+    }
+}
+
+/// What the index of turns knows about a lane.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(super) struct Spot {
+    /// The turn and the following five fields are set only if the lane may start a job.
+    pub turn: Option<(u64, u64)>,
+    pub weight: u32,
+    pub running: u32,
+    pub is_above_share: bool,
+    pub has_due: bool,
+    pub starves_since: Option<u64>,
+    pub has_retries: bool,
+    pub held_ms: Option<u64>,
+    pub fades_ms: Option<u64>,
+}
+
+pub(super) fn stride(weight: u64) -> u64 {
+    ROUND.div_ceil(weight)
+}
+
+impl Spot {
+    #[inline]
+    pub(super) fn of(lane: &Lane, running: u32) -> Self {
+        let (has_job, held_ms) = (lane.has_job(), Some(lane.held_until_ms()).filter(|ms| *ms > 0));
+        let window_ms = || lane.window.end_ms(lane.settings.rate).filter(|_| lane.is_empty());
+        let waiting = Self {
+            has_retries: lane.retrying > 0,
+            held_ms: held_ms.filter(|_| has_job),
+            fades_ms: held_ms.or_else(window_ms).filter(|_| !has_job),
+            ..Self::default()
+        };
+        if !(has_job && lane.is_open()) {
+            return waiting;
+        }
+        Self {
+            turn: Some(lane.turn),
+            weight: lane.settings.weight.try_into().unwrap_or(u32::MAX),
+            running,
+            is_above_share: lane.is_above_share,
+            starves_since: (running == 0).then_some(lane.starves_since),
+            has_due: !lane.due.is_empty(),
+            ..waiting
+        }
+    }
+
+    pub(super) fn rank_in_next(&self) -> Option<(u64, u64)> {
+        self.turn.filter(|_| !self.is_above_share)
+    }
+
+    pub(super) fn rank_above_share(&self) -> Option<(u64, u64)> {
+        let (_, count) = self.turn.filter(|_| self.is_above_share)?;
+        Some((u64::from(self.running) * stride(self.weight.into()), count))
+    }
+
+    pub(super) fn rank_with_due(&self) -> Option<(u64, u64)> {
+        self.turn.filter(|_| self.has_due)
+    }
+}

@@ -1,0 +1,302 @@
+//! The lanes of a consumer, and their settings. A consumer with only `max_running` or a rate is one lane, and one without any
+//! of these settings has none.
+//!
+//! A lane exists while it has jobs or remembers a delivery for its rate, so keys that come and go leave nothing behind.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use hashbrown::HashMap;
+use wiber_protocol::{
+    jobs::JobState,
+    lanes::{MAX_LANES, NO_KEY_LANE, REST_LANE, lane_of},
+    settings::{GroupPolicy, LanePolicy},
+};
+
+use super::{lane::Lane, split::Sorting, turns::Turns, window::Window};
+use crate::{
+    Invariant,
+    consumers::job::{LaneId, Pending, Place},
+    mutant,
+};
+
+/// The lanes with settings of their own.
+pub(super) type Special = BTreeMap<Arc<str>, LanePolicy>;
+
+fn most_lanes() -> usize {
+    if cfg!(test) { 12 } else { MAX_LANES }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lanes {
+    /// The number of a key's parts that name its lane.
+    pub parts: u64,
+    pub all: Vec<Option<Lane>>,
+    pub sorting: Sorting,
+    pub turns: Turns,
+    /// The deliveries of the whole group.
+    pub window: Window,
+
+    // The rest follows from the fields above, the pending records and the settings.
+    pub ids: HashMap<Arc<str>, LaneId>,
+    pub free: BTreeSet<LaneId>,
+    /// The settings in effect for most lanes, and for the others.
+    pub usual: Arc<LanePolicy>,
+    pub special: BTreeMap<Arc<str>, Arc<LanePolicy>>,
+    /// The sum of [`Lane::backlog`].
+    pub backlog: u64,
+    /// The lanes that the current change has touched. [`Self::flush`] moves them to their spots.
+    pub changed: Vec<LaneId>,
+}
+
+impl Lanes {
+    /// Returns whether these settings need lanes.
+    pub(super) fn are_needed(settings: &GroupPolicy) -> bool {
+        settings.lanes > 0 || settings.max_running.is_some() || settings.rate.is_some()
+    }
+
+    /// Returns `None` if the consumer has only limits.
+    pub(super) fn name_of(&self, id: LaneId) -> Option<&Arc<str>> {
+        (self.parts > 0).then(|| &self.get(id).name)
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.ids.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (LaneId, &Lane)> {
+        (0..)
+            .zip(&self.all)
+            .filter_map(|(id, lane)| Some((id, lane.as_ref()?)))
+    }
+
+    pub(super) fn get(&self, id: LaneId) -> &Lane {
+        self.all[id as usize]
+            .as_ref()
+            .expect("a lane exists while anything names it")
+    }
+
+    /// Every change of a lane goes through this function.
+    pub(super) fn edit(&mut self, id: LaneId) -> &mut Lane {
+        if self.changed.last() != Some(&id) {
+            self.changed.push(id);
+        }
+        self.all[id as usize]
+            .as_mut()
+            .expect("a lane exists while anything names it")
+    }
+
+    pub(super) fn edit_all(&mut self, change: impl Fn(&mut Lane)) {
+        for (id, lane) in (0..).zip(&mut self.all) {
+            if let Some(lane) = lane {
+                change(lane);
+                self.changed.push(id);
+            }
+        }
+    }
+
+    pub(super) fn find(&self, name: &str) -> Option<LaneId> {
+        self.ids.get(name).copied()
+    }
+
+    /// Returns the lane of a key, and adds it if there is room.
+    pub(super) fn open(&mut self, key: Option<&str>) -> Option<LaneId> {
+        let name = lane_of(key, self.parts);
+        let has_room = || self.len() <= most_lanes() || self.special.contains_key(name);
+        match self.find(name) {
+            None if has_room() => Some(self.add(name)),
+            known => known,
+        }
+    }
+
+    pub(super) fn open_rest(&mut self) -> LaneId {
+        self.find(REST_LANE).unwrap_or_else(|| self.add(REST_LANE))
+    }
+
+    /// Returns the lane in which a job with this key counts.
+    pub(super) fn place(&mut self, key: Option<&str>) -> LaneId {
+        self.open(key).unwrap_or_else(|| self.open_rest())
+    }
+
+    pub(super) fn add(&mut self, name: &str) -> LaneId {
+        let id = self.free.pop_first().unwrap_or_else(|| {
+            self.all.push(None);
+            LaneId::try_from(self.all.len() - 1).expect("the number of lanes has a limit")
+        });
+        let mut lane = Lane {
+            name: name.into(),
+            settings: self.settings_of(name),
+            ..Lane::default()
+        };
+        if lane.settings.weight == 1 {
+            self.turns.admit(&mut lane);
+        }
+        self.ids.insert(lane.name.clone(), id);
+        self.all[id as usize] = Some(lane);
+        self.changed.push(id);
+        id
+    }
+
+    pub(super) fn remove(&mut self, id: LaneId) {
+        if let Some(lane) = self.all[id as usize].take() {
+            self.ids.remove(&lane.name);
+            self.free.insert(id);
+        }
+        while self.all.pop_if(|lane| lane.is_none()).is_some() {
+            self.free.pop_last();
+        }
+        if self.ids.capacity() > 8 * self.ids.len().max(16) {
+            self.ids.shrink_to(2 * self.ids.len());
+        }
+        if self.all.capacity() > 8 * self.all.len().max(16) {
+            self.all.shrink_to(2 * self.all.len());
+        }
+    }
+
+    /// Moves the changed lanes to their spots, and forgets those of which nothing is left.
+    pub(super) fn flush(&mut self) {
+        for at in 0..self.changed.len() {
+            let id = self.changed[at];
+            if let Some(lane) = self.all.get_mut(id as usize).and_then(Option::as_mut) {
+                self.turns.follow(id, lane);
+                // A heavy lane keeps its turns.
+                if id > 0 && lane.is_empty() && lane.spot.fades_ms.is_none() && lane.settings.weight == 1 {
+                    self.remove(id);
+                }
+            }
+        }
+        self.changed.clear();
+        self.changed.shrink_to(64);
+    }
+
+    /// Counts a pending record in its lane, or takes it out.
+    pub(super) fn count(&mut self, offset: u64, pending: &Pending, adds: bool) {
+        let (lane, state) = (self.edit(pending.lane), pending.state());
+        for (sum, counts) in [
+            (&mut lane.pending, true),
+            (
+                &mut lane.waiting,
+                state == JobState::Waiting && (adds || !mutant::breaks(Invariant::Lanes)),
+            ),
+            (&mut lane.running, pending.is_at_worker()),
+            (
+                &mut lane.held,
+                state == JobState::Running && pending.place == Place::Held,
+            ),
+            (&mut lane.retrying, state == JobState::Retrying),
+        ] {
+            *sum = if adds {
+                *sum + u32::from(counts)
+            } else {
+                *sum - u32::from(counts)
+            };
+        }
+        match (pending.place, adds) {
+            (Place::Due, true) => _ = lane.due.insert(offset),
+            (Place::Due, false) => _ = lane.due.remove(&offset),
+            _ => {}
+        }
+    }
+
+    /// Takes all pending records out of their lanes.
+    pub(super) fn forget_pending(&mut self) {
+        self.edit_all(|lane| {
+            (
+                lane.pending,
+                lane.waiting,
+                lane.running,
+                lane.held,
+                lane.retrying,
+                lane.due,
+            ) = Default::default();
+        });
+    }
+
+    /// Finds the settings that are in effect for each lane.
+    pub(super) fn resolve(&mut self, group: &GroupPolicy, special: &Special) {
+        let resolve = |own: &LanePolicy| {
+            let mut settings = own.clone();
+            if group.lanes > 0 {
+                settings.max_running = own.max_running.or(group.lane_max_running);
+                settings.rate = own.rate.or(group.lane_rate);
+            }
+            Arc::new(settings)
+        };
+        let special = special
+            .iter()
+            .filter(|(name, _)| group.lanes > 0 && lane_of(Some(name), group.lanes) == &***name);
+        self.special = special.map(|(name, own)| (name.clone(), resolve(own))).collect();
+        self.usual = resolve(&LanePolicy::DEFAULT);
+        if self.all.is_empty() {
+            self.add(NO_KEY_LANE);
+        }
+    }
+
+    /// Returns the settings that are in effect for a lane. Without its own, it has the limits and the pause of the longest start of
+    /// its name.
+    pub(super) fn settings_of(&self, name: &str) -> Arc<LanePolicy> {
+        let mut starts = (1..=self.parts).rev().map(|parts| lane_of(Some(name), parts));
+        match starts.find_map(|start| self.special.get_key_value(start)) {
+            None => self.usual.clone(),
+            Some((start, own)) if **start == *name || own.weight == 1 => own.clone(),
+            Some((_, wider)) => {
+                let mut own = LanePolicy::clone(wider);
+                own.weight = 1;
+                own.into()
+            }
+        }
+    }
+
+    pub(super) fn apply_all_settings(&mut self) {
+        for id in self.iter().map(|(id, _)| id).collect::<Vec<_>>() {
+            self.apply_settings(id);
+        }
+    }
+
+    /// Gives a lane the settings that are in effect for it now.
+    pub(super) fn apply_settings(&mut self, id: LaneId) {
+        let lane = self.get(id);
+        let new = self.settings_of(&lane.name);
+        if new != lane.settings {
+            let lane = self.edit(id);
+            if new.rate != lane.settings.rate {
+                lane.window.keep_for(new.rate);
+                lane.opens_ms = lane.window.opens_ms(new.rate);
+            }
+            lane.settings = new;
+        }
+    }
+
+    /// Holds back a lane until this time.
+    pub(super) fn defer(&mut self, id: LaneId, until_ms: u64) {
+        let lane = self.edit(id);
+        lane.deferred_until_ms = lane.deferred_until_ms.max(until_ms);
+    }
+
+    pub(super) fn end_deferrals(&mut self) {
+        let deferred = self.turns.held().filter(|id| self.get(*id).deferred_until_ms > 0);
+        for id in deferred.collect::<Vec<_>>() {
+            self.edit(id).deferred_until_ms = 0;
+        }
+    }
+
+    /// Ends the waits of lanes that are over, and forgets their old deliveries. Returns false if `steps` are used up first.
+    pub(super) fn release(&mut self, now_ms: u64, steps: &mut usize) -> bool {
+        self.flush();
+        while let Some(id) = self.turns.due_by(now_ms) {
+            let Some(left) = steps.checked_sub(1) else {
+                return false;
+            };
+            *steps = left;
+            let lane = self.edit(id);
+            lane.window.forget(now_ms, lane.settings.rate);
+            for until_ms in [&mut lane.deferred_until_ms, &mut lane.opens_ms] {
+                *until_ms *= u64::from(*until_ms > now_ms);
+            }
+            self.flush();
+        }
+        true
+    }
+}

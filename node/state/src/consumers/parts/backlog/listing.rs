@@ -1,0 +1,154 @@
+//! Lists the lanes of a consumer, each with the reason why its jobs wait. Nothing here decides anything.
+
+use std::collections::{HashMap, HashSet};
+
+use wiber_protocol::{
+    lanes::{LaneList, LaneWait, ListedLane, lane_of},
+    settings::LanePolicy,
+};
+
+use super::{Backlog, counting::COUNTED_RECORDS, lane::Lane};
+use crate::consumers::{
+    context::Source,
+    parts::pending::{PendingJobs, Wait},
+    room::LaneRoom,
+};
+
+/// A list looks at this many keys with passed records, and at as many due retries.
+const MOST_VISITED: usize = 65_536;
+
+/// What holds for all lanes of a consumer at the time `now_ms`.
+#[derive(Clone, Copy)]
+pub(crate) struct Standing<'a> {
+    pub now_ms: u64,
+    pub pending: &'a PendingJobs,
+    pub room: LaneRoom,
+    pub deferred_until_ms: u64,
+    pub has_worker: bool,
+}
+
+impl Backlog {
+    /// Returns the settings that a lane has of its own.
+    pub(crate) fn lane_settings(&self, lane: &str) -> LanePolicy {
+        self.special_lanes.get(lane).cloned().unwrap_or_default()
+    }
+
+    /// Lists up to `limit` lanes whose names sort after `after`. Their times are those of the replicated clock.
+    pub(crate) fn list_lanes(
+        &self,
+        source: Source<'_>,
+        standing: Standing<'_>,
+        after: &str,
+        limit: usize,
+    ) -> LaneList {
+        let mut list = LaneList::default();
+        let Some(lanes) = &self.lanes else { return list };
+        let known = lanes
+            .iter()
+            .filter(|(_, lane)| !lane.is_empty() && !lanes.special.contains_key(&lane.name));
+        let mut names: Vec<_> = known
+            .map(|(_, lane)| &*lane.name)
+            .chain(lanes.special.keys().map(AsRef::as_ref))
+            .collect();
+        list.lane_count = names.len() as u64;
+        names.retain(|name| *name > after);
+        let has_more = names.len() > limit;
+        if has_more {
+            names.select_nth_unstable(limit);
+            names.truncate(limit);
+        }
+        names.sort_unstable();
+        list.next_after = names.last().filter(|_| has_more).map(|name| (*name).to_owned());
+        // The jobs behind locked keys, less the cancelled ones.
+        let mut others: HashMap<_, _> = names.iter().map(|name| (*name, 0_i64)).collect();
+        for (from, key) in self.locks.passed().take(MOST_VISITED) {
+            if let Some(count) = others.get_mut(lane_of(Some(key), lanes.parts)) {
+                *count += self.passed_of(key, *from, source).cast_signed();
+            }
+        }
+        for offset in self
+            .cancelled(source)
+            .filter(|offset| lanes.parts == 0 || *offset < self.next)
+        {
+            let key = source.key_of(offset, None).map(AsRef::as_ref);
+            others
+                .entry(lane_of(key, lanes.parts))
+                .and_modify(|count| *count -= 1);
+        }
+        // Without a free worker, nothing moves a due retry into its lane.
+        let due = [Wait::Retry, Wait::Alone]
+            .into_iter()
+            .flat_map(|wait| standing.pending.due(wait, standing.now_ms).take(MOST_VISITED));
+        let with_due: HashSet<_> = due.map(|offset| standing.pending[&offset].lane).collect();
+        let mut visits = COUNTED_RECORDS;
+        for name in names {
+            let mut listed = ListedLane::default();
+            name.clone_into(&mut listed.lane);
+            listed.settings = LanePolicy::clone(&lanes.settings_of(name));
+            if let Some((id, lane)) = lanes.find(name).map(|id| (id, lanes.get(id))) {
+                let mut new = self.stored_backlog(lane, &mut visits, source);
+                if lane.has_rest || lanes.parts == 0 {
+                    new += source.topic.count(self.next..u64::MAX) + self.unsorted(source);
+                }
+                listed.waiting = (new + u64::from(lane.waiting)).saturating_add_signed(others[name]);
+                (listed.running, listed.retrying) = (lane.running.into(), lane.retrying.into());
+                if listed.waiting + listed.retrying > 0 {
+                    let has_due = !lane.due.is_empty() || with_due.contains(&id);
+                    let is_locked =
+                        self.definition.by_key() && self.new_jobs(lane, 0, source).next().is_none();
+                    let is_stuck = !has_due && (is_locked || !lane.has_new_job());
+                    let inner = is_stuck.then_some(if listed.waiting > 0 {
+                        LaneWait::Order
+                    } else {
+                        LaneWait::Backoff
+                    });
+                    let (why, until_ms) = self.wait_of(lane, (has_due, inner), standing);
+                    (listed.why, listed.until_ms) =
+                        (Some(why), Some(until_ms.cast_signed()).filter(|ms| *ms > 0));
+                }
+            }
+            let is_special = lanes.special.contains_key(name);
+            list.lanes
+                .extend((is_special || listed.why.is_some() || listed.running > 0).then_some(listed));
+        }
+        list
+    }
+
+    /// Returns why the jobs of a lane do not start, and perhaps until when. `inner` is the cause if they could not start without any limit.
+    fn wait_of(
+        &self,
+        lane: &Lane,
+        (has_due, inner): (bool, Option<LaneWait>),
+        standing: Standing<'_>,
+    ) -> (LaneWait, u64) {
+        let (lanes, group) = (self.lanes(), &self.definition.settings);
+        let Standing { now_ms, room, .. } = standing;
+        let until = |why, until_ms| (until_ms > now_ms).then_some((why, until_ms));
+        let during = |why, is_so: bool| is_so.then_some((why, 0));
+
+        let causes = [
+            during(LaneWait::Paused, group.paused),
+            until(LaneWait::Deferred, standing.deferred_until_ms),
+            during(LaneWait::Sorting, lanes.sorting.holds_jobs),
+            during(LaneWait::LanePaused, lane.settings.paused),
+            until(LaneWait::LaneDeferred, lane.deferred_until_ms),
+            inner.map(|why| (why, 0)),
+            during(LaneWait::LaneMaxRunning, lane.places() == 0),
+            until(LaneWait::LaneRate, lane.window.opens_ms(lane.settings.rate)),
+            during(
+                LaneWait::TooManyRetrying,
+                !has_due && self.has_most_retries(lane, room),
+            ),
+            during(LaneWait::TooManyPending, !has_due && !room.takes_new),
+            during(
+                LaneWait::MaxRunning,
+                group
+                    .max_running
+                    .is_some_and(|most| standing.pending.tally().at_workers >= most),
+            ),
+            until(LaneWait::Rate, lanes.window.opens_ms(group.rate)),
+            during(LaneWait::NoWorker, !standing.has_worker),
+        ];
+        causes.into_iter().flatten().next().unwrap_or((LaneWait::Turn, 0))
+    }
+}

@@ -1,0 +1,204 @@
+//! The locks of keys, sorted so that the free key with the oldest record is found at once. `order.rs` has their rules.
+
+use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
+
+use crate::{
+    Topic, Versions, mutant,
+    paged::{Paged, PagedSet, Sought},
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Lock {
+    /// The key's records from this offset on are not delivered.
+    pub from: u64,
+    /// Whether a pending record has the lock. Otherwise the key is *ready*, and `from` is its next record.
+    pub is_taken: bool,
+    /// Whether the search has passed a record of the key. If so, `from` is the first such record.
+    pub has_passed: bool,
+    /// How many records the search had passed when the lock last changed. It is 0 before log format 4.
+    pub passed_count: u32,
+    /// The pending records that wait for the lock.
+    pub queued: BTreeSet<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Locks {
+    /// The hashes spare a search most comparisons of texts.
+    by_key: Paged<(u64, Arc<str>), Lock>,
+    ready: PagedSet<(u64, Arc<str>)>,
+    /// The keys with [`Lock::has_passed`], each behind its [`Lock::from`].
+    passed: PagedSet<(u64, Arc<str>)>,
+    passed_sum: u64,
+}
+
+/// A key behind its hash, which is the same on every node.
+struct Hashed<'a>(u64, &'a str);
+
+impl<'a> Hashed<'a> {
+    fn of(key: &'a str) -> Self {
+        let add = |hash: u64, byte| hash.rotate_left(9) ^ u64::from(byte);
+        Self(key.bytes().fold(0, add), key)
+    }
+}
+
+impl Sought<(u64, Arc<str>)> for Hashed<'_> {
+    fn seen_from(&self, (hash, key): &(u64, Arc<str>)) -> Ordering {
+        hash.cmp(&self.0).then_with(|| (**key).cmp(self.1))
+    }
+}
+
+impl Locks {
+    pub(super) fn is_empty(&self) -> bool {
+        self.by_key.is_empty()
+    }
+
+    pub(super) fn contains(&self, key: &str) -> bool {
+        self.by_key.contains_key(&Hashed::of(key))
+    }
+
+    pub(super) fn len(&self) -> usize {
+        self.by_key.len()
+    }
+
+    pub(super) fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Lock)> {
+        self.by_key.iter().map(|((_, key), lock)| (key, lock))
+    }
+
+    /// Returns the keys of which the search has passed records, each behind the first of them.
+    pub(super) fn passed(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
+        self.passed.iter()
+    }
+
+    pub(super) fn passed_count(&self) -> usize {
+        self.passed.len()
+    }
+
+    pub(super) fn first_passed(&self) -> Option<u64> {
+        self.passed.first().map(|(from, _)| *from)
+    }
+
+    pub(super) fn set_passed_count(&mut self, key: &Arc<str>, count: u32) {
+        if let Some(lock) = self.by_key.get_mut(&Hashed::of(key)) {
+            let old = std::mem::replace(&mut lock.passed_count, count);
+            self.passed_sum = self.passed_sum + u64::from(count) - u64::from(old);
+        }
+    }
+
+    pub(super) fn passed_from(&self, key: &str) -> Option<u64> {
+        self.by_key
+            .get(&Hashed::of(key))
+            .filter(|lock| lock.has_passed)
+            .map(|lock| lock.from)
+    }
+
+    /// Returns the ready keys, the one with the oldest record first.
+    pub(super) fn ready(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
+        self.ready.iter()
+    }
+
+    /// Returns the first ready key whose next record is at `offset` or later.
+    pub(super) fn ready_from(&self, offset: u64) -> Option<&(u64, Arc<str>)> {
+        self.ready.range((offset, Arc::default())..).next()
+    }
+
+    pub(super) fn first_ready(&self) -> Option<u64> {
+        self.ready.first().map(|(from, _)| *from)
+    }
+
+    pub(super) fn get(&self, key: &str) -> Option<&Lock> {
+        self.by_key.get(&Hashed::of(key))
+    }
+
+    /// Returns the jobs that wait for the lock of `key`.
+    pub(super) fn queue_of(&mut self, key: &str) -> Option<&mut BTreeSet<u64>> {
+        Some(&mut self.by_key.get_mut(&Hashed::of(key))?.queued)
+    }
+
+    /// Returns the sum of [`Lock::passed_count`].
+    pub(super) fn passed_sum(&self) -> u64 {
+        self.passed_sum
+    }
+
+    pub(super) fn take(&mut self, key: &Arc<str>) -> Option<Lock> {
+        let lock = self.by_key.remove(&Hashed::of(key))?;
+        if !lock.is_taken {
+            self.ready.remove(&(lock.from, key.clone()));
+        }
+        self.passed_sum -= u64::from(lock.passed_count);
+        if lock.has_passed {
+            self.passed.remove(&(lock.from, key.clone()));
+        }
+        Some(lock)
+    }
+
+    pub(super) fn put(&mut self, key: Arc<str>, lock: Lock) {
+        self.passed_sum += u64::from(lock.passed_count);
+        if lock.has_passed {
+            self.passed.insert((lock.from, key.clone()));
+        }
+        if !lock.is_taken {
+            self.ready.insert((lock.from, key.clone()));
+        }
+        self.by_key.insert((Hashed::of(&key).0, key), lock);
+    }
+}
+
+/// The locked keys of the records that a search has just passed. With them, it leaps over a long backlog: a range has no
+/// other key if these keys have as many records there as the topic.
+#[derive(Default)]
+pub(super) struct Passed<'a> {
+    keys: BTreeSet<&'a str>,
+    records: usize,
+}
+
+impl<'a> Passed<'a> {
+    /// Notes a passed record of `key`. Sometimes returns one of the `later` offsets, below which all records that `count` counts
+    /// have locked keys. Adds the work for that to `steps`.
+    pub(super) fn leap(
+        &mut self,
+        topic: &Topic,
+        key: &'a str,
+        later: Range<u64>,
+        count: impl Fn(Range<u64>) -> u64,
+        steps: &mut usize,
+    ) -> Option<u64> {
+        const MOST_KEYS: usize = 64;
+        if self.keys.len() < MOST_KEYS {
+            self.keys.insert(key);
+        }
+        self.records += 1;
+        let shortest = if mutant::has_tiny_steps() { 2 } else { 32 } + 4 * self.keys.len();
+        if self.records < shortest {
+            return None;
+        }
+        self.records = 0;
+        let table = topic.table()?;
+        let all: Vec<&Versions> = self.keys.iter().filter_map(|key| table.of_key(key)).collect();
+        let locked_from = |offset| {
+            all.iter()
+                .map(|versions| versions.count_from(offset))
+                .sum::<u64>()
+        };
+        let Range {
+            start: next,
+            end: last,
+        } = later;
+        let locked = locked_from(next);
+        let mut is_locked_up_to = |end: u64| {
+            *steps += all.len();
+            locked - locked_from(end) == count(next..end)
+        };
+        // An exponential search, and then a binary one, finds the first record of another key.
+        let (mut end, mut distance) = (next, shortest as u64);
+        while end < last && is_locked_up_to((end + distance).min(last)) {
+            (end, distance) = ((end + distance).min(last), distance * 2);
+        }
+        while end > next && end < last && distance > 1 {
+            distance /= 2;
+            if is_locked_up_to((end + distance).min(last)) {
+                end = (end + distance).min(last);
+            }
+        }
+        (end > next).then_some(end)
+    }
+}

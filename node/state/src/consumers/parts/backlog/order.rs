@@ -1,0 +1,258 @@
+//! Order by key: at most one record of a key is pending, and the search passes the others.
+//!
+//! A lock notes only where its key's undelivered records begin. When the key becomes free, the topic's table has the next
+//! one. So the state grows with the keys that wait, and not with their backlog. Free keys are served before the search
+//! goes on, so there are never more locks than the consumer may have pending records.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use super::{Backlog, locks::Lock};
+use crate::{
+    Invariant,
+    consumers::{
+        context::Source,
+        job::{Pending, Place},
+    },
+    mutant::{self, Mutant},
+    paged::Paged,
+};
+
+/// With more keys that have passed records, a deleted one of these counts as waiting until its key goes on.
+const MOST_COUNTED_KEYS: usize = 8_192;
+
+impl Backlog {
+    /// Returns the first record of `key` from the offset `from` on that the search has passed, and that is not cancelled.
+    pub(super) fn first_passed(&self, key: &str, from: u64, source: Source<'_>) -> Option<u64> {
+        let end = self.reach(Some(key));
+        let table = source
+            .topic
+            .table()
+            .filter(|_| from < end && self.selector(source.name).matches(key))?;
+        let passed = table.versions_in(key, from..end);
+        let mut passed = passed.filter(|offset| !self.is_cancelled_ahead(*offset));
+        if mutant::is_broken(Mutant::KeyOvertaken) {
+            passed.next_back()
+        } else {
+            passed.next()
+        }
+    }
+
+    /// Notes that the search has passed the record of a locked key at `offset`. A key without a lock gets it from a delivery
+    /// of the same plan.
+    pub(super) fn note_passed(&mut self, key: &Arc<str>, offset: u64) {
+        let taken = Lock {
+            is_taken: true,
+            ..Lock::default()
+        };
+        if self.locks.passed_from(key).is_none() {
+            let lock = self.locks.take(key).unwrap_or(taken);
+            self.locks.put(
+                key.clone(),
+                Lock {
+                    from: offset,
+                    has_passed: true,
+                    ..lock
+                },
+            );
+        }
+    }
+
+    /// Removes a lock. Tells the members if retention has deleted records that waited behind it.
+    fn take_lock(&mut self, key: &Arc<str>, source: Source<'_>) -> Option<Lock> {
+        let lock = self.locks.take(key)?;
+        if lock.has_passed {
+            self.tell_skip(lock.from, source);
+        }
+        Some(lock)
+    }
+
+    /// Returns whether a stored record still waits behind the lock of its key, or in its lane.
+    pub(crate) fn is_passed(&self, offset: u64, source: Source<'_>) -> bool {
+        let lock = source.key_of(offset, None).and_then(|key| self.locks.get(key));
+        lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
+    }
+
+    /// Locks the key of a record that has just had its first delivery, and returns that key. After the order is turned off, a
+    /// key keeps its lock until its passed records are done.
+    pub(crate) fn lock_delivered(&mut self, offset: u64, source: Source<'_>) -> Option<Arc<str>> {
+        let by_key = self.definition.by_key();
+        if !by_key && self.locks.is_empty() {
+            return None;
+        }
+        let key = source
+            .key_of(offset, None)
+            .filter(|key| by_key || self.locks.contains(key))?;
+        let old = self.take_lock(key, source).unwrap_or_default();
+        let next = old
+            .has_passed
+            .then(|| self.first_passed(key, offset + 1, source))
+            .flatten();
+        self.locks.put(
+            key.clone(),
+            Lock {
+                from: next.unwrap_or(offset + 1),
+                has_passed: next.is_some(),
+                is_taken: true,
+                passed_count: 0,
+                ..old
+            },
+        );
+        if next.is_some() {
+            self.count_passed(key, source);
+        }
+        Some(key.clone())
+    }
+
+    /// Gives the lock of `key` to a pending job that the search has not chosen. Returns false if the job must wait for it.
+    pub(crate) fn lock_or_queue(&mut self, key: &Arc<str>, offset: u64) -> bool {
+        let mut lock = self.locks.take(key).unwrap_or_else(|| Lock {
+            from: self.reach(Some(key)),
+            ..Lock::default()
+        });
+        let was_taken = std::mem::replace(&mut lock.is_taken, true);
+        lock.queued.extend(was_taken.then_some(offset));
+        self.locks.put(key.clone(), lock);
+        !was_taken
+    }
+
+    /// Notes the end of the job at `offset`, which has the lock of `key` or waits for it. Returns the pending job that gets the lock.
+    pub(crate) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: Source<'_>) -> Option<u64> {
+        let queued = self.locks.queue_of(key)?;
+        if queued.remove(&offset) || mutant::breaks(Invariant::Locks) {
+            return None;
+        }
+        let next = queued.pop_first();
+        if next.is_none() {
+            self.release_key(key, source);
+        }
+        next
+    }
+
+    /// Makes a key without a pending record ready, or forgets it if none of its records was passed.
+    pub(crate) fn release_key(&mut self, key: &Arc<str>, source: Source<'_>) {
+        if let Some(from) = self
+            .take_lock(key, source)
+            .filter(|lock| lock.has_passed)
+            .and_then(|lock| self.first_passed(key, lock.from, source))
+        {
+            self.locks.put(
+                key.clone(),
+                Lock {
+                    from,
+                    has_passed: true,
+                    ..Lock::default()
+                },
+            );
+            self.count_passed(key, source);
+            if let Some(lanes) = &mut self.lanes {
+                lanes.add_free_key(key, from);
+            }
+        }
+    }
+
+    /// Counts the records that wait for the lock of `key`.
+    pub(crate) fn waiting_for(&self, key: &str, source: Source<'_>) -> u64 {
+        let count = |lock: &Lock| {
+            let first = self
+                .first_passed(key, lock.from, source)
+                .filter(|_| lock.has_passed)
+                .unwrap_or_else(|| self.reach(Some(key)));
+            Some(source.topic.table()?.of_key(key)?.count_from(first) + lock.queued.len() as u64)
+        };
+        self.locks.get(key).and_then(count).unwrap_or(0)
+    }
+
+    pub(super) fn passed_of(&self, key: &str, from: u64, source: Source<'_>) -> u64 {
+        let end = self.reach(Some(key));
+        let table = source
+            .topic
+            .table()
+            .filter(|_| from < end && self.selector(source.name).matches(key));
+        let versions = table.and_then(|table| table.of_key(key));
+        versions.map_or(0, |versions| versions.count_from(from) - versions.count_from(end))
+    }
+
+    /// Brings [`Lock::passed_count`] up to date.
+    pub(super) fn count_passed(&mut self, key: &Arc<str>, source: Source<'_>) {
+        if let Some(from) = self.locks.passed_from(key).filter(|_| self.era.counts_jobs()) {
+            let count = self.passed_of(key, from, source);
+            self.locks
+                .set_passed_count(key, count.try_into().unwrap_or(u32::MAX));
+        }
+    }
+
+    /// Counts the passed records of all keys, when the consumer begins to count its jobs.
+    pub(crate) fn count_all_passed(&mut self, source: Source<'_>) {
+        for (_, key) in self.locks.passed().cloned().collect::<Vec<_>>() {
+            self.count_passed(&key, source);
+        }
+    }
+
+    /// Counts the records that the search has passed, including cancelled ones. Also returns the lowest offset of the others.
+    pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
+        let (mut count, mut lowest) = self.waiting_in_lanes(source);
+        if self.era.counts_jobs() && self.locks.passed_count() > MOST_COUNTED_KEYS {
+            return (
+                count + self.locks.passed_sum(),
+                lowest.into_iter().chain(self.locks.first_passed()).min(),
+            );
+        }
+        for (from, key) in self.locks.passed() {
+            count += self.passed_of(key, *from, source);
+            lowest = lowest
+                .into_iter()
+                .chain(self.first_passed(key, *from, source))
+                .min();
+        }
+        (count, lowest)
+    }
+
+    /// Returns the offset from which the records of `key` have had no delivery.
+    pub(crate) fn first_of_key(&self, key: &str, source: Source<'_>) -> u64 {
+        self.locks.passed_from(key).unwrap_or_else(|| {
+            if self.lanes.is_some() {
+                self.reach(Some(key))
+            } else {
+                self.position(source)
+            }
+        })
+    }
+
+    /// Returns the keys of which the search has passed records, each behind the first of them, and their number.
+    pub(crate) fn passed_keys(&self) -> (impl Iterator<Item = &(u64, Arc<str>)>, usize) {
+        (self.locks.passed(), self.locks.passed_count())
+    }
+
+    pub(crate) fn lock_count(&self) -> usize {
+        self.locks.len()
+    }
+
+    /// Returns the keys that have passed records, and no pending job.
+    pub(crate) fn free_keys(&self) -> impl Iterator<Item = &Arc<str>> {
+        self.locks.ready().map(|(_, key)| key)
+    }
+
+    /// One pending record has each taken lock, and the other pending records of its key are in its queue.
+    pub(crate) fn locks_agree(&self, jobs: &Paged<u64, Pending>) -> bool {
+        let mut expected = BTreeMap::<_, (u64, BTreeSet<u64>)>::new();
+        for (offset, pending) in jobs.iter() {
+            match (&pending.key, pending.place) {
+                (None, Place::Queued | Place::Parked) => return false,
+                (None, _) => {}
+                (Some(key), Place::Queued) => _ = expected.entry(key).or_default().1.insert(*offset),
+                (Some(key), _) => expected.entry(key).or_default().0 += 1,
+            }
+        }
+        let (mut ready, mut passed, locks) = (BTreeSet::new(), BTreeSet::new(), &self.locks);
+        let are_expected = locks.iter().all(|(key, lock)| {
+            ready.extend((!lock.is_taken).then(|| (lock.from, key.clone())));
+            passed.extend(lock.has_passed.then(|| (lock.from, key.clone())));
+            let (owners, queued) = expected.remove(key).unwrap_or_default();
+            owners == u64::from(lock.is_taken) && queued == lock.queued
+        });
+        are_expected && expected.is_empty() && locks.ready().eq(&ready) && locks.passed().eq(&passed)
+    }
+}

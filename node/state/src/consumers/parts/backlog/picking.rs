@@ -1,0 +1,389 @@
+//! Picks the next job of a consumer with lanes, and keeps the limits of the lanes and of the whole group.
+//!
+//! All limits are decided before a job is taken, so a job that may not start costs nothing.
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use super::{Backlog, lane::Lane, locks::Passed, plan::Plan};
+use crate::{
+    consumers::{
+        context::Source,
+        job::{LaneId, Pending},
+        parts::pending::{PendingJobs, Wait},
+        room::LaneRoom,
+    },
+    mutant::{self, Mutant},
+};
+
+/// A lane that waits because of its many retries looks again after this time.
+const CROWDED_MS: u64 = 1_000;
+/// A plan looks at this many more records of a lane than it wants.
+const FORESEEN_RECORDS: usize = 16;
+
+/// What the lane whose turn it is would deliver.
+pub(crate) enum Pick {
+    /// A job for its first delivery. It has left the backlog, so the caller must deliver it.
+    New(u64, LaneId),
+    /// A pending job whose time has come.
+    Due(u64, LaneId),
+    /// The lane had no job after all.
+    Again,
+    /// The steps are used up.
+    Unfinished,
+    Nothing,
+}
+
+/// What the lanes must know of the pending jobs.
+impl Backlog {
+    /// Counts a pending job in its lane, or takes it out.
+    pub(crate) fn count_pending(&mut self, offset: u64, job: &Pending, adds: bool) {
+        if let Some(lanes) = &mut self.lanes {
+            lanes.count(offset, job, adds);
+        }
+    }
+
+    pub(crate) fn forget_pending(&mut self) {
+        if let Some(lanes) = &mut self.lanes {
+            lanes.forget_pending();
+        }
+    }
+
+    /// Returns the lane in which a job with this key counts.
+    pub(crate) fn lane_for(&mut self, key: Option<&str>) -> LaneId {
+        self.lanes.as_mut().map_or(0, |lanes| lanes.place(key))
+    }
+
+    /// Returns `None` if the consumer has only limits, or not even these.
+    pub(crate) fn lane_name(&self, id: LaneId) -> Option<&Arc<str>> {
+        self.lanes.as_ref()?.name_of(id)
+    }
+}
+
+/// The limits.
+impl Backlog {
+    /// Returns how many jobs the limits of the whole group let start.
+    pub(crate) fn allowance(&self, pending: &PendingJobs, now_ms: u64) -> u64 {
+        let Some(lanes) = &self.lanes else { return u64::MAX };
+        let settings = &self.definition.settings;
+        let most = settings
+            .max_running
+            .filter(|_| !mutant::is_broken(Mutant::GroupRunsTooMany));
+        let places = most
+            .unwrap_or(u64::MAX)
+            .saturating_sub(pending.tally().at_workers);
+        places.min(lanes.window.left(now_ms, settings.rate))
+    }
+
+    /// Returns the next time after `now_ms` at which a rate or a deferral of a lane may let a job start.
+    pub(crate) fn lanes_open_ms(&self, now_ms: u64) -> Option<u64> {
+        let lanes = self
+            .lanes
+            .as_ref()
+            .filter(|_| !mutant::is_broken(Mutant::RateWakesNobody))?;
+        let times = [
+            lanes.turns.held_ms()[0],
+            Some(lanes.window.opens_ms(self.definition.settings.rate)),
+        ];
+        times.into_iter().flatten().filter(|ms| *ms > now_ms).min()
+    }
+
+    /// Returns the last time for which a rate or a deferral of a lane waits.
+    pub(crate) fn lanes_end_ms(&self) -> Option<u64> {
+        let lanes = self.lanes.as_ref()?;
+        lanes.turns.held_ms()[1].max(lanes.window.end_ms(self.definition.settings.rate))
+    }
+
+    /// Counts a delivery for the rates.
+    pub(crate) fn note_start(&mut self, id: LaneId, now_ms: u64) {
+        let Some(lanes) = &mut self.lanes else { return };
+        lanes.window.add(now_ms, self.definition.settings.rate);
+        let lane = lanes.edit(id);
+        lane.window.add(now_ms, lane.settings.rate);
+        lane.opens_ms = Some(lane.window.opens_ms(lane.settings.rate))
+            .filter(|ms| *ms > now_ms)
+            .unwrap_or(0);
+    }
+
+    /// Holds back a lane until this time. Returns false if the consumer has no lanes to tell apart.
+    pub(crate) fn defer_lane(&mut self, id: LaneId, until_ms: u64) -> bool {
+        let lanes = self.lanes.as_mut().filter(|lanes| lanes.parts > 0);
+        lanes.map(|lanes| lanes.defer(id, until_ms)).is_some()
+    }
+
+    pub(crate) fn end_deferrals(&mut self) {
+        if let Some(lanes) = &mut self.lanes {
+            lanes.end_deferrals();
+        }
+    }
+
+    /// Ends the waits of lanes that are over. Returns false if `steps` are used up first.
+    pub(crate) fn release_lanes(&mut self, now_ms: u64, steps: &mut usize) -> bool {
+        self.lanes_mut().release(now_ms, steps)
+    }
+
+    /// Returns whether the lane's own limits let a job start.
+    pub(crate) fn is_lane_open(&self, id: LaneId) -> bool {
+        self.lanes().get(id).is_open()
+    }
+
+    /// Closes or opens a lane that has limits, for a job that must go alone. Otherwise the lane's other jobs could use the
+    /// limits up each time that a member is about to become free for that job.
+    pub(crate) fn reserve_lane(&mut self, id: LaneId, reserves: bool) {
+        let Some(lane) = self.lanes.as_mut().map(|lanes| lanes.edit(id)) else {
+            return;
+        };
+        if lane.settings.max_running.is_some() || lane.settings.rate.is_some() {
+            lane.opens_ms = if reserves { u64::MAX } else { 0 };
+        }
+    }
+
+    /// Returns whether a lane must start no new job, because the cluster has too many retries and the lane at least its share.
+    pub(super) fn has_most_retries(&self, lane: &Lane, room: LaneRoom) -> bool {
+        (room.crowding).is_some_and(|all| u64::from(lane.retrying) * self.lanes().turns.retrying >= all)
+    }
+}
+
+impl Backlog {
+    /// Notes that a worker asks for a job. Returns whether the backlog is sorted far enough for that.
+    pub(crate) fn ask_for_job(&mut self) -> bool {
+        let sorting = &mut self.lanes_mut().sorting;
+        if std::mem::take(&mut sorting.awaits_worker) {
+            (sorting.is_behind, sorting.holds_jobs) = (true, true);
+        }
+        !sorting.holds_jobs
+    }
+
+    /// Picks the oldest job of the lane whose turn it is. `takes_due` says whether that may be a redelivery. If the caller
+    /// delivers the job, it calls [`Self::pass_turn`] first.
+    pub(crate) fn pick(
+        &mut self,
+        takes_due: bool,
+        room: LaneRoom,
+        steps: &mut usize,
+        now_ms: u64,
+        source: Source<'_>,
+    ) -> Pick {
+        let Some(id) = self.lanes_mut().choose(takes_due, room.takes_new) else {
+            return Pick::Nothing;
+        };
+        let lane = self.lanes().get(id);
+        let due = lane.due.first().copied().filter(|_| takes_due);
+        let is_crowded = self.has_most_retries(lane, room);
+        let new = (room.takes_new && !is_crowded).then(|| self.first_new(id, due, steps, source));
+        match (new.flatten(), due) {
+            _ if *steps == 0 => Pick::Unfinished,
+            (Some(offset), _) => {
+                self.take_new(id, offset);
+                Pick::New(offset, id)
+            }
+            (None, Some(offset)) => Pick::Due(offset, id),
+            (None, None) => {
+                self.lanes_mut().edit(id).opens_ms = if is_crowded { now_ms + CROWDED_MS } else { 0 };
+                *steps -= 1;
+                Pick::Again
+            }
+        }
+    }
+
+    pub(crate) fn pass_turn(&mut self, id: LaneId) {
+        self.lanes_mut().pass_turn(id);
+    }
+
+    /// Returns the oldest job of a lane that can have its first delivery, if it is older than the job `before`.
+    fn first_new(
+        &mut self,
+        id: LaneId,
+        before: Option<u64>,
+        steps: &mut usize,
+        source: Source<'_>,
+    ) -> Option<u64> {
+        let of_key = self.first_free_key(id, steps, source);
+        let end = of_key.into_iter().chain(before).min().unwrap_or(u64::MAX);
+        let oldest = self.first_of_backlog(id, end, steps, source).or(of_key);
+        let oldest = oldest.filter(|offset| before.is_none_or(|before| *offset < before));
+        if oldest.or(before).is_some() || !self.lanes().get(id).has_rest {
+            return oldest;
+        }
+        self.sort(steps, source);
+        let lanes = self.lanes();
+        lanes.get(id).has_rest.then(|| lanes.sorted_to(self.next))
+    }
+
+    /// Returns the oldest job of a lane whose key has become free.
+    pub(super) fn first_free_key(
+        &mut self,
+        id: LaneId,
+        steps: &mut usize,
+        source: Source<'_>,
+    ) -> Option<u64> {
+        while let Some(&offset) = self.lanes().get(id).free_keys.first().filter(|_| *steps > 0) {
+            let ready = self.locks.ready_from(offset).filter(|(from, _)| *from == offset);
+            let key = ready.map(|(_, key)| key.clone());
+            if key
+                .as_ref()
+                .is_some_and(|key| self.first_passed(key, offset, source) == Some(offset))
+            {
+                return Some(offset);
+            }
+            *steps -= 1;
+            self.lanes_mut().edit(id).free_keys.remove(&offset);
+            if let Some(key) = key {
+                self.release_key(&key, source);
+            }
+        }
+        None
+    }
+
+    /// Moves the start of a lane's backlog to its first job below `end` that may start, and returns that.
+    fn first_of_backlog(
+        &mut self,
+        id: LaneId,
+        end: u64,
+        steps: &mut usize,
+        source: Source<'_>,
+    ) -> Option<u64> {
+        let (topic, mut passed, mut locked) = (source.topic, Passed::default(), BTreeMap::new());
+        if self.lanes().get(id).from < topic.log_start_offset {
+            self.recount(id, &mut 0, source);
+        }
+        let found = loop {
+            if self.lanes().parts == 0 && self.lanes().backlog == 0 {
+                self.sort(steps, source);
+            }
+            let (lanes, lane) = (self.lanes(), self.lanes().get(id));
+            let (from, sorted_to) = (lane.from, lanes.sorted_to(self.next));
+            if lane.backlog == 0 || from >= end || *steps == 0 {
+                break None;
+            }
+            let (parts, Lane { name, ahead, .. }) = (lanes.parts, self.lanes_mut().edit(id));
+            let Some(offset) = ahead.next(topic, parts, name, from..sorted_to) else {
+                self.lanes_mut().shorten(id, u64::MAX, sorted_to);
+                continue;
+            };
+            let needs_key =
+                !(self.selects_all() && self.locks.is_empty() && self.lanes().sorting.earlier.is_empty());
+            let (is_job, key) = if needs_key {
+                self.is_in_backlog(offset, source)
+            } else {
+                (true, None)
+            };
+            let (mut jobs, mut next) = (u64::from(is_job), offset + 1);
+            if let Some(key) = key.filter(|key| is_job && self.locks.contains(key)) {
+                locked.entry(key).or_insert(offset);
+                let count = |offsets| topic.count_in_lane(parts, &self.lanes().get(id).name, offsets);
+                if self.has_plain_backlogs()
+                    && let Some(behind) = passed.leap(topic, key, next..sorted_to, count, &mut 0)
+                {
+                    (jobs, next) = (jobs + count(next..behind), behind);
+                }
+            } else if is_job && !self.is_cancelled_ahead(offset) {
+                self.lanes_mut().shorten(id, 0, offset);
+                break Some(offset).filter(|offset| *offset < end);
+            }
+            *steps -= 1;
+            self.lanes_mut().shorten(id, jobs, next);
+        };
+        for (key, offset) in locked {
+            let key = Arc::from(key);
+            self.note_passed(&key, offset);
+            self.count_passed(&key, source);
+        }
+        found
+    }
+
+    /// Takes the job that [`Self::first_new`] has returned out of its lane.
+    fn take_new(&mut self, id: LaneId, offset: u64) {
+        let lanes = self.lanes_mut();
+        let lane = lanes.edit(id);
+        if lane.free_keys.remove(&offset) {
+            return;
+        }
+        if lane.backlog == 0 || lane.from != offset {
+            self.pass_record(offset, true);
+        } else {
+            lanes.shorten(id, 1, offset + 1);
+        }
+    }
+
+    /// Goes on sorting after a delivery, where that has waited for it.
+    pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) {
+        if self.lanes().parts == 0 || self.lanes().get(id).has_rest {
+            self.sort(steps, source);
+        }
+    }
+
+    /// Returns the jobs of a lane that could have their first deliveries, as far as a look for about `count` finds them.
+    pub(super) fn new_jobs(
+        &self,
+        lane: &Lane,
+        count: usize,
+        source: Source<'_>,
+    ) -> impl Iterator<Item = u64> {
+        let (parts, sorted_to) = (self.lanes().parts, self.lanes().sorted_to(self.next));
+        let next = move |from| source.topic.next_in_lane(parts, &lane.name, from..sorted_to);
+        let backlog = std::iter::successors(next(lane.from), move |offset| next(offset + 1));
+        let backlog = backlog.take(if lane.backlog > 0 {
+            count.saturating_add(FORESEEN_RECORDS)
+        } else {
+            0
+        });
+        let backlog = backlog.filter(move |offset| {
+            let (is_job, key) = self.is_in_backlog(*offset, source);
+            is_job && !key.is_some_and(|key| self.locks.contains(key)) && !self.is_cancelled_ahead(*offset)
+        });
+        let free = lane
+            .free_keys
+            .iter()
+            .copied()
+            .take_while(move |offset| !self.is_cancelled_ahead(*offset));
+        free.chain(backlog).chain(lane.has_rest.then_some(sorted_to))
+    }
+
+    /// Foresees what [`Self::pick`] would return. Where that is not exact, a request makes the next plan better.
+    pub(crate) fn foresee(
+        &self,
+        plan: &mut Plan,
+        (count, max_bytes): (u64, u64),
+        takes_new: bool,
+        pending: &PendingJobs,
+        now_ms: u64,
+        source: Source<'_>,
+    ) {
+        let lanes = self.lanes();
+        let times = [pending.first_ms(Wait::Retry), lanes.turns.held_ms()[0]];
+        plan.must_apply = lanes.sorting.is_behind
+            || lanes.sorting.awaits_worker
+            || times.into_iter().flatten().any(|ms| ms <= now_ms);
+        let count = usize::try_from(count.min(self.allowance(pending, now_ms))).unwrap_or(usize::MAX);
+
+        let jobs_of = |id| {
+            let lane = lanes.get(id);
+            let new = self.new_jobs(lane, count, source);
+            let most = lane.places().min(lane.window.left(now_ms, lane.settings.rate));
+            let jobs = lane
+                .due
+                .iter()
+                .copied()
+                .chain(new.take(if takes_new { usize::MAX } else { 0 }));
+            jobs.take(usize::try_from(most).unwrap_or(usize::MAX))
+        };
+        let mut turns: VecDeque<_> = lanes.turns.ready(!takes_new).take(count).map(jobs_of).collect();
+        let may_start = !turns.is_empty();
+        while plan.offsets.len() < count
+            && plan.bytes < max_bytes
+            && let Some(mut jobs) = turns.pop_front()
+        {
+            if let Some((offset, size)) = jobs
+                .next()
+                .and_then(|job| Some((job, source.size_of(job, pending.copy_of(job))?)))
+            {
+                plan.add(offset, size);
+                turns.push_back(jobs);
+            }
+        }
+        plan.must_apply |= may_start && plan.offsets.is_empty();
+    }
+}

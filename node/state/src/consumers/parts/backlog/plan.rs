@@ -1,0 +1,158 @@
+//! Finds the next jobs of a consumer without lanes: the oldest records of the keys that became free, and then new ones.
+//!
+//! Planning changes nothing, so a node can also use it to see whether a request is worth a commit.
+
+use std::{
+    collections::{BTreeMap, HashSet},
+    sync::Arc,
+};
+
+use super::{Backlog, locks::Passed};
+use crate::{
+    consumers::context::Source,
+    mutant::{self, Mutant},
+};
+
+/// What a consumer would do next.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Plan {
+    /// The records to deliver.
+    pub offsets: Vec<u64>,
+    /// The pending records that are deleted, or have had their last attempt and get no dead letter.
+    pub abandoned: Vec<u64>,
+    /// The consumer has no new record below this offset.
+    pub skip_to: u64,
+    /// Whether the search stopped at [`super::plan_steps`]. The next plan continues it.
+    pub is_unfinished: bool,
+    /// Whether the search reached the end of the topic.
+    pub is_at_end: bool,
+    /// Whether the next plan can continue only after this one is applied: keys may become free meanwhile, so
+    /// [`Self::skip_to`] cannot pass their records. Nor does it pass a cancelled job.
+    pub(crate) must_apply: bool,
+    /// The free keys whose passed records are deleted.
+    emptied: Vec<Arc<str>>,
+    /// The locked keys of which the search has passed records, each with the first of them.
+    passed: BTreeMap<Arc<str>, u64>,
+    pub(crate) bytes: u64,
+    /// The number of jobs that the search has come to.
+    selected: u64,
+    /// Where the search stands after the plan.
+    pub next: u64,
+}
+
+impl Plan {
+    /// Returns whether applying the plan has an effect besides its deliveries.
+    pub fn has_other_effects(&self) -> bool {
+        !self.abandoned.is_empty() || self.must_apply
+    }
+
+    pub(crate) fn add(&mut self, offset: u64, size: u64) {
+        self.offsets.push(offset);
+        self.bytes += size;
+    }
+}
+
+impl Backlog {
+    /// Begins a plan. The caller has found no new record for the consumer below `skip_to`.
+    pub(crate) fn empty_plan(&self, skip_to: u64, source: Source<'_>) -> Plan {
+        let next = self.position(source).max(self.skipped_to(skip_to));
+        Plan {
+            skip_to: next,
+            next,
+            ..Plan::default()
+        }
+    }
+
+    /// Adds up to `count` first deliveries to a plan, while it has less than `max_bytes`.
+    pub(crate) fn plan_new(
+        &self,
+        plan: &mut Plan,
+        count: u64,
+        max_bytes: u64,
+        most_steps: usize,
+        source: Source<'_>,
+    ) {
+        let redeliveries = plan.offsets.len();
+        let is_full =
+            |plan: &Plan| (plan.offsets.len() - redeliveries) as u64 >= count || plan.bytes >= max_bytes;
+        for (from, key) in self.locks.ready() {
+            if is_full(plan) {
+                break;
+            }
+            match self.first_passed(key, *from, source) {
+                Some(offset) => plan.add(offset, source.size_of(offset, None).unwrap_or(0)),
+                None => plan.emptied.push(key.clone()),
+            }
+        }
+        self.search(source, plan, most_steps, is_full);
+        plan.is_at_end = source.topic.next_stored(plan.next).is_none();
+        if self.has_order() {
+            plan.must_apply |= plan.is_unfinished || !plan.emptied.is_empty();
+        } else {
+            plan.skip_to = plan.offsets.get(redeliveries).copied().unwrap_or(plan.next);
+        }
+    }
+
+    /// Adds new records. Passes those of locked keys, and keeps no note of them.
+    fn search(
+        &self,
+        source: Source<'_>,
+        plan: &mut Plan,
+        most_steps: usize,
+        is_full: impl Fn(&Plan) -> bool,
+    ) {
+        let (by_key, selector) = (self.definition.by_key(), self.selector(source.name));
+        let (mut steps, mut taken, mut passed) = (0, HashSet::new(), Passed::default());
+        let (topic, mut records) = (source.topic, selector.scan_keys(source.topic, plan.next));
+        while let Some((offset, key, size)) = records.next() {
+            plan.is_unfinished = steps >= most_steps;
+            if plan.is_unfinished || is_full(plan) {
+                return;
+            }
+            (steps, plan.next) = (steps + 1, offset + 1);
+            plan.selected += u64::from(size.is_some());
+            let is_locked = |key: &&str| self.locks.contains(key) || taken.contains(key);
+            if let Some(key) = key
+                .filter(is_locked)
+                .filter(|_| !mutant::is_broken(Mutant::KeyNotLocked))
+            {
+                if !plan.passed.contains_key(key) {
+                    plan.passed.insert(key.into(), offset);
+                }
+                if let Some(end) = passed.leap(
+                    topic,
+                    key,
+                    plan.next..topic.high_watermark + 1,
+                    |of| topic.count(of),
+                    &mut steps,
+                ) {
+                    plan.selected += source.topic.count(plan.next..end);
+                    (plan.next, records) = (end, selector.scan_keys(source.topic, end));
+                }
+            } else if self.is_cancelled_ahead(offset) {
+                plan.must_apply = true;
+            } else if let Some(size) = size {
+                plan.add(offset, size);
+                taken.extend(key.filter(|_| by_key));
+                passed = Passed::default();
+            }
+        }
+    }
+
+    /// Moves the search as a plan says, which was made for the current state.
+    pub(crate) fn follow_search(&mut self, plan: &Plan, source: Source<'_>) {
+        self.next = plan.next;
+        self.found += plan.selected.cast_signed();
+        for (key, offset) in &plan.passed {
+            self.note_passed(key, *offset);
+            self.count_passed(key, source);
+        }
+    }
+
+    /// Forgets the free keys of which a plan has found no record.
+    pub(crate) fn release_emptied(&mut self, plan: &Plan, source: Source<'_>) {
+        for key in &plan.emptied {
+            self.release_key(key, source);
+        }
+    }
+}

@@ -1,0 +1,88 @@
+//! Chooses the lane that delivers next.
+//!
+//! Each lane that may start a job has a *turn* on a virtual clock. A delivery moves it on by a round divided by the lane's weight,
+//! and the earliest turn is next: self-clocked fair queueing (Golestani, 1994). That shares the deliveries, so a lane with slow
+//! jobs would collect the workers. Therefore a lane is passed over while it runs its share of the jobs. It makes up for missed
+//! rounds later, within that share. One rule goes before all that: while a lane *starves*, which is to wait with nothing running, no other one gets
+//! more turns than its weight.
+
+use super::{
+    lane::{ROUND, stride},
+    lanes::Lanes,
+};
+use crate::{
+    consumers::job::LaneId,
+    mutant::{self, Mutant},
+};
+
+const ROUNDS_TO_MAKE_UP: u64 = 1_024;
+/// A worker that may have no redelivery looks at this many lanes.
+const MOST_VISITS: usize = 64;
+
+impl Lanes {
+    /// Returns the lane whose turn it is, among those that have a due retry or a new job, as wanted.
+    pub(super) fn choose(&mut self, takes_due: bool, takes_new: bool) -> Option<LaneId> {
+        self.flush();
+        match (takes_due, takes_new) {
+            (true, true) => {}
+            (false, false) => return None,
+            (true, false) => return self.turns.ready(true).next(),
+            (false, true) => {
+                return self
+                    .turns
+                    .ready(false)
+                    .take(MOST_VISITS)
+                    .find(|id| self.get(*id).has_new_job());
+            }
+        }
+        loop {
+            let (time, next) = (self.turns.time, self.turns.next.first().map(|(_, id)| *id));
+            if let Some(&(_, id)) = self.turns.above_share.first()
+                && (next.is_none() || self.turns.is_within_share(self.get(id).spot))
+            {
+                let lane = self.edit(id);
+                lane.turn.0 = lane.turn.0.max(time.saturating_sub(ROUNDS_TO_MAKE_UP * ROUND));
+                lane.is_above_share = false;
+            } else {
+                let (id, turns) = (next?, &self.turns);
+                let lane = self.get(id);
+                if !turns.is_within_share(lane.spot) && turns.next.len() > 1 {
+                    self.edit(id).is_above_share = true;
+                } else {
+                    let is_overdue = |(since, _): &&(u64, LaneId)| {
+                        *since < lane.first_turn_of_round() && !mutant::is_broken(Mutant::NewLaneWaitsRounds)
+                    };
+                    return Some(
+                        turns
+                            .starving
+                            .first()
+                            .filter(is_overdue)
+                            .map_or(id, |(_, overdue)| *overdue),
+                    );
+                }
+            }
+            self.flush();
+        }
+    }
+
+    /// Notes that a lane has had its turn.
+    pub(super) fn pass_turn(&mut self, id: LaneId) {
+        let (time, weight) = (self.get(id).turn.0, self.get(id).settings.weight);
+        // A lane that goes ahead of its turn does not move the clock past others.
+        let first = self
+            .turns
+            .next
+            .first()
+            .map_or(time, |((first, _), _)| time.min(*first));
+        self.turns.time = self.turns.time.max(first);
+        let (turn, lane) = (self.turns.at(time + stride(weight)), self.edit(id));
+        lane.turn = turn;
+        let previous = std::mem::replace(&mut lane.last_turn, turn.1);
+        if weight > 1 {
+            lane.earlier_turns.push_back(previous);
+        }
+        while lane.earlier_turns.len() as u64 >= weight {
+            lane.earlier_turns.pop_front();
+        }
+    }
+}

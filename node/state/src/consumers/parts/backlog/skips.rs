@@ -1,0 +1,41 @@
+//! The latest ranges of records that were deleted before their delivery. Each member is told of them once.
+
+use std::collections::VecDeque;
+
+use wiber_protocol::{codec::Compact, wire};
+
+/// Maximum number of skipped ranges that wait for the members. Older ones are joined.
+const MAX_SKIPS: usize = 16;
+
+/// A rising number, and the first and last offset, of each range.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Skips(VecDeque<[u64; 3]>);
+
+wire! { Compact: struct Skips { 0 } }
+
+impl Skips {
+    pub(crate) fn last_number(&self) -> u64 {
+        self.0.back().map_or(0, |[number, ..]| *number)
+    }
+
+    pub(crate) fn after(&self, number: u64) -> impl Iterator<Item = [u64; 3]> {
+        self.0.iter().copied().filter(move |[own, ..]| *own > number)
+    }
+
+    pub(super) fn add(&mut self, first: u64, last: u64) {
+        self.0.push_back([self.last_number() + 1, first, last]);
+        if self.0.len() > MAX_SKIPS
+            && let Some([_, oldest, _]) = self.0.pop_front()
+        {
+            self.0[0][1] = self.0[0][1].min(oldest);
+        }
+    }
+
+    /// Adds the offsets from `first` to below `end`, unless the newest range has them.
+    pub(super) fn add_unless_told(&mut self, first: u64, end: u64) {
+        let is_told = |[_, from, last]: &[u64; 3]| *from <= first && last + 1 >= end;
+        if first < end && !self.0.back().is_some_and(is_told) {
+            self.add(first, end - 1);
+        }
+    }
+}

@@ -1,0 +1,454 @@
+//! Sorts the records of a topic into lanes: new ones at the end of their entry, and a backlog in steps.
+//!
+//! With lanes, the search delivers nothing. It runs to the end of the topic, and only tells each lane where its jobs begin. The
+//! topic's index has the further ones, so a lane's size does not depend on its backlog. No job starts until a backlog is
+//! sorted, because the next record may begin a new lane.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    jobs::JobState,
+    lanes::{MAX_SPECIAL_LANES, REST_LANE, lane_of},
+    settings::{LaneChanges, LanePolicy},
+    work_op::WorkOutcome,
+};
+
+use super::{
+    Backlog,
+    counting::COUNTED_RECORDS,
+    lanes::Lanes,
+    plan_steps,
+    split::{Earlier, Sorting, hash_of},
+};
+use crate::{
+    Topic,
+    consumers::{context::Source, job::LaneId, key::Kind, parts::pending::PendingJobs, selector::Selector},
+};
+
+/// A review counts the backlogs again. The next one follows after this time, or after a millisecond for every ten lanes.
+const REVIEW_MS: u64 = 1_000;
+/// Up to this many lanes, [`Sorting::low`] of a NATS consumer is always exact, because its clients see the acknowledgement floor.
+const FEW_LANES: usize = 64;
+
+impl Lanes {
+    /// Returns the offset below which the records are sorted. The consumer's search stands at `next`.
+    pub(super) fn sorted_to(&self, next: u64) -> u64 {
+        self.sorting.again_from.unwrap_or(next)
+    }
+
+    /// Takes jobs out of a lane's backlog, which then begins at `from`.
+    pub(super) fn shorten(&mut self, id: LaneId, jobs: u64, from: u64) {
+        let lane = self.edit(id);
+        let jobs = jobs.min(lane.backlog);
+        (lane.backlog, lane.from) = (lane.backlog - jobs, from);
+        self.backlog -= jobs;
+    }
+
+    pub(super) fn lowest(&self) -> Option<u64> {
+        let firsts = self
+            .iter()
+            .filter(|(_, lane)| lane.backlog > 0)
+            .map(|(_, lane)| lane.from);
+        firsts.chain(self.sorting.again_from).min()
+    }
+
+    /// Returns an offset below which no job waits behind the search, if any does.
+    pub(super) fn low(&self) -> Option<u64> {
+        (self.backlog > 0 || self.sorting.again_from.is_some()).then_some(self.sorting.low)
+    }
+
+    /// Notes that the key of the record at `offset` is free.
+    pub(super) fn add_free_key(&mut self, key: &str, offset: u64) {
+        let id = self.place(Some(key));
+        self.edit(id).free_keys.insert(offset);
+    }
+
+    /// Forgets all backlogs, because the search is moved. The rates go on.
+    pub(super) fn restart(&mut self, topic: &Topic, has_filter: bool) {
+        self.edit_all(|lane| (lane.backlog, lane.has_rest, lane.free_keys, lane.ahead) = Default::default());
+        self.backlog = 0;
+        self.sorting = Sorting {
+            is_behind: true,
+            holds_jobs: true,
+            awaits_worker: has_filter,
+            indexed_to: self.sorting.indexed_to.min(topic.high_watermark + 1),
+            pending_from: Some(0),
+            ..Sorting::default()
+        };
+    }
+
+    /// Begins to sort the `waiting` jobs behind the search again, into lanes of so many `parts`.
+    fn split(&mut self, parts: u64, next: u64, waiting: u64) {
+        let again_from = self.lowest();
+        if again_from.is_some() {
+            let lanes = self.iter().filter(|(_, lane)| lane.backlog > 0);
+            let from = lanes.map(|(_, lane)| (hash_of(&lane.name), lane.from)).collect();
+            let (parts, end) = (self.parts, self.sorted_to(next));
+            self.sorting.remember(Earlier { parts, from, end });
+        }
+        self.edit_all(|lane| (lane.backlog, lane.has_rest) = (0, false));
+        let sorting = &mut self.sorting;
+        (sorting.again_from, sorting.low) = (again_from, again_from.unwrap_or(next));
+        (sorting.unsorted, sorting.is_behind, self.backlog) = (waiting.cast_signed(), true, 0);
+        if std::mem::replace(&mut self.parts, parts) != parts {
+            (sorting.indexed_to, sorting.pending_from, sorting.keys_from) = (0, Some(0), Some(0));
+            self.edit_all(|lane| (lane.free_keys, lane.deferred_until_ms, lane.ahead) = Default::default());
+        }
+    }
+}
+
+impl Backlog {
+    /// Returns the number of lanes, or `None` without lanes and limits.
+    pub(crate) fn lane_count(&self) -> Option<usize> {
+        self.lanes.as_ref().map(|lanes| lanes.len())
+    }
+
+    pub(crate) fn has_lanes(&self) -> bool {
+        self.lanes.is_some()
+    }
+
+    /// Returns how many parts of a key name its lane, and the offset below which the topic's index of these lanes has the records.
+    pub(crate) fn lane_index(&self) -> Option<(u64, u64)> {
+        self.lanes
+            .as_ref()
+            .map(|lanes| (lanes.parts, lanes.sorting.indexed_to))
+    }
+
+    /// Returns when the lanes must go on sorting or reviewing, even without a request.
+    pub(crate) fn lanes_wake_ms(&self) -> Option<u64> {
+        let sorting = &self.lanes.as_ref()?.sorting;
+        if sorting.is_behind {
+            Some(0)
+        } else {
+            sorting.review.map(|(review_ms, _)| review_ms)
+        }
+    }
+
+    /// Returns whether a change of the topic, which ends before the offset `end`, gives the lanes something to do.
+    pub(crate) fn lanes_have_news(&self, end: u64) -> bool {
+        self.needs_review() || (self.next < end && (self.lanes().parts > 0 || self.lanes().backlog == 0))
+    }
+
+    /// Returns the offset from which no record of a key was delivered or passed.
+    pub(super) fn reach(&self, key: Option<&str>) -> u64 {
+        let Some(lanes) = self.lanes.as_ref().filter(|lanes| lanes.low().is_some()) else {
+            return self.next;
+        };
+        let lane = lanes.find(lane_of(key, lanes.parts)).map(|id| lanes.get(id));
+        let own = lane
+            .filter(|lane| lane.backlog > 0)
+            .map_or(lanes.sorted_to(self.next), |lane| lane.from);
+        own.max(lanes.sorting.reached_earlier(key))
+    }
+
+    /// Returns whether the search has passed a stored record, and its lane has yet to come to it.
+    pub(super) fn waits_in_lane(&self, offset: u64, source: Source<'_>) -> bool {
+        let low = self.lanes.as_ref().and_then(|lanes| lanes.low());
+        low.is_some_and(|low| (low..self.next).contains(&offset))
+            && offset >= self.reach(source.key_of(offset, None).map(AsRef::as_ref))
+            && source.topic.size_of(offset).is_some()
+    }
+
+    /// Makes the lanes follow the consumer's settings.
+    pub(crate) fn configure_lanes(
+        &mut self,
+        has_new_filter: bool,
+        pending: &PendingJobs,
+        source: Source<'_>,
+    ) {
+        let waiting = self.waiting_in_lanes(source).0;
+        let (settings, tally) = (&self.definition.settings, pending.tally());
+        if !self.era.counts_jobs() || (self.lanes.is_none() && !Lanes::are_needed(settings)) {
+            return;
+        }
+        let is_new = self.lanes.is_none();
+        let lanes = self.lanes.get_or_insert_default();
+        lanes.resolve(settings, &self.special_lanes);
+        if is_new {
+            let narrow = |count| u32::try_from(count).expect("the number of pending records has a limit");
+            let first = lanes.edit(0);
+            (first.pending, first.running) = (narrow(pending.len() as u64), narrow(tally.at_workers));
+            first.held = narrow(tally.held);
+            [first.waiting, first.retrying] =
+                [JobState::Waiting, JobState::Retrying].map(|of| narrow(tally.of(of)));
+            lanes.sorting.keys_from = Some(0);
+            lanes.turns.has_holders = self.kind == Kind::Group;
+        }
+        if has_new_filter || settings.lanes != lanes.parts {
+            lanes.split(settings.lanes, self.next, waiting);
+        }
+        lanes.sorting.awaits_worker |= has_new_filter || is_new;
+        lanes.sorting.awaits_worker &= !self.definition.filters.is_empty();
+        lanes.apply_all_settings();
+        lanes.window.keep_for(settings.rate);
+        (lanes.sorting.is_behind, lanes.sorting.holds_jobs) = (true, true);
+        let counted = self.count_unsorted(source);
+        let sorting = &mut self.lanes_mut().sorting;
+        sorting.unsorted = counted.map_or(sorting.unsorted, u64::cast_signed);
+        sorting.has_new_filter = counted.is_none() && (has_new_filter || sorting.has_new_filter);
+    }
+
+    /// Changes the settings of one lane.
+    pub(crate) fn set_lane(&mut self, name: &str, changes: &LaneChanges) -> WorkOutcome {
+        let group = &self.definition.settings;
+        let special = &mut self.special_lanes;
+        let new = special
+            .get(name)
+            .cloned()
+            .unwrap_or_default()
+            .with(&changes.values());
+        match () {
+            () if new == LanePolicy::DEFAULT => _ = special.remove(name),
+            () if group.lanes == 0 => return WorkOutcome::NeedsLanes,
+            () if lane_of(Some(name), group.lanes) != name => return WorkOutcome::NoLane,
+            () if special.len() >= MAX_SPECIAL_LANES && !special.contains_key(name) => {
+                return WorkOutcome::TooManyLanes;
+            }
+            () => _ = special.insert(name.into(), new),
+        }
+        if let Some(lanes) = &mut self.lanes {
+            lanes.resolve(group, special);
+            if group.lanes > 1 && lane_of(Some(name), group.lanes - 1) == name {
+                lanes.apply_all_settings();
+            } else if let Some(id) = lanes.find(name) {
+                lanes.apply_settings(id);
+            }
+        }
+        WorkOutcome::Done(0)
+    }
+
+    /// Returns whether the consumer no longer has settings that need lanes, and their backlogs are worked off.
+    pub(crate) fn can_drop_lanes(&self) -> bool {
+        self.lanes.as_ref().is_some_and(|lanes| {
+            !(Lanes::are_needed(&self.definition.settings) || lanes.sorting.is_behind)
+                && lanes.low().is_none()
+                && lanes.get(0).due.is_empty()
+        })
+    }
+
+    /// Ends a change of the consumer.
+    pub(crate) fn flush_lanes(&mut self) {
+        if self.can_drop_lanes() {
+            self.lanes = None;
+        } else if let Some(lanes) = &mut self.lanes {
+            lanes.flush();
+            if self.kind == Kind::Nats && lanes.all.len() <= FEW_LANES {
+                lanes.sorting.low = lanes.lowest().unwrap_or(0);
+            }
+        }
+    }
+
+    pub(super) fn lanes(&self) -> &Lanes {
+        self.lanes.as_ref().expect("the caller has seen the lanes")
+    }
+
+    pub(super) fn lanes_mut(&mut self) -> &mut Lanes {
+        self.lanes.as_mut().expect("the caller has seen the lanes")
+    }
+
+    /// Sorts as much as `steps` allow. The pending jobs come first: see [`Self::sort_pending`].
+    pub(super) fn sort(&mut self, steps: &mut usize, source: Source<'_>) {
+        let is_done = self.lanes().sorting.pending_from.is_none()
+            && self.sort_free_keys(steps)
+            && self.sort_records(steps, source);
+        let is_far = self.next + (plan_steps() as u64) < source.topic.high_watermark;
+        let sorting = &mut self.lanes_mut().sorting;
+        let is_again = sorting
+            .pending_from
+            .or(sorting.keys_from)
+            .or(sorting.again_from)
+            .is_some();
+        (sorting.is_behind, sorting.holds_jobs) = (!is_done, !is_done && (is_again || is_far));
+    }
+
+    /// After a change of the lanes, returns the next pending job and its new lane. The caller moves the job there.
+    pub(crate) fn sort_pending(
+        &mut self,
+        pending: &PendingJobs,
+        steps: &mut usize,
+        source: Source<'_>,
+    ) -> Option<(u64, LaneId)> {
+        let lanes = self.lanes_mut();
+        let from = lanes.sorting.pending_from.filter(|_| *steps > 0)?;
+        *steps = steps.saturating_sub(4);
+        let next = pending.range(from..).next();
+        lanes.sorting.pending_from = next.map(|(offset, _)| offset + 1);
+        let (&offset, job) = next?;
+        // The old lane is all that is known of a deleted record.
+        let old = (source.size_of(offset, job.copy).is_none()).then(|| lanes.get(job.lane).name.clone());
+        let key = (job.key.as_ref())
+            .or_else(|| source.key_of(offset, job.copy))
+            .or(old.as_ref());
+        Some((offset, lanes.place(key.map(AsRef::as_ref))))
+    }
+
+    fn sort_free_keys(&mut self, steps: &mut usize) -> bool {
+        while let Some(from) = self.lanes().sorting.keys_from.filter(|_| *steps > 0) {
+            *steps -= 1;
+            let (next, lanes) = (self.locks.ready_from(from).cloned(), self.lanes_mut());
+            lanes.sorting.keys_from = next.as_ref().map(|(offset, _)| offset + 1);
+            if let Some((offset, key)) = next {
+                lanes.add_free_key(&key, offset);
+            }
+        }
+        self.lanes().sorting.keys_from.is_none()
+    }
+
+    /// Returns whether no further record must be sorted before a job starts.
+    fn sort_records(&mut self, steps: &mut usize, source: Source<'_>) -> bool {
+        if self.lanes().sorting.awaits_worker {
+            return true;
+        }
+        let (definition, topic) = (self.definition.clone(), source.topic);
+        let selector = Selector {
+            filters: &definition.filters,
+            ..self.selector_without_filters(source.name)
+        };
+        let cost = plan_steps() / selector.visits(plan_steps());
+        let lanes = self.lanes_mut();
+        // Lanes of which nothing is left make room for others.
+        lanes.flush();
+        if let Some(rest) = lanes.find(REST_LANE) {
+            lanes.edit(rest).has_rest = false;
+        }
+        loop {
+            let (lanes, end) = (self.lanes(), topic.high_watermark + 1);
+            let (from, is_again) = (lanes.sorted_to(self.next), lanes.sorting.again_from.is_some());
+            // No other lane can hide behind the backlog of a sole one.
+            let is_sole = lanes.parts == 0 && !is_again;
+            if is_sole && (lanes.backlog > 0 || !Lanes::are_needed(&definition.settings)) {
+                return true;
+            }
+            if !is_again {
+                self.tell_skip(from, source);
+            }
+            let known = if self.lanes().parts == 0 {
+                end
+            } else {
+                self.lanes().sorting.indexed_to
+            };
+            let until = if is_again { known.min(self.next) } else { known };
+            for (offset, key, size) in selector
+                .scan_keys(topic, from)
+                .take_while(|(offset, ..)| *offset < until)
+            {
+                if *steps == 0 {
+                    return is_sole && self.lanes().backlog > 0;
+                }
+                *steps = steps.saturating_sub(cost);
+                let is_job =
+                    size.is_some() && (!is_again || offset >= self.lanes().sorting.reached_earlier(key));
+                if !is_job {
+                    self.pass_record(offset, false);
+                } else if !self.sort_job(offset, key, source) {
+                    return true;
+                }
+            }
+            if until > from {
+                self.pass_record(until - 1, false);
+            }
+            if !is_again || until < self.next {
+                return until >= end;
+            }
+            let sorting = &mut self.lanes_mut().sorting;
+            let missing = std::mem::take(&mut sorting.unsorted) * i64::from(sorting.has_new_filter);
+            (sorting.again_from, sorting.has_new_filter) = (None, false);
+            self.found -= missing;
+        }
+    }
+
+    /// Adds a job to its lane. Returns false if no lane is free, so that the search must stay at the job.
+    fn sort_job(&mut self, offset: u64, key: Option<&str>, source: Source<'_>) -> bool {
+        let lanes = self.lanes_mut();
+        if let Some(id) = lanes.open(key) {
+            if lanes.low().is_none() {
+                lanes.sorting.low = offset;
+            }
+            let lane = lanes.edit(id);
+            if lane.backlog == 0 {
+                lane.from = offset;
+            }
+            lane.backlog += 1;
+            lanes.backlog += 1;
+        } else if let Some(key) = key.filter(|key| self.locks.contains(key)).map(Arc::from) {
+            self.pass_record(offset, true);
+            self.note_passed(&key, offset);
+            self.count_passed(&key, source);
+            return true;
+        } else if !self.is_cancelled_ahead(offset) {
+            self.pass_record(offset - 1, false);
+            let rest = self.lanes_mut().open_rest();
+            self.lanes_mut().edit(rest).has_rest = true;
+            return false;
+        }
+        self.pass_record(offset, true);
+        true
+    }
+
+    /// Moves the sorting behind the record at `offset`.
+    pub(super) fn pass_record(&mut self, offset: u64, is_job: bool) {
+        let sorting = &mut self.lanes_mut().sorting;
+        if let Some(from) = &mut sorting.again_from {
+            (*from, sorting.unsorted) = (offset + 1, sorting.unsorted - i64::from(is_job));
+        } else {
+            self.next = offset + 1;
+            self.found += i64::from(is_job);
+        }
+    }
+
+    /// Takes the deleted records out of the backlogs, from the lane `first` on. Returns the lane at which `steps` are used up.
+    pub(crate) fn review_lanes(
+        &mut self,
+        first: LaneId,
+        steps: &mut usize,
+        source: Source<'_>,
+    ) -> Option<LaneId> {
+        let (next, mut visits) = (self.next, COUNTED_RECORDS);
+        for id in (first..).take(self.lanes().all.len().saturating_sub(first as usize)) {
+            if *steps == 0 {
+                return Some(id);
+            }
+            if self.lanes().all.get(id as usize).is_none_or(Option::is_none) {
+                continue;
+            }
+            self.recount(id, &mut visits, source);
+            self.first_free_key(id, steps, source);
+            *steps = steps.saturating_sub(4);
+        }
+        let lanes = self.lanes_mut();
+        let low = lanes.lowest().unwrap_or(next);
+        lanes.sorting.earlier.retain(|split| split.end > low);
+        lanes.sorting.low = low;
+        None
+    }
+
+    /// Returns whether a deletion could leave something in the lanes, and no review is planned.
+    fn needs_review(&self) -> bool {
+        let lanes = self.lanes();
+        lanes.sorting.review.is_none()
+            && (lanes.backlog > 0 || self.locks.first_ready().is_some() || !lanes.sorting.earlier.is_empty())
+    }
+
+    /// Does what the end of an entry requires. `has_changed` says whether the entry has concerned the topic. The
+    /// topic has indexed its lanes up to `indexed_to`.
+    pub(crate) fn advance_lanes(
+        &mut self,
+        indexed_to: u64,
+        has_changed: bool,
+        steps: &mut usize,
+        now_ms: u64,
+        source: Source<'_>,
+    ) {
+        self.lanes_mut().sorting.indexed_to = indexed_to;
+        self.sort(steps, source);
+        if let Some((review_ms, first)) = self.lanes().sorting.review.filter(|(ms, _)| *ms <= now_ms) {
+            let rest = self.review_lanes(first, steps, source);
+            self.lanes_mut().sorting.review = rest.map(|id| (review_ms, id));
+        }
+        if has_changed && self.needs_review() {
+            let lanes = self.lanes_mut();
+            let review_ms = now_ms + REVIEW_MS.max(lanes.len() as u64 / 10);
+            lanes.sorting.review.get_or_insert((review_ms, 0));
+        }
+    }
+}

@@ -1,0 +1,123 @@
+//! Sorts the lanes by their turns and by the times for which they wait, so that a choice visits no other lane. `rotation.rs`
+//! explains the turns.
+
+use super::lane::{Lane, ROUND, Spot, stride};
+use crate::{
+    consumers::job::LaneId,
+    mutant::{self, Mutant},
+    paged::PagedSet,
+};
+
+type Order = PagedSet<((u64, u64), LaneId)>;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(super) struct Turns {
+    /// The virtual time of the last delivery.
+    pub time: u64,
+    /// The number of turns that were given. It orders those of the same time.
+    pub count: u64,
+
+    /// A NATS consumer has none.
+    pub has_holders: bool,
+    /// The lanes that may start a job and are within their shares, by their turns.
+    pub next: Order,
+    /// The others that may start a job, by their running jobs for each weight.
+    pub above_share: Order,
+    /// Those of both that have a due retry, by their turns.
+    with_due: Order,
+    /// Sums over both: the weights, and the running jobs.
+    weights: u64,
+    running: u64,
+    /// Those of both that run no job, by [`Lane::starves_since`].
+    pub starving: PagedSet<(u64, LaneId)>,
+    /// The lanes whose jobs wait for a time.
+    held: PagedSet<(u64, LaneId)>,
+    /// The lanes without a job that remember something until a time.
+    fading: PagedSet<(u64, LaneId)>,
+    /// The number of lanes with retrying jobs.
+    pub retrying: u64,
+}
+
+impl Turns {
+    /// Returns a turn at this virtual time, behind all others of that time.
+    pub(super) fn at(&mut self, time: u64) -> (u64, u64) {
+        self.count += 1;
+        (time, self.count)
+    }
+
+    /// Returns the jobs that count for a lane's share. One whose worker has lost its node takes no member's place.
+    fn running_of(&self, lane: &Lane) -> u32 {
+        if self.has_holders { lane.held } else { lane.running }
+    }
+
+    /// Gives a new lane a turn behind all that wait. It may have had turns under the same name.
+    pub(super) fn admit(&self, lane: &mut Lane) {
+        let rounds = if mutant::is_broken(Mutant::NewLaneWaitsRounds) {
+            3
+        } else {
+            1
+        };
+        (lane.turn.0, lane.last_turn) = (self.time + rounds * ROUND, self.count + 1);
+    }
+
+    /// Moves a changed lane to its spot. One that could not start a job before keeps what is left of its turns of this round.
+    pub(super) fn follow(&mut self, id: LaneId, lane: &mut Lane) {
+        if lane.has_job() && lane.is_open() {
+            if lane.spot.turn.is_none() {
+                let earliest = (self.time + stride(lane.settings.weight)).saturating_sub(ROUND);
+                (lane.turn, lane.is_above_share) = (self.at(lane.turn.0.max(earliest)), false);
+            }
+            if self.running_of(lane) == 0 && lane.spot.starves_since.is_none() {
+                lane.starves_since = self.at(0).1;
+            }
+        }
+        self.index(id, lane);
+    }
+
+    pub(super) fn index(&mut self, id: LaneId, lane: &mut Lane) {
+        let (old, new) = (&lane.spot, Spot::of(lane, self.running_of(lane)));
+        self.next.reindex(id, old.rank_in_next(), new.rank_in_next());
+        self.above_share
+            .reindex(id, old.rank_above_share(), new.rank_above_share());
+        self.with_due
+            .reindex(id, old.rank_with_due(), new.rank_with_due());
+        self.starving.reindex(id, old.starves_since, new.starves_since);
+        self.held.reindex(id, old.held_ms, new.held_ms);
+        self.fading.reindex(id, old.fades_ms, new.fades_ms);
+        self.weights = self.weights + u64::from(new.weight) - u64::from(old.weight);
+        self.running = self.running + u64::from(new.running) - u64::from(old.running);
+        self.retrying = self.retrying + u64::from(new.has_retries) - u64::from(old.has_retries);
+        lane.spot = new;
+    }
+
+    /// Returns whether a lane runs less than its share, if one more job starts.
+    pub(super) fn is_within_share(&self, spot: Spot) -> bool {
+        u64::from(spot.running) * self.weights < u64::from(spot.weight) * (self.running + 1)
+    }
+
+    /// Returns the lanes that may start a job, in about the order of their turns. With `only_due`, a retry.
+    pub(super) fn ready(&self, only_due: bool) -> impl Iterator<Item = LaneId> {
+        let others = self
+            .above_share
+            .iter()
+            .take(if only_due { 0 } else { usize::MAX });
+        let first = if only_due { &self.with_due } else { &self.next };
+        first.iter().chain(others).map(|(_, id)| *id)
+    }
+
+    /// Returns the lanes that wait or fade.
+    pub(super) fn held(&self) -> impl Iterator<Item = LaneId> {
+        self.held.iter().chain(self.fading.iter()).map(|(_, id)| *id)
+    }
+
+    /// Returns the first and the last time for which the jobs of a lane wait.
+    pub(super) fn held_ms(&self) -> [Option<u64>; 2] {
+        [self.held.first(), self.held.last()].map(|held| Some(held?.0))
+    }
+
+    /// Returns a lane whose time has come.
+    pub(super) fn due_by(&self, now_ms: u64) -> Option<LaneId> {
+        let mut firsts = self.held.first().into_iter().chain(self.fading.first());
+        firsts.find(|(ms, _)| *ms <= now_ms).map(|(_, id)| *id)
+    }
+}

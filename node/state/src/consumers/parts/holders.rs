@@ -1,0 +1,394 @@
+//! The holders of a group, and the deadlines of their records.
+//!
+//! Waiting in a worker's buffer must cost no attempt. So a record's deadline is the latest of its own and those of the
+//! records that its holder received earlier. An answer then restarts all later deadlines with one write, and a holder's
+//! oldest record is always the next to time out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{Compact, DecodeError, Reader},
+    put, wire,
+    work_op::Joiner,
+};
+
+use crate::{
+    Invariant,
+    consumers::{job::Pending, transition::Transition},
+    mutant::{self, Mutant},
+    sorted::reindex,
+};
+
+/// Maximum number of members of a group.
+pub const MAX_MEMBERS: usize = 1_024;
+
+/// A member of a group, or a pull.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Holder {
+    pub token: u64,
+    /// The node that serves a member. `None` for a pull, which gets records once and ends with the last of them.
+    pub node: Option<Arc<str>>,
+    pub(crate) address: Option<Arc<str>>,
+    pub(crate) joined_ms: u64,
+    /// From log format 4 on, this is 0 for a member that drains.
+    pub(crate) max_in_flight: u64,
+    /// How many more records the holder may receive.
+    pub(crate) remaining: u64,
+    pub(crate) received: u64,
+    /// See [`Joiner::extends`].
+    pub extends: bool,
+    /// Whether it has a record that must go alone.
+    pub(crate) is_alone: bool,
+    /// When a record first timed out since the holder's last answer.
+    pub(crate) silent_since_ms: Option<u64>,
+    /// The number of its last delivery that has timed out.
+    pub(crate) last_timed_out: u64,
+    /// The number of the group's last skip before the holder joined.
+    pub skips_before: u64,
+    /// The records, by the number of their delivery.
+    pub(crate) held: BTreeMap<u64, Held>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Held {
+    pub offset: u64,
+    /// The record's own deadline.
+    pub due_ms: u64,
+    /// The log entry that made the delivery.
+    pub log_index: u64,
+}
+
+/// The holders by their numbers, which are never used again.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Holders {
+    by_number: BTreeMap<u64, Holder>,
+    numbers: BTreeMap<u64, u64>,
+    members: BTreeSet<u64>,
+    /// The members that are silent; the others that have room, and the sum of that room.
+    silent: BTreeSet<u64>,
+    ready: BTreeSet<u64>,
+    ready_room: u64,
+    /// The next deadline and the number of each holder that has records.
+    deadlines: BTreeSet<(u64, u64)>,
+    last_number: u64,
+    /// The member that received a record last. The one after it has the next turn.
+    last_served: u64,
+}
+
+wire! { Compact:
+    struct Holder {
+        token, joined_ms, max_in_flight, remaining, received, skips_before, last_timed_out,
+        node, address, extends, is_alone, silent_since_ms, held,
+    }
+    struct Held { offset, due_ms, log_index }
+}
+
+impl Holder {
+    pub(crate) fn new(joiner: &Joiner, node: Option<Arc<str>>, joined_ms: u64) -> Self {
+        Self {
+            token: joiner.token,
+            node,
+            address: joiner.address.as_deref().map(Into::into),
+            joined_ms,
+            max_in_flight: joiner.max_in_flight,
+            remaining: joiner.limit,
+            extends: joiner.extends,
+            ..Self::default()
+        }
+    }
+
+    pub fn is_silent(&self) -> bool {
+        self.silent_since_ms.is_some()
+    }
+
+    /// Returns whether the holder can take another record.
+    pub fn has_room(&self) -> bool {
+        self.capacity(u64::MAX) > 0
+    }
+
+    /// Returns how many more records the holder can take if it may hold `most`.
+    pub(crate) fn capacity(&self, most: u64) -> u64 {
+        let free = self
+            .max_in_flight
+            .min(most)
+            .saturating_sub(self.held.len() as u64);
+        if self.is_alone {
+            0
+        } else {
+            free.min(self.remaining)
+        }
+    }
+
+    /// Returns the records in the order of their delivery, each with its deadline.
+    pub(crate) fn deadlines(&self) -> impl Iterator<Item = (u64, Held)> {
+        self.held.iter().scan(0, |latest_ms, (delivery, held)| {
+            *latest_ms = held.due_ms.max(*latest_ms);
+            Some((
+                *delivery,
+                Held {
+                    due_ms: *latest_ms,
+                    ..*held
+                },
+            ))
+        })
+    }
+
+    /// Returns whether it is a silent member, and otherwise its room as a member.
+    fn standing(&self) -> (bool, u64) {
+        match (self.node.is_some(), self.is_silent()) {
+            (true, false) => (false, self.capacity(u64::MAX)),
+            (is_member, _) => (is_member, 0),
+        }
+    }
+
+    fn next_deadline(&self) -> Option<u64> {
+        self.held.values().next().map(|held| held.due_ms)
+    }
+}
+
+impl Holders {
+    pub(crate) fn get(&self, number: u64) -> Option<&Holder> {
+        self.by_number.get(&number)
+    }
+
+    pub(crate) fn number_of(&self, token: u64) -> Option<u64> {
+        self.numbers.get(&token).copied()
+    }
+
+    pub(crate) fn iter(&self) -> impl ExactSizeIterator<Item = (u64, &Holder)> {
+        self.by_number.iter().map(|(number, holder)| (*number, holder))
+    }
+
+    pub(crate) fn member_count(&self) -> usize {
+        self.members.len()
+    }
+
+    /// Returns the members, beginning with the one whose turn is next.
+    pub(crate) fn members(&self) -> impl Iterator<Item = (u64, &Holder)> + Clone {
+        self.in_turn(&self.members, self.last_served)
+    }
+
+    /// Like [`Self::members`], for the silent ones.
+    pub(crate) fn silent(&self) -> impl Iterator<Item = (u64, &Holder)> {
+        self.in_turn(&self.silent, self.last_served)
+    }
+
+    /// Returns the members that are not silent and have room, in turn from the one behind the number `after`.
+    pub(crate) fn ready(&self, after: u64) -> impl Iterator<Item = (u64, &Holder)> {
+        self.in_turn(&self.ready, after)
+    }
+
+    /// Returns how many members are [`Self::ready`], and how many records they can take.
+    pub(crate) fn ready_totals(&self) -> (usize, u64) {
+        (self.ready.len(), self.ready_room)
+    }
+
+    fn in_turn<'a>(
+        &'a self,
+        numbers: &'a BTreeSet<u64>,
+        after: u64,
+    ) -> impl Iterator<Item = (u64, &'a Holder)> + Clone {
+        let numbers = numbers.range(after + 1..).chain(numbers.range(..=after));
+        numbers.map(|number| (*number, &self.by_number[number]))
+    }
+
+    /// Moves a holder between the lists of members, from one [`Holder::standing`] to another.
+    fn restand(&mut self, number: u64, (was_silent, had_room): (bool, u64), (is_silent, room): (bool, u64)) {
+        for (list, was, is) in [
+            (&mut self.silent, was_silent, is_silent),
+            (&mut self.ready, had_room > 0, room > 0),
+        ] {
+            match (was, is) {
+                (false, true) => _ = list.insert(number),
+                (true, false) => _ = list.remove(&number),
+                _ => {}
+            }
+        }
+        self.ready_room = self.ready_room.wrapping_sub(had_room).wrapping_add(room);
+    }
+
+    pub(crate) fn last_served(&self) -> u64 {
+        self.last_served
+    }
+
+    /// Returns whether a member can take another job.
+    pub(crate) fn have_room(&self) -> bool {
+        !self.ready.is_empty() || self.silent().any(|(_, holder)| holder.has_room())
+    }
+
+    /// Returns the earliest deadline, and the number of its holder.
+    pub(crate) fn next_deadline(&self) -> Option<(u64, u64)> {
+        self.deadlines.first().copied()
+    }
+
+    /// Adds a holder and returns its number.
+    pub(crate) fn add(&mut self, holder: Holder) -> u64 {
+        self.last_number += 1;
+        self.put(self.last_number, holder);
+        self.last_number
+    }
+
+    fn put(&mut self, number: u64, holder: Holder) {
+        self.numbers.insert(holder.token, number);
+        self.members.extend(holder.node.is_some().then_some(number));
+        self.deadlines
+            .extend(holder.next_deadline().map(|due_ms| (due_ms, number)));
+        self.restand(number, (false, 0), holder.standing());
+        self.by_number.insert(number, holder);
+    }
+
+    /// Removes a holder that has no records.
+    pub(crate) fn remove(&mut self, number: u64) {
+        if let Some(holder) = self.by_number.remove(&number) {
+            self.restand(number, holder.standing(), (false, 0));
+            self.numbers.remove(&holder.token);
+            self.members.remove(&number);
+        }
+    }
+
+    /// Ends a membership. A holder that still has records stays as a pull.
+    pub(crate) fn detach(&mut self, number: u64) {
+        match self.by_number.get_mut(&number) {
+            Some(holder) if !holder.held.is_empty() => {
+                let standing = holder.standing();
+                (holder.node, holder.extends) = (None, false);
+                self.restand(number, standing, (false, 0));
+                self.members.remove(&number);
+            }
+            _ => self.remove(number),
+        }
+    }
+
+    /// Returns the tokens of the holders that have a deadline up to this time.
+    pub(crate) fn due_by(&self, until_ms: u64) -> impl Iterator<Item = u64> {
+        let due = self.deadlines.range(..=(until_ms, u64::MAX));
+        due.map(|(_, number)| self.by_number[number].token)
+    }
+
+    /// Changes a holder, if it exists.
+    fn edit(&mut self, number: u64, change: impl FnOnce(&mut Holder)) {
+        let Some(holder) = self.by_number.get_mut(&number) else {
+            return;
+        };
+        let (old, before) = (holder.next_deadline(), holder.standing());
+        change(holder);
+        let after = holder.standing();
+        let new = holder
+            .next_deadline()
+            .filter(|_| !mutant::breaks(Invariant::Holders));
+        reindex(&mut self.deadlines, &number, old, new);
+        self.restand(number, before, after);
+    }
+
+    /// Learns of a transition of `job`, before it is carried out. An answer moves the holder's deadlines to `renewed_ms`.
+    pub(crate) fn note(&mut self, transition: Transition<'_>, job: &Pending, now_ms: u64, renewed_ms: u64) {
+        match transition {
+            _ if transition.is_answer() => self.note_answer(job.holder, job.delivery, renewed_ms),
+            Transition::TimedOut { .. } => self.edit(job.holder, |holder| {
+                holder.silent_since_ms.get_or_insert(now_ms);
+                holder.last_timed_out = job.delivery;
+            }),
+            // The delivery no longer counts against the holder's limit.
+            Transition::Unsent => self.edit(job.holder, |holder| {
+                holder.remaining = holder.remaining.saturating_add(holder.max_in_flight.min(1));
+            }),
+            _ => {}
+        }
+    }
+
+    /// Gives a job that was just delivered to its holder.
+    pub(crate) fn hold(&mut self, job: &Pending, held: Held) {
+        self.edit(job.holder, |holder| {
+            holder.held.insert(job.delivery, held);
+            (holder.received, holder.remaining) = (holder.received + 1, holder.remaining - 1);
+            holder.is_alone = job.is_isolated();
+        });
+        self.last_served = job.holder;
+    }
+
+    /// Gives a member no further jobs. Unless that is `for_good`, a job that it gives back makes room for another one.
+    pub(crate) fn drain(&mut self, number: u64, for_good: bool) {
+        self.edit(number, |member| {
+            member.remaining = 0;
+            if for_good {
+                member.max_in_flight = 0;
+            }
+        });
+    }
+
+    pub(crate) fn end_all_silence(&mut self) {
+        while let Some(&number) = self.silent.first() {
+            self.edit(number, |holder| holder.silent_since_ms = None);
+        }
+    }
+
+    /// Takes a record from its holder, and returns its own deadline. The next record inherits that.
+    pub(crate) fn release(&mut self, number: u64, delivery: u64) -> u64 {
+        let (mut due_ms, mut has_ended) = (0, false);
+        self.edit(number, |holder| {
+            due_ms = holder.held.remove(&delivery).map_or(0, |held| held.due_ms);
+            if let Some((_, next)) = holder.held.range_mut(delivery..).next()
+                && !mutant::is_broken(Mutant::BufferCostsAttempts)
+            {
+                next.due_ms = next.due_ms.max(due_ms);
+            }
+            holder.is_alone &= !holder.held.is_empty();
+            has_ended = holder.held.is_empty() && holder.node.is_none();
+        });
+        if has_ended {
+            self.remove(number);
+        }
+        due_ms
+    }
+
+    /// Notes an answer to a delivery: its deadline and all later ones of the holder end at `due_ms` at the earliest.
+    pub(crate) fn note_answer(&mut self, number: u64, delivery: u64, due_ms: u64) {
+        self.edit(number, |holder| {
+            holder.silent_since_ms = None;
+            if let Some((_, held)) = holder.held.range_mut(delivery..).next() {
+                held.due_ms = held.due_ms.max(due_ms);
+            }
+        });
+    }
+
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        put!(
+            out,
+            self.last_number,
+            self.last_served,
+            self.by_number.len() as u64
+        );
+        for (number, holder) in self.iter() {
+            put!(out, number, *holder);
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let mut holders = Self::default();
+        (holders.last_number, holders.last_served) = reader.get("holders")?;
+        for _ in 0..reader.count("holders")? {
+            holders.put(reader.varint("holder")?, reader.get("holder")?);
+        }
+        Ok(holders)
+    }
+
+    /// Returns whether the other lists agree with the holders, and no pull has outlived its records.
+    pub(crate) fn is_consistent(&self) -> bool {
+        let mut rebuilt = Self {
+            last_number: self.last_number,
+            last_served: self.last_served,
+            ..Self::default()
+        };
+        for (number, holder) in self
+            .iter()
+            .filter(|(_, of)| of.node.is_some() || !of.held.is_empty())
+        {
+            rebuilt.put(number, holder.clone());
+        }
+        *self == rebuilt
+    }
+}

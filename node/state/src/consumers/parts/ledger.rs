@@ -1,0 +1,442 @@
+//! Counts the jobs of a consumer by their states, so that no job leaves silently.
+//!
+//! A deletion visits no idle consumer. Instead, a consumer knows how many jobs it has had, and those that are in no other
+//! state are *gone*. The topic's sums say how many of these can have been lost, and the rest was cancelled. That is exact
+//! unless both happen between two calls of [`Ledger::settle`], or a filter would have skipped some of the deleted records.
+
+use std::{collections::VecDeque, ops::Range};
+
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{DecodeError, Reader},
+    jobs::JobState,
+    put,
+};
+
+use super::backlog::{Backlog, plan_steps};
+use crate::{
+    Topic,
+    consumers::{context::Source, job::Pending, key::Kind},
+    mutant::{self, Mutant},
+    paged::Paged,
+};
+
+/// After each change, a consumer with a filter visits up to this many records to find its next one.
+const LOOKAHEAD: usize = 256;
+/// The list of jobs has this many dead ones, those with the highest offsets.
+const MAX_LETTERS: usize = 262_144;
+const MISSED_RANGES: usize = 256;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Ledger {
+    /// The number of jobs below the cursor, less the offsets behind it that had no record when the counts began.
+    jobs: i64,
+    /// No record from the search up to this offset is selected.
+    cursor: u64,
+    /// Whether the cursor follows the end of the topic, until a record matches the filter.
+    is_quiet: bool,
+    done: u64,
+    cancelled: u64,
+    lost: u64,
+    /// The dead letters that are neither redriven nor dropped, even if they are deleted.
+    dead: u64,
+    /// [`Topic::lost_and_cancelled`] when the gone jobs were last added to the counters.
+    seen: (u64, u64),
+    /// The offset at which the search began.
+    first: u64,
+
+    /// The offsets of the open dead letters, by those of their originals.
+    letters: Paged<u64, u64>,
+    /// How many records the dead-letter topic had lost before the oldest open letter.
+    letters_lost_before: u64,
+    /// The newest ranges of jobs that were deleted before the cursor came to them: the first and last offset of each, and whether
+    /// they were lost.
+    missed: VecDeque<((u64, u64), bool)>,
+    /// From this offset on, each deleted record was a job, if there is no filter.
+    whole_from: u64,
+
+    /// What the current change has done, which is nothing between two changes.
+    news: News,
+}
+
+/// What a change of a consumer has done that the topics and the history must know.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct News {
+    /// The offset, the final state and the attempts of each job that has ended.
+    pub ends: Vec<(u64, JobState, u64)>,
+    /// The dead letters that are settled and no longer needed.
+    pub letters: Vec<u64>,
+    /// Whether the consumer was moved, or has another filter.
+    pub has_other_needs: bool,
+}
+
+/// The jobs of a consumer that the ledger's counters do not have.
+#[derive(Clone, Copy)]
+pub(crate) struct Unended<'a> {
+    pub backlog: &'a Backlog,
+    /// The pending jobs that are not parked, and the messages that a NATS consumer has given up.
+    pub others: u64,
+    pub source: Source<'a>,
+}
+
+/// The numbers of the jobs that have ended.
+#[derive(Clone, Copy)]
+pub(crate) struct Ends {
+    pub done: u64,
+    pub cancelled: u64,
+    pub lost: u64,
+    pub dead: u64,
+}
+
+/// Counts the offsets from `first` to below `end` whose records are deleted.
+fn gaps(topic: &Topic, first: u64, end: u64) -> i64 {
+    let end = end.min(topic.high_watermark + 1);
+    (end.saturating_sub(first) - topic.count(first..end)).cast_signed()
+}
+
+/// Visits the stored records among `offsets`. Returns the offsets without a record before each, and then those behind the last.
+fn gaps_in(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Range<u64>> {
+    let end = offsets.end.min(topic.high_watermark + 1);
+    let stored = topic.records_from(offsets.start).map(|(offset, _)| offset);
+    let ends = stored.take_while(move |offset| *offset < end).chain([end]);
+    ends.scan(offsets.start, |first, end| {
+        Some(std::mem::replace(first, end + 1)..end)
+    })
+}
+
+impl Ledger {
+    /// Begins a ledger for a consumer with so many `dead` jobs, whose search began at the offset `first`.
+    pub(crate) fn open(dead: u64, first: u64, unended: Unended<'_>) -> Self {
+        let mut ledger = Self {
+            dead,
+            ..Self::default()
+        };
+        ledger.restart(unended);
+        ledger.look_ahead(unended.backlog, unended.source);
+        (ledger.first, ledger.news) = (first, News::default());
+        ledger
+    }
+
+    /// Begins the counters again, after the consumer was moved or has got another filter.
+    pub(crate) fn restart(&mut self, unended: Unended<'_>) {
+        let Unended { backlog, source, .. } = unended;
+        let (topic, position) = (source.topic, backlog.position(source));
+        let cancelled = backlog
+            .cancelled(source)
+            .filter(|offset| backlog.selects(*offset, source));
+        (self.jobs, self.done, self.cancelled, self.lost) = (0, 0, cancelled.count() as u64, 0);
+        (self.cursor, self.first, self.is_quiet) = (position, position, false);
+        (self.seen, self.news.has_other_needs) = (topic.lost_and_cancelled(), true);
+        let end = topic.high_watermark + 1;
+        let first = topic
+            .next_stored(position)
+            .filter(|first| gaps(topic, *first, end) == 0);
+        (self.missed, self.whole_from) = (VecDeque::new(), first.unwrap_or(end));
+        self.jobs -= self.gone(unended);
+    }
+
+    pub(crate) fn first(&self) -> u64 {
+        self.first
+    }
+
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.is_quiet
+    }
+
+    /// Stops the cursor at the selected record that is about to be stored at `offset`.
+    pub(crate) fn end_quiet(&mut self, offset: u64) {
+        (self.cursor, self.is_quiet) = (offset, false);
+    }
+
+    pub(crate) fn seen(&self) -> (u64, u64) {
+        self.seen
+    }
+
+    /// Counts the jobs that the search has come to.
+    pub(crate) fn count_found(&mut self, jobs: i64) {
+        self.jobs += jobs;
+    }
+
+    /// Counts the end of the job at `offset`, which may be pending as `job`.
+    pub(crate) fn count_end(&mut self, offset: u64, state: JobState, job: Option<&Pending>) {
+        let state = if job.is_some_and(Pending::is_cancelled) {
+            JobState::Cancelled
+        } else {
+            state
+        };
+        match state {
+            JobState::Dead => self.dead += 1,
+            JobState::Cancelled => self.cancelled += 1,
+            JobState::Lost if mutant::is_broken(Mutant::LossNotCounted) => self.jobs -= 1,
+            JobState::Lost => self.lost += 1,
+            _ => self.done += 1,
+        }
+        self.news
+            .ends
+            .push((offset, state, job.map_or(0, |job| job.attempts)));
+        self.news.letters.extend(job.and_then(|job| job.copy));
+    }
+
+    /// Counts a job that was forgotten for lack of room. Nobody has ended it, so that deletes nothing.
+    pub(crate) fn count_forgotten(&mut self) {
+        self.lost += 1;
+    }
+
+    /// Takes back the end of a message that needs no acknowledgement.
+    pub(crate) fn uncount_done(&mut self) {
+        if self.done > 0 {
+            self.done -= 1;
+        } else {
+            self.jobs += 1;
+        }
+    }
+
+    pub(crate) fn letters(&self) -> &Paged<u64, u64> {
+        &self.letters
+    }
+
+    /// Lists the newest record of `dead` as the letter of the job at `offset`. Call it before that job is counted as dead.
+    pub(crate) fn list_letter(&mut self, offset: u64, dead: &Topic) {
+        if self.dead == 0 {
+            self.letters_lost_before = dead.lost_and_cancelled().0;
+        }
+        self.letters.insert(offset, dead.high_watermark);
+        while let Some((&first, letter)) = self.letters.first()
+            && (self.letters.len() > MAX_LETTERS || dead.size_of(*letter).is_none())
+        {
+            self.letters.remove(&first);
+        }
+    }
+
+    /// Forgets the offsets of an earlier dead-letter topic.
+    pub(crate) fn forget_letters(&mut self) {
+        self.letters = Paged::default();
+    }
+
+    /// Notes that the job at `offset` is no longer dead. `copy` is its dead letter, unless that is deleted. The letters up to the
+    /// offset `inherited` were never counted.
+    pub(crate) fn count_settled(&mut self, offset: u64, copy: Option<u64>, inherited: u64) {
+        if copy.is_none_or(|copy| copy > inherited) && self.dead > 0 {
+            self.dead -= 1;
+        } else {
+            self.jobs += 1;
+        }
+        if (self.letters.get(&offset)).is_some_and(|letter| copy.is_none_or(|copy| copy == *letter)) {
+            self.letters.remove(&offset);
+        }
+    }
+
+    /// Counts a settled job that does not become pending. A dropped one is cancelled. A redriven one is on its way anyhow, and
+    /// counted already.
+    pub(crate) fn count_unqueued(&mut self, is_redriven: bool) {
+        if is_redriven {
+            self.jobs -= 1;
+        } else {
+            self.cancelled += 1;
+        }
+    }
+
+    /// Notes that no job needs these dead letters any more.
+    pub(crate) fn release_letters(&mut self, letters: impl IntoIterator<Item = u64>) {
+        self.news.letters.extend(letters);
+    }
+
+    pub(crate) fn take_news(&mut self) -> News {
+        std::mem::take(&mut self.news)
+    }
+
+    /// Keeps a small list of ends for the next change, which spares most acknowledgements an allocation.
+    pub(crate) fn reuse(&mut self, mut ends: Vec<(u64, JobState, u64)>) {
+        if ends.capacity() <= 4 {
+            ends.clear();
+            self.news.ends = ends;
+        }
+    }
+
+    /// Returns the number of jobs that were deleted before their delivery, and are in no counter yet.
+    fn gone(
+        &self,
+        Unended {
+            backlog,
+            others,
+            source,
+        }: Unended<'_>,
+    ) -> i64 {
+        let ahead = if self.is_quiet {
+            0
+        } else {
+            gaps(source.topic, self.cursor, u64::MAX)
+        };
+        let ended = self.done + self.cancelled + self.lost + self.dead;
+        let open = backlog.passed_records(source).0 + others;
+        let twice = backlog.cancelled(source).count() as u64;
+        self.jobs + ahead + twice.cast_signed() - (ended + open).cast_signed()
+    }
+
+    /// Returns how many of the `gone` jobs are lost, and how many cancelled.
+    fn lost_and_cancelled(&self, gone: i64, unended: Unended<'_>) -> (u64, u64) {
+        let gone = gone.max(0).cast_unsigned();
+        let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
+        let lost = gone.min(all_lost.saturating_sub(self.seen.0));
+        let cancelled = (gone - lost).min(all_cancelled.saturating_sub(self.seen.1));
+        // The rest was consumed by others. Without a filter, it was this consumer's, too.
+        if unended.backlog.selects_all() {
+            (gone - cancelled, cancelled)
+        } else {
+            (lost, cancelled)
+        }
+    }
+
+    /// Adds the gone jobs to the counters.
+    pub(crate) fn settle(&mut self, unended: Unended<'_>) {
+        let gone = self.gone(unended);
+        let (lost, cancelled) = self.lost_and_cancelled(gone, unended);
+        (self.lost, self.cancelled) = (self.lost + lost, self.cancelled + cancelled);
+        self.jobs += (lost + cancelled).cast_signed() - gone;
+        self.seen = unended.source.topic.lost_and_cancelled();
+    }
+
+    pub(crate) fn has_dead(&self) -> bool {
+        self.dead > 0
+    }
+
+    /// Counts the jobs that have ended. At most `open_letters` of the dead ones can still be settled.
+    pub(crate) fn ends(&self, unended: Unended<'_>, dead: Option<&Topic>, open_letters: u64) -> Ends {
+        let (lost, cancelled) = self.lost_and_cancelled(self.gone(unended), unended);
+        // A dead letter that is deleted while it is open takes its job along.
+        let deleted = self.dead.saturating_sub(open_letters);
+        let all_lost = dead.map_or(0, |dead| dead.lost_and_cancelled().0);
+        let lost_letters = deleted.min(all_lost.saturating_sub(self.letters_lost_before));
+        Ends {
+            done: self.done,
+            cancelled: self.cancelled + cancelled + deleted - lost_letters,
+            lost: self.lost + lost + lost_letters,
+            dead: self.dead - deleted,
+        }
+    }
+
+    /// Brings the cursor up to the search, and under a filter on to the next selected record. So records that the filter
+    /// skips count as gone only behind a job that waits.
+    pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: Source<'_>) {
+        if self.is_quiet {
+            return;
+        }
+        let (topic, selector, old) = (source.topic, backlog.selector(source.name), self.cursor);
+        let (mut cursor, end) = (old.max(backlog.position(source)), topic.high_watermark + 1);
+        if !selector.filters.is_empty() && cursor < end {
+            let most = selector.visits(LOOKAHEAD);
+            let mut visits = selector.scan(topic, cursor).enumerate();
+            cursor = match visits.find(|(at, (_, size))| size.is_some() || *at == most) {
+                Some((_, (offset, Some(_)))) => offset,
+                Some((_, (offset, None))) => selector.leap(topic, offset),
+                None => end,
+            };
+        }
+        let is_quiet = !selector.filters.is_empty() && cursor == end;
+        if cursor > old || is_quiet {
+            let missed = gaps(topic, old, cursor);
+            (self.jobs, self.cursor, self.is_quiet) = (self.jobs + missed, cursor, is_quiet);
+            // The watchers of a bucket pass replaced records all the time.
+            let is_of_interest = || backlog.kind() == Kind::Group || topic.lost_and_cancelled().0 > 0;
+            if missed > 0 && backlog.selects_all() && is_of_interest() {
+                self.note_missed(old..cursor, topic);
+            }
+        }
+    }
+
+    /// Notes the deleted jobs among the `offsets` that the cursor passes.
+    fn note_missed(&mut self, offsets: Range<u64>, topic: &Topic) {
+        let gaps = gaps_in(topic, offsets.start.max(self.whole_from)..offsets.end);
+        for gap in gaps
+            .take(plan_steps().max(LOOKAHEAD))
+            .flat_map(|gap| topic.parts_of_gap(gap))
+            .filter(|gap| !gap.is_empty())
+        {
+            let is_lost = topic.fate_of(gap.start) == JobState::Lost;
+            match self.missed.back_mut() {
+                Some(((_, last), same)) if *last + 1 == gap.start && *same == is_lost => *last = gap.end - 1,
+                _ => self.missed.push_back(((gap.start, gap.end - 1), is_lost)),
+            }
+            if self.missed.len() > MISSED_RANGES {
+                self.missed.pop_front();
+            }
+        }
+    }
+
+    /// Visits the jobs from the offset `first` on that were deleted before their delivery, in ranges with the state of their jobs.
+    /// An empty range stands for the visit to a stored record. The consumer must have no filter.
+    pub(crate) fn missed<'a>(
+        &'a self,
+        first: u64,
+        topic: &'a Topic,
+    ) -> impl Iterator<Item = (Range<u64>, JobState)> {
+        let state = |is_lost| {
+            if is_lost {
+                JobState::Lost
+            } else {
+                JobState::Cancelled
+            }
+        };
+        let behind =
+            (self.missed.iter()).map(move |((from, last), is_lost)| (*from..last + 1, state(*is_lost)));
+        let from = self.cursor.max(self.whole_from).max(first);
+        let most = if gaps(topic, from, u64::MAX) > 0 {
+            usize::MAX
+        } else {
+            0
+        };
+        let ahead = gaps_in(topic, from..u64::MAX).take(most).flat_map(|gap| {
+            let parts = topic
+                .parts_of_gap(gap.clone())
+                .into_iter()
+                .filter(|part| !part.is_empty());
+            parts.chain(std::iter::once(gap.end..gap.end))
+        });
+        behind.chain(ahead.map(|part| (part.clone(), topic.fate_of(part.start))))
+    }
+}
+
+/// The encoding. It has three pieces, between which a consumer has other fields.
+impl Ledger {
+    pub(crate) fn encoded_bytes(&self) -> usize {
+        64 + 8 * (self.letters.len() + self.missed.len())
+    }
+
+    pub(crate) fn put_counts(&self, out: &mut BytesMut) {
+        put!(out, self.jobs, self.cursor, self.is_quiet, self.first, self.seen);
+        put!(out, self.done, self.cancelled, self.lost, self.dead);
+    }
+
+    pub(crate) fn put_letters(&self, out: &mut BytesMut) {
+        put!(out, self.letters, self.letters_lost_before);
+    }
+
+    pub(crate) fn put_missed(&self, out: &mut BytesMut) {
+        put!(out, self.missed, self.whole_from);
+    }
+
+    pub(crate) fn read_counts(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            jobs: reader.get("jobs")?,
+            cursor: reader.get("cursor")?,
+            is_quiet: reader.get("cursor")?,
+            first: reader.get("first job")?,
+            seen: reader.get("deletions")?,
+            done: reader.get("done jobs")?,
+            cancelled: reader.get("cancelled jobs")?,
+            lost: reader.get("lost jobs")?,
+            dead: reader.get("dead jobs")?,
+            ..Self::default()
+        })
+    }
+
+    pub(crate) fn read_letters(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        (self.letters, self.letters_lost_before) = reader.get("dead jobs")?;
+        Ok(())
+    }
+
+    pub(crate) fn read_missed(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        (self.missed, self.whole_from) = reader.get("deleted jobs")?;
+        Ok(())
+    }
+}

@@ -1,0 +1,151 @@
+//! Which dead letters of a consumer are *settled*: redriven or dropped. Settling deletes nothing, so the letters get marks.
+
+use std::collections::BTreeMap;
+
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{DecodeError, Reader},
+    put,
+};
+
+use crate::Topic;
+
+/// Maximum number of separate ranges of marks.
+const MAX_MARKED_RANGES: usize = 65_536;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Marks {
+    /// The [`Topic::created_index`] of the dead-letter topic to which the offsets belong.
+    scope: u64,
+    /// The last offset of each range by its first.
+    ranges: BTreeMap<u64, u64>,
+    /// The number of marks, including those of deleted dead letters, and without those of inherited ones.
+    count: u64,
+    /// The dead letters up to this offset are older than the consumer. Its deleted namesake may have settled them, so only a
+    /// request that names them concerns them. It is 0 before log format 4.
+    inherited: u64,
+}
+
+impl Marks {
+    /// Returns the marks of a new consumer that finds this dead-letter topic.
+    pub(crate) fn inheriting(dead: &Topic) -> Self {
+        Self {
+            scope: dead.created_index,
+            inherited: dead.high_watermark,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn scope(&self) -> u64 {
+        self.scope
+    }
+
+    /// Returns whether the offsets here are those of `dead`, and not of an earlier topic of its name.
+    pub(crate) fn belong_to(&self, dead: &Topic) -> bool {
+        self.scope == dead.created_index
+    }
+
+    pub(crate) fn count(&self) -> u64 {
+        self.count
+    }
+
+    pub(crate) fn inherited(&self) -> u64 {
+        self.inherited
+    }
+
+    pub(crate) fn ranges(&self) -> &BTreeMap<u64, u64> {
+        &self.ranges
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.ranges.len() >= MAX_MARKED_RANGES
+    }
+
+    pub(crate) fn contains(&self, offset: u64) -> bool {
+        self.end_of_range(offset).is_some()
+    }
+
+    /// Forgets the marks of deleted letters. Returns whether `dead` is another topic than before, so that all offsets are void.
+    pub(crate) fn follow(&mut self, dead: &Topic) -> bool {
+        let is_other = !self.belong_to(dead);
+        if is_other {
+            (self.scope, self.inherited) = (dead.created_index, 0);
+            self.ranges.clear();
+        }
+        while let Some(first) = self
+            .ranges
+            .first_entry()
+            .filter(|first| *first.get() < dead.log_start_offset)
+        {
+            first.remove();
+        }
+        is_other
+    }
+
+    /// Counts the stored dead letters that have no mark and are not inherited.
+    pub(crate) fn unmarked_in(&self, dead: &Topic) -> u64 {
+        if self.scope != dead.created_index {
+            return dead.records();
+        }
+        let own = |first: u64, last: u64| dead.count(first.max(self.inherited + 1)..last + 1);
+        let marked = self.ranges.iter().map(|(first, last)| own(*first, *last));
+        own(0, dead.high_watermark) - marked.sum::<u64>()
+    }
+
+    /// Returns the first offset of the topic `dead` from `offset` on that is not inherited, and was neither redriven nor dropped.
+    pub(crate) fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
+        if self.scope != dead.created_index {
+            return offset;
+        }
+        let offset = offset.max(self.inherited + 1);
+        self.end_of_range(offset).map_or(offset, |last| last + 1)
+    }
+
+    /// Returns whether `dead` has a letter of a deleted namesake that may be neither redriven nor dropped.
+    pub(crate) fn inherits_open_letter(&self, dead: &Topic) -> bool {
+        const MOST_VISITS: usize = 256;
+        let stored = std::iter::successors(dead.next_stored(0), |offset| dead.next_stored(offset + 1));
+        let mut inherited = stored
+            .take_while(|offset| *offset <= self.inherited)
+            .take(MOST_VISITS);
+        self.scope == dead.created_index
+            && inherited.any(|offset| !dead.is_ended(offset) && self.end_of_range(offset).is_none())
+    }
+
+    /// Returns the last offset of the range that contains `offset`.
+    fn end_of_range(&self, offset: u64) -> Option<u64> {
+        let (_, last) = self.ranges.range(..=offset).next_back()?;
+        Some(*last).filter(|last| *last >= offset)
+    }
+
+    pub(crate) fn insert(&mut self, offset: u64) {
+        let last = self.ranges.remove(&(offset + 1)).unwrap_or(offset);
+        let before = self
+            .ranges
+            .range(..offset)
+            .next_back()
+            .filter(|(_, end)| **end + 1 == offset);
+        self.ranges
+            .insert(before.map_or(offset, |(first, _)| *first), last);
+        self.count += u64::from(offset > self.inherited);
+    }
+
+    /// Takes [`Self::inherited`] from a checkpoint, which has it apart from the other fields.
+    pub(crate) fn restore(&mut self, inherited: u64) {
+        self.inherited = inherited;
+    }
+
+    /// Writes the fields of log format 3.
+    pub(crate) fn encode(&self, out: &mut BytesMut) {
+        put!(out, self.scope, self.count, self.ranges);
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            scope: reader.get("marks")?,
+            count: reader.get("marks")?,
+            ranges: reader.get("marks")?,
+            inherited: 0,
+        })
+    }
+}

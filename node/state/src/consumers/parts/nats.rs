@@ -1,0 +1,56 @@
+//! What only a NATS consumer has. In a group, all of it stays empty.
+
+mod turns;
+
+use std::collections::BTreeSet;
+
+pub(crate) use self::turns::Turns;
+
+/// Maximum size of [`NatsState::kept`]. Beyond it, the oldest message counts as acknowledged.
+const MAX_KEPT: usize = 65_536;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct NatsState {
+    /// How often the consumer was reset.
+    pub resets: u64,
+    /// The cluster time of the creation, in microseconds since the Unix epoch.
+    pub created_us: i64,
+    /// The cluster times of the last delivery and of the last acknowledgement. They decide nothing.
+    pub delivered_us: Option<i64>,
+    pub acknowledged_us: Option<i64>,
+    pub turns: Turns,
+    kept: BTreeSet<u64>,
+}
+
+impl NatsState {
+    /// Returns the messages that are neither pending nor acknowledged. The consumer has given them up, or they need no
+    /// acknowledgement and their node has yet to send them.
+    pub(crate) fn kept(&self) -> &BTreeSet<u64> {
+        &self.kept
+    }
+
+    /// Returns whether an older message was forgotten to make room.
+    pub(crate) fn keep(&mut self, offset: u64) -> bool {
+        self.kept.insert(offset);
+        self.kept.len() > MAX_KEPT && self.kept.pop_first().is_some()
+    }
+
+    /// Returns whether the message was kept.
+    pub(crate) fn release(&mut self, offset: u64) -> bool {
+        self.kept.remove(&offset)
+    }
+
+    pub(crate) fn release_below(&mut self, offset: u64) -> BTreeSet<u64> {
+        let later = self.kept.split_off(&offset);
+        std::mem::replace(&mut self.kept, later)
+    }
+
+    pub(crate) fn release_from(&mut self, offset: u64) {
+        self.kept.split_off(&offset);
+    }
+
+    /// Takes the kept messages from a checkpoint.
+    pub(crate) fn restore(&mut self, kept: BTreeSet<u64>) {
+        self.kept = kept;
+    }
+}

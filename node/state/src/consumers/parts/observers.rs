@@ -1,0 +1,130 @@
+//! What a consumer remembers only in order to show it. No decision of `apply` depends on anything here.
+
+pub(crate) mod answered;
+pub(crate) mod dismissal;
+pub(crate) mod history;
+pub(crate) mod meter;
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    group_events::Events, group_report::GroupEventKind as Event, life::LifeStepKind as StepKind,
+};
+
+use self::{
+    answered::Answered,
+    dismissal::Dismissal,
+    history::{History, Step},
+    meter::Meter,
+};
+use crate::consumers::{
+    context::Context,
+    job::{Failure, Pending},
+    transition::Transition,
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Observers {
+    /// What has happened to the members, and where their jobs went.
+    pub events: Events,
+    /// The newest steps of single jobs.
+    pub history: History,
+    /// Sums and times of attempts.
+    pub meter: Meter,
+    /// The answer to each delivery.
+    pub answered: Answered,
+    pub dismissal: Dismissal,
+}
+
+/// A pending job, as the observers see it.
+#[derive(Clone, Copy)]
+pub(crate) struct Seen<'a> {
+    pub offset: u64,
+    pub job: &'a Pending,
+    /// The name of its lane, if the consumer has lanes.
+    pub lane: Option<&'a Arc<str>>,
+}
+
+impl Observers {
+    /// Learns of a transition, before it is carried out.
+    pub(crate) fn note(&mut self, transition: Transition<'_>, seen: Seen<'_>, context: &Context<'_>) {
+        let Seen { offset, job, .. } = seen;
+        let (date_ms, holder) = (context.date_ms, job.holder);
+        let step = match transition {
+            Transition::Delivered { holder: next, .. } => {
+                self.note_unseen_timeout(seen, context);
+                if next > 0 && job.attempts > 0 {
+                    let has_left = matches!(job.failure, None | Some(Failure::MemberLeft)) && holder > 0;
+                    let event = if has_left {
+                        Event::TookOver
+                    } else {
+                        Event::Redelivered
+                    };
+                    self.add_event(date_ms, event, [next, holder], offset);
+                }
+                // The step needs the number of the new attempt, so it follows afterwards.
+                return;
+            }
+            Transition::Acknowledged => StepKind::Acknowledged,
+            Transition::Nacked { .. } => {
+                if holder > 0 {
+                    self.add_event(date_ms, Event::Nacked, [holder, 0], offset);
+                }
+                if job.failure == Some(Failure::Nacked) {
+                    return;
+                }
+                StepKind::Nacked
+            }
+            Transition::Rejected { .. } | Transition::Terminated => StepKind::Rejected,
+            Transition::Deferred { .. } => StepKind::Deferred,
+            Transition::TimedOut { .. } => {
+                self.add_event(date_ms, Event::TimedOut, [holder, 0], offset);
+                StepKind::TimedOut
+            }
+            Transition::Crashed { .. } => {
+                self.meter.count_crash(job.attempts);
+                StepKind::MemberLeft
+            }
+            Transition::Orphaned { .. } | Transition::Excused { .. } => StepKind::MemberLeft,
+            Transition::Unsent => StepKind::Unsent,
+            Transition::Overdue => return self.note_unseen_timeout(seen, context),
+            Transition::Dead { letter, .. } => {
+                self.note_unseen_timeout(seen, context);
+                self.add_event(date_ms, Event::DeadLettered, [0, 0], offset);
+                self.add_step(StepKind::DeadLettered, seen, context).number = letter;
+                return;
+            }
+            Transition::GivenUp => {
+                self.note_unseen_timeout(seen, context);
+                StepKind::DeadLettered
+            }
+            // The history gets cancelled and lost jobs from the ledger, which also knows those that were never pending.
+            _ => return,
+        };
+        self.add_step(step, seen, context);
+    }
+
+    /// Adds a step to the history and the meter.
+    pub(crate) fn add_step(&mut self, kind: StepKind, seen: Seen<'_>, context: &Context<'_>) -> &mut Step {
+        self.meter
+            .note(kind, (seen.offset, seen.job), context.date_ms, seen.lane);
+        self.history.add(kind, seen.offset, Some(seen.job), context)
+    }
+
+    /// Nothing happens at the deadline of a NATS message, so its timeout is noted with its next step.
+    fn note_unseen_timeout(&mut self, seen: Seen<'_>, context: &Context<'_>) {
+        let job = seen.job;
+        if job.holder == 0 && job.delivery > 0 && job.failure.is_none() {
+            let step = self.add_step(StepKind::TimedOut, seen, context);
+            step.at_ms = step
+                .at_ms
+                .saturating_sub(context.now_ms.saturating_sub(job.due_ms));
+        }
+    }
+
+    fn add_event(&mut self, date_ms: u64, event: Event, holders: [u64; 2], offset: u64) {
+        let [member, from] = holders.map(|number| Some(number).filter(|number| *number > 0));
+        self.events
+            .note(date_ms.cast_signed(), event, member, from, offset);
+    }
+}

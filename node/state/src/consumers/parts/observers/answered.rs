@@ -1,0 +1,152 @@
+//! Remembers which deliveries of a group were answered, and how. A worker that has lost the reply to its answer finds its
+//! receipt expired, and learns here whether its own answer was the cause.
+//!
+//! No decision of `apply` depends on this, and it is not saved. So it works in every log format, and each node knows the
+//! entries that it has applied since its start.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::{work::LastAnswer, work_op::Verdict};
+
+use crate::mutant::{self, Mutant};
+
+/// A group keeps its share of [`ALL_RANGES`], within these limits, and one more range for each pending record. Beyond that,
+/// it forgets its oldest deliveries.
+const FEWEST_RANGES: usize = 4;
+const MOST_RANGES: usize = 4_096;
+const ALL_RANGES: usize = 131_072;
+
+/// The answers to the deliveries of one group, by the numbers of the deliveries.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Answered {
+    /// The last number and the answer of each range, by its first number. A group without failures has few ranges.
+    ranges: BTreeMap<u64, (u64, LastAnswer)>,
+    /// Answers to the deliveries up to this number may be missing.
+    incomplete_to: u64,
+}
+
+/// Two states are equal even if their nodes have started at different times.
+impl PartialEq for Answered {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Answered {}
+
+impl Answered {
+    /// Returns the memory of a group that is loaded after this number of deliveries.
+    pub(crate) fn after(deliveries: u64) -> Self {
+        Self {
+            ranges: BTreeMap::new(),
+            incomplete_to: deliveries,
+        }
+    }
+
+    /// Notes the verdict of a current receipt. The group has so many `pending` jobs, and the cluster so many `consumers`.
+    pub(crate) fn note_verdict(
+        &mut self,
+        delivery: u64,
+        verdict: &Verdict,
+        pending: usize,
+        consumers: usize,
+    ) {
+        let answer = match verdict {
+            Verdict::Ack => LastAnswer::Acked,
+            Verdict::Nack { .. } => LastAnswer::Nacked,
+            Verdict::Reject { .. } => LastAnswer::Rejected,
+            Verdict::Defer { .. } => LastAnswer::Deferred,
+            Verdict::Extend | Verdict::Unsent => return,
+        };
+        self.note(delivery, answer);
+        self.trim((ALL_RANGES / consumers.max(1)).clamp(FEWEST_RANGES, MOST_RANGES) + pending);
+    }
+
+    fn range_of(&self, delivery: u64) -> Option<(u64, u64, LastAnswer)> {
+        let (&first, &(last, answer)) = self.ranges.range(..=delivery).next_back()?;
+        (delivery <= last).then_some((first, last, answer))
+    }
+
+    fn note(&mut self, delivery: u64, answer: LastAnswer) {
+        // A receipt stays current for a while after a nack.
+        if let Some((first, last, earlier)) = self.range_of(delivery) {
+            self.ranges.remove(&first);
+            let parts = [(first, delivery - 1), (delivery + 1, last)].into_iter();
+            let parts = parts.filter(|(first, last)| first <= last);
+            self.ranges
+                .extend(parts.map(|(first, last)| (first, (last, earlier))));
+        }
+        let mut last = delivery;
+        if let Some(&(end, _)) = self
+            .ranges
+            .get(&(delivery + 1))
+            .filter(|(_, next)| *next == answer)
+        {
+            self.ranges.remove(&(delivery + 1));
+            last = end;
+        }
+        match self.ranges.range_mut(..delivery).next_back() {
+            Some((_, (end, previous))) if *end + 1 == delivery && *previous == answer => *end = last,
+            _ => _ = self.ranges.insert(delivery, (last, answer)),
+        }
+    }
+
+    pub(crate) fn of(&self, delivery: u64) -> LastAnswer {
+        match self.range_of(delivery) {
+            Some((.., answer)) => answer,
+            None if mutant::is_broken(Mutant::ExpiryTakenForAnswer) => LastAnswer::Acked,
+            None if delivery > self.incomplete_to => LastAnswer::Unanswered,
+            None => LastAnswer::Unknown,
+        }
+    }
+
+    fn trim(&mut self, most: usize) {
+        while self.ranges.len() > most
+            && let Some((_, (last, _))) = self.ranges.pop_first()
+        {
+            self.incomplete_to = self.incomplete_to.max(last);
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+
+    const ANSWERS: [LastAnswer; 3] = [LastAnswer::Acked, LastAnswer::Nacked, LastAnswer::Rejected];
+
+    proptest! {
+        #[test]
+        fn an_answer_is_told_truly_or_is_unknown(
+            answers in prop::collection::vec((1_u64..20, prop::sample::select(&ANSWERS[..])), 0..60),
+            most in 1_usize..30,
+        ) {
+            let (mut answered, mut all) = (Answered::default(), BTreeMap::new());
+            for (delivery, answer) in answers {
+                answered.note(delivery, answer);
+                answered.trim(most);
+                all.insert(delivery, answer);
+            }
+            for delivery in 1..=20 {
+                let (told, truth) = (answered.of(delivery), all.get(&delivery).copied());
+                let is_forgotten = told == LastAnswer::Unknown && most < 20;
+                prop_assert!(is_forgotten || told == truth.unwrap_or(LastAnswer::Unanswered));
+            }
+        }
+    }
+
+    #[test]
+    fn acknowledgements_in_any_order_become_one_range() {
+        let mut answered = Answered::after(3);
+        for delivery in [5, 9, 7, 6, 8] {
+            answered.note(delivery, LastAnswer::Acked);
+        }
+        assert_eq!(answered.ranges.len(), 1);
+        assert_eq!(
+            [3, 4].map(|delivery| answered.of(delivery)),
+            [LastAnswer::Unknown, LastAnswer::Unanswered]
+        );
+    }
+}

@@ -1,0 +1,49 @@
+//! The harms of a consumer that a person has seen and does not want to be shown. No delivery depends on them.
+
+use wiber_protocol::{
+    codec::Compact,
+    progress::{DISMISSED_MS, Harm},
+};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Dismissal {
+    harms: Vec<Harm>,
+    /// A cluster time.
+    until_ms: u64,
+    /// The consumer's numbers of lost jobs and of dead letters at the dismissal, or 0.
+    lost: u64,
+    exhausted: u64,
+}
+
+wiber_protocol::wire! { Compact: struct Dismissal { harms, until_ms, lost, exhausted } }
+
+impl Dismissal {
+    /// Dismisses `harms` in a consumer that has so many `lost` and `exhausted` jobs.
+    pub(crate) fn new(harms: &[Harm], lost: u64, exhausted: u64, date_ms: u64) -> Self {
+        let known = Harm::ALL.into_iter().map(|(_, harm)| harm);
+        Self {
+            harms: known.filter(|harm| harms.contains(harm)).collect(),
+            until_ms: date_ms.saturating_add(DISMISSED_MS),
+            lost: if harms.contains(&Harm::Lost) { lost } else { 0 },
+            exhausted,
+        }
+    }
+
+    /// Notes that the consumer counts its lost jobs from 0 again.
+    pub(crate) fn restart(&mut self) {
+        self.lost = 0;
+    }
+
+    /// Returns the harms that are still dismissed at a cluster time, and how many of the `lost` jobs are not.
+    pub(crate) fn in_effect(&self, lost: u64, exhausted: u64, date_ms: u64) -> (Vec<Harm>, u64) {
+        let holds = |harm: &Harm| match harm {
+            Harm::Lost => lost <= self.lost,
+            Harm::Dead | Harm::Parked => exhausted <= self.exhausted,
+            _ => date_ms < self.until_ms,
+        };
+        (
+            self.harms.iter().copied().filter(holds).collect(),
+            lost.saturating_sub(self.lost),
+        )
+    }
+}

@@ -1,0 +1,236 @@
+//! The newest steps of a consumer's messages, from log format 3 on. They are only shown: no decision depends on them.
+//!
+//! The steps of messages that have failed are kept apart, so that healthy traffic does not push them out.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    sync::Arc,
+};
+
+use wiber_protocol::{
+    codec::Compact,
+    jobs::JobState,
+    life::{LifeStep, LifeStepKind as Kind},
+};
+
+use crate::{
+    Topics,
+    consumers::{context::Context, job::Pending, key::Key},
+};
+
+/// A consumer keeps its share of [`ALL_STEPS`] of each sort, within these limits.
+const FEWEST_STEPS: usize = 4;
+const MOST_STEPS: usize = 1_024;
+const ALL_STEPS: usize = 32_768;
+const MAX_ERROR_BYTES: usize = 200;
+
+/// See [`LifeStep`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Step {
+    log_index: u64,
+    pub at_ms: u64,
+    offset: u64,
+    kind: Kind,
+    pub attempt: u64,
+    pub number: u64,
+    pub text: Option<Arc<str>>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct History {
+    plain: VecDeque<Step>,
+    failed: VecDeque<Step>,
+    forgotten_until_ms: Option<u64>,
+}
+
+wiber_protocol::wire! { Compact:
+    struct History { plain, failed, forgotten_until_ms }
+    struct Step { log_index, at_ms, offset, attempt, number, kind, text }
+}
+
+impl Step {
+    fn has_error(&self) -> bool {
+        self.text.is_some() && matches!(self.kind, Kind::Nacked | Kind::Rejected)
+    }
+
+    fn is_among(&self, errors: &BTreeSet<(u64, u64)>) -> bool {
+        self.has_error() && errors.contains(&(self.log_index, self.offset))
+    }
+}
+
+impl History {
+    pub(crate) fn len(&self) -> usize {
+        self.plain.len() + self.failed.len()
+    }
+
+    /// Forgets the oldest steps. The cluster has this number of `consumers`.
+    pub(crate) fn trim(&mut self, consumers: usize) {
+        let most = (ALL_STEPS / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
+        for steps in [&mut self.plain, &mut self.failed] {
+            if steps.len() > most {
+                let newest_ms = steps.drain(..steps.len() - most).map(|step| step.at_ms).max();
+                self.forgotten_until_ms = self.forgotten_until_ms.max(newest_ms);
+                steps.shrink_to(2 * most);
+            }
+        }
+    }
+
+    /// Removes the errors of the steps that [`Self::outdated_errors`] has returned.
+    pub(crate) fn forget_errors(&mut self, steps: &BTreeSet<(u64, u64)>) {
+        for step in self.failed.iter_mut().filter(|step| step.is_among(steps)) {
+            step.text = None;
+        }
+    }
+
+    /// Returns the final state and the attempts of the jobs whose last step, from the entry `first_index` on, has ended them.
+    pub(crate) fn ends(&self, first_index: u64) -> BTreeMap<u64, (JobState, u64)> {
+        let mut steps: Vec<_> = self.since(first_index).collect();
+        steps.sort_by_key(|step| (step.log_index, step.kind == Kind::Cancelled));
+        let mut ends = BTreeMap::new();
+        for step in steps {
+            match step.kind {
+                Kind::Acknowledged => ends.insert(step.offset, (JobState::Done, step.attempt)),
+                Kind::Cancelled | Kind::Dropped => {
+                    ends.insert(step.offset, (JobState::Cancelled, step.attempt))
+                }
+                Kind::Lost => ends.insert(step.offset, (JobState::Lost, step.attempt)),
+                Kind::Produced => None,
+                _ => ends.remove(&step.offset),
+            };
+        }
+        ends
+    }
+
+    /// Returns whether it remembers two first attempts of one record.
+    pub(crate) fn has_begun_twice(&self) -> bool {
+        let mut begun = BTreeSet::new();
+        self.since(0)
+            .any(|step| step.kind == Kind::Delivered && step.attempt == 1 && !begun.insert(step.offset))
+    }
+
+    /// Returns the steps from the entry `first_index` on. Earlier ones may concern a former topic of the same name.
+    fn since(&self, first_index: u64) -> impl Iterator<Item = &Step> {
+        self.failed
+            .iter()
+            .chain(&self.plain)
+            .filter(move |step| step.log_index >= first_index)
+    }
+
+    /// Adds a step of the job at `offset`, which may no longer be pending.
+    pub(crate) fn add(
+        &mut self,
+        kind: Kind,
+        offset: u64,
+        job: Option<&Pending>,
+        context: &Context<'_>,
+    ) -> &mut Step {
+        let attempt = job.map_or((kind == Kind::Delivered).into(), |job| job.attempts);
+        let is_plain = match kind {
+            Kind::Delivered | Kind::Acknowledged | Kind::Unsent => {
+                attempt == 1 && job.is_none_or(|job| job.copy.is_none())
+            }
+            Kind::Produced => self.failed.back().is_none_or(|last| last.offset != offset),
+            _ => false,
+        };
+        if !is_plain && attempt == 1 {
+            let delivery = self.plain.iter().rposition(|step| step.offset == offset);
+            self.failed.extend(delivery.and_then(|at| self.plain.remove(at)));
+        }
+        let steps = if is_plain {
+            &mut self.plain
+        } else {
+            &mut self.failed
+        };
+        steps.push_back_mut(Step {
+            log_index: context.log_index,
+            at_ms: context.date_ms,
+            offset,
+            kind,
+            attempt,
+            number: 0,
+            text: None,
+        })
+    }
+
+    /// Adds the worker's error to the failure that the entry `log_index` has just noted. A long one `keeps_end`, or its start.
+    pub(crate) fn add_error(&mut self, offset: u64, error: &str, log_index: u64, keeps_end: bool) {
+        let is_it = |step: &&mut Step| {
+            (step.offset, step.log_index) == (offset, log_index)
+                && matches!(step.kind, Kind::Nacked | Kind::Rejected)
+        };
+        if let Some(step) = self.failed.back_mut().filter(is_it) {
+            let parts = match error.len().checked_sub(MAX_ERROR_BYTES) {
+                None | Some(0) => [error, ""],
+                Some(excess) if keeps_end => ["…", &error[error.ceil_char_boundary(excess)..]],
+                Some(_) => [&error[..error.floor_char_boundary(MAX_ERROR_BYTES)], "…"],
+            };
+            step.text = Some(parts.concat().into());
+        }
+    }
+
+    /// Returns the log entry and the offset of each step with an error of a record that is deleted, and has no stored
+    /// dead letter.
+    pub(crate) fn outdated_errors(&self, key: &Key, topics: &Topics) -> BTreeSet<(u64, u64)> {
+        let holds = |name: &str, offset, step: &Step| {
+            topics
+                .get(name)
+                .is_some_and(|topic| topic.holds(offset, step.log_index))
+        };
+        let steps = self.failed.iter();
+        let deleted = steps
+            .clone()
+            .filter(|step| step.has_error() && !holds(&key.topic, step.offset, step));
+        let mut deleted: BTreeSet<_> = deleted.map(|step| (step.log_index, step.offset)).collect();
+        if !deleted.is_empty() {
+            let dead = key.dead_topic();
+            let letters =
+                steps.filter(|step| step.kind == Kind::DeadLettered && holds(&dead, step.number, step));
+            let copied: BTreeSet<_> = letters.map(|step| step.offset).collect();
+            deleted.retain(|(_, offset)| !copied.contains(offset));
+        }
+        deleted
+    }
+
+    /// Returns the offset of the job whose finish has published a record. Its topic exists since the entry `created_index`.
+    pub(crate) fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
+        let mut results = self
+            .since(created_index)
+            .filter(|step| step.kind == Kind::Produced);
+        Some(
+            results
+                .find(|step| step.number == offset && step.text.as_deref() == Some(topic))?
+                .offset,
+        )
+    }
+
+    /// Returns the steps of the job at `offset` from the entry `first_index` on, without the errors that are `outdated`.
+    pub(crate) fn steps_of(
+        &self,
+        offset: u64,
+        first_index: u64,
+        outdated: &BTreeSet<(u64, u64)>,
+    ) -> Vec<LifeStep> {
+        let mut steps: Vec<_> = self
+            .since(first_index)
+            .filter(|step| step.offset == offset)
+            .collect();
+        steps.sort_by_key(|step| step.log_index);
+        let shown = |step: &Step| LifeStep {
+            at_ms: step.at_ms.cast_signed(),
+            kind: step.kind,
+            attempt: step.attempt,
+            number: step.number,
+            text: step
+                .text
+                .as_deref()
+                .filter(|_| !step.is_among(outdated))
+                .map(str::to_owned),
+        };
+        steps.into_iter().map(shown).collect()
+    }
+
+    /// Returns the cluster time of the newest step that was forgotten.
+    pub(crate) fn forgotten_until_ms(&self) -> Option<u64> {
+        self.forgotten_until_ms
+    }
+}

@@ -1,0 +1,165 @@
+//! Counts and times the attempts of a consumer, so that its node can tell how it gets on.
+//!
+//! No decision of `apply` depends on this, and it is not saved: each node knows the entries that it has applied since its start.
+
+use std::{collections::VecDeque, sync::Arc};
+
+use wiber_protocol::{lanes::LaneRun, life::LifeStepKind as Step};
+
+use crate::{consumers::job::Pending, paged::Paged};
+
+/// So many attempts are timed at once. The next one to start takes a free place, so long and short ones have equal chances.
+const TIMED: usize = 4;
+/// A consumer with lanes remembers its share of [`ALL_RUNS`], up to this many.
+const MOST_RUNS: usize = 256;
+const ALL_RUNS: usize = 16_384;
+
+/// Sums over the attempts of a consumer.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Attempts {
+    pub started: u64,
+    pub done: u64,
+    pub failed: u64,
+    /// The failures of first attempts, and those by a timeout.
+    pub first_failed: u64,
+    pub timed_out: u64,
+    /// The number of timed attempts, and their time together.
+    pub timed: u64,
+    pub timed_ms: u64,
+}
+
+#[derive(Clone, Debug)]
+struct Run {
+    delivery: u64,
+    lane: Arc<str>,
+    start_ms: u64,
+    /// The time of the end, and whether the attempt has failed.
+    end: Option<(u64, bool)>,
+}
+
+#[derive(Clone, Debug, Default)]
+struct Readings {
+    attempts: Attempts,
+    newest_start: Option<(u64, u64)>,
+    /// The offset, the delivery and the start of each timed attempt.
+    timed: [Option<(u64, u64, u64)>; TIMED],
+    /// Sorted by delivery.
+    runs: VecDeque<Run>,
+}
+
+/// Takes no place until the first delivery.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Meter(Option<Box<Readings>>);
+
+/// Two states are equal even if their nodes have started at different times.
+impl PartialEq for Meter {
+    fn eq(&self, _: &Self) -> bool {
+        true
+    }
+}
+
+impl Eq for Meter {}
+
+impl Meter {
+    pub(crate) fn count_done(&mut self) {
+        self.0.get_or_insert_default().attempts.done += 1;
+    }
+
+    /// Counts an attempt that has failed because its worker has left.
+    pub(crate) fn count_crash(&mut self, attempt: u64) {
+        let sums = &mut self.0.get_or_insert_default().attempts;
+        (sums.failed, sums.first_failed) = (sums.failed + 1, sums.first_failed + u64::from(attempt == 1));
+    }
+
+    /// Notes a step of the job at `offset`, at a cluster time. `lane` names its lane, if the consumer has lanes.
+    pub(crate) fn note(
+        &mut self,
+        step: Step,
+        (offset, pending): (u64, &Pending),
+        date_ms: u64,
+        lane: Option<&Arc<str>>,
+    ) {
+        let (of, delivery) = (&mut **self.0.get_or_insert_default(), pending.delivery);
+        let has_failed = match step {
+            Step::Delivered => {
+                of.attempts.started += 1;
+                if pending.attempts == 1 && pending.copy.is_none() {
+                    of.newest_start = Some((offset, date_ms));
+                }
+                if let Some(free) = of
+                    .timed
+                    .iter_mut()
+                    .find(|timed| timed.is_none_or(|of| of.0 == offset))
+                {
+                    *free = Some((offset, delivery, date_ms));
+                }
+                let (start_ms, end) = (date_ms, None);
+                of.runs.extend(lane.cloned().map(|lane| Run {
+                    delivery,
+                    lane,
+                    start_ms,
+                    end,
+                }));
+                return;
+            }
+            Step::Nacked | Step::Rejected | Step::TimedOut => true,
+            // The cluster may have made a member leave. See `count_crash`.
+            Step::MemberLeft | Step::Acknowledged | Step::Deferred | Step::Unsent => false,
+            _ => return,
+        };
+        let sums = &mut of.attempts;
+        sums.failed += u64::from(has_failed);
+        sums.first_failed += u64::from(has_failed && pending.attempts == 1);
+        sums.timed_out += u64::from(step == Step::TimedOut);
+        let timed = of
+            .timed
+            .iter_mut()
+            .find_map(|timed| timed.take_if(|of| of.1 == delivery));
+        if let Some((.., start_ms)) =
+            timed.filter(|_| !matches!(step, Step::Unsent | Step::TimedOut | Step::MemberLeft))
+        {
+            (sums.timed, sums.timed_ms) = (sums.timed + 1, sums.timed_ms + date_ms.saturating_sub(start_ms));
+        }
+        if let Ok(at) = of.runs.binary_search_by_key(&delivery, |run| run.delivery) {
+            of.runs[at].end.get_or_insert((date_ms, has_failed));
+        }
+    }
+
+    /// Forgets the oldest runs, and the timed attempts that have ended without a step. The cluster has this number of `consumers`.
+    pub(crate) fn trim(&mut self, pending: &Paged<u64, Pending>, consumers: usize) {
+        /// Looking for ended attempts costs a search, so it is done after this many starts.
+        const CHECK_EVERY: u64 = 64;
+        let Some(of) = &mut self.0 else { return };
+        let surplus = of
+            .runs
+            .len()
+            .saturating_sub((ALL_RUNS / consumers.max(1)).min(MOST_RUNS));
+        if surplus > 0 {
+            of.runs.drain(..surplus);
+            of.runs.shrink_to(2 * of.runs.len());
+        }
+        if of.attempts.started.is_multiple_of(CHECK_EVERY) || pending.is_empty() {
+            for timed in &mut of.timed {
+                timed.take_if(|(offset, ..)| !pending.contains_key(offset));
+            }
+        }
+    }
+
+    /// Returns the sums, and the offset and the cluster time of the newest first attempt. `None` before the first delivery.
+    pub(crate) fn read(&self) -> Option<(Attempts, Option<(u64, u64)>)> {
+        self.0.as_deref().map(|of| (of.attempts, of.newest_start))
+    }
+
+    /// Returns the newest attempts in lanes, oldest first: those with an answer, and those whose deliveries are running.
+    pub(crate) fn runs(&self, is_running: impl Fn(u64) -> bool) -> Vec<LaneRun> {
+        let runs = self.0.iter().flat_map(|of| &of.runs);
+        runs.filter(|run| run.end.is_some() || is_running(run.delivery))
+            .map(|run| LaneRun {
+                lane: run.lane.to_string(),
+                start_ms: run.start_ms.cast_signed(),
+                end_ms: run.end.map(|(end_ms, _)| end_ms.cast_signed()),
+                has_failed: run.end.is_some_and(|(_, has_failed)| has_failed),
+            })
+            .collect()
+    }
+}

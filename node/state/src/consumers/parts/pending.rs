@@ -1,0 +1,328 @@
+//! The pending jobs of a consumer, and the schedules in which they wait.
+//!
+//! There can be millions, and a dispatch must find the due ones without a search. So each waiting job is in exactly one
+//! schedule, which its fields decide. A job is changed by removing it and inserting it again, so no list can miss a change.
+
+use std::{collections::BTreeSet, ops::Deref};
+
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{Compact, DecodeError, Reader},
+    jobs::JobState,
+    put, wire,
+};
+
+use crate::{
+    Invariant,
+    consumers::{
+        compat::Era,
+        job::{Failure, Fate, Pending, Place, Rare},
+    },
+    mutant,
+    paged::{Paged, PagedSet},
+};
+
+/// Offsets, each behind the time at which it is due.
+pub(crate) type Schedule = PagedSet<(u64, u64)>;
+
+/// What a job in [`Place::Waiting`] waits for. Each of these has a [`Schedule`].
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Wait {
+    /// A delivery to any holder.
+    Retry,
+    /// A delivery to a holder that has no other job.
+    Alone,
+    /// Its dead letter, because it has had its last attempt.
+    Letter,
+    /// Its end, because it has a [`Pending::fate`].
+    End,
+}
+
+/// Sums over the pending records.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Tally {
+    states: [u64; 7],
+    /// The running jobs that have a holder.
+    pub held: u64,
+    /// The jobs that a worker may be processing, including cancelled ones.
+    pub at_workers: u64,
+    pub error_bytes: u64,
+}
+
+impl Tally {
+    pub(crate) fn of(&self, state: JobState) -> u64 {
+        self.states[state as usize]
+    }
+
+    fn count(&mut self, pending: &Pending, adds: bool) {
+        const BYTES_PER_TEXT: u64 = 80;
+        let change = |sum: &mut u64, by: u64| *sum = if adds { *sum + by } else { *sum - by };
+        let state = pending.state();
+        change(&mut self.states[state as usize], 1);
+        change(
+            &mut self.held,
+            (state == JobState::Running && pending.place == Place::Held).into(),
+        );
+        change(&mut self.at_workers, pending.is_at_worker().into());
+        let error = pending.error.as_ref();
+        change(
+            &mut self.error_bytes,
+            error.map_or(0, |text| text.len() as u64 + BYTES_PER_TEXT),
+        );
+    }
+}
+
+/// It dereferences to the jobs by their offsets.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct PendingJobs {
+    era: Era,
+    max_attempts: Option<u64>,
+    all: Paged<u64, Pending>,
+    tally: Tally,
+    /// By [`Wait`].
+    schedules: [Schedule; 4],
+    parked: BTreeSet<u64>,
+    /// The number of jobs with a [`Rare::copy`].
+    copies: u64,
+}
+
+impl Deref for PendingJobs {
+    type Target = Paged<u64, Pending>;
+
+    fn deref(&self) -> &Self::Target {
+        &self.all
+    }
+}
+
+impl PendingJobs {
+    pub(crate) fn new(era: Era, max_attempts: Option<u64>) -> Self {
+        Self {
+            era,
+            max_attempts,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn tally(&self) -> &Tally {
+        &self.tally
+    }
+
+    pub(crate) fn waiting(&self, wait: Wait) -> &Schedule {
+        &self.schedules[wait as usize]
+    }
+
+    /// Returns the jobs of a schedule that are due at `now_ms`, the earliest first.
+    pub(crate) fn due(&self, wait: Wait, now_ms: u64) -> impl Iterator<Item = u64> {
+        let due = self
+            .waiting(wait)
+            .iter()
+            .take_while(move |(due_ms, _)| *due_ms <= now_ms);
+        due.map(|(_, offset)| *offset)
+    }
+
+    pub(crate) fn first_due(&self, wait: Wait, now_ms: u64) -> Option<u64> {
+        let &(due_ms, offset) = self.waiting(wait).first()?;
+        (due_ms <= now_ms).then_some(offset)
+    }
+
+    /// Returns when the first job of a schedule is due.
+    pub(crate) fn first_ms(&self, wait: Wait) -> Option<u64> {
+        self.waiting(wait).first().map(|(due_ms, _)| *due_ms)
+    }
+
+    pub(crate) fn last_ms(&self, wait: Wait) -> Option<u64> {
+        self.waiting(wait).last().map(|(due_ms, _)| *due_ms)
+    }
+
+    pub(crate) fn parked(&self) -> &BTreeSet<u64> {
+        &self.parked
+    }
+
+    /// Returns whether a redriven or parked job needs its dead letter.
+    pub(crate) fn has_copies(&self) -> bool {
+        self.copies > 0
+    }
+
+    pub(crate) fn has_redriven(&self) -> bool {
+        self.copies > self.parked.len() as u64
+    }
+
+    /// Returns the offset of the dead letter that stands for a job.
+    pub(crate) fn copy_of(&self, offset: u64) -> Option<u64> {
+        self.all.get(&offset)?.copy
+    }
+
+    /// Returns whether a job must have no further attempt.
+    pub(crate) fn is_exhausted(&self, job: &Pending) -> bool {
+        job.failure == Some(Failure::Rejected) || self.max_attempts.is_some_and(|max| job.attempts >= max)
+    }
+
+    /// Returns the jobs that are exhausted by only one of the present and a `new` maximum of attempts.
+    pub(crate) fn concerned_by(&self, new: Option<u64>) -> impl Iterator<Item = u64> {
+        let [new, old] = [new, self.max_attempts].map(|max| max.unwrap_or(u64::MAX));
+        let all = self.all.iter().take(if new == old { 0 } else { usize::MAX });
+        all.filter(move |(_, job)| (new.min(old)..new.max(old)).contains(&job.attempts))
+            .map(|(offset, _)| *offset)
+    }
+
+    /// The caller must have removed the jobs whose schedules this changes.
+    pub(crate) fn set_rules(&mut self, era: Era, max_attempts: Option<u64>) {
+        (self.era, self.max_attempts) = (era, max_attempts);
+    }
+
+    fn wait_of(&self, job: &Pending) -> Wait {
+        if job.fate.is_some() {
+            Wait::End
+        } else if self.era.has_receipts() && self.is_exhausted(job) {
+            Wait::Letter
+        } else if job.is_isolated() {
+            Wait::Alone
+        } else {
+            Wait::Retry
+        }
+    }
+
+    /// Brings a job into the form in which it is listed.
+    pub(crate) fn tidy(&self, job: &mut Pending) {
+        self.era.reduce(job);
+        // A lane holds only jobs that can be delivered.
+        if job.place == Place::Due && (job.fate.is_some() || self.is_exhausted(job)) {
+            job.place = Place::Waiting;
+        }
+        // Only a worker can delay the end of a job with a fate.
+        if job.fate.is_some() && !job.is_at_worker() && job.place == Place::Waiting {
+            job.due_ms = 0;
+        }
+        job.drop_empty_fields();
+    }
+
+    /// Adds a job that is not pending, after [`Self::tidy`].
+    pub(crate) fn insert(&mut self, offset: u64, job: Pending) {
+        self.tally.count(&job, true);
+        self.copies += u64::from(job.copy.is_some());
+        match job.place {
+            Place::Waiting if job.attempts > 0 && mutant::breaks(Invariant::Schedules) => {}
+            Place::Waiting => self.schedules[self.wait_of(&job) as usize].insert((job.due_ms, offset)),
+            Place::Parked => _ = self.parked.insert(offset),
+            Place::Held | Place::Queued | Place::Due => {}
+        }
+        self.all.insert(offset, job);
+    }
+
+    pub(crate) fn remove(&mut self, offset: u64) -> Option<Pending> {
+        let job = self.all.remove(&offset)?;
+        self.tally.count(&job, false);
+        self.copies -= u64::from(job.copy.is_some());
+        match job.place {
+            Place::Waiting => self.schedules[self.wait_of(&job) as usize].remove(&(job.due_ms, offset)),
+            Place::Parked => _ = self.parked.remove(&offset),
+            Place::Held | Place::Queued | Place::Due => {}
+        }
+        Some(job)
+    }
+
+    /// Removes all jobs, and returns them.
+    pub(crate) fn clear(&mut self) -> Paged<u64, Pending> {
+        std::mem::replace(self, Self::new(self.era, self.max_attempts)).all
+    }
+
+    /// Changes those fields of a job on which no list of this part depends: its key and its lane.
+    pub(crate) fn label(&mut self, offset: u64, change: impl FnOnce(&mut Pending)) {
+        if let Some(job) = self.all.get_mut(&offset) {
+            change(job);
+        }
+    }
+
+    /// Returns whether the lists and sums agree with the jobs, and follow these rules.
+    pub(crate) fn is_consistent(&self, era: Era, max_attempts: Option<u64>) -> bool {
+        let mut rebuilt = Self::new(era, max_attempts);
+        for (offset, job) in self.all.iter() {
+            let mut job = job.clone();
+            rebuilt.tidy(&mut job);
+            rebuilt.insert(*offset, job);
+        }
+        let listed: usize = self.schedules.iter().map(Schedule::len).sum();
+        *self == rebuilt
+            && listed
+                == self
+                    .all
+                    .values()
+                    .filter(|job| job.place == Place::Waiting)
+                    .count()
+    }
+}
+
+wire! { Compact: enum Place [Waiting, Held, Queued, Parked, Due] }
+
+const FAILURES: [Option<Failure>; 6] = [
+    None,
+    Some(Failure::Timeout),
+    Some(Failure::Nacked),
+    Some(Failure::MemberLeft),
+    Some(Failure::Rejected),
+    Some(Failure::Deferred),
+];
+const FATES: [Option<Fate>; 4] = [None, Some(Fate::Cancelled), Some(Fate::Purged), Some(Fate::Lost)];
+
+/// The encoding. Log format 2 has only the *base* of each job.
+impl PendingJobs {
+    pub(crate) fn put_base(&self, out: &mut BytesMut) {
+        put!(out, self.all.len() as u64);
+        for (offset, job) in self.all.iter() {
+            put!(out, *offset, job.attempts, job.sequence, job.due_ms);
+        }
+    }
+
+    pub(crate) fn put_rest(&self, out: &mut BytesMut) {
+        for job in self.all.values() {
+            let failure = job.failure.map_or(0, |failure| failure as u64 + 1)
+                + 8 * job.fate.map_or(0, |fate| fate as u64 + 1);
+            put!(out, job.place, failure, job.delivery, job.holder);
+            put!(out, job.losses, job.key, job.error, job.copy);
+        }
+    }
+
+    pub(crate) fn read_base(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        for _ in 0..reader.count("pending messages")? {
+            let mut number = || reader.varint("pending message");
+            let offset = number()?;
+            let job = Pending {
+                attempts: number()?,
+                sequence: number()?,
+                due_ms: number()?,
+                ..Pending::default()
+            };
+            self.insert(offset, job);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn read_rest(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        for offset in self.all.keys().copied().collect::<Vec<_>>() {
+            let base = self.remove(offset).unwrap_or_default();
+            let (place, both) = (reader.get("place")?, reader.u8("failure")?);
+            let known = FAILURES
+                .get(usize::from(both % 8))
+                .zip(FATES.get(usize::from(both / 8)));
+            let (&failure, &fate) = known.ok_or(DecodeError::unknown("failure", both))?;
+            let mut job = Pending {
+                place,
+                failure,
+                fate,
+                delivery: reader.varint("delivery")?,
+                holder: reader.varint("holder")?,
+                losses: reader.u8("losses")?,
+                rare: Rare {
+                    key: reader.get("locked key")?,
+                    error: reader.get("worker's error")?,
+                    copy: reader.option("dead letter")?,
+                }
+                .boxed(),
+                ..base
+            };
+            self.tidy(&mut job);
+            self.insert(offset, job);
+        }
+        Ok(())
+    }
+}

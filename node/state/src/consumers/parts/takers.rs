@@ -1,0 +1,77 @@
+//! The holders that take records in one dispatch, in the order of their turns.
+//!
+//! A group may have a thousand idle members and one record. So the members are looked up only as their turns come.
+
+use std::collections::VecDeque;
+
+use super::holders::Holders;
+
+/// The order is `next`, then the unseen members, then `served`. Each holder is listed with its free capacity.
+#[derive(Default)]
+pub(crate) struct Takers {
+    next: VecDeque<(u64, u64)>,
+    /// So many ready members behind the number `after` are not listed yet. The member `left_out` is none of them.
+    unseen: usize,
+    after: u64,
+    left_out: Option<u64>,
+    served: VecDeque<(u64, u64)>,
+    /// How many records all of them could take at the start.
+    pub room: u64,
+}
+
+impl Takers {
+    pub(crate) fn of(listed: impl IntoIterator<Item = (u64, u64)>) -> Self {
+        let next: VecDeque<_> = listed.into_iter().filter(|(_, capacity)| *capacity > 0).collect();
+        Self {
+            room: next.iter().map(|(_, capacity)| capacity).sum(),
+            next,
+            ..Self::default()
+        }
+    }
+
+    /// Takes the members that are not silent.
+    pub(crate) fn of_ready(holders: &Holders, left_out: Option<u64>) -> Self {
+        let (count, room) = holders.ready_totals();
+        let member = left_out
+            .and_then(|number| holders.get(number))
+            .filter(|member| !member.is_silent());
+        let its_room = member.map_or(0, |member| member.capacity(u64::MAX));
+        Self {
+            unseen: count - usize::from(its_room > 0),
+            after: holders.last_served(),
+            left_out,
+            room: room - its_room,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.next.is_empty() && self.unseen == 0 && self.served.is_empty()
+    }
+
+    /// Returns the holder of the next record. The holder `last` gets it again only if no other one can take it.
+    pub(crate) fn take(&mut self, holders: &Holders, last: Option<u64>) -> Option<u64> {
+        let is_other = |(number, _): &(u64, u64)| Some(*number) != last;
+        while !self.next.iter().any(is_other)
+            && let Some(taker) = self.advance(holders)
+        {
+            self.next.push_back(taker);
+        }
+        let (number, capacity) = self
+            .next
+            .remove(self.next.iter().position(is_other).unwrap_or(0))?;
+        self.served.extend((capacity > 1).then(|| (number, capacity - 1)));
+        Some(number)
+    }
+
+    fn advance(&mut self, holders: &Holders) -> Option<(u64, u64)> {
+        if self.unseen == 0 {
+            return self.served.pop_front();
+        }
+        let (number, member) = holders
+            .ready(self.after)
+            .find(|(number, _)| Some(*number) != self.left_out)?;
+        (self.after, self.unseen) = (number, self.unseen - 1);
+        Some((number, member.capacity(u64::MAX)))
+    }
+}

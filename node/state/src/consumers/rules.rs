@@ -1,0 +1,11 @@
+//! The rules: which transition a request or a deadline causes, and which job goes next.
+
+pub(super) mod answers;
+pub(super) mod choice;
+pub(super) mod counts;
+mod dispatch;
+pub(super) mod letters;
+pub(super) mod nats;
+pub(super) mod setup;
+mod steering;
+mod unanswered;

@@ -1,0 +1,154 @@
+//! Turns the answer of a worker into a transition. A receipt makes sure that the answer belongs to the job's current delivery.
+
+use std::ops::RangeInclusive;
+
+use wiber_protocol::{
+    jobs::DeferScope,
+    stream_op::Ack,
+    work_op::{Expiry, NATS_ID_MODULUS, Receipt, Verdict},
+};
+
+use crate::consumers::{
+    consumer::Consumer,
+    context::{Context, Source},
+    job::{Failure, Pending, Place},
+    key::Kind,
+    transition::Transition,
+};
+
+impl Consumer {
+    /// Returns what a receipt says about the consumer's creation.
+    pub fn receipt_id(&self) -> u64 {
+        match self.kind {
+            Kind::Group => self.id,
+            Kind::Nats => (self.id + self.nats.resets) % NATS_ID_MODULUS,
+        }
+    }
+
+    /// Fails unless the receipt is current.
+    pub fn check(&self, receipt: Receipt) -> Result<(), Expiry> {
+        if receipt.consumer != self.receipt_id() {
+            return Err(Expiry::Remade);
+        }
+        match self.pending().get(&receipt.offset) {
+            _ if !(1..=self.progress.delivered.0).contains(&receipt.delivery) => Err(Expiry::Foreign),
+            Some(pending) if pending.is_cancelled() => Err(Expiry::Cancelled),
+            Some(pending) if pending.is_open() && pending.delivery == receipt.delivery => Ok(()),
+            Some(pending) if pending.is_open() => Err(Expiry::Redelivered),
+            _ => Err(Expiry::Done),
+        }
+    }
+
+    /// Applies the verdict of a current receipt. Returns whether the record is done.
+    pub(crate) fn apply_verdict(&mut self, offset: u64, verdict: &Verdict, context: &Context<'_>) -> bool {
+        let attempts = self.attempts(offset);
+        let (ack, error) = match verdict {
+            Verdict::Ack => (Ack::Done, &None),
+            Verdict::Nack { delay_ms, error } => {
+                let delay_ms = delay_ms.unwrap_or_else(|| self.backoff_ms(offset, attempts));
+                (Ack::Retry(delay_ms), error)
+            }
+            Verdict::Defer { delay_ms, scope } => {
+                self.defer(offset, *delay_ms, *scope, context);
+                return false;
+            }
+            Verdict::Extend => (Ack::InProgress, &None),
+            Verdict::Reject { error } => (Ack::Terminate, error),
+            Verdict::Unsent => (Ack::Unsent(attempts), &None),
+        };
+        if let Some(error) = error {
+            let is_kept = !self.era.limits_errors()
+                || context.room.has_place_for_error(self.load())
+                || ack == Ack::Terminate
+                || self.pending().is_exhausted(&self.pending()[&offset]);
+            self.note_error(offset, is_kept.then_some(error), context);
+        }
+        let is_done = self.acknowledge(offset, ack, context);
+        if let Some(error) = error {
+            self.remember_error(offset, error, context);
+        }
+        is_done
+    }
+
+    pub(crate) fn note_error(&mut self, offset: u64, error: Option<&str>, context: &Context<'_>) {
+        if self.pending().get(&offset).is_some_and(Pending::is_open) {
+            self.pass(offset, Transition::Reported(error), context);
+        }
+    }
+
+    /// Adds the worker's error to the step of the answer that was just applied.
+    pub(crate) fn remember_error(&mut self, offset: u64, error: &str, context: &Context<'_>) {
+        (self.observers.history).add_error(offset, error, context.log_index, self.era.limits_errors());
+    }
+
+    /// Applies an answer by offset. Returns whether the job was open and has ended now.
+    pub(crate) fn acknowledge(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
+        if self.kind == Kind::Nats {
+            self.acknowledge_as_nats(offset, ack, context)
+        } else {
+            self.acknowledge_pending(offset, ack, context)
+        }
+    }
+
+    pub(super) fn acknowledge_pending(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
+        let Some(job) = self.pending().get(&offset).filter(|job| job.is_open()) else {
+            return false;
+        };
+        let (now_ms, has_dead_letters) = (context.now_ms, self.definition.rules.has_dead_letters);
+        let transition = match ack {
+            Ack::Done => Transition::Acknowledged,
+            Ack::Terminate if has_dead_letters => Transition::Rejected { due_ms: now_ms },
+            Ack::Terminate => Transition::Terminated,
+            // The dead letter does not wait for the backoff.
+            Ack::Retry(_) if has_dead_letters && self.pending().is_exhausted(job) => {
+                Transition::Nacked { due_ms: now_ms }
+            }
+            Ack::Retry(delay_ms) => Transition::Nacked {
+                due_ms: now_ms.saturating_add(self.nack_delay_ms(job.attempts, delay_ms)),
+            },
+            Ack::InProgress => {
+                let due_ms = self.timeout_ms(job.attempts, now_ms);
+                // An extension that was overtaken by the nack must not change its delay.
+                if job.place == Place::Held || (job.holder > 0 && job.failure == Some(Failure::Nacked)) {
+                    let (holder, delivery) = (job.holder, job.delivery);
+                    self.holders.note_answer(holder, delivery, due_ms);
+                    return false;
+                }
+                Transition::Extended { due_ms }
+            }
+            Ack::Unsent(attempt) if attempt == job.attempts => Transition::Unsent,
+            Ack::Unsent(_) => return false,
+        };
+        self.pass(offset, transition, context);
+        transition.final_state().is_some()
+    }
+
+    fn defer(&mut self, offset: u64, delay_ms: u64, scope: DeferScope, context: &Context<'_>) {
+        let Some(lane) = self.pending().get(&offset).map(|job| job.lane) else {
+            return;
+        };
+        let due_ms = context.now_ms.saturating_add(delay_ms);
+        self.pass(offset, Transition::Deferred { due_ms }, context);
+        // Without lanes, the whole consumer is the job's lane.
+        let is_done =
+            scope == DeferScope::Job || (scope == DeferScope::Lane && self.backlog.defer_lane(lane, due_ms));
+        if !is_done {
+            self.pace.deferred_until_ms = self.pace.deferred_until_ms.max(due_ms);
+        }
+    }
+
+    /// Returns whether the record at `offset` was delivered or left out for good.
+    pub(crate) fn has_reached(&self, offset: u64, source: Source<'_>) -> bool {
+        self.attempts(offset) > 0
+            || (offset <= self.progress.delivered.1 && !self.backlog.is_passed(offset, source))
+    }
+
+    /// Acknowledges the delivered records among `offsets`.
+    pub(crate) fn acknowledge_range(&mut self, offsets: &RangeInclusive<u64>, context: &Context<'_>) {
+        let mut next = *offsets.start();
+        while let Some((&offset, _)) = { self.pending().range(next..=*offsets.end()).next() } {
+            self.acknowledge(offset, Ack::Done, context);
+            next = offset + 1;
+        }
+    }
+}

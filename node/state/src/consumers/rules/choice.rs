@@ -1,0 +1,369 @@
+//! Chooses the jobs that a consumer delivers next. Members, pulls and NATS consumers all ask [`Consumer::choose`].
+//!
+//! A job comes by one of three ways, and a pause or a deferral stops them all:
+//!
+//! - Without lanes and limits, one [`Plan`] has all jobs: the due retries, and then those of the backlog.
+//! - With them, the lanes pick one job at a time, because each delivery changes whose turn it is.
+//! - A job that has crashed its workers is *isolated*. It goes only to a holder that asks for such a job, and keeps to the limits.
+
+use wiber_protocol::stream_op::AckPolicy;
+
+use crate::{
+    consumers::{
+        consumer::Consumer,
+        context::{Context, Source},
+        job::LaneId,
+        key::Kind,
+        parts::{
+            backlog::{Pick, Plan, plan_steps},
+            pending::Wait,
+        },
+        room::{LaneRoom, Room},
+        transition::Transition,
+    },
+    mutant::{self, Mutant},
+};
+
+/// A plan for a request takes no further message once its messages have this size.
+const PLAN_BYTES: u64 = 2 << 20;
+
+/// One dispatch makes at most this many deliveries from lanes.
+const MOST_IN_LANES: usize = 16_384;
+
+/// Which jobs a receiver may get.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Takes {
+    /// New jobs and retries.
+    Any,
+    New,
+    Isolated,
+}
+
+/// What a choice or a plan may contain.
+#[derive(Clone, Copy, Debug)]
+pub struct Wanted {
+    pub count: u64,
+    /// The caller has found no new record for the consumer below this offset.
+    pub skip_to: u64,
+    pub(crate) max_bytes: u64,
+    pub(crate) takes: Takes,
+    /// Whether costly filters shorten the search of a NATS consumer.
+    pub(crate) weighs_filters: bool,
+}
+
+impl Wanted {
+    pub fn records(count: u64, skip_to: u64) -> Self {
+        Self {
+            count,
+            skip_to,
+            max_bytes: PLAN_BYTES,
+            takes: Takes::Any,
+            weighs_filters: true,
+        }
+    }
+}
+
+/// What a choice has found besides its jobs.
+#[derive(Default)]
+pub(crate) struct Chosen {
+    /// Whether another choice could find more at once.
+    pub has_more: bool,
+    /// The offset and the attempts of each job that has ended after its last attempt, in an era without dead letters.
+    pub exhausted: Vec<(u64, u64)>,
+}
+
+enum Next {
+    Job(u64, LaneId),
+    /// A job may start after more steps, or without lanes.
+    Unfinished,
+    Nothing,
+}
+
+impl Consumer {
+    /// Calls `take` with the offset and the lane of each job that may start. `take` must deliver the job and return true. Only an
+    /// isolated job may be declined, which ends the choice.
+    pub(crate) fn choose(
+        &mut self,
+        wanted: Wanted,
+        context: &mut Context<'_>,
+        mut take: impl FnMut(&mut Self, u64, LaneId, &mut Context<'_>) -> bool,
+    ) -> Chosen {
+        if wanted.takes == Takes::Isolated {
+            let mut left = wanted.count;
+            while left > 0
+                && let Some(offset) = self.next_isolated(context)
+                && take(self, offset, 0, context)
+            {
+                left -= 1;
+            }
+            Chosen::default()
+        } else if self.backlog.has_lanes() {
+            Chosen {
+                has_more: self.choose_by_lanes(wanted, context, take),
+                exhausted: Vec::new(),
+            }
+        } else {
+            self.choose_by_plan(wanted, context, take)
+        }
+    }
+
+    /// Returns what [`Self::choose`] would do at the time `now_ms`, apart from isolated jobs. With lanes, it is a forecast.
+    pub(crate) fn plan(&self, source: Source<'_>, now_ms: u64, wanted: Wanted, room: Room) -> Plan {
+        let (pending, mut plan) = (self.pending(), self.backlog.empty_plan(wanted.skip_to, source));
+        if self.is_halted(now_ms) {
+            return plan;
+        }
+        if self.backlog.has_lanes() {
+            let (most, takes_new) = ((wanted.count, wanted.max_bytes), self.lane_room(room).takes_new);
+            self.backlog
+                .foresee(&mut plan, most, takes_new, pending, now_ms, source);
+            return plan;
+        }
+        let most_retries = if wanted.takes == Takes::Any {
+            plan_steps()
+        } else {
+            0
+        };
+        for offset in pending.due(Wait::Retry, now_ms).take(most_retries) {
+            let job = &pending[&offset];
+            match source
+                .size_of(offset, job.copy)
+                .filter(|_| !pending.is_exhausted(job))
+            {
+                None => plan.abandoned.push(offset),
+                Some(_) if plan.offsets.len() as u64 >= wanted.count || plan.bytes >= wanted.max_bytes => {
+                    return plan;
+                }
+                Some(size) => plan.add(offset, size),
+            }
+        }
+        let mut left = wanted.count - plan.offsets.len() as u64;
+        if self.definition.ack_policy != AckPolicy::None {
+            let mut load = self.load();
+            load.pending = load.pending.saturating_sub(plan.abandoned.len() as u64);
+            left = left.min(room.for_new(load, self.definition.max_pending));
+        }
+        let most_steps = if wanted.weighs_filters && self.kind == Kind::Nats {
+            self.selector(source.name).visits(plan_steps())
+        } else {
+            plan_steps()
+        };
+        self.backlog
+            .plan_new(&mut plan, left, wanted.max_bytes, most_steps, source);
+        plan
+    }
+
+    fn choose_by_plan(
+        &mut self,
+        wanted: Wanted,
+        context: &mut Context<'_>,
+        mut take: impl FnMut(&mut Self, u64, LaneId, &mut Context<'_>) -> bool,
+    ) -> Chosen {
+        let (source, is_group) = (context.source, self.kind == Kind::Group);
+        let (plan, start) = (
+            self.plan(source, context.now_ms, wanted, context.room),
+            source.topic.log_start_offset,
+        );
+        if is_group {
+            self.tell_deleted(&plan, start);
+        }
+        let abandoned = plan
+            .abandoned
+            .iter()
+            .map(|offset| (*offset, &self.pending()[offset]));
+        let exhausted = abandoned.filter(|(_, job)| self.pending().is_exhausted(job));
+        let exhausted: Vec<_> = exhausted.map(|(offset, job)| (offset, job.attempts)).collect();
+        self.progress.exhausted += exhausted.len() as u64;
+        self.backlog.follow_search(&plan, source);
+        for offset in &plan.abandoned {
+            self.abandon(*offset, context);
+        }
+        self.backlog.release_emptied(&plan, source);
+        if is_group {
+            self.backlog.advance_to(start);
+            self.progress.reach(start - 1);
+        }
+        for offset in &plan.offsets {
+            take(self, *offset, 0, context);
+        }
+        if !is_group {
+            // A late return of an earlier consumer can lie ahead of the search.
+            self.backlog.move_to(plan.next);
+        }
+        let has_room = (plan.offsets.len() as u64) < wanted.count;
+        Chosen {
+            has_more: has_room && (plan.is_unfinished || plan.has_other_effects()),
+            exhausted,
+        }
+    }
+
+    /// Tells the members of the jobs that a plan gives up or passes because the topic now begins at `start`.
+    fn tell_deleted(&mut self, plan: &Plan, start: u64) {
+        let next = self.backlog.next();
+        let deleted = plan.abandoned.iter().copied().filter(|offset| *offset < start);
+        let deleted = deleted.chain([next, start - 1].into_iter().filter(|_| next < start));
+        if let Some((first, last)) = deleted.clone().min().zip(deleted.max()) {
+            self.backlog.note_skip(first, last);
+        }
+    }
+
+    /// Returns whether another choice could find more.
+    fn choose_by_lanes(
+        &mut self,
+        wanted: Wanted,
+        context: &mut Context<'_>,
+        mut take: impl FnMut(&mut Self, u64, LaneId, &mut Context<'_>) -> bool,
+    ) -> bool {
+        let (source, mut steps, mut bytes, mut most) = (context.source, plan_steps(), 0, u64::MAX);
+        if self.kind == Kind::Group {
+            self.progress.reach(source.topic.log_start_offset - 1);
+            most = MOST_IN_LANES as u64;
+        }
+        for taken in 0..most {
+            if taken >= wanted.count || bytes >= wanted.max_bytes {
+                return false;
+            }
+            let (offset, lane) = match self.next_in_lanes(wanted.takes == Takes::Any, &mut steps, context) {
+                Next::Job(offset, lane) => (offset, lane),
+                Next::Unfinished => return true,
+                Next::Nothing => return false,
+            };
+            if wanted.max_bytes < u64::MAX {
+                bytes += source.size_of(offset, self.copy_of(offset)).unwrap_or(0);
+            }
+            take(self, offset, lane, context);
+            self.backlog.sort_after_start(lane, &mut steps, source);
+        }
+        true
+    }
+
+    /// Chooses one job. `takes_due` says whether it may be a redelivery.
+    fn next_in_lanes(&mut self, takes_due: bool, steps: &mut usize, context: &Context<'_>) -> Next {
+        let (source, now_ms) = (context.source, context.now_ms);
+        while !self.is_halted(now_ms) {
+            if !self.tend_lanes(steps, context) || *steps == 0 || self.backlog.can_drop_lanes() {
+                return Next::Unfinished;
+            }
+            if self.allowance(now_ms) == 0 {
+                break;
+            }
+            match self
+                .backlog
+                .pick(takes_due, self.lane_room(context.room), steps, now_ms, source)
+            {
+                Pick::Nothing => break,
+                Pick::Unfinished => return Next::Unfinished,
+                Pick::Again => {}
+                Pick::Due(offset, _) if source.size_of(offset, self.copy_of(offset)).is_none() => {
+                    self.abandon(offset, context);
+                    *steps -= 1;
+                }
+                Pick::Due(offset, _) if self.pending()[&offset].is_isolated() => {
+                    self.pass(offset, Transition::Returned, context);
+                    return Next::Unfinished;
+                }
+                Pick::New(offset, lane) | Pick::Due(offset, lane) => {
+                    self.backlog.pass_turn(lane);
+                    return Next::Job(offset, lane);
+                }
+            }
+        }
+        Next::Nothing
+    }
+
+    /// Moves the due retries into their lanes, and ends the waits that are over. Returns whether a job may be chosen now.
+    fn tend_lanes(&mut self, steps: &mut usize, context: &Context<'_>) -> bool {
+        if !self.backlog.ask_for_job() {
+            return false;
+        }
+        while let Some(offset) = self.pending().first_due(Wait::Retry, context.now_ms) {
+            if *steps == 0 {
+                return false;
+            }
+            *steps = steps.saturating_sub(2);
+            self.end_overdue(offset, context);
+            self.pass(offset, Transition::Ready, context);
+        }
+        self.backlog.release_lanes(context.now_ms, steps)
+    }
+
+    /// Returns the first due job that must go alone, if the limits let it start.
+    fn next_isolated(&mut self, context: &Context<'_>) -> Option<u64> {
+        let now_ms = context.now_ms;
+        loop {
+            let offset = self
+                .pending()
+                .first_due(Wait::Alone, now_ms)
+                .filter(|_| !self.is_halted(now_ms))?;
+            if context.source.size_of(offset, self.copy_of(offset)).is_none() {
+                self.abandon(offset, context);
+                continue;
+            }
+            if !self.backlog.has_lanes() {
+                return Some(offset);
+            }
+            self.end_overdue(offset, context);
+            if !self.tend_lanes(&mut plan_steps(), context) || self.allowance(now_ms) == 0 {
+                return None;
+            }
+            if self.backlog.is_lane_open(self.pending()[&offset].lane) {
+                return Some(offset);
+            }
+            // Only its lane is in the way. It waits there, so that it holds up no isolated job of another lane.
+            self.pass(offset, Transition::Ready, context);
+        }
+    }
+
+    /// Returns how many jobs the limits of the whole consumer let start.
+    pub(crate) fn allowance(&self, now_ms: u64) -> u64 {
+        self.backlog.allowance(self.pending(), now_ms)
+    }
+
+    pub(crate) fn lane_room(&self, room: Room) -> LaneRoom {
+        room.for_lanes(self.load(), self.definition.max_pending)
+    }
+
+    /// Returns whether the consumer must deliver nothing.
+    pub(crate) fn is_halted(&self, now_ms: u64) -> bool {
+        (self.definition.settings.paused && !mutant::is_broken(Mutant::PauseIgnored))
+            || self.deferred_until_ms(now_ms).is_some()
+    }
+
+    /// Returns until when a `defer` holds back the whole consumer, if that is later than `now_ms`.
+    pub fn deferred_until_ms(&self, now_ms: u64) -> Option<u64> {
+        Some(self.pace.deferred_until_ms).filter(|until_ms| *until_ms > now_ms)
+    }
+
+    /// Returns when the next pending job can be delivered again or times out.
+    pub fn due_ms(&self) -> Option<u64> {
+        let firsts = [Wait::Retry, Wait::Alone].map(|wait| self.pending().first_ms(wait));
+        let due_ms = firsts
+            .into_iter()
+            .flatten()
+            .min()
+            .filter(|_| !self.definition.settings.paused)?;
+        Some(self.deferred_until_ms(due_ms).unwrap_or(due_ms))
+    }
+
+    /// Returns when the passing of time can next let a job be delivered.
+    pub fn chance_ms(&self, now_ms: u64) -> Option<u64> {
+        if self.backlog.has_lanes() {
+            // A job that is due waits for a limit.
+            self.later_ms(now_ms)
+        } else {
+            self.deferred_until_ms(now_ms).or(self.due_ms())
+        }
+    }
+
+    /// Returns the next time after `now_ms` at which a job is due, a deferral ends or a rate allows more.
+    pub(crate) fn later_ms(&self, now_ms: u64) -> Option<u64> {
+        let later = |wait| Some(self.pending().waiting(wait).range((now_ms + 1, 0)..).next()?.0);
+        let times = [
+            self.deferred_until_ms(now_ms),
+            later(Wait::Retry),
+            later(Wait::Alone),
+            self.backlog.lanes_open_ms(now_ms),
+        ];
+        times.into_iter().flatten().min()
+    }
+}

@@ -1,0 +1,195 @@
+//! Keeps the ledger of a consumer in step with its other parts, and tells the topics which records it no longer needs.
+
+use wiber_protocol::{
+    jobs::{JobCounts, JobState},
+    life::LifeStepKind as Step,
+    stream_op::AckPolicy,
+};
+
+use crate::{
+    Topics,
+    consumers::{
+        consumer::Consumer,
+        context::{Context, Source},
+        job::Place,
+        key::{Key, Kind},
+        parts::{
+            ledger::{Ledger, Unended},
+            pending::Wait,
+        },
+    },
+};
+
+/// The history gets this many of the jobs that one change cancels or loses.
+const REMEMBERED_ENDS: usize = 1_024;
+
+/// What a consumer no longer needs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Ended {
+    /// Jobs that are done or dead.
+    Jobs,
+    Cancelled,
+    /// Messages that were sent without a wait for acknowledgements. That does not end them as jobs.
+    Sent,
+    /// Records of its dead-letter topic.
+    Letters,
+    /// Any records: the consumer is deleted or moved, or has another filter.
+    Interest,
+}
+
+impl Consumer {
+    /// Begins the ledger of a consumer that is new, or whose era has just begun to count jobs.
+    pub(crate) fn open_ledger(&mut self, key: &Key, topics: &Topics) {
+        if !self.era.counts_jobs() || self.ledger.is_some() {
+            return;
+        }
+        let source = self.source(key, topics);
+        // An older consumer has not counted the passed records of its keys.
+        self.backlog.count_all_passed(source);
+        let reached = self
+            .progress
+            .delivered
+            .0
+            .saturating_sub(self.progress.redeliveries)
+            + self.backlog.passed_records(source).0;
+        // An older consumer does not know where it began, or whether it was moved. But if it has had as many jobs as there are
+        // offsets behind it, it has skipped none, unless it has had some twice.
+        let first = if reached + 1 == self.backlog.next()
+            && self.marks.count() == 0
+            && !self.observers.history.has_begun_twice()
+        {
+            1
+        } else {
+            self.backlog.position(source)
+        };
+        let dead = if self.definition.rules.has_dead_letters {
+            self.open_letters(key, topics).max(self.parked_count())
+        } else {
+            0
+        };
+        self.ledger = Some(Ledger::open(dead, first, self.unended(source)).into());
+        self.configure_lanes(false, source);
+        self.backlog.flush_lanes();
+    }
+
+    /// Begins the counters again, after the consumer was moved or has got another filter.
+    pub(super) fn restart_counts(&mut self, source: Source<'_>) {
+        self.backlog.take_found();
+        self.observers.dismissal.restart();
+        self.edit_ledger(source, Ledger::restart);
+    }
+
+    /// Adds the jobs that were deleted before their delivery to the counters.
+    pub(crate) fn settle_counts(&mut self, source: Source<'_>) {
+        self.edit_ledger(source, Ledger::settle);
+    }
+
+    fn edit_ledger(&mut self, source: Source<'_>, change: impl FnOnce(&mut Ledger, Unended<'_>)) {
+        if let Some(mut ledger) = self.ledger.take() {
+            change(&mut ledger, self.unended(source));
+            self.ledger = Some(ledger);
+        }
+    }
+
+    fn unended<'a>(&'a self, source: Source<'a>) -> Unended<'a> {
+        Unended {
+            backlog: &self.backlog,
+            others: self.pending_count() - self.parked_count() + self.given_up_count(),
+            source,
+        }
+    }
+
+    /// Returns whether the ledger waits for a record that matches the filter.
+    pub(crate) fn is_quiet(&self) -> bool {
+        self.ledger.as_ref().is_some_and(|ledger| ledger.is_quiet())
+    }
+
+    /// Ends a change of the consumer. Tells `report` what the topics must know of it.
+    pub(crate) fn close_change(&mut self, context: &Context<'_>, mut report: impl FnMut(Ended, u64)) {
+        self.end_fated(context);
+        let (source, Some(ledger)) = (context.source, &mut self.ledger) else {
+            return;
+        };
+        ledger.look_ahead(&self.backlog, source);
+        self.backlog.trim_cancelled(source);
+        let news = ledger.take_news();
+        let (deletes_done, forgotten) = (
+            source.topic.deletes_done(),
+            news.ends.len().saturating_sub(REMEMBERED_ENDS),
+        );
+        for (at, &(offset, state, attempts)) in news.ends.iter().enumerate() {
+            match state {
+                JobState::Cancelled if deletes_done || self.kind == Kind::Nats => {
+                    report(Ended::Cancelled, offset);
+                }
+                _ if !deletes_done => {}
+                _ if self.definition.ack_policy == AckPolicy::None => report(Ended::Sent, offset),
+                _ => report(Ended::Jobs, offset),
+            }
+            let step = match state {
+                JobState::Cancelled if at >= forgotten => Step::Cancelled,
+                JobState::Lost if at >= forgotten => Step::Lost,
+                _ => continue,
+            };
+            if let Some(step) = self.remember(step, offset, context) {
+                step.attempt = attempts;
+            }
+        }
+        for offset in news.letters {
+            report(Ended::Letters, offset);
+        }
+        if news.has_other_needs && deletes_done {
+            report(Ended::Interest, 0);
+        }
+        if let Some(ledger) = &mut self.ledger {
+            ledger.reuse(news.ends);
+        }
+    }
+
+    /// Counts the jobs at the time `now_ms`. Under a filter, `backlog` is the number of selected records ahead of the search;
+    /// without it, all count.
+    pub fn counts(&self, key: &Key, topics: &Topics, now_ms: u64, backlog: Option<u64>) -> JobCounts {
+        let (source, tally) = (self.source(key, topics), |state| self.pending().tally().of(state));
+        let (position, topic) = (self.backlog.position(source), source.topic);
+        let stored = if self.is_quiet() {
+            0
+        } else {
+            topic.count(position..u64::MAX)
+        };
+        let backlog = backlog.filter(|_| !self.selector(source.name).wants_all_from(position));
+        let waiting = backlog.unwrap_or(stored).min(stored) + self.backlog.passed_records(source).0;
+        let timed_out = self.timed_out(now_ms);
+        let mut counts = JobCounts {
+            waiting: waiting.saturating_sub(self.backlog.cancelled(source).count() as u64)
+                + tally(JobState::Waiting),
+            running: tally(JobState::Running) - timed_out,
+            retrying: tally(JobState::Retrying) + timed_out,
+            dead: self.open_letters(key, topics).max(self.parked_count()),
+            ..JobCounts::default()
+        };
+        let Some(ledger) = &self.ledger else { return counts };
+        let dead = ledger.has_dead().then(|| topics.get(&key.dead_topic())).flatten();
+        let is_deleted = |letter: u64| dead.is_none_or(|dead| dead.size_of(letter).is_none());
+        let without_letter = self.parked().filter(|(of, _)| is_deleted(of.dead_offset)).count() as u64;
+        let open_letters = dead.map_or(0, |dead| self.marks.unmarked_in(dead)) + without_letter;
+        let ends = ledger.ends(self.unended(source), dead, open_letters);
+        counts.dead = ends.dead + self.given_up_count();
+        counts.done = ends.done;
+        counts.lost = ends.lost + tally(JobState::Lost);
+        counts.cancelled = ends.cancelled + tally(JobState::Cancelled);
+        counts
+    }
+
+    /// Counts the deliveries without a holder whose time is over. Nothing notes that before their next delivery.
+    fn timed_out(&self, now_ms: u64) -> u64 {
+        const MOST_VISITS: usize = 65_536;
+        if self.pending().tally().of(JobState::Running) == self.pending().tally().held {
+            return 0;
+        }
+        let due = self.pending().due(Wait::Retry, now_ms).take(MOST_VISITS);
+        let pending = due.map(|offset| &self.pending()[&offset]);
+        pending
+            .filter(|of| of.place == Place::Waiting && of.state() == JobState::Running)
+            .count() as u64
+    }
+}

@@ -1,0 +1,201 @@
+//! Decides which holder of a group gets each job. `choice.rs` chooses the jobs, and `unanswered.rs` takes them back.
+//!
+//! Members take turns and get one record at a time, up to their limits. Two rules keep a broken worker or job from
+//! spending the attempts of healthy jobs:
+//!
+//! - A record whose member was lost twice goes alone, to a holder that has nothing else. The next crash names its cause.
+//! - A member is *silent* from a timeout until its next answer. While the group has another worker, a silent member gets
+//!   one new record at a time and no redelivery. A sole member is held to one record after a few more timeouts, and later
+//!   gets a redelivery only each time that its silence has doubled.
+
+use wiber_protocol::{group_report::GroupEventKind as Event, work_op::Joiner};
+
+use super::choice::{Takes, Wanted};
+use crate::consumers::{
+    consumer::{Consumer, Receiver},
+    context::Context,
+    parts::{backlog::plan_steps, holders::Holder, pending::Wait, takers::Takers},
+};
+
+/// A sole silent member gets all that it can hold for this many timeouts. It may collect a batch before it answers.
+const BATCH_TIMEOUTS: u64 = 3;
+/// A sole silent member counts as hung after the timeouts of this many records with all their attempts.
+const RECORDS_TO_HANG: u64 = 4;
+
+impl Consumer {
+    /// Makes the group dispatch at the end of the entry, if a member could get something.
+    pub(crate) fn schedule_dispatch(&mut self, now_ms: u64) {
+        self.pace.wake_ms = if self.holders.member_count() > 0 {
+            Some(self.pace.wake_ms.unwrap_or(now_ms).min(now_ms))
+        } else {
+            self.holders.next_deadline().map(|(due_ms, _)| due_ms)
+        };
+    }
+
+    pub(crate) fn join(&mut self, member: Holder, date_ms: u64) {
+        let address = member.address.as_deref().map(str::to_owned);
+        let skips_before = self.backlog.skips().last_number();
+        let number = self.holders.add(Holder {
+            skips_before,
+            ..member
+        });
+        self.observers
+            .events
+            .note_member(date_ms.cast_signed(), Event::Joined, number, address, &[]);
+    }
+
+    /// Acts on the deadlines, and gives the members what they can take. Returns the number of visited records.
+    pub(crate) fn dispatch(&mut self, context: &mut Context<'_>) -> u64 {
+        let before = (self.progress.delivered.0, self.backlog.next());
+        self.expire(context);
+        let again_ms = (self.holders.member_count() > 0).then(|| self.serve_members(context));
+        let deadline_ms = self.holders.next_deadline().map(|(due_ms, _)| due_ms);
+        self.pace.wake_ms = earliest([again_ms.flatten(), deadline_ms]);
+        self.pace.has_capacity = self.holders.have_room();
+        let only_waits = self.pace.has_capacity && self.pace.wake_ms.is_none() && self.pending().is_empty();
+        self.backlog.idle_if(only_waits, context.source);
+        self.progress.delivered.0 - before.0 + (self.backlog.next() - before.1).min(plan_steps() as u64)
+    }
+
+    /// Serves the isolated jobs, then the members that answer, and then the silent ones. Returns when to do so again.
+    fn serve_members(&mut self, context: &mut Context<'_>) -> Option<u64> {
+        let now_ms = context.now_ms;
+        let pulled_until_ms = Some(self.active_ms + 2 * self.timeout_ms(1, 0))
+            .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms);
+        let is_responsive = |(_, member): (u64, &Holder)| !member.is_silent() && member.remaining > 0;
+        let has_other_worker = pulled_until_ms.is_some() || self.holders.members().any(is_responsive);
+
+        let draining = self.hand_out_isolated(has_other_worker, context);
+        let awaited = draining.and_then(|_| self.pending().first_due(Wait::Alone, now_ms));
+        self.reserve_lane_of(awaited, true);
+        let ready = Takers::of_ready(&self.holders, draining);
+        let mut again_ms = self
+            .hand_out(ready, Takes::Any, u64::MAX, context)
+            .then_some(now_ms);
+
+        let silent = self.silent_takers(draining, has_other_worker, now_ms);
+        if !silent.is_empty() {
+            let paused_ms = self.redelivery_paused_until_ms(now_ms);
+            let takes = if has_other_worker || paused_ms.is_some() {
+                Takes::New
+            } else {
+                Takes::Any
+            };
+            let more_ms = self.hand_out(silent, takes, u64::MAX, context).then_some(now_ms);
+            again_ms = earliest([again_ms, paused_ms, more_ms, pulled_until_ms]);
+        }
+        self.reserve_lane_of(awaited, false);
+
+        // Nothing is left that a silent member could answer.
+        if self.pending().len() == self.pending().parked().len() {
+            self.holders.end_all_silence();
+        }
+        earliest([again_ms, self.later_ms(now_ms)])
+    }
+
+    fn silent_takers(&self, draining: Option<u64>, has_other_worker: bool, now_ms: u64) -> Takers {
+        let members = self
+            .holders
+            .silent()
+            .filter(|(number, _)| Some(*number) != draining);
+        let batch_ms = BATCH_TIMEOUTS * self.timeout_ms(1, 0);
+        Takers::of(members.map(|(number, member)| {
+            let is_probed = (member.silent_since_ms)
+                .is_some_and(|since_ms| has_other_worker || now_ms >= since_ms + batch_ms);
+            (number, member.capacity(if is_probed { 1 } else { u64::MAX }))
+        }))
+    }
+
+    fn reserve_lane_of(&mut self, offset: Option<u64>, reserves: bool) {
+        if let Some(lane) = offset.and_then(|offset| Some(self.pending().get(&offset)?.lane)) {
+            self.backlog.reserve_lane(lane, reserves);
+        }
+    }
+
+    /// If all members hang, returns when they get their next redelivery. They must get some, because ignoring a record is
+    /// also a way to fail it.
+    fn redelivery_paused_until_ms(&self, now_ms: u64) -> Option<u64> {
+        let since_ms = self
+            .members()
+            .try_fold(0, |latest, member| Some(member.silent_since_ms?.max(latest)))?;
+        let timeout_ms = self.timeout_ms(1, 0).max(1);
+        let timeouts = (now_ms - since_ms) / timeout_ms;
+        let hangs = timeouts >= RECORDS_TO_HANG * self.definition.max_deliveries()?.max(BATCH_TIMEOUTS + 1);
+        (hangs && !timeouts.is_power_of_two()).then(|| since_ms + timeouts.next_power_of_two() * timeout_ms)
+    }
+
+    /// Gives up to `max` jobs to a new holder, and returns their number.
+    pub(crate) fn pull(&mut self, token: u64, max: u64, context: &mut Context<'_>) -> u64 {
+        self.expire(context);
+        self.active_ms = context.now_ms.max(1);
+        let joiner = Joiner {
+            token,
+            max_in_flight: max,
+            limit: max,
+            extends: false,
+            address: None,
+        };
+        let number = self.holders.add(Holder::new(&joiner, None, context.now_ms));
+        let received = |of: &Self| of.holders.get(number).map_or(0, |holder| holder.received);
+        let max_bytes = Wanted::records(max, 0).max_bytes;
+        self.hand_out(Takers::of([(number, 1)]), Takes::Isolated, max_bytes, context);
+        if received(self) == 0 {
+            self.hand_out(Takers::of([(number, max)]), Takes::Any, max_bytes, context);
+        }
+        let count = received(self);
+        if count == 0 {
+            self.holders.remove(number);
+        }
+        count
+    }
+
+    /// Gives isolated jobs to idle members. If some are left, returns a member that must become idle for them.
+    fn hand_out_isolated(&mut self, has_other_worker: bool, context: &mut Context<'_>) -> Option<u64> {
+        let wanted = Wanted {
+            takes: Takes::Isolated,
+            ..Wanted::records(u64::MAX, 0)
+        };
+        let mut draining = None;
+        self.choose(wanted, context, |group, offset, lane, context| {
+            let is_fit = |(_, of): &(u64, &Holder)| of.remaining > 0 && !(has_other_worker && of.is_silent());
+            // A member that has an isolated job is the next to become idle, so the others can go on.
+            let fit = group.holders.members().filter(is_fit);
+            let best = fit.min_by_key(|(_, member)| (member.held.len(), !member.is_alone));
+            let Some((number, true)) = best.map(|(number, member)| (number, member.held.is_empty())) else {
+                draining = best.map(|(number, _)| number);
+                return false;
+            };
+            group.deliver(offset, lane, Receiver::Holder(number), context);
+            true
+        });
+        draining
+    }
+
+    /// Gives jobs to `takers` in turn. Returns whether they could get more at once. A member reads its jobs page by page, so only a
+    /// pull needs `max_bytes`.
+    fn hand_out(
+        &mut self,
+        mut takers: Takers,
+        takes: Takes,
+        max_bytes: u64,
+        context: &mut Context<'_>,
+    ) -> bool {
+        let wanted = Wanted {
+            max_bytes,
+            takes,
+            ..Wanted::records(takers.room, 0)
+        };
+        let chosen = self.choose(wanted, context, |group, offset, lane, context| {
+            let last = group.pending().get(&offset).map(|job| job.holder);
+            let number = (takers.take(&group.holders, last))
+                .expect("no more jobs are chosen than the holders can take");
+            group.deliver(offset, lane, Receiver::Holder(number), context);
+            true
+        });
+        chosen.has_more
+    }
+}
+
+fn earliest(times: impl IntoIterator<Item = Option<u64>>) -> Option<u64> {
+    times.into_iter().flatten().min()
+}

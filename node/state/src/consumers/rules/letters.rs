@@ -1,0 +1,197 @@
+//! Dead letters: when a record needs one, and how it is redriven or dropped.
+//!
+//! The state has no bodies, so the leader reads an exhausted record and publishes its copy. That one record stores the dead
+//! letter and finishes the original. A redrive deletes nothing: it marks the dead letter, and makes the original's offset
+//! pending again. If the original is deleted, the dead letter stands in for it.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    life::LifeStepKind as Step,
+    work_op::{Letter, WorkOutcome},
+};
+
+use crate::{
+    Topic,
+    consumers::{
+        consumer::Consumer,
+        context::{Context, Source},
+        job::Failure,
+        key::Kind,
+        parts::pending::Wait,
+        transition::Transition,
+    },
+};
+
+/// A record that needs its dead letter.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DueLetter {
+    pub offset: u64,
+    pub attempts: u64,
+    pub failure: Option<Failure>,
+    pub error: Option<Arc<str>>,
+}
+
+impl Consumer {
+    /// Returns the records whose dead letters are due.
+    pub fn due_letters(&self, now_ms: u64) -> impl Iterator<Item = DueLetter> {
+        self.pending().due(Wait::Letter, now_ms).map(|offset| {
+            let job = &self.pending()[&offset];
+            DueLetter {
+                offset,
+                attempts: job.attempts,
+                failure: job
+                    .failure
+                    .or((self.kind == Kind::Nats).then_some(Failure::Timeout)),
+                error: job.error.clone(),
+            }
+        })
+    }
+
+    pub fn needs_dead_letter(&self, offset: u64, now_ms: u64) -> bool {
+        let pending = self.pending().get(&offset);
+        pending.is_some_and(|pending| {
+            pending.due_ms <= now_ms
+                && self
+                    .pending()
+                    .waiting(Wait::Letter)
+                    .contains(&(pending.due_ms, offset))
+        })
+    }
+
+    /// Notes that the job at `offset` has its dead letter, which is the newest record of `dead`.
+    pub(crate) fn note_dead_letter(&mut self, offset: u64, dead: &Topic, context: &Context<'_>) {
+        self.follow_dead_topic(dead);
+        if let Some(ledger) = &mut self.ledger {
+            ledger.list_letter(offset, dead);
+        }
+        let has_key = self.pending().get(&offset).is_some_and(|job| job.key.is_some());
+        let (letter, parks) = (dead.high_watermark, has_key && self.definition.holds());
+        self.pass(offset, Transition::Dead { letter, parks }, context);
+    }
+
+    /// Forgets the offsets of an earlier dead-letter topic, and the marks of deleted dead letters.
+    fn follow_dead_topic(&mut self, dead: &Topic) {
+        if self.marks.follow(dead) {
+            self.forget_copies();
+            if let Some(ledger) = &mut self.ledger {
+                ledger.forget_letters();
+            }
+        }
+    }
+
+    /// Marks the dead letters that have no mark yet, and with `redrives` makes their jobs pending.
+    pub(crate) fn settle(
+        &mut self,
+        letters: &[Letter],
+        redrives: bool,
+        dead: Option<&Topic>,
+        context: &mut Context<'_>,
+    ) -> WorkOutcome {
+        if let Some(dead) = dead {
+            self.follow_dead_topic(dead);
+        }
+        if self.marks.is_full() {
+            return WorkOutcome::TooManyMarks;
+        }
+        // The topic may have begun at offset 1 again since the node checked the letters.
+        let is_checked = redrives && self.era.knows_own_letters();
+        let end = if is_checked {
+            context.source.topic.high_watermark
+        } else {
+            u64::MAX
+        };
+        let with_dead = &Context {
+            source: Source {
+                dead,
+                ..context.source
+            },
+            woken: &mut Vec::new(),
+            ..*context
+        };
+        let mut count = 0;
+        for &letter in letters.iter().filter(|letter| letter.offset <= end) {
+            let is_settled = if letter.is_given_up() {
+                (!(redrives && self.is_full()))
+                    .then(|| self.settle_given_up(letter.offset, redrives, context))
+            } else {
+                self.settle_letter(letter, redrives, with_dead)
+            };
+            match is_settled {
+                Some(is_settled) => count += u64::from(is_settled),
+                None => return WorkOutcome::Full(count),
+            }
+        }
+        WorkOutcome::Done(count)
+    }
+
+    /// Returns whether the letter was open, or `None` if the consumer has no room for its job.
+    fn settle_letter(
+        &mut self,
+        Letter { dead_offset, offset }: Letter,
+        redrives: bool,
+        context: &Context<'_>,
+    ) -> Option<bool> {
+        let is_stored = (context.source.dead).is_some_and(|dead| dead.size_of(dead_offset).is_some());
+        let is_parked = self.pending().parked().contains(&offset);
+        if (is_stored && self.marks.contains(dead_offset)) || !(is_stored || is_parked) {
+            return Some(false);
+        }
+        let copy = is_stored.then_some(dead_offset);
+        let is_requeued = redrives && (is_parked || self.needs_redrive(offset, context.source));
+        if is_requeued && !is_parked && self.is_full() {
+            return None;
+        }
+        if let Some(ledger) = &mut self.ledger {
+            ledger.count_settled(offset, copy, self.marks.inherited());
+            if !is_requeued {
+                ledger.count_unqueued(redrives);
+                ledger.release_letters(copy);
+            }
+        }
+        if is_requeued {
+            self.requeue(offset, copy, context);
+        } else if !redrives && is_parked && (!is_stored || self.copy_of(offset) == copy) {
+            self.pass(offset, Transition::Unparked, context);
+        }
+        self.remember(
+            if redrives { Step::Redriven } else { Step::Dropped },
+            offset,
+            context,
+        );
+        if is_stored {
+            self.marks.insert(dead_offset);
+        }
+        Some(true)
+    }
+
+    fn is_full(&self) -> bool {
+        self.load().pending >= self.definition.max_pending
+    }
+
+    /// Returns false for a record that is on its way anyhow, because the group was moved back.
+    fn needs_redrive(&self, offset: u64, source: Source<'_>) -> bool {
+        let is_ahead = offset >= self.backlog.next() && source.topic.size_of(offset).is_some();
+        offset > 0
+            && !is_ahead
+            && !self.backlog.is_passed(offset, source)
+            && !self.pending().contains_key(&offset)
+    }
+
+    /// Marks the dead letters of the jobs that run again because the group is moved to `next`, so that no job has two states.
+    pub(super) fn settle_from(&mut self, next: u64, source: Source<'_>) {
+        let Some(ledger) = &mut self.ledger else { return };
+        let letters = ledger
+            .letters()
+            .range(next..)
+            .map(|(offset, letter)| (*offset, *letter));
+        let runs_again = |(offset, _): &(u64, u64)| {
+            source.topic.size_of(*offset).is_some() && self.backlog.selects(*offset, source)
+        };
+        for (offset, letter) in letters.filter(runs_again).collect::<Vec<_>>() {
+            ledger.count_settled(offset, Some(letter), self.marks.inherited());
+            ledger.release_letters([letter]);
+            self.marks.insert(letter);
+        }
+    }
+}

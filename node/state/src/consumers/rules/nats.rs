@@ -1,0 +1,496 @@
+//! The rules that only NATS consumers have, where they do as `nats-server` does.
+//!
+//! They deliver on a node's request and have no holders. They may need no acknowledgement, or take one for all earlier messages.
+//! They give up messages without a dead letter, follow deletions at once, expire, and can be reset.
+
+use wiber_protocol::{
+    jobs::JobState,
+    life::LifeStepKind as Step,
+    record::Record,
+    stream_op::{Ack, AckPolicy, ConsumerDefinition, DeliveryRequest},
+};
+
+use super::choice::Wanted;
+use crate::{
+    consumers::{
+        consumer::{Consumer, Grant, Receiver},
+        context::{Context, Source},
+        job::{Failure, Pending},
+        key::Kind,
+        parts::pending::Wait,
+        transition::Transition,
+    },
+    topic::Work,
+};
+
+/// One entry gives up at most this many messages of a consumer.
+const GIVEN_UP_AT_ONCE: usize = 256;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum AdvisoryKind {
+    MaxDeliveries,
+    Terminated,
+    Naked,
+    /// A sampled acknowledgement, which came after this many milliseconds.
+    Acknowledged(u64),
+}
+
+/// The result of a [`wiber_protocol::stream_op::DeliveryRequest`].
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Delivery {
+    pub receiver: u64,
+    pub grants: Vec<Grant>,
+    /// See [`Consumer::receipt_id`].
+    pub receipt_id: u64,
+    /// Whether the stream keeps the messages until the node acknowledges them, because no client will.
+    pub awaits_sending: bool,
+    /// Before log format 3: the offset and the attempts of each message whose last attempt was not acknowledged.
+    pub exhausted: Vec<(u64, u64)>,
+    /// [`Consumer::next_offset`] after the delivery.
+    pub next: u64,
+}
+
+/// Deliveries and answers.
+impl Consumer {
+    /// Delivers for the `request` in `record`.
+    pub(crate) fn serve(
+        &mut self,
+        request: &DeliveryRequest,
+        record: &Record,
+        context: &mut Context<'_>,
+    ) -> Delivery {
+        let wanted = Wanted {
+            weighs_filters: self.era.weighs_all_work(),
+            ..Wanted::records(request.count, request.skip_to)
+        };
+        let mut grants = Vec::new();
+        let chosen = self.choose(wanted, context, |consumer, offset, lane, context| {
+            grants.push(consumer.deliver(offset, lane, Receiver::Node(&record.node), context));
+            true
+        });
+        self.nats.turns.note(&record.node, !grants.is_empty());
+        if !grants.is_empty() {
+            self.nats.delivered_us = Some(record.corrected_us);
+        }
+        Delivery {
+            grants,
+            exhausted: chosen.exhausted,
+            next: self.backlog.next(),
+            ..Delivery::default()
+        }
+    }
+
+    /// Notes that a node has found no new message below `offset`. With order by key or lanes, only `apply` may pass messages.
+    pub fn skip_to(&mut self, offset: u64) {
+        self.backlog.move_to(self.backlog.skipped_to(offset));
+    }
+
+    /// Returns whether an answer also acknowledges all earlier messages.
+    pub(crate) fn covers_earlier(&self, ack: Ack) -> bool {
+        self.definition.ack_policy == AckPolicy::All
+            && (ack == Ack::Done || (ack == Ack::Terminate && self.era.has_receipts()))
+    }
+
+    pub(super) fn acknowledge_as_nats(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> bool {
+        if self.covers_earlier(ack) {
+            self.acknowledge_below(offset, context);
+        }
+        if let Some(has_ended) = self.acknowledge_kept(offset, ack, context) {
+            return has_ended;
+        }
+        let Some(job) = self.pending().get(&offset) else {
+            return false;
+        };
+        // A repeated nack keeps the message's place.
+        if ack == Ack::Retry(0) && job.failure == Some(Failure::Nacked) && job.due_ms <= context.now_ms {
+            return false;
+        }
+        let delivery = job.delivery;
+        let has_ended = self.acknowledge_pending(offset, ack, context);
+        if has_ended && self.covers_earlier(ack) && delivery > 0 {
+            self.progress.ack_floor = (delivery, offset);
+        }
+        has_ended
+    }
+
+    /// Applies an answer to a message that is no longer pending. Returns whether it has ended now, or `None` for any other message.
+    fn acknowledge_kept(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> Option<bool> {
+        let (step, state) = match ack {
+            Ack::Done => (Step::Acknowledged, JobState::Done),
+            Ack::Terminate => (Step::Rejected, JobState::Cancelled),
+            Ack::Unsent(attempt) => return self.take_back(offset, attempt, context).then_some(false),
+            Ack::Retry(_) | Ack::InProgress => return None,
+        };
+        self.nats.release(offset).then(|| {
+            self.remember(step, offset, context);
+            self.count_kept_end(offset, state);
+            true
+        })
+    }
+
+    /// Makes a message pending again whose node could not send it. Returns false if that is not needed.
+    fn take_back(&mut self, offset: u64, attempt: u64, context: &Context<'_>) -> bool {
+        let was_kept = self.nats.release(offset);
+        if self.definition.ack_policy == AckPolicy::None {
+            // The message is pending until it is sent. Otherwise the consumer would skip it.
+            if !self.pending().contains_key(&offset.max(1)) {
+                self.uncount_done();
+            }
+            let job = Pending {
+                sequence: self.progress.delivered.0.max(1),
+                ..Pending::default()
+            };
+            self.adopt(offset.max(1), job);
+            return true;
+        }
+        if was_kept {
+            // The last attempt has timed out before its node could return it.
+            self.progress.exhausted = self.progress.exhausted.saturating_sub(1);
+            self.remember(Step::Unsent, offset, context);
+            self.requeue(offset, None, context);
+            let job = Pending {
+                attempts: attempt.saturating_sub(1),
+                ..self.pending()[&offset].clone()
+            };
+            self.adopt(offset, job);
+        }
+        was_kept
+    }
+
+    /// Acknowledges the messages below `offset`. With the policy `all`, a consumer has neither order nor lanes.
+    fn acknowledge_below(&mut self, offset: u64, context: &Context<'_>) {
+        for earlier in self.nats.release_below(offset) {
+            self.count_kept_end(earlier, JobState::Done);
+        }
+        let pending = self.pending();
+        let last = pending.range(..offset).next_back().map(|(last, _)| *last);
+        if let Some(last) = last
+            && !pending.has_copies()
+            && pending.waiting(Wait::Letter).is_empty()
+            && pending.range(..offset).nth(pending.len() / 2).is_some()
+        {
+            // Building the lists of the rest is quicker than removing the others from them.
+            let earlier: Vec<_> = pending.range(..last).map(|(earlier, _)| *earlier).collect();
+            for earlier in earlier {
+                self.count_end(earlier, JobState::Done);
+            }
+            self.forget_below(last);
+        }
+        while let Some((&earlier, _)) = self.pending().first().filter(|(first, _)| **first < offset) {
+            self.pass(earlier, Transition::Ended(JobState::Done), context);
+        }
+    }
+
+    /// Returns the delay of a nack after this number of `attempts`. As in `nats-server`, the client's delay takes the place of only
+    /// the first timeout in a `backoff`. A group has only one timeout, so its delay stays.
+    pub(super) fn nack_delay_ms(&self, attempts: u64, delay_ms: u64) -> u64 {
+        if delay_ms == 0 || !self.era.has_receipts() {
+            return delay_ms;
+        }
+        self.timeout_ms(attempts, delay_ms)
+            .saturating_sub(self.timeout_ms(1, 0))
+    }
+
+    /// Gives the messages that are out the timeouts of the definition `new`, counted from the same starts.
+    pub(crate) fn move_timeouts(&mut self, new: &ConsumerDefinition, context: &Context<'_>) {
+        if new.ack_timeouts_ms().eq(self.definition.ack_timeouts_ms()) {
+            return;
+        }
+        let is_out =
+            |pending: &Pending| pending.state() == JobState::Running && pending.due_ms > context.now_ms;
+        let out = self.pending().iter().filter(|(_, pending)| is_out(pending));
+        let moved = out.map(|(offset, pending)| {
+            let [before_ms, after_ms] =
+                [&*self.definition, new].map(|of| of.ack_timeout_ms(pending.attempts));
+            (
+                *offset,
+                pending.due_ms.saturating_add(after_ms).saturating_sub(before_ms),
+            )
+        });
+        for (offset, due_ms) in moved.collect::<Vec<_>>() {
+            self.pass(offset, Transition::Rescheduled { due_ms }, context);
+        }
+    }
+
+    pub(crate) fn last_grant(&self, offset: u64) -> Option<Grant> {
+        let pending = self.pending().get(&offset).filter(|pending| pending.is_open())?;
+        Some(Grant {
+            offset,
+            attempt: pending.attempts,
+            sequence: pending.delivery.max(pending.sequence),
+        })
+    }
+
+    /// If the acknowledgement of a message is sampled, returns how long ago its timeout began.
+    pub(crate) fn sample(&self, offset: u64, now_ms: u64) -> Option<u64> {
+        let percent = Some(self.definition.rules.sample_percent).filter(|percent| *percent > 0)?;
+        let pending = self
+            .pending()
+            .get(&offset)
+            .filter(|pending| pending.sequence % 100 * percent % 100 < percent)?;
+        Some(
+            self.timeout_ms(pending.attempts, now_ms)
+                .saturating_sub(pending.due_ms),
+        )
+    }
+
+    /// Returns the unacknowledged messages below `offset`.
+    pub(crate) fn open_below(&self, offset: u64) -> impl Iterator<Item = u64> {
+        self.pending()
+            .range(..offset)
+            .map(|(offset, _)| offset)
+            .chain(self.nats.kept().range(..offset))
+            .copied()
+    }
+
+    /// Counts the unacknowledged messages that were delivered more than once, also those that were given up since.
+    pub fn redelivered_count(&self) -> usize {
+        let given_up =
+            if self.definition.ack_policy == AckPolicy::None || self.definition.max_deliveries() == Some(1) {
+                0
+            } else {
+                self.nats.kept().len()
+            };
+        given_up
+            + self
+                .pending()
+                .values()
+                .filter(|pending| pending.attempts > 1)
+                .count()
+    }
+}
+
+/// Messages that are neither pending nor acknowledged.
+impl Consumer {
+    pub(crate) fn kept_count(&self) -> u64 {
+        self.nats.kept().len() as u64
+    }
+
+    pub(crate) fn keep(&mut self, offset: u64) {
+        // A message that needs no acknowledgement was counted as done with its delivery.
+        if self.nats.keep(offset)
+            && self.definition.ack_policy != AckPolicy::None
+            && let Some(ledger) = &mut self.ledger
+        {
+            ledger.count_forgotten();
+        }
+    }
+
+    /// Returns when the last attempt of a message ends that gets no dead letter.
+    pub(crate) fn give_up_ms(&self) -> Option<u64> {
+        let gives_up = self.kind == Kind::Nats && !self.definition.rules.has_dead_letters;
+        self.pending().first_ms(Wait::Letter).filter(|_| gives_up)
+    }
+
+    /// Gives up the messages whose last attempt has ended, and returns their last deliveries.
+    pub(crate) fn give_up(&mut self, context: &Context<'_>) -> Vec<Grant> {
+        let due: Vec<_> = self
+            .pending()
+            .due(Wait::Letter, context.now_ms)
+            .take(GIVEN_UP_AT_ONCE)
+            .collect();
+        let mut grants = Vec::new();
+        for offset in due {
+            grants.extend(self.let_go(offset, Transition::GivenUp, context));
+            self.keep(offset);
+        }
+        self.note_use(context.now_ms);
+        grants
+    }
+
+    /// Returns the messages from `first` on that a NATS consumer has given up without a dead letter.
+    pub fn given_up(&self, first: u64) -> impl Iterator<Item = u64> {
+        let are_dead = self.definition.ack_policy != AckPolicy::None;
+        self.nats
+            .kept()
+            .range(first..)
+            .copied()
+            .take_while(move |_| are_dead)
+    }
+
+    /// Returns the number of messages that a NATS consumer has given up without a dead letter.
+    pub(super) fn given_up_count(&self) -> u64 {
+        if self.definition.ack_policy == AckPolicy::None {
+            0
+        } else {
+            self.kept_count()
+        }
+    }
+
+    /// Redrives or drops one of [`Self::given_up`]. Returns `false` if it is none of them.
+    pub(super) fn settle_given_up(&mut self, offset: u64, redrives: bool, context: &Context<'_>) -> bool {
+        if self.given_up(offset).next() != Some(offset) {
+            return false;
+        }
+        self.nats.release(offset);
+        if redrives {
+            self.requeue(offset, None, context);
+            self.remember(Step::Redriven, offset, context);
+        } else {
+            self.count_kept_end(offset, JobState::Cancelled);
+        }
+        true
+    }
+
+    /// Counts the end of a kept message. One that needs no acknowledgement was done with its delivery.
+    fn count_kept_end(&mut self, offset: u64, state: JobState) {
+        if self.definition.ack_policy == AckPolicy::None {
+            self.uncount_done();
+            self.count_end(offset, JobState::Done);
+        } else {
+            self.count_end(offset, state);
+        }
+    }
+
+    fn uncount_done(&mut self) {
+        if let Some(ledger) = &mut self.ledger {
+            ledger.uncount_done();
+        }
+    }
+}
+
+/// Deletions, resets and expiry.
+impl Consumer {
+    /// Moves the positions up to `first`, below which a purge has left nothing for the consumer. `floor` is the
+    /// acknowledgement floor before the purge, with the number of the last purged delivery.
+    pub(crate) fn follow_purge(&mut self, first: u64, floor: (u64, u64)) {
+        if self.backlog.has_order() || self.pending().has_copies() {
+            return;
+        }
+        self.skip_to(first);
+        self.progress.reach(first - 1);
+        self.progress.ack_floor = if self.pending().is_empty() {
+            self.progress.delivered
+        } else {
+            (floor.0, floor.1.max(first - 1))
+        };
+    }
+
+    /// Returns the argument `floor` for [`Self::follow_purge`].
+    pub(crate) fn floor_below(&self, first: u64, source: Source<'_>) -> (u64, u64) {
+        const MOST_VISITS: usize = 64;
+        let newest = self
+            .pending()
+            .iter()
+            .rev()
+            .take(if self.progress.ack_floor.1 < first {
+                MOST_VISITS
+            } else {
+                0
+            });
+        let purged = newest
+            .chain(self.pending().range(..first).next_back())
+            .find(|(offset, _)| source.size_of(**offset, None).is_none());
+        let purged = purged.map_or(0, |(_, pending)| pending.sequence);
+        (self.progress.ack_floor.0.max(purged), self.progress.ack_floor.1)
+    }
+
+    /// Returns whether the consumer stops waiting for a message that is deleted. A running job keeps its key locked.
+    fn ends_with_message(pending: &Pending) -> bool {
+        pending.copy.is_none() && (pending.key.is_none() || pending.failure.is_some())
+    }
+
+    /// Returns whether the consumer has yet to follow the deletion of the message at `offset`.
+    fn minds(&self, offset: u64) -> bool {
+        self.nats.kept().contains(&offset)
+            || self.pending().get(&offset).is_some_and(|pending| {
+                (self.kind == Kind::Nats && Self::ends_with_message(pending))
+                    || (self.era.counts_jobs() && pending.minds_deletion())
+            })
+    }
+
+    /// Returns the messages to forget when `offsets` and all below `start` are deleted, and a `None` for each other visit.
+    pub(crate) fn lost(&self, start: u64, offsets: &[u64]) -> impl Iterator<Item = Option<u64>> {
+        let deleted = self.open_below(start).chain(offsets.iter().copied());
+        deleted.map(|offset| self.minds(offset).then_some(offset))
+    }
+
+    /// Follows the deletion of a message. Returns its last delivery if the consumer no longer waits for it.
+    pub(crate) fn follow_deletion(&mut self, offset: u64, context: &Context<'_>) -> Option<Grant> {
+        let Some(fate) = self.fate_of(offset, context.source) else {
+            if self.nats.release(offset) {
+                self.count_kept_end(offset, context.source.topic.fate_of(offset));
+            }
+            return None;
+        };
+        if Self::ends_with_message(&self.pending()[&offset]) {
+            return self.let_go(offset, Transition::Ended(fate.state()), context);
+        }
+        self.lose(&[offset], context);
+        None
+    }
+
+    /// Stops waiting for a pending message, and returns its last delivery.
+    fn let_go(&mut self, offset: u64, end: Transition<'_>, context: &Context<'_>) -> Option<Grant> {
+        let grant = self.last_grant(offset);
+        if self.era.has_receipts() && !self.definition.is_push {
+            // Its worker may still use the whole timeout.
+            self.note_use(self.pending().get(&offset).map_or(0, |job| job.due_ms));
+        }
+        self.nats.release(offset);
+        self.pass(offset, end, context);
+        grant
+    }
+
+    /// Stops waiting for the records from the offset `first` on that are deleted. If `work` is used up before the end,
+    /// returns the offset at which to go on.
+    pub(crate) fn forget_deleted(
+        &mut self,
+        first: u64,
+        work: &mut Work,
+        context: &Context<'_>,
+    ) -> Option<u64> {
+        let mut next = first;
+        loop {
+            let pending = self.pending().range(next..).next().map(|(offset, _)| offset);
+            let offset = *pending
+                .into_iter()
+                .chain(self.nats.kept().range(next..).next())
+                .min()?;
+            if !work.take(2 * Work::SEARCH) {
+                return Some(offset);
+            }
+            if self.minds(offset) && context.source.topic.next_stored(offset) != Some(offset) {
+                self.follow_deletion(offset, context);
+            }
+            next = offset + 1;
+        }
+    }
+
+    /// Goes on at `offset`, and numbers the deliveries from 1 again. The caller must forget the pending messages.
+    pub fn reset(&mut self, revision: u64, offset: u64) {
+        (self.revision, self.nats.resets) = (revision, self.nats.resets + 1);
+        (self.nats.delivered_us, self.nats.acknowledged_us) = (None, None);
+        self.backlog.move_to(offset.max(1));
+        self.progress.begin_at(offset.max(1));
+    }
+
+    /// Resets a replicated consumer. The messages below `offset` that it has given up stay unacknowledged.
+    pub(crate) fn restart(&mut self, offset: u64, context: &Context<'_>) {
+        self.backlog.keep_cancelled_from(offset, context.source);
+        self.reset(context.log_index, offset);
+        self.nats.release_from(self.backlog.next());
+        self.seek(self.backlog.next(), context);
+        self.note_use(context.now_ms);
+    }
+
+    pub(crate) fn note_use(&mut self, now_ms: u64) {
+        self.active_ms = self.active_ms.max(now_ms);
+    }
+
+    /// Returns when the consumer is deleted unless it is used. A worker that has pulled a message may use its whole timeout.
+    pub(crate) fn expiry_ms(&self) -> Option<u64> {
+        let inactive_ms = self.definition.inactive_ms?;
+        let last_ms = self
+            .pending()
+            .last_ms(Wait::Retry)
+            .max(self.pending().last_ms(Wait::Letter));
+        let last_ms = last_ms.filter(|_| self.era.has_receipts() && !self.definition.is_push);
+        Some(
+            last_ms
+                .unwrap_or(0)
+                .max(self.active_ms)
+                .saturating_add(inactive_ms),
+        )
+    }
+}

@@ -1,0 +1,146 @@
+//! Runs and cancels jobs on request, and ends those whose records are deleted.
+//!
+//! A job that a worker has keeps its key and its place, and only gets its *fate*. It ends with its answer or its deadline. So
+//! neither the order of a key nor `max_running` is broken while that worker may still run.
+
+use std::collections::BTreeSet;
+
+use wiber_protocol::{
+    jobs::{JobState, MAX_CANCELLED_AHEAD},
+    work_op::WorkOutcome,
+};
+
+use crate::{
+    consumers::{
+        consumer::Consumer,
+        context::{Context, Source},
+        job::{Fate, Pending, Place},
+        key::Kind,
+        parts::pending::Wait,
+        transition::Transition,
+    },
+    mutant::{self, Mutant},
+};
+
+impl Consumer {
+    /// Makes retrying jobs due, and returns their number. `resumes` also ends the deferrals of the consumer and its lanes.
+    pub(crate) fn run(&mut self, offsets: &[u64], resumes: bool, context: &Context<'_>) -> u64 {
+        if resumes {
+            self.pace.deferred_until_ms = 0;
+            self.backlog.end_deferrals();
+        }
+        let is_retrying = |job: &&Pending| {
+            job.state() == JobState::Retrying
+                || (mutant::is_broken(Mutant::RunTakesRunningJob) && job.place == Place::Held)
+        };
+        let mut count = 0;
+        for offset in offsets.iter().collect::<BTreeSet<_>>() {
+            let Some(job) = self.pending().get(offset).filter(is_retrying) else {
+                continue;
+            };
+            if job.place != Place::Due {
+                let due_ms = job.due_ms.min(context.now_ms);
+                self.pass(*offset, Transition::Rescheduled { due_ms }, context);
+            }
+            count += 1;
+        }
+        count
+    }
+
+    /// Returns whether the job at `offset` waits in the backlog, so that it can be cancelled there.
+    pub(crate) fn is_in_backlog(&self, offset: u64, source: Source<'_>) -> bool {
+        !self.pending().contains_key(&offset)
+            && source.topic.size_of(offset).is_some()
+            && self.backlog.awaits(offset, source)
+    }
+
+    /// Cancels all of the jobs that have not ended, or none.
+    pub(crate) fn cancel(&mut self, offsets: &[u64], context: &Context<'_>) -> WorkOutcome {
+        let (source, offsets) = (context.source, offsets.iter().copied().collect::<BTreeSet<_>>());
+        let ahead = offsets
+            .iter()
+            .copied()
+            .filter(|offset| self.is_in_backlog(*offset, source));
+        let ahead: Vec<_> = ahead.collect();
+        let has_room = |of: &Self| of.backlog.noted_cancelled().len() + ahead.len() <= MAX_CANCELLED_AHEAD;
+        if !has_room(self) {
+            self.backlog.keep_cancelled_from(0, source);
+        }
+        if !has_room(self) {
+            return WorkOutcome::TooManyCancelled;
+        }
+        let mut count = ahead.len() as u64;
+        for offset in ahead {
+            self.count_end(offset, JobState::Cancelled);
+            self.backlog.cancel(offset);
+        }
+        for offset in offsets {
+            let is_open = |job: &&Pending| job.place != Place::Parked && !job.is_cancelled();
+            let transition = match self.pending().get(&offset).filter(is_open) {
+                Some(job) if job.is_at_worker() => Transition::Doomed(Fate::Cancelled),
+                Some(_) => Transition::Ended(JobState::Cancelled),
+                None => continue,
+            };
+            self.pass(offset, transition, context);
+            count += 1;
+        }
+        WorkOutcome::Done(count)
+    }
+
+    /// Returns what becomes of a pending job whose record is deleted.
+    pub(super) fn fate_of(&self, offset: u64, source: Source<'_>) -> Option<Fate> {
+        let job = self.pending().get(&offset)?;
+        Some(job.fate.unwrap_or_else(|| source.fate_of(offset, job.copy)))
+    }
+
+    /// Ends a pending job whose record is deleted.
+    pub(crate) fn abandon(&mut self, offset: u64, context: &Context<'_>) {
+        if let Some(fate) = self.fate_of(offset, context.source) {
+            self.pass(offset, Transition::Ended(fate.state()), context);
+        }
+    }
+
+    /// Follows the deletion of pending jobs. `offsets` is sorted.
+    pub(crate) fn lose(&mut self, offsets: &[u64], context: &Context<'_>) {
+        let mut skipped = None;
+        for &offset in offsets {
+            let Some(fate) = self.fate_of(offset, context.source) else {
+                continue;
+            };
+            if self.pending()[&offset].is_at_worker() {
+                self.pass(offset, Transition::Deleted(fate), context);
+            } else {
+                self.pass(offset, Transition::Ended(fate.state()), context);
+                if offset < context.source.topic.log_start_offset && self.kind == Kind::Group {
+                    skipped = Some((skipped.map_or(offset, |(first, _)| first), offset));
+                }
+            }
+        }
+        if let Some((first, last)) = skipped {
+            self.backlog.note_skip(first, last);
+        }
+    }
+
+    /// Cancels the redriven jobs that a purge has selected. `offsets` is sorted.
+    pub(crate) fn purge(&mut self, offsets: &[u64], context: &Context<'_>) {
+        for offset in offsets {
+            let fate = self.pending().get(offset).and_then(|job| job.fate);
+            self.pass(*offset, Transition::Doomed(fate.unwrap_or(Fate::Purged)), context);
+        }
+        self.lose(offsets, context);
+    }
+
+    /// Ends the jobs with a fate whose workers have answered or run out of time.
+    pub(super) fn end_fated(&mut self, context: &Context<'_>) {
+        if self.pending().first_due(Wait::End, context.now_ms).is_none() {
+            return;
+        }
+        let mut offsets: Vec<_> = self.pending().due(Wait::End, context.now_ms).collect();
+        offsets.sort_unstable();
+        for offset in &offsets {
+            self.pass(*offset, Transition::Revoked, context);
+        }
+        self.lose(&offsets, context);
+        self.schedule_dispatch(context.now_ms);
+    }
+}

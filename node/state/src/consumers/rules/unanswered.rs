@@ -1,0 +1,137 @@
+//! Ends the attempts that get no answer: the deadline passes, or the holder leaves.
+//!
+//! An attempt of a group times out like this:
+//!
+//! 1. The holder has the deadline (`parts/holders.rs`). Each dispatch sets the group's wake time to the earliest one, and the
+//!    leader appends an entry then, so that the next dispatch calls [`Consumer::expire`].
+//! 2. That names the transition [`Transition::TimedOut`], and [`Consumer::pass`] tells all parts. The attempt has counted since
+//!    its delivery. The receipt stays current until the next one, so a late answer is still accepted.
+//! 3. The job keeps the lock of its key, and waits: for another delivery, for its dead letter after the last attempt, or for
+//!    its end if it was cancelled or deleted meanwhile (`Wait` in `parts/pending.rs`).
+//! 4. The holder is *silent* until its next answer, and gets fewer jobs (`dispatch.rs`).
+//!
+//! A running job can also have no holder: every message of a NATS consumer, and an *orphan*, whose member the cluster has
+//! removed. Such a job waits for its deadline like for a retry, and is simply delivered again. Only where it takes a place of
+//! `max_running` does [`Consumer::end_overdue`] note the end of its attempt.
+
+use wiber_protocol::{
+    group_report::GroupEventKind as Event, jobs::JobState, work::backoff_after, work_op::Parting,
+};
+
+use crate::{
+    consumers::{
+        consumer::Consumer,
+        context::Context,
+        parts::{holders::Held, pending::Wait},
+        transition::Transition,
+    },
+    mutant::{self, Mutant},
+};
+
+/// A record whose pulls have timed out this often has its last attempt alone. A pull cannot be lost like a member.
+const PULL_TIMEOUTS_TO_ISOLATE: u64 = 3;
+
+impl Consumer {
+    /// Times out the held jobs whose deadlines have passed.
+    pub(crate) fn expire(&mut self, context: &mut Context<'_>) {
+        while let Some((due_ms, number)) = self.holders.next_deadline()
+            && due_ms <= context.now_ms
+            && let Some(holder) = self.holders.get(number)
+            && let Some(&Held { offset, .. }) = holder.held.values().next()
+        {
+            let (is_pull, was_alone, extends) = (holder.node.is_none(), holder.is_alone, holder.extends);
+            let attempts = self.attempts(offset);
+            let timed_out = Transition::TimedOut {
+                due_ms: context.now_ms + self.crash_delay_ms(offset),
+                is_suspect: is_pull
+                    && attempts >= PULL_TIMEOUTS_TO_ISOLATE
+                    && Some(attempts + 1) == self.definition.max_deliveries(),
+            };
+            self.pass(offset, timed_out, context);
+            if extends {
+                // A worker that extends its jobs lets one time out only if its process is frozen. It joins again when it runs.
+                self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
+            } else if was_alone && !is_pull {
+                // The member may wait for a batch, which single jobs never fill. So no job goes alone any more.
+                while let Some(offset) = self.pending().first_due(Wait::Alone, u64::MAX) {
+                    self.pass(offset, Transition::Cleared, context);
+                }
+            }
+        }
+    }
+
+    /// Notes that a due job without a holder no longer runs, if it has had no answer.
+    pub(crate) fn end_overdue(&mut self, offset: u64, context: &Context<'_>) {
+        if self.pending()[&offset].is_at_worker() {
+            self.pass(offset, Transition::Overdue, context);
+        }
+    }
+
+    /// Ends a membership or a pull, and makes its jobs wait for another holder.
+    pub(crate) fn leave(&mut self, number: u64, parting: Parting, context: &mut Context<'_>) {
+        let Some(holder) = self.holders.get(number) else {
+            return;
+        };
+        // The deliveries after this one have not left the holder's node.
+        let sent = match parting {
+            Parting::Left { sent } | Parting::Dismissed { sent } | Parting::Detached { sent } => sent,
+            Parting::Excused => u64::MAX,
+        };
+        let keeps =
+            matches!(parting, Parting::Detached { .. }) && !mutant::is_broken(Mutant::DetachTakesJobs);
+        let held: Vec<_> = holder
+            .deadlines()
+            .filter(|(delivery, _)| !keeps || *delivery > sent)
+            .collect();
+        let grace_ms = if holder.extends { self.era.grace_ms() } else { 0 };
+        if holder.node.is_some() {
+            let mut offsets: Vec<_> = held.iter().map(|(_, held)| held.offset).collect();
+            offsets.sort_unstable();
+            context.woken.push(holder.token);
+            let (date_ms, address) = (
+                context.date_ms.cast_signed(),
+                holder.address.as_deref().map(str::to_owned),
+            );
+            (self.observers.events).note_member(date_ms, Event::Left, number, address, &offsets);
+        }
+        for (delivery, Held { offset, due_ms, .. }) in held {
+            let transition = match parting {
+                _ if delivery > sent => Transition::Unsent,
+                _ if mutant::is_broken(Mutant::LeaveLosesRecords) => Transition::Ended(JobState::Done),
+                Parting::Excused => Transition::Excused { due_ms },
+                Parting::Left { .. } => Transition::Crashed {
+                    due_ms: context.now_ms + self.crash_delay_ms(offset),
+                },
+                // The worker may still run, and its acknowledgement would spare the job its dead letter.
+                _ if self.pending().is_exhausted(&self.pending()[&offset]) => Transition::Orphaned { due_ms },
+                _ => Transition::Orphaned {
+                    due_ms: due_ms.min(context.now_ms + grace_ms),
+                },
+            };
+            self.pass(offset, transition, context);
+        }
+        self.holders.detach(number);
+    }
+
+    /// Returns the delay after the failure of an attempt. Its jitter follows from the offset and the attempt.
+    pub(crate) fn backoff_ms(&self, offset: u64, attempt: u64) -> u64 {
+        let settings = &self.definition.settings;
+        let delay_ms = backoff_after(attempt, &settings.backoff_ms).unwrap_or(0);
+        let mixed = (offset ^ attempt.rotate_left(48)).wrapping_mul(0x9e37_79b9_7f4a_7c15);
+        let mixed = (mixed ^ mixed >> 32).wrapping_mul(0xbf58_476d_1ce4_e5b9);
+        delay_ms + ((settings.jitter.of(delay_ms) * (mixed >> 48)) >> 16)
+    }
+
+    /// Returns the delay of a pending record that has timed out or lost its worker.
+    fn crash_delay_ms(&self, offset: u64) -> u64 {
+        let (pending, from) = (
+            &self.pending()[&offset],
+            self.definition.settings.backoff_crashes_from,
+        );
+        if from.is_some_and(|from| pending.attempts >= from) && !self.pending().is_exhausted(pending) {
+            self.backoff_ms(offset, pending.attempts)
+        } else {
+            0
+        }
+    }
+}

@@ -1,0 +1,239 @@
+//! Lists the jobs of a consumer, in steps of bounded work.
+
+use std::{
+    collections::BTreeMap,
+    ops::{Range, RangeInclusive},
+};
+
+use wiber_protocol::jobs::{JobState, ListedJob, MAX_CANCELLED_AHEAD};
+
+use crate::{
+    Topics,
+    consumers::{
+        consumer::Consumer,
+        context::Source,
+        job::{Failure, Pending, Place},
+        key::Key,
+    },
+};
+
+/// One step visits at most this many items of each kind.
+const VISITS: usize = 8_192;
+
+/// The jobs that one step has found.
+struct Found {
+    state: Option<JobState>,
+    limit: usize,
+    jobs: BTreeMap<u64, ListedJob>,
+    /// The list may lack jobs from this offset on.
+    end: u64,
+}
+
+impl Found {
+    fn wants(&self, states: &[JobState]) -> bool {
+        self.state.is_none_or(|state| states.contains(&state))
+    }
+
+    /// Visits rising offsets, each with its job or `None`. What was added earlier takes precedence.
+    fn add(&mut self, visits: impl Iterator<Item = (u64, Option<ListedJob>)>) {
+        let mut added = 0;
+        for (at, (offset, job)) in visits.enumerate() {
+            if offset >= self.end || at == VISITS || added == self.limit {
+                self.end = self.end.min(offset);
+                return;
+            }
+            if let Some(job) = job.filter(|job| self.wants(&[job.state])) {
+                self.jobs.entry(offset).or_insert(job);
+                added += 1;
+            }
+        }
+    }
+}
+
+fn job(offset: u64, state: JobState) -> ListedJob {
+    let mut job = ListedJob::default();
+    (job.offset, job.state) = (offset, state);
+    job
+}
+
+impl Consumer {
+    /// Adds the first jobs among some offsets to `list`: up to a limit, and perhaps only those of a state. They lack their ids
+    /// and keys, and their times are those of the replicated clock. Returns the offset at which to go on.
+    pub fn list_jobs(
+        &self,
+        key: &Key,
+        topics: &Topics,
+        now_ms: u64,
+        (state, offsets, limit): (Option<JobState>, RangeInclusive<u64>, usize),
+        list: &mut Vec<ListedJob>,
+    ) -> Option<u64> {
+        let (source, first, end) = (self.source(key, topics), *offsets.start(), offsets.end() + 1);
+        let mut found = Found {
+            state,
+            limit,
+            jobs: BTreeMap::new(),
+            end,
+        };
+        if state != Some(JobState::Done) {
+            let pending = self.pending().range(first..);
+            found
+                .add(pending.map(|(offset, pending)| (*offset, Some(self.listed(*offset, pending, now_ms)))));
+        }
+        if found.wants(&[JobState::Waiting]) {
+            let from = self.backlog.first_waiting(source);
+            let records = self.selector(source.name).scan(source.topic, from.max(first));
+            found.add(records.map(|(offset, size)| {
+                let is_waiting = size.is_some() && self.backlog.awaits(offset, source);
+                (offset, is_waiting.then(|| job(offset, JobState::Waiting)))
+            }));
+        }
+        if found.wants(&[JobState::Dead]) {
+            self.list_dead(&mut found, first, key, topics);
+        }
+        if found.wants(&[JobState::Done, JobState::Cancelled, JobState::Lost]) {
+            self.list_ended(&mut found, first, key, topics);
+        }
+        let mut jobs = found.jobs.into_values().take_while(|job| job.offset < found.end);
+        list.extend(jobs.by_ref().take(limit));
+        jobs.next()
+            .map(|job| job.offset)
+            .or((found.end < end).then_some(found.end))
+    }
+
+    fn listed(&self, offset: u64, pending: &Pending, now_ms: u64) -> ListedJob {
+        let has_timed_out = pending.place == Place::Waiting && pending.due_ms <= now_ms;
+        let mut job = match pending.state() {
+            JobState::Running if has_timed_out => job(offset, JobState::Retrying),
+            state => job(offset, state),
+        };
+        (job.attempt, job.error) = (pending.attempts, pending.error.as_deref().map(str::to_owned));
+        job.dead_offset = pending.copy.filter(|_| job.state == JobState::Dead);
+        job.next_attempt_ms = (job.state == JobState::Retrying && !self.pending().is_exhausted(pending))
+            .then(|| {
+                self.deferred_until_ms(pending.due_ms)
+                    .unwrap_or(pending.due_ms)
+                    .cast_signed()
+            });
+        job.reason = matches!(job.state, JobState::Retrying | JobState::Dead).then(|| {
+            match pending.failure {
+                Some(Failure::Deferred) => "deferred",
+                None if has_timed_out => Failure::reason(Some(Failure::Timeout)),
+                failure => Failure::reason(failure),
+            }
+            .to_owned()
+        });
+        let holder = self
+            .holders
+            .get(pending.holder)
+            .filter(|_| pending.place == Place::Held);
+        job.worker = holder.map(|of| {
+            of.address
+                .as_deref()
+                .or(of.node.as_deref())
+                .unwrap_or("pull")
+                .to_owned()
+        });
+        job
+    }
+
+    fn list_dead(&self, found: &mut Found, first: u64, key: &Key, topics: &Topics) {
+        found.add(self.given_up(first).map(|offset| {
+            let mut job = job(offset, JobState::Dead);
+            job.attempt = self.definition.settings.max_deliveries;
+            (offset, Some(job))
+        }));
+        let dead = topics
+            .get(&key.dead_topic())
+            .filter(|dead| self.marks.belong_to(dead));
+        if let Some((ledger, dead)) = self.ledger.as_ref().zip(dead) {
+            found.add(ledger.letters().range(first..).map(|(offset, letter)| {
+                let mut job = job(*offset, JobState::Dead);
+                job.dead_offset = Some(*letter);
+                (*offset, dead.size_of(*letter).map(|_| job))
+            }));
+        }
+    }
+
+    fn list_ended(&self, found: &mut Found, first: u64, key: &Key, topics: &Topics) {
+        let source @ Source { topic, .. } = self.source(key, topics);
+        let ends = self.observers.history.ends(topic.created_index);
+        found.add(ends.range(first..).map(|(&offset, &(state, attempt))| {
+            // The consumer may have been moved back.
+            let is_open = self.pending().contains_key(&offset)
+                || (topic.size_of(offset).is_some() && self.backlog.awaits(offset, source));
+            let mut job = job(offset, state);
+            job.attempt = attempt;
+            (offset, (!is_open).then_some(job))
+        }));
+        let Some(ledger) = &self.ledger else { return };
+        let cancelled = self.backlog.noted_cancelled().range(first..);
+        found.add(cancelled.map(|offset| (*offset, Some(job(*offset, JobState::Cancelled)))));
+        if !self.backlog.selects_all() || found.state == Some(JobState::Done) {
+            return;
+        }
+
+        let wanted = found.state;
+        let visits = ledger.missed(first, topic).flat_map(|(offsets, state)| {
+            let is_wanted = !offsets.is_empty() && wanted.is_none_or(|wanted| wanted == state);
+            let from = offsets.start.max(first);
+            let end = if is_wanted { offsets.end } else { offsets.start + 1 };
+            (from..end).map(move |offset| (offset, is_wanted.then(|| job(offset, state))))
+        });
+        found.add(visits.map(|(offset, job)| (offset, job.filter(|_| !ends.contains_key(&offset)))));
+    }
+
+    /// Returns up to `most` retrying jobs among `offsets`, and the offset at which to go on.
+    pub fn retrying_in(&self, offsets: Range<u64>, most: usize) -> (Vec<u64>, Option<u64>) {
+        let mut all = self.pending().range(offsets);
+        let retrying = all
+            .by_ref()
+            .take(most)
+            .filter(|(_, of)| of.state() == JobState::Retrying);
+        (
+            retrying.map(|(offset, _)| *offset).collect(),
+            all.next().map(|(offset, _)| *offset),
+        )
+    }
+
+    /// Returns the sorted offsets of the jobs of `of_key` that have not ended, or `None` if they are too many to cancel.
+    pub fn open_of_key(&self, key: &Key, topics: &Topics, of_key: &str) -> Option<Vec<u64>> {
+        let source = self.source(key, topics);
+        let versions = |range: Range<u64>| {
+            let table = source.topic.table().into_iter();
+            table.flat_map(move |table| table.versions_in(of_key, range.clone()))
+        };
+        let position = self.backlog.position(source);
+        let first_ahead = self.backlog.first_of_key(of_key, source);
+        let room = MAX_CANCELLED_AHEAD - self.backlog.cancelled(source).count();
+        let is_selected = self.selector(source.name).matches(of_key);
+        let ahead = versions(first_ahead..if is_selected { u64::MAX } else { first_ahead });
+        let mut offsets: Vec<_> = ahead
+            .filter(|offset| self.is_in_backlog(*offset, source))
+            .take(room + 1)
+            .collect();
+        if offsets.len() > room {
+            return None;
+        }
+        let first_pending = self
+            .pending()
+            .first()
+            .map_or(position, |(offset, _)| position.min(*offset));
+        offsets
+            .extend(versions(first_pending..position).filter(|offset| self.pending().contains_key(offset)));
+        let redriven = self.pending().iter().take(if self.pending().has_copies() {
+            usize::MAX
+        } else {
+            0
+        });
+        let redriven = redriven.filter(|(offset, pending)| {
+            pending.copy.is_some()
+                && source
+                    .key_of(**offset, pending.copy)
+                    .is_some_and(|key| **key == *of_key)
+        });
+        offsets.extend(redriven.map(|(offset, _)| offset));
+        offsets.sort_unstable();
+        offsets.dedup();
+        Some(offsets)
+    }
+}

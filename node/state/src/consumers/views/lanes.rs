@@ -1,0 +1,69 @@
+//! Describes the lanes of a consumer.
+
+use wiber_protocol::{
+    jobs::ListedJob,
+    lanes::{LaneList, LaneRun, lane_of},
+    settings::LanePolicy,
+};
+
+use crate::{
+    Topics,
+    consumers::{
+        consumer::Consumer,
+        context::Source,
+        key::{Key, Kind},
+        parts::backlog::Standing,
+        room::Room,
+    },
+};
+
+impl Consumer {
+    /// Returns the settings that a lane has of its own.
+    pub fn lane_settings(&self, lane: &str) -> LanePolicy {
+        self.backlog.lane_settings(lane)
+    }
+
+    /// Returns about how many jobs wait in lanes, at once.
+    pub fn backlog_of_lanes(&self) -> u64 {
+        self.backlog.backlog_of_lanes()
+    }
+
+    /// Returns whether a listed job belongs to a lane. That is unknown once its record is deleted.
+    pub fn is_in_lane(&self, key: &Key, topics: &Topics, job: &ListedJob, lane: &str) -> bool {
+        let copy = job.dead_offset.or_else(|| self.copy_of(job.offset));
+        let dead = copy.and_then(|_| topics.get(&key.dead_topic()));
+        let source = Source {
+            dead,
+            ..self.source(key, topics)
+        };
+        let own = source.key_of(job.offset, copy).map(AsRef::as_ref);
+        source.size_of(job.offset, copy).is_some() && lane_of(own, self.definition.settings.lanes) == lane
+    }
+
+    /// Lists up to `limit` lanes whose names sort after `after`. Their times are those of the replicated clock.
+    pub(crate) fn list_lanes(
+        &self,
+        source: Source<'_>,
+        room: Room,
+        now_ms: u64,
+        after: &str,
+        limit: usize,
+    ) -> LaneList {
+        let standing = Standing {
+            now_ms,
+            pending: self.pending(),
+            room: self.lane_room(room),
+            deferred_until_ms: self.pace.deferred_until_ms,
+            has_worker: self.kind == Kind::Nats || self.workers(now_ms) > 0,
+        };
+        self.backlog.list_lanes(source, standing, after, limit)
+    }
+
+    /// Returns the newest attempts in lanes, oldest first. One that has ended without an answer is left out.
+    pub fn lane_runs(&self) -> Vec<LaneRun> {
+        let is_held = |delivery| self.holders.iter().any(|(_, of)| of.held.contains_key(&delivery));
+        self.observers.meter.runs(|delivery| {
+            self.pending().tally().at_workers > 0 && (self.kind == Kind::Nats || is_held(delivery))
+        })
+    }
+}

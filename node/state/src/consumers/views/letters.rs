@@ -1,0 +1,96 @@
+//! Finds the dead letters of a consumer that still need a person, and those that it no longer needs.
+
+use std::collections::BTreeSet;
+
+use wiber_protocol::work_op::Letter;
+
+use crate::{
+    Topic, Topics,
+    consumers::{consumer::Consumer, key::Key},
+};
+
+impl Consumer {
+    /// Returns the number of dead letters that are neither redriven nor dropped, including deleted ones.
+    pub fn unsettled(&self) -> u64 {
+        self.progress.exhausted.saturating_sub(self.marks.count())
+    }
+
+    /// Counts the dead letters that need a person. For a NATS consumer that stores none, these are the messages that it gave up.
+    pub fn open_letters(&self, key: &Key, topics: &Topics) -> u64 {
+        match self.unsettled() {
+            0 => 0,
+            count if self.definition.rules.has_dead_letters => count.min(
+                topics
+                    .get(&key.dead_topic())
+                    .map_or(0, |dead| self.marks.unmarked_in(dead)),
+            ),
+            count => count.min(self.kept_count()),
+        }
+    }
+
+    pub fn parked_count(&self) -> u64 {
+        self.pending().parked().len() as u64
+    }
+
+    /// Returns the parked records.
+    pub fn parked(&self) -> impl Iterator<Item = (Letter, &str)> {
+        self.pending().parked().iter().map(|&offset| {
+            let pending = &self.pending()[&offset];
+            (
+                Letter {
+                    dead_offset: pending.copy.unwrap_or(0),
+                    offset,
+                },
+                pending.key.as_deref().unwrap_or_default(),
+            )
+        })
+    }
+
+    /// Returns the open dead letters of those of these jobs that are dead, and the scope of their offsets.
+    pub fn letters_of(&self, offsets: &[u64]) -> (Vec<Letter>, u64) {
+        let letter = |&offset| {
+            let known = self
+                .ledger
+                .as_ref()
+                .and_then(|ledger| ledger.letters().get(&offset).copied());
+            let parked = self
+                .pending()
+                .parked()
+                .contains(&offset)
+                .then(|| self.copy_of(offset).unwrap_or(0));
+            if self.given_up(offset).next() == Some(offset) {
+                return Some(Letter::given_up(offset));
+            }
+            Some(Letter {
+                dead_offset: parked.or(known)?,
+                offset,
+            })
+        };
+        (offsets.iter().filter_map(letter).collect(), self.marks.scope())
+    }
+
+    /// Returns the first offset of the topic `dead` from `offset` on that is not inherited, and was neither redriven nor dropped.
+    pub fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
+        self.marks.next_unsettled(dead, offset)
+    }
+
+    /// Returns whether `dead` has a letter of a deleted namesake that may be neither redriven nor dropped.
+    pub fn inherits_open_letter(&self, dead: &Topic) -> bool {
+        self.marks.inherits_open_letter(dead)
+    }
+
+    /// Returns the offsets of the dead letters that stand in for redriven jobs.
+    pub(crate) fn letters_in_use(&self) -> BTreeSet<u64> {
+        let all = self.pending().iter().take(if self.pending().has_redriven() {
+            usize::MAX
+        } else {
+            0
+        });
+        all.filter_map(|(_, pending)| pending.copy).collect()
+    }
+
+    /// Returns whether the letter at `offset` of `dead` was redriven or dropped.
+    pub(crate) fn has_settled(&self, dead: &Topic, offset: u64) -> bool {
+        offset > self.marks.inherited() && self.next_unsettled(dead, offset) > offset
+    }
+}

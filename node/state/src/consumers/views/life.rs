@@ -1,0 +1,57 @@
+//! Tells what has happened to one job, and what its worker has answered.
+
+use wiber_protocol::{life::GroupLife, work::LastAnswer, work_op::Receipt};
+
+use crate::{
+    Topics,
+    consumers::{consumer::Consumer, key::Key},
+};
+
+impl Consumer {
+    /// Tells what the consumer has done with the record at `offset`.
+    pub fn life(&self, key: &Key, topics: &Topics, offset: u64) -> GroupLife {
+        let source = self.source(key, topics);
+        let history = &self.observers.history;
+
+        let own_key = self
+            .pending()
+            .get(&offset)
+            .and_then(|pending| pending.key.as_deref());
+        let awaited = source
+            .key_of(offset, None)
+            .filter(|_| self.backlog.is_passed(offset, source));
+        GroupLife {
+            group: key.listed_name(),
+            steps: history.steps_of(
+                offset,
+                source.topic.created_index,
+                &history.outdated_errors(key, topics),
+            ),
+            forgotten_until_ms: history.forgotten_until_ms().map(u64::cast_signed),
+            waits_for: awaited.and_then(|key| {
+                Some(
+                    *self
+                        .pending()
+                        .iter()
+                        .find(|(_, pending)| pending.key.as_ref() == Some(key))?
+                        .0,
+                )
+            }),
+            holds_up: own_key.map_or(0, |key| self.backlog.waiting_for(key, source)),
+        }
+    }
+
+    /// Returns the offset of the job whose finish has published a record. Its topic exists since the entry `created_index`.
+    pub fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
+        self.observers.history.producer_of(topic, created_index, offset)
+    }
+
+    /// Returns what this node knows about the answers with a receipt of this group.
+    pub fn last_answer(&self, receipt: Receipt) -> LastAnswer {
+        if receipt.consumer == self.id {
+            self.observers.answered.of(receipt.delivery)
+        } else {
+            LastAnswer::Unknown
+        }
+    }
+}

@@ -1,0 +1,297 @@
+//! Describes a consumer, its members and their jobs.
+
+use wiber_protocol::{
+    group_report::{
+        GroupEventKind, GroupMember, GroupReport, LockedKey, OffsetRange, ParkedKey, PendingRecords,
+    },
+    line::GroupLine,
+    work::GroupConfig,
+};
+
+use crate::{
+    Topics,
+    consumers::{
+        consumer::{Consumer, Grant},
+        job::Place,
+        key::{Key, Kind},
+        parts::{holders::Holder, pending::Wait},
+    },
+};
+
+/// Maximum number of ranges of pending records in a report, and of marks.
+const MAX_RANGES: usize = 1_024;
+const MAX_LISTED_PENDING: usize = 65_536;
+const MAX_PARKED: usize = 100;
+
+impl Consumer {
+    /// Returns the date of the last dead letter, while the events have it.
+    pub fn last_dead_letter_ms(&self) -> Option<i64> {
+        let mut events = self.observers.events.0.iter();
+        let last = events.rfind(|event| event.kind == GroupEventKind::DeadLettered);
+        last.map(|event| event.at_ms)
+    }
+
+    /// Returns the offset at which the search for new records stands.
+    pub(crate) fn position(&self, key: &Key, topics: &Topics) -> u64 {
+        self.backlog.position(self.source(key, topics))
+    }
+
+    /// Counts the records that wait for their keys or lanes behind the search.
+    pub(crate) fn passed_count(&self, key: &Key, topics: &Topics) -> u64 {
+        self.backlog.passed_records(self.source(key, topics)).0
+    }
+
+    pub fn holder(&self, token: u64) -> Option<&Holder> {
+        self.holders.get(self.holders.number_of(token)?)
+    }
+
+    pub fn members(&self) -> impl Iterator<Item = &Holder> {
+        self.holders.members().map(|(_, member)| member)
+    }
+
+    /// Returns the number of members. The pulls of the last two timeouts count as one.
+    pub fn workers(&self, now_ms: u64) -> u64 {
+        let is_pulled = self.active_ms > 0 && now_ms < self.active_ms + 2 * self.timeout_ms(1, 0);
+        (self.holders.member_count() as u64).max(is_pulled.into())
+    }
+
+    /// Returns the records that `holder` has received after the delivery with the number `after`, in this order.
+    pub fn handouts<'a>(&'a self, holder: &'a Holder, after: u64) -> impl Iterator<Item = Grant> {
+        holder.held.range(after + 1..).map(|(&sequence, held)| Grant {
+            offset: held.offset,
+            attempt: self.attempts(held.offset),
+            sequence,
+        })
+    }
+
+    /// Returns the number of the delivery with which the holder `token` has the record at `offset`.
+    pub fn held_by(&self, token: u64, offset: u64) -> Option<u64> {
+        let pending = self.pending().get(&offset)?;
+        (pending.place == Place::Held && self.holders.number_of(token) == Some(pending.holder))
+            .then_some(pending.delivery)
+    }
+
+    /// Returns the number, the first and the last offset of each skipped range after the one with the number `after`.
+    pub fn skips(&self, after: u64) -> impl Iterator<Item = [u64; 3]> {
+        self.backlog.skips().after(after)
+    }
+
+    /// Returns the offset and the attempts of each pending record that is not parked.
+    pub fn open_records(&self) -> impl Iterator<Item = (u64, u64)> {
+        let open = self
+            .pending()
+            .iter()
+            .filter(|(_, pending)| pending.place != Place::Parked);
+        open.map(|(offset, pending)| (*offset, pending.attempts))
+    }
+
+    /// Returns whether a pull at `now_ms` would get a record that must go alone, or find one timed out.
+    pub fn has_overdue(&self, now_ms: u64) -> bool {
+        let may_start = |offset| self.allowance(now_ms) > 0 || self.pending()[&offset].is_at_worker();
+        let isolated = self.pending().first_due(Wait::Alone, now_ms);
+        isolated.is_some_and(|offset| !self.is_halted(now_ms) && may_start(offset))
+            || self
+                .holders
+                .next_deadline()
+                .is_some_and(|(due_ms, _)| due_ms <= now_ms)
+    }
+
+    /// Returns whether a job that has crashed its workers waits to go alone.
+    pub fn has_isolated(&self) -> bool {
+        !self.pending().waiting(Wait::Alone).is_empty()
+    }
+
+    /// Returns whether a waiting pull must make itself known, so that it gets the records of a member that hangs.
+    pub fn overlooks_pulls(&self, now_ms: u64) -> bool {
+        let is_known = self.active_ms > 0 && now_ms < self.timeout_ms(1, self.active_ms);
+        !is_known && self.members().any(|member| !member.held.is_empty())
+    }
+
+    /// Returns whether the group is paused, or the NATS consumer.
+    pub fn is_paused(&self, now_ms: u64) -> bool {
+        self.definition.settings.paused || (self.definition.rules.pause_ms > 0 && self.active_ms > now_ms)
+    }
+
+    fn pending_ranges(&self, now_ms: u64) -> Vec<PendingRecords> {
+        let held = self.holders.iter().flat_map(|(_, holder)| holder.deadlines());
+        let deadlines: std::collections::BTreeMap<_, _> =
+            held.map(|(_, held)| (held.offset, held.due_ms)).collect();
+        let mut ranges = Vec::<PendingRecords>::new();
+        for (&offset, pending) in self
+            .pending()
+            .iter()
+            .filter(|(_, pending)| pending.place != Place::Parked)
+            .take(MAX_LISTED_PENDING)
+        {
+            let (is_held, due_ms) = (
+                pending.place == Place::Held,
+                deadlines.get(&offset).map_or(pending.due_ms, |ms| *ms),
+            );
+            let next = PendingRecords {
+                offsets: OffsetRange::single(offset),
+                delivery: pending.attempts.try_into().unwrap_or(u32::MAX),
+                member: is_held.then_some(pending.holder),
+                remaining_ms: due_ms.saturating_sub(now_ms),
+                has_failed: match self.kind {
+                    Kind::Group => !is_held,
+                    Kind::Nats => due_ms <= now_ms && !self.pending().is_exhausted(pending),
+                },
+            };
+            let traits = |of: &PendingRecords| (of.delivery, of.member, of.remaining_ms, of.has_failed);
+            if let Some(last) = ranges
+                .last_mut()
+                .filter(|last| last.offsets.last + 1 == offset && traits(last) == traits(&next))
+            {
+                last.offsets.last = offset;
+            } else if ranges.len() == MAX_RANGES {
+                break;
+            } else {
+                ranges.push(next);
+            }
+        }
+        ranges
+    }
+
+    /// Describes the consumer without its members, as if the topic ended where the consumer's search stands.
+    pub fn searched_line(&self, key: &Key, topics: &Topics) -> GroupLine {
+        let source = self.source(key, topics);
+        let (passed, first_passed) = self.backlog.passed_records(source);
+        let first_open = self.open_records().next().map(|(offset, _)| offset);
+        let open = self.pending_count() - self.pending().parked().len() as u64;
+        let (mut lag, mut outstanding) = (open + passed, open);
+        if self.kind == Kind::Group {
+            let below_start = self.pending().range(..source.topic.log_start_offset);
+            lag -= below_start
+                .filter(|(_, pending)| pending.copy.is_none() && pending.place != Place::Parked)
+                .count() as u64;
+            // The released meaning includes the acknowledged records behind the oldest pending one.
+            if self.definition.filters.is_empty() && !self.pending().has_copies() {
+                let delivered = first_open.map_or(0, |first| source.topic.count(first..self.backlog.next()));
+                outstanding = open.max(delivered.saturating_sub(passed));
+            }
+        }
+        let ahead = self
+            .backlog
+            .cancelled(source)
+            .filter(|offset| *offset < self.backlog.position(source));
+        lag = lag.saturating_sub(ahead.count() as u64);
+        let settings = &self.definition.settings;
+        GroupLine {
+            topic: key.topic.to_string(),
+            group: key.listed_name(),
+            next_offset: first_open
+                .into_iter()
+                .chain(first_passed)
+                .min()
+                .unwrap_or(u64::MAX),
+            outstanding,
+            lag,
+            redelivered: self.progress.redeliveries,
+            dead_letters: self.progress.exhausted,
+            ack_timeout_ms: settings.ack_timeout_ms,
+            max_deliveries: settings.max_deliveries.try_into().unwrap_or(u32::MAX),
+            members: None,
+        }
+    }
+
+    /// Counts the cancelled jobs among the stored records ahead of the search.
+    pub fn cancelled_in_backlog(&self, key: &Key, topics: &Topics) -> u64 {
+        let source = self.source(key, topics);
+        self.backlog
+            .cancelled(source)
+            .filter(|offset| *offset >= self.backlog.position(source))
+            .count() as u64
+    }
+
+    /// Describes the consumer without its members. The lag counts all new records, even if a filter will skip some.
+    pub fn line(&self, key: &Key, topics: &Topics) -> GroupLine {
+        let (mut line, topic) = (self.searched_line(key, topics), topics.offsets(&key.topic));
+        let next = self.backlog.position(self.source(key, topics));
+        line.lag += topic
+            .count_from(next)
+            .saturating_sub(self.cancelled_in_backlog(key, topics));
+        line.next_offset = line.next_offset.min(topic.skip_gap(next));
+        line
+    }
+
+    pub fn config(&self, key: &Key, topics: &Topics) -> GroupConfig {
+        let (line, mut config) = (
+            self.line(key, topics),
+            GroupConfig::from(self.definition.settings.clone()),
+        );
+        (config.topic, config.group, config.next_offset) = (line.topic, line.group, line.next_offset);
+        config
+    }
+
+    /// Describes the consumer at the time `now_ms`, without its summary. The times are those of the replicated clock.
+    pub fn report(&self, key: &Key, topics: &Topics, now_ms: u64) -> GroupReport {
+        let has_dead_topic = self.definition.rules.has_dead_letters;
+        let dead_topic = if has_dead_topic {
+            key.dead_topic()
+        } else {
+            String::new()
+        };
+        let has_marks = topics
+            .get(&dead_topic)
+            .is_some_and(|dead| self.marks.belong_to(dead));
+        let marks = self
+            .marks
+            .ranges()
+            .iter()
+            .rev()
+            .take(if has_marks { MAX_RANGES } else { 0 })
+            .rev();
+        let members = self.holders.iter().filter(|(_, holder)| holder.node.is_some());
+        let parked = self.parked().take(MAX_PARKED);
+        let (locked, locked_count) = self.backlog.passed_keys();
+        let source = self.source(key, topics);
+        GroupReport {
+            undelivered_from: self.backlog.position(source),
+            pending: self.pending_ranges(now_ms),
+            members: members
+                .map(|(number, member)| GroupMember {
+                    number,
+                    address: member.address.as_deref().map(str::to_owned),
+                    joined_ms: member.joined_ms.cast_signed(),
+                    max_in_flight: member.max_in_flight,
+                    received: member.received,
+                })
+                .collect(),
+            events: self.observers.events.0.clone(),
+            dead_topic,
+            has_lanes: self.definition.settings.lanes > 0,
+            config: (self.kind == Kind::Group).then(|| self.config(key, topics)),
+            parked: parked
+                .map(|(letter, key)| ParkedKey {
+                    key: key.to_owned(),
+                    waiting: self.backlog.waiting_for(key, source),
+                    offset: letter.offset,
+                    dead_offset: letter.dead_offset,
+                })
+                .collect(),
+            locked: locked
+                .take(MAX_PARKED)
+                .map(|(from, key)| LockedKey {
+                    key: key.to_string(),
+                    from: *from,
+                })
+                .collect(),
+            locked_count: locked_count as u64,
+            given_up: self
+                .nats
+                .kept()
+                .iter()
+                .rev()
+                .take(if self.progress.exhausted > 0 {
+                    MAX_PARKED
+                } else {
+                    0
+                })
+                .copied()
+                .collect(),
+            open_letters: Some(self.open_letters(key, topics)),
+            settled: marks.map(|(&first, &last)| OffsetRange { first, last }).collect(),
+            ..GroupReport::default()
+        }
+    }
+}
