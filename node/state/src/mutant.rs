@@ -137,6 +137,12 @@ pub enum Mutant {
     NewLaneWaitsRounds,
     /// After a change of its lanes, a group forgets which jobs the earlier ones have delivered.
     NewLanesRepeatJobs,
+    /// A job that must go alone keeps its place of `max_running` for ever after the loss of its node.
+    OrphanKeepsPlace,
+    /// Turning on the order by key takes a running job from its worker.
+    OrderTakesRunningJob,
+    /// The timeout of one job takes all others from a worker that extends them.
+    TimeoutTakesNeighbours,
     /// Applying an entry omits one step of the bookkeeping that this invariant is about.
     Breaks(Invariant),
 }

@@ -1,6 +1,7 @@
 //! Tests of the decisions that `apply` makes.
 
 mod check;
+mod liveness;
 mod random_log;
 mod released;
 mod saved;

@@ -126,6 +126,12 @@ pub enum Broken {
     PurgeSparesRedriven,
     /// A member that leaves while its worker runs on loses its jobs.
     DetachTakesJobs,
+    /// Turning on the order by key takes a running job from its worker.
+    OrderTakesRunningJob,
+    /// The timeout of one job takes all others from a worker that extends them.
+    TimeoutTakesNeighbours,
+    /// A job that must go alone keeps its place of `max_running` for ever after the loss of its node.
+    OrphanKeepsPlace,
     /// A group runs more jobs than its `max_running`.
     GroupRunsTooMany,
     /// A lane runs more jobs than its `max_running`.
@@ -194,6 +200,9 @@ impl Broken {
             | Self::DismissalNotInCheckpoint
             | Self::PurgeSparesRedriven
             | Self::DetachTakesJobs
+            | Self::OrderTakesRunningJob
+            | Self::TimeoutTakesNeighbours
+            | Self::OrphanKeepsPlace
             | Self::GroupRunsTooMany
             | Self::LaneRunsTooMany
             | Self::RateInFixedWindows
@@ -268,7 +277,8 @@ impl Broken {
                 settings.use_workers(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
             }
-            Self::GroupRunsTooMany
+            Self::OrphanKeepsPlace
+            | Self::GroupRunsTooMany
             | Self::LaneRunsTooMany
             | Self::RateInFixedWindows
             | Self::RateNotInCheckpoint
@@ -288,6 +298,8 @@ impl Broken {
             | Self::DismissalNotInCheckpoint
             | Self::PurgeSparesRedriven
             | Self::DetachTakesJobs
+            | Self::OrderTakesRunningJob
+            | Self::TimeoutTakesNeighbours
             | Self::CancelledJobDelivered => {
                 settings.use_queues(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
@@ -371,6 +383,9 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::CancelledJobDelivered) => Some(Mutant::CancelledJobDelivered),
         Some(Broken::PurgeSparesRedriven) => Some(Mutant::PurgeSparesRedriven),
         Some(Broken::DetachTakesJobs) => Some(Mutant::DetachTakesJobs),
+        Some(Broken::OrderTakesRunningJob) => Some(Mutant::OrderTakesRunningJob),
+        Some(Broken::TimeoutTakesNeighbours) => Some(Mutant::TimeoutTakesNeighbours),
+        Some(Broken::OrphanKeepsPlace) => Some(Mutant::OrphanKeepsPlace),
         Some(Broken::GroupRunsTooMany) => Some(Mutant::GroupRunsTooMany),
         Some(Broken::LaneRunsTooMany) => Some(Mutant::LaneRunsTooMany),
         Some(Broken::RateInFixedWindows) => Some(Mutant::RateInFixedWindows),

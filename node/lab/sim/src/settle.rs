@@ -46,8 +46,12 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
             cluster.look();
             world.oracle().open_job().or_else(|| world.oracle().leftover())
         };
-        if timeout(CONVERGENCE, until(|| debt().is_none())).await.is_err() {
-            return world.fail(debt().unwrap_or_default());
+        // A rate or a limit makes that slow, so only a standstill is a failure.
+        let mut open = usize::MAX;
+        while timeout(CONVERGENCE, until(|| debt().is_none())).await.is_err() {
+            if std::mem::replace(&mut open, world.oracle().open_job_count()) <= open {
+                return world.fail(debt().unwrap_or_default());
+            }
         }
         world.count(Count::QueuesDrained);
     }

@@ -5,7 +5,10 @@
 //! difference by name.
 
 use super::job::Pending;
-use crate::now::Format;
+use crate::{
+    mutant::{self, Mutant},
+    now::Format,
+};
 
 /// The log format whose rules a consumer follows. A switch of the format moves all consumers to the next era.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -15,6 +18,7 @@ pub(crate) enum Era {
     Format2,
     Format3,
     Format4,
+    Format5,
 }
 
 impl Era {
@@ -22,7 +26,8 @@ impl Era {
         match format.number {
             ..=2 => Self::Format2,
             3 => Self::Format3,
-            _ => Self::Format4,
+            4 => Self::Format4,
+            _ => Self::Format5,
         }
     }
 
@@ -67,6 +72,29 @@ impl Era {
     /// Whether costly filters, and visits that find nothing, count towards the work of an entry.
     pub(crate) fn weighs_all_work(self) -> bool {
         self >= Self::Format4
+    }
+
+    /// Whether the attempt of an isolated job ends at its deadline if it has no holder. Otherwise it ends only when the job is the
+    /// first of the isolated ones, and can keep a place of `max_running` from them for ever.
+    pub(crate) fn watches_orphans(self) -> bool {
+        self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
+    }
+
+    /// Whether the jobs of a key that run when the order is turned on stay with their workers, and a job that waits for its key
+    /// keeps its delay.
+    pub(crate) fn orders_gently(self) -> bool {
+        self >= Self::Format5 && !mutant::is_broken(Mutant::OrderTakesRunningJob)
+    }
+
+    /// Whether a holder keeps its other jobs when one times out or is cancelled.
+    pub(crate) fn spares_neighbours(self) -> bool {
+        self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
+    }
+
+    /// Whether the settings of a lane also reach the longer lanes that are left from an earlier number of parts. Otherwise these get
+    /// them only on a node that restarts.
+    pub(crate) fn updates_former_lanes(self) -> bool {
+        self >= Self::Format5
     }
 
     /// Returns how long a worker that extends has after the loss of its node, to extend its jobs at another one. A worker needs up

@@ -73,6 +73,8 @@ pub(crate) enum Place {
     Parked,
     /// Its time has come, and it waits in its lane.
     Due,
+    /// It runs without a holder, and other jobs wait for the end of its attempt. So the consumer acts at its deadline.
+    Watched,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -143,7 +145,7 @@ impl Pending {
 
     /// Returns whether a worker may be processing the record, also after the loss of its node.
     pub(crate) fn is_at_worker(&self) -> bool {
-        self.place == Place::Held
+        matches!(self.place, Place::Held | Place::Watched)
             || (self.place == Place::Waiting && self.delivery > 0 && self.failure.is_none())
     }
 

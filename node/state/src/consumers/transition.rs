@@ -76,7 +76,7 @@ pub(crate) enum Transition<'a> {
     Excused {
         due_ms: u64,
     },
-    /// The time of a running job without a holder is over. It gives up its place of `max_running`.
+    /// The time of a running job without a holder is over. It gives up its place of `max_running`, and its share of its key.
     Overdue,
 
     // A job waits elsewhere, or for another time.
@@ -88,7 +88,9 @@ pub(crate) enum Transition<'a> {
     /// Another job has the lock of its key.
     Queued,
     /// The job gets the lock of its key.
-    Unqueued,
+    Unqueued {
+        due_ms: u64,
+    },
     /// Its time has come, and it waits for the turn of its lane.
     Ready,
     /// The job leaves its lane's turn or its holder, and is otherwise unchanged.
@@ -206,11 +208,11 @@ impl Transition<'_> {
             Self::Overdue => job.failure = Some(Failure::Timeout),
 
             Self::Extended { due_ms } | Self::Orphaned { due_ms } | Self::Rescheduled { due_ms } => {
-                job.due_ms = due_ms
+                job.due_ms = due_ms;
             }
             Self::Cleared => job.losses = 0,
             Self::Queued => job.place = Place::Queued,
-            Self::Unqueued => (job.place, job.due_ms) = (Place::Waiting, 0),
+            Self::Unqueued { due_ms } => (job.place, job.due_ms) = (Place::Waiting, due_ms),
             Self::Ready => job.place = Place::Due,
             Self::Returned => {}
             Self::Sorted(lane) => job.lane = lane,

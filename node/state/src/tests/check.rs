@@ -3,11 +3,15 @@
 use super::{random_log::RandomLog, *};
 use crate::mutant::Mutant;
 
-const ENTRIES: u64 = 1_000;
+const ENTRIES: u64 = 1_200;
 
 /// Checks the state after each entry of a log. At the end of some index segments, goes on with a restored state.
 fn run(seed: u64) -> Result<(), Violation> {
-    let mut log = RandomLog::new(seed);
+    let mut log = if seed.is_multiple_of(2) {
+        RandomLog::new(seed)
+    } else {
+        RandomLog::of_jobs(seed)
+    };
     for _ in 0..ENTRIES {
         log.step();
         let state = &mut log.state;

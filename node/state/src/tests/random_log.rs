@@ -36,7 +36,7 @@ pub(super) struct RandomLog {
     lanes: u64,
 }
 
-fn record(topic: &str, set: impl FnOnce(&mut Extras)) -> Record {
+pub(super) fn record(topic: &str, set: impl FnOnce(&mut Extras)) -> Record {
     let mut extras = Extras::default();
     set(&mut extras);
     Record {
@@ -47,14 +47,14 @@ fn record(topic: &str, set: impl FnOnce(&mut Extras)) -> Record {
     }
 }
 
-fn work(key: &Key, action: WorkAction) -> Record {
+pub(super) fn work(key: &Key, action: WorkAction) -> Record {
     let group = key.listed_name();
     record(&key.topic, |extras| {
         extras.work_op = Some(Box::new(WorkOp { group, action }));
     })
 }
 
-fn stream(op: StreamOp) -> Record {
+pub(super) fn stream(op: StreamOp) -> Record {
     record("S", |extras| extras.stream_op = Some(Box::new(op)))
 }
 
@@ -96,8 +96,12 @@ impl RandomLog {
 
     /// Applies one more entry.
     pub(super) fn step(&mut self) -> Applied {
-        let index = self.state.next_index();
-        let change = match index {
+        let change = self.next_change();
+        self.apply(&change)
+    }
+
+    pub(super) fn next_change(&mut self) -> Change {
+        match self.state.next_index() {
             30 => Change::Upkeep(Upkeep::Limits(ClusterLimits::default())),
             130 => Change::Upkeep(Upkeep::Format(3, ClusterLimits::default())),
             600 => Change::Upkeep(Upkeep::Format(4, ClusterLimits::default())),
@@ -113,26 +117,23 @@ impl RandomLog {
                 Change::Upkeep(step)
             }
             _ => Change::Records(self.batch()),
-        };
-        self.state.apply(
-            LogId {
-                term: self.term,
-                index,
-            },
-            100,
-            &change,
-        )
+        }
+    }
+
+    pub(super) fn apply(&mut self, change: &Change) -> Applied {
+        let (term, index) = (self.term, self.state.next_index());
+        self.state.apply(LogId { term, index }, 100, change)
     }
 
     /// Returns a number below `end`, by the generator `SplitMix64`.
-    fn below(&mut self, end: u64) -> u64 {
+    pub(super) fn below(&mut self, end: u64) -> u64 {
         self.seed = self.seed.wrapping_add(0x9e37_79b9_7f4a_7c15);
         let mixed = (self.seed ^ (self.seed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
         let mixed = (mixed ^ (mixed >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
         (mixed ^ (mixed >> 31)) % end.max(1)
     }
 
-    fn one_in(&mut self, count: u64) -> bool {
+    pub(super) fn one_in(&mut self, count: u64) -> bool {
         self.below(count) == 0
     }
 

@@ -48,7 +48,7 @@ impl Consumers {
             match consumer.pending().get(&offset).map(|pending| pending.place) {
                 Some(Place::Held) => true,
                 Some(Place::Parked) => false,
-                Some(Place::Waiting | Place::Queued | Place::Due) => is_stored,
+                Some(Place::Waiting | Place::Queued | Place::Due | Place::Watched) => is_stored,
                 None => is_stored && consumer.backlog.awaits(offset, consumer.source(key, topics)),
             }
         })

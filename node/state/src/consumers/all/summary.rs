@@ -78,7 +78,14 @@ impl Facts {
             load: consumer.load(),
             bytes: (key.topic.len() + key.name.len()) as u64 + consumer.encoded_bytes(),
             expiry_ms: consumer.expiry_ms(),
-            wake_ms: wake_ms.into_iter().chain(pending.first_ms(Wait::End)).min(),
+            wake_ms: [
+                wake_ms,
+                pending.first_ms(Wait::End),
+                pending.first_ms(Wait::Deadline),
+            ]
+            .into_iter()
+            .flatten()
+            .min(),
             letter_due_ms: pending
                 .first_ms(Wait::Letter)
                 .filter(|_| definition.rules.has_dead_letters),

@@ -167,6 +167,7 @@ impl Consumers {
             .and_then(|group| group.pending().get(&receipt.offset))
             .is_some_and(|pending| pending.delivery == receipt.delivery);
         match (expiry, verdict) {
+            (Expiry::Cancelled, Verdict::Extend) if is_last => self.extend_later_jobs(key, receipt, env),
             (_, Verdict::Extend) | (Expiry::Redelivered, Verdict::Unsent) => {}
             (Expiry::Redelivered, _) => self.note_late_answer(key, receipt, env),
             (Expiry::Cancelled, _) if is_last => {
@@ -175,6 +176,17 @@ impl Consumers {
                 });
             }
             _ => {}
+        }
+    }
+
+    /// A cancelled job gets no more time. But the jobs that wait behind it in its worker's buffer must not time out with it.
+    fn extend_later_jobs(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
+        let group = self.get(key).filter(|group| group.era.spares_neighbours());
+        if let Some(number) = group.and_then(|group| Some(group.pending().get(&receipt.offset)?.holder)) {
+            self.edit_and_dispatch(key, env, |group, context| {
+                let due_ms = group.timeout_ms(1, context.now_ms);
+                group.holders.note_answer(number, receipt.delivery + 1, due_ms);
+            });
         }
     }
 

@@ -9,8 +9,8 @@
 //! rest    = { place · failure + 8 × fate · delivery · holder · losses · key option · error option · copy option } for each pending
 //!         · locks
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
-//!         · wake_ms option · has_capacity + is_idle + 4 × has_more · count · { skip (3) }* · events · resets · count · { kept offset }*
-//!         · history · [more]
+//!         · wake_ms option · has_capacity + is_idle + 4 × has_more + 8 × is_format_5 · count · { skip (3) }* · events · resets · count · { kept offset }*
+//!         · history · [more] · [jobs that run out of turn   (log format 5)]
 //! more    = inherited dead letters · counts of the ledger · cancelled jobs · letters · deferral · missed jobs
 //!         · settings of lanes · dismissal · counts of the locks · lanes   (log format 4)
 //! ```
@@ -43,6 +43,8 @@ use crate::{
 
 /// Says that the fields of log format 4 follow.
 const HAS_MORE: u64 = 4;
+/// Says that those of log format 5 follow, too.
+const IS_FORMAT_5: u64 = 8;
 
 /// Returns the approximate memory use of `changes`.
 pub(crate) fn size_bytes(changes: &Changes<Key, Arc<Consumer>>) -> usize {
@@ -147,7 +149,9 @@ impl Consumer {
         self.marks.encode(out);
         self.holders.encode(out);
         let waiting = u64::from(self.pace.has_capacity) + u64::from(self.backlog.is_idle());
-        let flags = waiting + HAS_MORE * u64::from(self.ledger.is_some());
+        let is_format_5 = self.era >= Era::Format5;
+        let flags =
+            waiting + HAS_MORE * u64::from(self.ledger.is_some()) + IS_FORMAT_5 * u64::from(is_format_5);
         put!(out, self.pace.wake_ms, flags, *self.backlog.skips());
         put!(out, self.observers.events, self.nats.resets, *self.nats.kept());
         if mutant::is_broken(Mutant::HistoryNotInCheckpoint) {
@@ -157,6 +161,9 @@ impl Consumer {
         }
         if let Some(ledger) = &self.ledger {
             self.put_more(ledger, out);
+        }
+        if is_format_5 {
+            self.backlog.put_out_of_turn(out);
         }
     }
 
@@ -174,8 +181,12 @@ impl Consumer {
         self.nats.restore(reader.get("kept messages")?);
         self.observers.history = reader.get("history")?;
         if flags >= HAS_MORE {
-            self.enter(Era::Format4);
+            self.set_era(Era::Format4);
             self.read_more(reader)?;
+        }
+        if flags >= IS_FORMAT_5 {
+            self.set_era(Era::Format5);
+            self.backlog.read_out_of_turn(reader)?;
         }
         Ok(())
     }

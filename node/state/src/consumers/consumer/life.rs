@@ -4,7 +4,7 @@
 //! rule would forget one of them. So a rule only names a [`Transition`], and [`Consumer::pass`] tells all parts. A new part
 //! that must follow jobs gets one line there.
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{
     jobs::JobState,
@@ -20,6 +20,7 @@ use crate::consumers::{
     parts::{
         holders::Held,
         observers::{Seen, history::Step},
+        pending::Wait,
     },
     transition::Transition,
 };
@@ -63,10 +64,12 @@ impl Consumer {
             self.take(offset)
         };
         let mut job = taken.expect("the job was pending a moment ago");
-        if transition.change(&mut job) {
-            self.list(offset, job);
-        } else {
+        if !transition.change(&mut job) {
             self.close(offset, &job, context);
+        } else if self.backlog.is_out_of_turn(offset) && !job.is_at_worker() && job.fate.is_none() {
+            self.fall_into_line(offset, job, context);
+        } else {
+            self.list(offset, job);
         }
     }
 
@@ -128,8 +131,8 @@ impl Consumer {
             ..Pending::default()
         };
         self.list(offset, job);
-        if self.definition.by_key() {
-            self.lock_or_queue(offset, context);
+        if self.definition.by_key() && self.lock(offset, context.source).is_err() {
+            self.pass(offset, Transition::Queued, context);
         }
     }
 
@@ -140,15 +143,65 @@ impl Consumer {
         self.list(offset, job);
     }
 
-    /// Gives a pending job that the search has not chosen the lock of its key, or queues it for the lock.
-    pub(crate) fn lock_or_queue(&mut self, offset: u64, context: &Context<'_>) {
+    /// Puts the pending jobs into order, because the consumer has got `order: key`.
+    ///
+    /// No job is taken from its worker. If a job runs that is not the first of its key, all running jobs of that key go on *out of
+    /// turn*, and the oldest pending one gets the lock when the last of these attempts has ended.
+    pub(crate) fn lock_all(&mut self, context: &Context<'_>) {
+        let offsets: Vec<_> = self.pending.keys().copied().collect();
+        let mut contested = BTreeSet::new();
+        for &offset in &offsets {
+            let is_running = self.era.orders_gently() && self.pending[&offset].is_at_worker();
+            match self.lock(offset, context.source) {
+                Err(key) if is_running => _ = contested.insert(key),
+                Err(_) => self.pass(offset, Transition::Queued, context),
+                Ok(()) => {}
+            }
+        }
+        for offset in offsets.into_iter().filter(|_| !contested.is_empty()) {
+            let job = &self.pending[&offset];
+            let Some(key) = job.key.as_ref().filter(|key| contested.contains(key)) else {
+                continue;
+            };
+            let is_running = job.is_at_worker();
+            self.backlog.queue_behind_running(key, offset, is_running);
+            if is_running {
+                self.list_again(offset);
+            } else {
+                self.pass(offset, Transition::Queued, context);
+            }
+        }
+    }
+
+    /// Gives a pending job that the search has not chosen the lock of its key. If that is taken, puts the job into the lock's queue
+    /// and fails with the key.
+    fn lock<'a>(&mut self, offset: u64, source: Source<'a>) -> Result<(), &'a Arc<str>> {
         let unlocked = self.pending.get(&offset).filter(|job| job.key.is_none());
-        let Some(key) = unlocked.and_then(|job| context.source.key_of(offset, job.copy)) else {
-            return;
+        let Some(key) = unlocked.and_then(|job| source.key_of(offset, job.copy)) else {
+            return Ok(());
         };
         self.pending.label(offset, |job| job.key = Some(key.clone()));
-        if !self.backlog.lock_or_queue(key, offset) {
-            self.pass(offset, Transition::Queued, context);
+        if self.backlog.lock_or_queue(key, offset) {
+            Ok(())
+        } else {
+            Err(key)
+        }
+    }
+
+    /// Makes a job wait for its key after an attempt out of turn.
+    fn fall_into_line(&mut self, offset: u64, mut job: Pending, context: &Context<'_>) {
+        let key = job.key.clone();
+        Transition::Queued.change(&mut job);
+        self.list(offset, job);
+        let next = key.and_then(|key| self.backlog.end_run_out_of_turn(&key, offset, context.source));
+        self.unqueue(next, context);
+    }
+
+    /// Lets the job go on that has got the lock of its key.
+    fn unqueue(&mut self, offset: Option<u64>, context: &Context<'_>) {
+        if let Some((offset, job)) = offset.and_then(|offset| Some((offset, self.pending.get(&offset)?))) {
+            let due_ms = if self.era.orders_gently() { job.due_ms } else { 0 };
+            self.pass(offset, Transition::Unqueued { due_ms }, context);
         }
     }
 
@@ -241,11 +294,8 @@ impl Consumer {
 
     /// Frees what a job has kept until its end: its key, and the floor of acknowledgements.
     fn close(&mut self, offset: u64, job: &Pending, context: &Context<'_>) {
-        if let Some(next) =
-            (job.key.as_ref()).and_then(|key| self.backlog.unlock(key, offset, context.source))
-        {
-            self.pass(next, Transition::Unqueued, context);
-        }
+        let next = (job.key.as_ref()).and_then(|key| self.backlog.unlock(key, offset, context.source));
+        self.unqueue(next, context);
         let first = self.pending.first().map(|(first, job)| (*first, job));
         self.progress.move_floor(offset, first, self.backlog.first_free());
     }
@@ -264,16 +314,35 @@ impl Consumer {
 
     /// Takes a job out of its schedule and out of the sums, including those by which `max_running` counts.
     fn unlist(&mut self, offset: u64) -> Option<Pending> {
-        let job = self.pending.remove(offset)?;
+        let mut job = self.pending.remove(offset)?;
         self.backlog.count_pending(offset, &job, false);
+        if job.place == Place::Watched {
+            job.place = Place::Waiting;
+        }
         Some(job)
     }
 
     /// Adds a job to the sums of the consumer and its lane, and to the schedule of what it waits for.
     fn list(&mut self, offset: u64, mut job: Pending) {
         self.pending.tidy(&mut job);
+        if job.place == Place::Waiting && job.is_at_worker() && self.needs_watching(offset, &job) {
+            job.place = Place::Watched;
+        }
         self.backlog.count_pending(offset, &job, true);
         self.pending.insert(offset, job);
+    }
+
+    fn list_again(&mut self, offset: u64) {
+        if let Some(job) = self.unlist(offset) {
+            self.list(offset, job);
+        }
+    }
+
+    /// Returns whether a running job without a holder could hold up others beyond its deadline. Any other one is the first
+    /// thing that a choice looks at then, or gets its dead letter or its end.
+    fn needs_watching(&self, offset: u64, job: &Pending) -> bool {
+        let is_isolated = job.is_isolated() && !self.pending.is_exhausted(job) && self.era.watches_orphans();
+        job.fate.is_none() && (is_isolated || self.backlog.is_out_of_turn(offset))
     }
 }
 
@@ -298,8 +367,16 @@ impl Consumer {
     /// Follows a switch of the log's format.
     pub(crate) fn enter(&mut self, era: Era) {
         let gets_receipts = era.has_receipts() && !self.era.has_receipts();
-        self.era = era;
-        self.share_rules();
+        self.set_era(era);
+        if era.watches_orphans() {
+            let isolated = self.pending.due(Wait::Alone, u64::MAX);
+            for offset in isolated
+                .filter(|offset| self.pending[offset].is_at_worker())
+                .collect::<Vec<_>>()
+            {
+                self.list_again(offset);
+            }
+        }
         if gets_receipts {
             // The number of a delivery is known only for a first attempt.
             self.relist_from(0, |job| {
@@ -350,6 +427,11 @@ impl Consumer {
         }
         self.observers.history.trim(consumers);
         self.observers.meter.trim(&self.pending, consumers);
+    }
+
+    pub(super) fn set_era(&mut self, era: Era) {
+        self.era = era;
+        self.share_rules();
     }
 
     fn share_rules(&mut self) {

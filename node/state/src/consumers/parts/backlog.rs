@@ -61,6 +61,9 @@ pub(crate) struct Backlog {
     /// The jobs that were cancelled while they waited here. Those that the consumer has come to may stay for a while.
     cancelled: BTreeSet<u64>,
     locks: Locks,
+    /// The jobs that run beside others of their keys, because they began before the order was turned on. They are in the queues
+    /// of their locks, which no job has meanwhile.
+    out_of_turn: BTreeSet<u64>,
     /// `None` without lanes and limits.
     lanes: Option<Box<Lanes>>,
     /// They stay while the consumer has no lanes.
@@ -89,7 +92,11 @@ impl Backlog {
 
     /// Takes the consumer's new era or definition. [`Self::configure_lanes`] makes the lanes follow.
     pub(crate) fn set_rules(&mut self, era: Era, definition: Arc<ConsumerDefinition>) {
+        let updates_lanes = era.updates_former_lanes() && !self.era.updates_former_lanes();
         (self.era, self.definition) = (era, definition);
+        if let Some(lanes) = self.lanes.as_mut().filter(|_| updates_lanes) {
+            lanes.apply_all_settings();
+        }
     }
 
     pub(crate) fn kind(&self) -> Kind {
@@ -169,7 +176,7 @@ impl Backlog {
 
     /// Forgets the locks and the backlogs of the lanes, and goes on at `next`. The rates go on.
     pub(crate) fn restart(&mut self, next: u64, source: Source<'_>) {
-        (self.next, self.locks) = (next, Locks::default());
+        (self.next, self.locks, self.out_of_turn) = (next, Locks::default(), BTreeSet::new());
         if let Some(lanes) = &mut self.lanes {
             lanes.restart(source.topic, !self.definition.filters.is_empty());
         }

@@ -105,6 +105,16 @@ impl Holder {
         self.silent_since_ms.is_some()
     }
 
+    /// Returns how many of the holder's deliveries have ended, in whatever way.
+    pub fn ended_count(&self) -> u64 {
+        self.received - self.held.len() as u64
+    }
+
+    /// Returns whether the holder answers, and wants further jobs.
+    pub(crate) fn is_responsive(&self) -> bool {
+        !self.is_silent() && self.remaining > 0
+    }
+
     /// Returns whether the holder can take another record.
     pub fn has_room(&self) -> bool {
         self.capacity(u64::MAX) > 0

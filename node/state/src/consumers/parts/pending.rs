@@ -25,7 +25,7 @@ use crate::{
 /// Offsets, each behind the time at which it is due.
 pub(crate) type Schedule = PagedSet<(u64, u64)>;
 
-/// What a job in [`Place::Waiting`] waits for. Each of these has a [`Schedule`].
+/// What a job in [`Place::Waiting`] or [`Place::Watched`] waits for. Each of these has a [`Schedule`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Wait {
     /// A delivery to any holder.
@@ -36,6 +36,8 @@ pub(crate) enum Wait {
     Letter,
     /// Its end, because it has a [`Pending::fate`].
     End,
+    /// Its deadline, because it is [`Place::Watched`].
+    Deadline,
 }
 
 /// Sums over the pending records.
@@ -80,7 +82,7 @@ pub(crate) struct PendingJobs {
     all: Paged<u64, Pending>,
     tally: Tally,
     /// By [`Wait`].
-    schedules: [Schedule; 4],
+    schedules: [Schedule; 5],
     parked: BTreeSet<u64>,
     /// The number of jobs with a [`Rare::copy`].
     copies: u64,
@@ -171,7 +173,9 @@ impl PendingJobs {
     }
 
     fn wait_of(&self, job: &Pending) -> Wait {
-        if job.fate.is_some() {
+        if job.place == Place::Watched {
+            Wait::Deadline
+        } else if job.fate.is_some() {
             Wait::End
         } else if self.era.has_receipts() && self.is_exhausted(job) {
             Wait::Letter
@@ -202,7 +206,9 @@ impl PendingJobs {
         self.copies += u64::from(job.copy.is_some());
         match job.place {
             Place::Waiting if job.attempts > 0 && mutant::breaks(Invariant::Schedules) => {}
-            Place::Waiting => self.schedules[self.wait_of(&job) as usize].insert((job.due_ms, offset)),
+            Place::Waiting | Place::Watched => {
+                self.schedules[self.wait_of(&job) as usize].insert((job.due_ms, offset));
+            }
             Place::Parked => _ = self.parked.insert(offset),
             Place::Held | Place::Queued | Place::Due => {}
         }
@@ -214,7 +220,9 @@ impl PendingJobs {
         self.tally.count(&job, false);
         self.copies -= u64::from(job.copy.is_some());
         match job.place {
-            Place::Waiting => self.schedules[self.wait_of(&job) as usize].remove(&(job.due_ms, offset)),
+            Place::Waiting | Place::Watched => {
+                self.schedules[self.wait_of(&job) as usize].remove(&(job.due_ms, offset));
+            }
             Place::Parked => _ = self.parked.remove(&offset),
             Place::Held | Place::Queued | Place::Due => {}
         }
@@ -247,12 +255,12 @@ impl PendingJobs {
                 == self
                     .all
                     .values()
-                    .filter(|job| job.place == Place::Waiting)
+                    .filter(|job| matches!(job.place, Place::Waiting | Place::Watched))
                     .count()
     }
 }
 
-wire! { Compact: enum Place [Waiting, Held, Queued, Parked, Due] }
+wire! { Compact: enum Place [Waiting, Held, Queued, Parked, Due, Watched] }
 
 const FAILURES: [Option<Failure>; 6] = [
     None,

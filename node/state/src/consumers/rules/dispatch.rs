@@ -60,10 +60,8 @@ impl Consumer {
     /// Serves the isolated jobs, then the members that answer, and then the silent ones. Returns when to do so again.
     fn serve_members(&mut self, context: &mut Context<'_>) -> Option<u64> {
         let now_ms = context.now_ms;
-        let pulled_until_ms = Some(self.active_ms + 2 * self.timeout_ms(1, 0))
-            .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms);
-        let is_responsive = |(_, member): (u64, &Holder)| !member.is_silent() && member.remaining > 0;
-        let has_other_worker = pulled_until_ms.is_some() || self.holders.members().any(is_responsive);
+        let pulled_until_ms = self.pulled_until_ms(now_ms);
+        let has_other_worker = pulled_until_ms.is_some() || self.members().any(Holder::is_responsive);
 
         let draining = self.hand_out_isolated(has_other_worker, context);
         let awaited = draining.and_then(|_| self.pending().first_due(Wait::Alone, now_ms));
@@ -93,11 +91,17 @@ impl Consumer {
         earliest([again_ms, self.later_ms(now_ms)])
     }
 
+    /// A worker that pulls counts as present for two timeouts. Returns their end, if that is after `now_ms`.
+    pub(crate) fn pulled_until_ms(&self, now_ms: u64) -> Option<u64> {
+        Some(self.active_ms + 2 * self.timeout_ms(1, 0))
+            .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms)
+    }
+
     fn silent_takers(&self, draining: Option<u64>, has_other_worker: bool, now_ms: u64) -> Takers {
         let members = self
             .holders
             .silent()
-            .filter(|(number, _)| Some(*number) != draining);
+            .filter(|(number, member)| Some(*number) != draining && !member.extends);
         let batch_ms = BATCH_TIMEOUTS * self.timeout_ms(1, 0);
         Takers::of(members.map(|(number, member)| {
             let is_probed = (member.silent_since_ms)
@@ -171,11 +175,11 @@ impl Consumer {
         draining
     }
 
-    /// Gives jobs to `takers` in turn. Returns whether they could get more at once. A member reads its jobs page by page, so only a
+    /// Gives jobs to the `free` holders in turn. Returns whether they could get more at once. A member reads its jobs page by page, so only a
     /// pull needs `max_bytes`.
     fn hand_out(
         &mut self,
-        mut takers: Takers,
+        mut free: Takers,
         takes: Takes,
         max_bytes: u64,
         context: &mut Context<'_>,
@@ -183,12 +187,12 @@ impl Consumer {
         let wanted = Wanted {
             max_bytes,
             takes,
-            ..Wanted::records(takers.room, 0)
+            ..Wanted::records(free.room, 0)
         };
         let chosen = self.choose(wanted, context, |group, offset, lane, context| {
             let last = group.pending().get(&offset).map(|job| job.holder);
-            let number = (takers.take(&group.holders, last))
-                .expect("no more jobs are chosen than the holders can take");
+            let number =
+                (free.take(&group.holders, last)).expect("no more jobs are chosen than the holders can take");
             group.deliver(offset, lane, Receiver::Holder(number), context);
             true
         });

@@ -481,10 +481,8 @@ impl Consumer {
     /// Returns when the consumer is deleted unless it is used. A worker that has pulled a message may use its whole timeout.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         let inactive_ms = self.definition.inactive_ms?;
-        let last_ms = self
-            .pending()
-            .last_ms(Wait::Retry)
-            .max(self.pending().last_ms(Wait::Letter));
+        let lasts = [Wait::Retry, Wait::Letter, Wait::Deadline].map(|wait| self.pending().last_ms(wait));
+        let last_ms = lasts.into_iter().flatten().max();
         let last_ms = last_ms.filter(|_| self.era.has_receipts() && !self.definition.is_push);
         Some(
             last_ms

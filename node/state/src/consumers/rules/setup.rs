@@ -141,9 +141,7 @@ impl Consumer {
             self.pass(offset, Transition::Unparked, context);
         }
         if gets_order {
-            for offset in self.pending().keys().copied().collect::<Vec<_>>() {
-                self.lock_or_queue(offset, context);
-            }
+            self.lock_all(context);
         }
         self.configure_lanes(has_new_filter, context.source);
         if has_new_filter {

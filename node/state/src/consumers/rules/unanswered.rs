@@ -8,11 +8,13 @@
 //!    its delivery. The receipt stays current until the next one, so a late answer is still accepted.
 //! 3. The job keeps the lock of its key, and waits: for another delivery, for its dead letter after the last attempt, or for
 //!    its end if it was cancelled or deleted meanwhile (`Wait` in `parts/pending.rs`).
-//! 4. The holder is *silent* until its next answer, and gets fewer jobs (`dispatch.rs`).
+//! 4. The holder keeps its other jobs. It is *silent* until its next answer, and gets fewer new ones (`dispatch.rs`). A silent member
+//!    that normally extends its jobs gets none, and is removed with its last job, because its process must be frozen.
 //!
 //! A running job can also have no holder: every message of a NATS consumer, and an *orphan*, whose member the cluster has
-//! removed. Such a job waits for its deadline like for a retry, and is simply delivered again. Only where it takes a place of
-//! `max_running` does [`Consumer::end_overdue`] note the end of its attempt.
+//! removed. Such a job waits for its deadline like for a retry, and is simply delivered again. Where it keeps something from
+//! other jobs, [`Transition::Overdue`] ends its attempt first: a choice by lanes does that for the retries that it finds due, and
+//! [`Consumer::end_watched`] for the jobs that no choice would find.
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event, jobs::JobState, work::backoff_after, work_op::Parting,
@@ -32,7 +34,7 @@ use crate::{
 const PULL_TIMEOUTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
-    /// Times out the held jobs whose deadlines have passed.
+    /// Ends the attempts whose deadlines have passed.
     pub(crate) fn expire(&mut self, context: &mut Context<'_>) {
         while let Some((due_ms, number)) = self.holders.next_deadline()
             && due_ms <= context.now_ms
@@ -48,15 +50,35 @@ impl Consumer {
                     && Some(attempts + 1) == self.definition.max_deliveries(),
             };
             self.pass(offset, timed_out, context);
-            if extends {
-                // A worker that extends its jobs lets one time out only if its process is frozen. It joins again when it runs.
-                self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
-            } else if was_alone && !is_pull {
+            if extends && !self.era.spares_neighbours() {
+                self.dismiss(number, context);
+            } else if was_alone && !is_pull && !extends {
                 // The member may wait for a batch, which single jobs never fill. So no job goes alone any more.
                 while let Some(offset) = self.pending().first_due(Wait::Alone, u64::MAX) {
                     self.pass(offset, Transition::Cleared, context);
                 }
             }
+        }
+        let frozen = self
+            .holders
+            .silent()
+            .filter(|(_, member)| member.extends && member.held.is_empty());
+        for number in frozen.map(|(number, _)| number).collect::<Vec<_>>() {
+            self.dismiss(number, context);
+        }
+        self.end_watched(context);
+    }
+
+    /// Removes a member whose process is frozen. It joins again when it runs.
+    fn dismiss(&mut self, number: u64, context: &mut Context<'_>) {
+        self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
+    }
+
+    /// Ends the attempts of the watched jobs whose deadlines have passed.
+    pub(super) fn end_watched(&mut self, context: &Context<'_>) {
+        while let Some(offset) = self.pending().first_due(Wait::Deadline, context.now_ms) {
+            self.pass(offset, Transition::Overdue, context);
+            self.schedule_dispatch(context.now_ms);
         }
     }
 

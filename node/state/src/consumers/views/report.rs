@@ -51,8 +51,13 @@ impl Consumer {
 
     /// Returns the number of members. The pulls of the last two timeouts count as one.
     pub fn workers(&self, now_ms: u64) -> u64 {
-        let is_pulled = self.active_ms > 0 && now_ms < self.active_ms + 2 * self.timeout_ms(1, 0);
-        (self.holders.member_count() as u64).max(is_pulled.into())
+        (self.holders.member_count() as u64).max(self.pulled_until_ms(now_ms).is_some().into())
+    }
+
+    /// Returns whether a worker other than the member `token` wants jobs.
+    pub fn has_other_worker(&self, token: u64, now_ms: u64) -> bool {
+        let is_other = |member: &Holder| member.token != token && member.is_responsive();
+        self.pulled_until_ms(now_ms).is_some() || self.members().any(is_other)
     }
 
     /// Returns the records that `holder` has received after the delivery with the number `after`, in this order.

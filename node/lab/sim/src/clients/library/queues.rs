@@ -27,7 +27,7 @@ use crate::{
 
 const NEW: &str = QUEUES[0];
 const OLD: &str = QUEUES[1];
-/// The second group of each queue. It has no order by key.
+/// The second group of each queue. Its order by key comes and goes.
 const AUDIT: &str = "audit";
 const GROUPS: [(&str, &str); 4] = [(NEW, QUEUE_GROUP), (NEW, AUDIT), (OLD, QUEUE_GROUP), (OLD, AUDIT)];
 const KEYS: [&str; 6] = ["a.1", "a.1", "a.2", "b.1", "b.2", "c"];
@@ -107,6 +107,11 @@ impl Program {
             let mut member = join();
             while let Some(event) = member.next_detailed().await {
                 if let Detailed::Record(job) = event {
+                    if self.crashes(&job) {
+                        self.receive(name, &job);
+                        member = join();
+                        continue;
+                    }
                     if self.dice.permille(100) {
                         // Like a gateway that shuts down while its worker runs on.
                         let handle = member.handle();
@@ -151,6 +156,11 @@ impl Program {
                 return self.fail(&format!("a worker has ended: {ended:?}"));
             }
         }
+    }
+
+    /// Returns whether a job ends the connection of its worker. Some do so twice, so that they must then go alone.
+    fn crashes(&self, job: &RecordDetails) -> bool {
+        self.world().settings().has_lanes && job.offset.is_multiple_of(5) && job.delivery < Some(3)
     }
 
     /// Reports a delivery to the oracle, and returns whether the job is stuck.
@@ -250,7 +260,9 @@ impl Program {
 
     fn group_settings(&self) -> GroupChanges {
         let mut changes = GroupChanges::default();
-        (changes.ack_timeout_ms, changes.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(3));
+        // A job that has crashed two workers needs attempts to fail again.
+        let attempts = if self.world().settings().has_lanes { 5 } else { 3 };
+        (changes.ack_timeout_ms, changes.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(attempts));
         changes.backoff_ms = Some(vec![0, self.dice.between(40, 120)]);
         changes
     }
@@ -307,7 +319,7 @@ impl Program {
             } else if self.oracle().open_job().is_some() {
                 self.allow(group.resume().await);
                 if self.world().settings().has_lanes {
-                    self.lift_limits(&group).await;
+                    self.unpause_lanes(&group).await;
                 }
                 self.allow(group.run(JobsToRun::All).await);
                 self.allow(group.redrive(Letters::All).await);
@@ -336,19 +348,34 @@ impl Program {
             let mut changes = LaneChanges::default();
             (changes.weight, changes.paused) = (Some(dice.pick(&[1, 3])), Some(dice.permille(200)));
             (changes.max_running, changes.rate) = (most(), rate());
-            // The group may have no such lane.
-            match group.set_lane(dice.pick(&["a", "b", "c", "a.1"]), changes).await {
-                Err(WorkError::Refused(WorkRefusal::BadSettings, _)) => {}
-                set => _ = self.allow(set),
-            }
+            self.set_lane(group, dice.pick(&["a", "b", "c", "a.1"]), changes)
+                .await;
         }
         self.allow(group.lanes(None, 9).await);
     }
 
-    async fn lift_limits(&self, group: &Group) {
-        let mut changes = GroupChanges::default();
-        (changes.lanes, changes.max_running, changes.rate) = (Some(0), Some(None), Some(None));
-        self.allow(group.set(&changes.into()).await);
+    /// Ends the pauses of lanes. Lanes and limits stay, because every job must end under them. Before log format 5, a lost node can
+    /// keep a place of `max_running` for ever, so that limit goes.
+    async fn unpause_lanes(&self, group: &Group) {
+        if self.oracle().log_format() < 5 {
+            let mut changes = GroupChanges::default();
+            (changes.lanes, changes.max_running) = (Some(0), Some(None));
+            self.allow(group.set(&changes.into()).await);
+        }
+        let lanes = self.allow(group.lanes(None, 9).await).unwrap_or_default().lanes;
+        for paused in lanes.iter().filter(|lane| lane.settings.paused) {
+            let mut changes = LaneChanges::default();
+            changes.paused = Some(false);
+            self.set_lane(group, &paused.lane, changes).await;
+        }
+    }
+
+    async fn set_lane(&self, group: &Group, lane: &str, changes: LaneChanges) {
+        // The group may have no such lane.
+        match group.set_lane(lane, changes).await {
+            Err(WorkError::Refused(WorkRefusal::BadSettings, _)) => {}
+            set => _ = self.allow(set),
+        }
     }
 
     async fn use_verb(&self, group: &Group, topic: &str, name: &str) {
@@ -400,6 +427,12 @@ impl Program {
             }
             17 | 18 => _ = self.change(topic, TopicAction::Set(limit.values())).await,
             19 if name == QUEUE_GROUP => self.declare(topic).await,
+            // Before log format 5, a new order takes jobs from their workers.
+            19 | 21 if name == AUDIT && self.oracle().log_format() >= 5 => {
+                let mut changes = GroupChanges::default();
+                changes.order = Some(dice.pick(&[Order::Key, Order::None]));
+                self.allow(group.set(&changes.into()).await);
+            }
             20 => _ = self.allow(self.client.queues().await),
             _ => {
                 let (committed, mut query) = (self.oracle().committed(), JobQuery::default());

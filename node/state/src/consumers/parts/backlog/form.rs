@@ -33,7 +33,9 @@ impl Backlog {
             let earlier = lanes.sorting.earlier.iter().map(|split| split.from.len());
             1 + lanes.len() + earlier.sum::<usize>()
         });
-        64 * (self.lock_count() + lanes) + 8 * self.cancelled.len() + 32 * self.special_lanes.len()
+        64 * (self.lock_count() + lanes)
+            + 8 * (self.cancelled.len() + self.out_of_turn.len())
+            + 32 * self.special_lanes.len()
     }
 
     pub(crate) fn put_locks(&self, out: &mut BytesMut) {
@@ -79,6 +81,15 @@ impl Backlog {
 
     pub(crate) fn read_special_lanes(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         self.special_lanes = reader.get("settings of lanes")?;
+        Ok(())
+    }
+
+    pub(crate) fn put_out_of_turn(&self, out: &mut BytesMut) {
+        put!(out, self.out_of_turn);
+    }
+
+    pub(crate) fn read_out_of_turn(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        self.out_of_turn = reader.get("jobs out of turn")?;
         Ok(())
     }
 

@@ -120,11 +120,39 @@ impl Backlog {
 
     /// Notes the end of the job at `offset`, which has the lock of `key` or waits for it. Returns the pending job that gets the lock.
     pub(crate) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: Source<'_>) -> Option<u64> {
-        let queued = self.locks.queue_of(key)?;
-        if queued.remove(&offset) || mutant::breaks(Invariant::Locks) {
-            return None;
+        if self.locks.queue_of(key)?.remove(&offset) || mutant::breaks(Invariant::Locks) {
+            return self.end_run_out_of_turn(key, offset, source);
         }
-        let next = queued.pop_first();
+        self.pass_lock(key, source)
+    }
+
+    /// Puts a job into the queue of its key's lock, also if it has that lock. One that `is_running` goes on out of turn.
+    pub(crate) fn queue_behind_running(&mut self, key: &str, offset: u64, is_running: bool) {
+        if let Some(queued) = self.locks.queue_of(key) {
+            queued.insert(offset);
+            self.out_of_turn.extend(is_running.then_some(offset));
+        }
+    }
+
+    pub(crate) fn is_out_of_turn(&self, offset: u64) -> bool {
+        self.out_of_turn.contains(&offset)
+    }
+
+    /// Notes that a job no longer runs. If it was the last of its key to run out of turn, returns the job that gets the lock.
+    pub(crate) fn end_run_out_of_turn(
+        &mut self,
+        key: &Arc<str>,
+        offset: u64,
+        source: Source<'_>,
+    ) -> Option<u64> {
+        let was_out_of_turn = self.out_of_turn.remove(&offset);
+        let is_last = was_out_of_turn && self.locks.get(key)?.queued.is_disjoint(&self.out_of_turn);
+        is_last.then(|| self.pass_lock(key, source))?
+    }
+
+    /// Gives a lock to the oldest job in its queue, and returns that. Frees the key if there is none.
+    fn pass_lock(&mut self, key: &Arc<str>, source: Source<'_>) -> Option<u64> {
+        let next = self.locks.queue_of(key)?.pop_first();
         if next.is_none() {
             self.release_key(key, source);
         }
@@ -235,14 +263,19 @@ impl Backlog {
         self.locks.ready().map(|(_, key)| key)
     }
 
-    /// One pending record has each taken lock, and the other pending records of its key are in its queue.
+    /// One pending job has each taken lock unless some run out of turn, and the other pending jobs of its key are in its queue.
     pub(crate) fn locks_agree(&self, jobs: &Paged<u64, Pending>) -> bool {
         let mut expected = BTreeMap::<_, (u64, BTreeSet<u64>)>::new();
+        let mut out_of_turn = BTreeSet::new();
         for (offset, pending) in jobs.iter() {
             match (&pending.key, pending.place) {
                 (None, Place::Queued | Place::Parked) => return false,
                 (None, _) => {}
                 (Some(key), Place::Queued) => _ = expected.entry(key).or_default().1.insert(*offset),
+                (Some(key), _) if self.is_out_of_turn(*offset) && pending.is_at_worker() => {
+                    out_of_turn.insert(*offset);
+                    expected.entry(key).or_default().1.insert(*offset);
+                }
                 (Some(key), _) => expected.entry(key).or_default().0 += 1,
             }
         }
@@ -251,8 +284,13 @@ impl Backlog {
             ready.extend((!lock.is_taken).then(|| (lock.from, key.clone())));
             passed.extend(lock.has_passed.then(|| (lock.from, key.clone())));
             let (owners, queued) = expected.remove(key).unwrap_or_default();
-            owners == u64::from(lock.is_taken) && queued == lock.queued
+            owners + u64::from(!queued.is_disjoint(&out_of_turn)) == u64::from(lock.is_taken)
+                && queued == lock.queued
         });
-        are_expected && expected.is_empty() && locks.ready().eq(&ready) && locks.passed().eq(&passed)
+        are_expected
+            && expected.is_empty()
+            && out_of_turn == self.out_of_turn
+            && locks.ready().eq(&ready)
+            && locks.passed().eq(&passed)
     }
 }

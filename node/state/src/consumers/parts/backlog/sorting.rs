@@ -16,6 +16,7 @@ use wiber_protocol::{
 use super::{
     Backlog,
     counting::COUNTED_RECORDS,
+    lane::Lane,
     lanes::Lanes,
     plan_steps,
     split::{Earlier, Sorting, hash_of},
@@ -210,6 +211,16 @@ impl Backlog {
             lanes.resolve(group, special);
             if group.lanes > 1 && lane_of(Some(name), group.lanes - 1) == name {
                 lanes.apply_all_settings();
+            } else if self.era.updates_former_lanes() {
+                let is_within = |(_, lane): &(LaneId, &Lane)| lane_of(Some(&lane.name), group.lanes) == name;
+                for id in lanes
+                    .iter()
+                    .filter(is_within)
+                    .map(|(id, _)| id)
+                    .collect::<Vec<_>>()
+                {
+                    lanes.apply_settings(id);
+                }
             } else if let Some(id) = lanes.find(name) {
                 lanes.apply_settings(id);
             }

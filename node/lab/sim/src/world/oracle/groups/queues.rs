@@ -95,7 +95,8 @@ impl Queue {
         (self.settings.as_ref()).is_some_and(|settings| settings.retention == Retention::Done)
     }
 
-    fn begin(&mut self, now_ms: u64) {
+    fn begin(&mut self, state: &State) {
+        let now_ms = state.clock_ms;
         let Records {
             live,
             purged,
@@ -107,7 +108,7 @@ impl Queue {
         (*purged, *at_risk) = (BTreeSet::new(), expired.map(|(offset, _)| *offset).collect());
         self.keep_ms = None;
         self.follow_settings();
-        self.groups.values_mut().for_each(|jobs| jobs.begin(now_ms));
+        self.groups.values_mut().for_each(|jobs| jobs.begin(state));
     }
 
     /// Notes what the settings allow with the present records. Near a limit, done records go at once.
@@ -269,7 +270,7 @@ impl Book {
     ) {
         let (step, all) = (Step { world, state }, &mut self.queues.all);
         for queue in all.values_mut() {
-            queue.begin(state.clock_ms);
+            queue.begin(state);
         }
         let records = if let Change::Records(batch) = change {
             &batch.records[..]
@@ -415,6 +416,12 @@ impl Oracle {
         all.values()
             .flat_map(|queue| queue.groups.values())
             .find_map(Jobs::open_job)
+    }
+
+    pub(crate) fn open_job_count(&self) -> usize {
+        let all = &self.0.lock().book.queues.all;
+        let groups = all.values().flat_map(|queue| queue.groups.values());
+        groups.map(|jobs| jobs.open_jobs().count()).sum()
     }
 
     /// Returns a record that `retention: done` must still delete.

@@ -14,7 +14,7 @@ use wiber_protocol::{
     settings::{GroupChanges, GroupPolicy, Order},
     work_op::{Expiry, Letter, Parting, Receipt, Verdict, WorkAction, WorkOutcome},
 };
-use wiber_state::{Consumer, Grant, Holder, Key};
+use wiber_state::{Consumer, Grant, Holder, Key, State};
 
 use super::{Records, Step, Stored, is_stored, lanes::Lanes};
 use crate::{count::Count, topic_names::STUCK, world::World};
@@ -28,6 +28,8 @@ pub(super) struct Jobs {
     /// The offset and the attempt of the current entry's deliveries.
     pub deliveries: Vec<(u64, u32)>,
     settings: GroupPolicy,
+    /// Keys stay locked for a while after the order is turned off.
+    has_had_order: bool,
     all: BTreeMap<u64, Job>,
     /// The number of records that were deleted in the entry that created the group, and so may have been its jobs.
     unsure: u64,
@@ -62,8 +64,10 @@ struct Job {
 struct Hold {
     token: u64,
     since_ms: u64,
-    /// Whether the holder has had a job for a whole timeout. It may then lose all of them.
+    /// Whether the holder has had the job for a whole timeout. Before log format 5, any of its jobs counts.
     is_overdue: bool,
+    /// Whether the group has had its order since the delivery.
+    is_in_order: bool,
 }
 
 impl Job {
@@ -95,6 +99,7 @@ impl Jobs {
             key,
             deliveries: Vec::new(),
             settings,
+            has_had_order: false,
             all: BTreeMap::new(),
             unsure: 0,
             checked: 0,
@@ -113,13 +118,17 @@ impl Jobs {
         jobs
     }
 
-    pub(super) fn begin(&mut self, now_ms: u64) {
+    pub(super) fn begin(&mut self, state: &State) {
+        let (now_ms, spares_neighbours) = (state.clock_ms, state.log_format() >= 5);
         let holds: Vec<_> = self.all.values().filter_map(|job| job.hold).collect();
         let overdue = holds
             .iter()
             .filter(|hold| hold.since_ms + self.settings.ack_timeout_ms <= now_ms);
         for hold in self.all.values_mut().filter_map(|job| job.hold.as_mut()) {
-            hold.is_overdue = overdue.clone().any(|other| other.token == hold.token);
+            let is_cause = |other: &Hold| {
+                other.token == hold.token && (other.since_ms == hold.since_ms || !spares_neighbours)
+            };
+            hold.is_overdue = overdue.clone().any(is_cause);
         }
     }
 
@@ -218,6 +227,13 @@ impl Jobs {
         let new = self.settings.clone().with(&changes.values());
         if new.lanes != self.settings.lanes && self.all.values().any(|job| job.states == [Waiting]) {
             world.count(Count::LanesChanged);
+        }
+        self.has_had_order |= new.order == Order::Key;
+        if new.order == Order::None {
+            self.all
+                .values_mut()
+                .filter_map(|job| job.hold.as_mut())
+                .for_each(|hold| hold.is_in_order = false);
         }
         self.lanes.follow_settings(&self.settings, &new);
         self.settings = new;
@@ -376,6 +392,7 @@ impl Jobs {
                 token: holder.token,
                 since_ms: now_ms,
                 is_overdue: false,
+                is_in_order: self.settings.order == Order::Key,
             });
             // A job that has crashed two workers goes out of turn, and a silent member gets no redelivery.
             let in_turn = attempt < 3 && !holder.is_silent();
@@ -451,7 +468,7 @@ impl Jobs {
             .filter(|job| job.states != [Waiting] && job.states != [Retrying]);
         let running: Vec<_> = running.map(|job| job.key.as_deref()).collect();
         let is_locked = |key: &str| {
-            settings.order == Order::Key
+            self.has_had_order
                 && (pending.iter().any(|job| job.key.as_deref() == Some(key))
                     || group.parked().any(|(_, parked)| parked == key))
         };
@@ -537,16 +554,14 @@ impl Jobs {
         for (&offset, job) in &mut self.all {
             match job.hold {
                 Some(hold) if group.held_by(hold.token, offset) == Some(job.receipt) => {
-                    let key = job
-                        .key
-                        .as_deref()
-                        .filter(|_| self.settings.order == Order::Key)
-                        .map(str::to_owned);
-                    faults.extend(
-                        (key.is_some() && running.contains(&key))
-                            .then_some((offset, "runs beside a job of its key")),
-                    );
-                    running.push(key);
+                    // Jobs that began before the order may go on side by side.
+                    let is_rival = |(key, is_in_order): &(Option<String>, bool)| {
+                        *key == job.key && (*is_in_order || hold.is_in_order)
+                    };
+                    if job.key.is_some() && running.iter().any(is_rival) {
+                        faults.push((offset, "runs beside a job of its key"));
+                    }
+                    running.push((job.key.clone(), hold.is_in_order));
                 }
                 Some(hold) if hold.is_overdue => job.release(false),
                 Some(_) => faults.push((offset, "is taken from its worker")),
@@ -660,16 +675,21 @@ impl Jobs {
             .any(|job| job.letter == Some(letter) && (job.is_open() || job.states == [Dead]))
     }
 
-    /// Returns a job that has not ended or is dead, and is not meant to be stuck.
-    pub(super) fn open_job(&self) -> Option<String> {
-        let mut all = self
+    /// Returns the offsets of the jobs that have not ended or are dead, and are not meant to be stuck.
+    pub(super) fn open_jobs(&self) -> impl Iterator<Item = u64> {
+        let all = self
             .all
             .iter()
             .filter(|(_, job)| job.key.as_deref() != Some(STUCK));
-        let (offset, job) = all.find(|(_, job)| job.is_open() || job.states == [Dead])?;
+        all.filter(|(_, job)| job.is_open() || job.states == [Dead])
+            .map(|(offset, _)| *offset)
+    }
+
+    pub(super) fn open_job(&self) -> Option<String> {
+        let offset = self.open_jobs().next()?;
         Some(format!(
             "offset {offset} stays {:?} in {:?}",
-            job.states, self.key
+            self.all[&offset].states, self.key
         ))
     }
 }

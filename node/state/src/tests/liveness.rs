@@ -1,0 +1,383 @@
+//! Tests what must happen, where the other tests ask what must not.
+//!
+//! A random log mixes order, lanes, limits, crashing jobs, lost nodes and changes of settings. Meanwhile no job may be taken from
+//! a holder before its deadline. Then the faults stop, and one worker must bring every job to its end
+//! under the same order, lanes and limits. The log gets only the entries that a leader and that worker would append, so a missing wake-up is a failure, too.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    jobs::JobCounts,
+    settings::LaneChanges,
+    stream_op::{Ack, AckPolicy, ConsumerOp, DeliveryRequest, StreamOp},
+    work::GroupChanges,
+    work_op::{Joiner, Parting, Receipt, Verdict, WorkAction},
+};
+
+use super::{
+    random_log::{RandomLog, record, stream, work},
+    *,
+};
+use crate::mutant::Mutant;
+
+/// The first entry of a random log in the newest format.
+const SWITCH: u64 = 801;
+/// A waiting pull looks at its node's state at least this often.
+const LOOK_MS: u64 = 1_000;
+const PATIENCE_MS: u64 = 600_000;
+const MOST_ENTRIES: u64 = 20_000;
+
+/// The token, the delivery and the deadline of each job that a member holds, by offset.
+type Held = BTreeMap<u64, (u64, u64, u64)>;
+
+fn group_key() -> Key {
+    Key::group("S", "c")
+}
+
+/// It changes when the group is deleted, which a sweep can do some entries after the request.
+fn group_id(state: &State) -> Option<u64> {
+    state.consumers.get(&group_key()).map(|group| group.id)
+}
+
+fn held(state: &State) -> Held {
+    let Some(group) = state.consumers.get(&group_key()) else {
+        return Held::new();
+    };
+    let pending = group.report(&group_key(), &state.topics, state.clock_ms).pending;
+    let deadline = |offset| {
+        let range = pending.iter().find(|range| range.offsets.contains(offset));
+        state.clock_ms + range.unwrap().remaining_ms
+    };
+    let of_member = |member| {
+        let grants = group.handouts(member, 0);
+        grants.map(move |grant| {
+            (
+                grant.offset,
+                (member.token, grant.sequence, deadline(grant.offset)),
+            )
+        })
+    };
+    group.members().flat_map(of_member).collect()
+}
+
+/// Returns whether a record may take the job at `offset` from the holder `token`.
+fn may_take(record: &Record, offset: u64, token: u64) -> bool {
+    match Command::of(record) {
+        Command::Work(op) => match op.action {
+            WorkAction::Answer { receipt, .. } => receipt.offset == offset,
+            WorkAction::Leave { token: leaving, .. } => leaving == token,
+            _ => false,
+        },
+        // It acknowledges by offset, or moves the group.
+        Command::Group(_) => true,
+        _ => false,
+    }
+}
+
+/// Applies the random entries. Fails if one takes a job from its holder without a cause.
+fn make_faults(log: &mut RandomLog, entries: u64) -> Result<(), String> {
+    for _ in 0..SWITCH {
+        log.step();
+    }
+    let mut before = held(&log.state);
+    for _ in 0..entries {
+        let (id, change) = (group_id(&log.state), log.next_change());
+        log.apply(&change);
+        let after = held(&log.state);
+        let records = if let Change::Records(batch) = &change {
+            &batch.records[..]
+        } else {
+            &[]
+        };
+        for (&offset, &(token, delivery, due_ms)) in &before {
+            let is_kept = after
+                .get(&offset)
+                .is_some_and(|now| (now.0, now.1) == (token, delivery));
+            let has_cause = due_ms <= log.state.clock_ms
+                || group_id(&log.state) != id
+                || records.iter().any(|record| may_take(record, offset, token));
+            if !is_kept && !has_cause {
+                return Err(format!("offset {offset} is taken from its worker by {records:?}"));
+            }
+        }
+        before = after;
+    }
+    Ok(())
+}
+
+#[derive(Clone, Copy, Debug, PartialEq)]
+enum Worker {
+    Member,
+    Pulling,
+    Nats,
+}
+
+/// The time after the faults.
+struct Calm {
+    log: RandomLog,
+    worker: Worker,
+    key: Key,
+    now_ms: u64,
+    token: u64,
+}
+
+impl Calm {
+    fn consumer(&self) -> Option<&Consumer> {
+        self.log.state.consumers.get(&self.key)
+    }
+
+    fn commit(&mut self, records: Vec<Record>) -> Applied {
+        let clock_ms = self.now_ms;
+        self.log.apply(&Change::Records(Batch { clock_ms, records }))
+    }
+
+    fn act(&mut self, action: WorkAction) {
+        self.commit(vec![work(&self.key, action)]);
+    }
+
+    /// Removes the earlier members, and ends the pauses. No limit is lifted.
+    fn begin(&mut self) {
+        for token in 0..3 {
+            let sent = u64::MAX;
+            let parting = if self.log.one_in(2) {
+                Parting::Dismissed { sent }
+            } else {
+                Parting::Left { sent }
+            };
+            self.act(WorkAction::Leave { token, parting });
+        }
+        if self.worker != Worker::Nats {
+            let mut changes = GroupChanges::default();
+            changes.paused = Some(false);
+            // Random settings seldom let several crashing jobs wait at once, so half of the runs get such ones.
+            if self.log.one_in(2) {
+                (changes.max_deliveries, changes.backoff_ms) = (Some(8), Some(vec![self.log.below(200)]));
+                changes.backoff_crashes_from = Some(Some(1 + self.log.below(2)));
+                changes.max_running = Some(Some(1 + self.log.below(2)));
+            }
+            self.act(WorkAction::Define { start: None, changes });
+        }
+        let names = (0..20)
+            .map(|number| number.to_string())
+            .chain(["a", "b", "c", "d"].map(String::from));
+        for lane in names.map(|name| format!("s.{name}")).chain(["s".to_owned()]) {
+            if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
+                let mut changes = LaneChanges::default();
+                changes.paused = Some(false);
+                self.act(WorkAction::SetLane {
+                    lane: lane.clone(),
+                    changes,
+                });
+                // The other settings of a lane that does not exist now can only be removed.
+                if self.consumer().is_some_and(|of| of.lane_settings(&lane).paused) {
+                    let changes = (&wiber_protocol::settings::LanePolicy::DEFAULT.all()).into();
+                    self.act(WorkAction::SetLane { lane, changes });
+                }
+            }
+        }
+    }
+
+    /// Does what the leader and a person do: writes a dead letter, and drops one that parks its key.
+    fn tend_letters(&mut self) -> Option<()> {
+        let consumer = self
+            .consumer()
+            .filter(|of| of.definition.rules.has_dead_letters)?;
+        if let Some((letter, _)) = { consumer.parked().next() } {
+            let scope = consumer.letters_of(&[]).1;
+            let (redrives, letters) = (false, vec![letter]);
+            self.act(WorkAction::Settle {
+                redrives,
+                scope,
+                letters,
+            });
+            return Some(());
+        }
+        let offset = consumer.due_letters(self.now_ms).next()?.offset;
+        let (group, topic) = (self.key.listed_name(), "S".to_owned());
+        let action = GroupAction::DeadLetter { topic, offset };
+        self.commit(vec![Record {
+            group_op: Some(GroupOp { group, action }),
+            ..record(&self.key.dead_topic(), |_| ())
+        }]);
+        Some(())
+    }
+
+    /// Answers for one job. Some jobs still crash their worker, lose its node or hang, but only in their first attempts.
+    fn answer(&mut self) -> Option<()> {
+        let group = self.consumer()?;
+        let grant = group.handouts(group.holder(self.token)?, 0).next()?;
+        let (token, sent) = (self.token, u64::MAX);
+        let receipt = Receipt {
+            consumer: group.id,
+            offset: grant.offset,
+            delivery: grant.sequence,
+        };
+        let parting = match (grant.offset % 5, grant.attempt) {
+            (0 | 1, 1 | 2) => Parting::Left { sent },
+            (0, 3) | (2, 1) => Parting::Dismissed { sent },
+            (1, 3) | (3, 1) => return None,
+            _ => {
+                self.act(WorkAction::Answer {
+                    receipt,
+                    verdict: Verdict::Ack,
+                });
+                return Some(());
+            }
+        };
+        self.act(WorkAction::Leave { token, parting });
+        Some(())
+    }
+
+    /// Joins, or asks for jobs if the node's state promises that this is worth a commit.
+    fn ask(&mut self) -> Option<()> {
+        let (consumer, now_ms) = (self.consumer()?, self.now_ms);
+        let plan = self
+            .log
+            .state
+            .plan(&self.key, consumer, now_ms, Wanted::records(1, 0));
+        let has_work = !plan.offsets.is_empty() || plan.has_other_effects() || plan.is_unfinished;
+        let (revision, max) = (consumer.revision, 1 + self.token % 3);
+        match self.worker {
+            Worker::Member if consumer.holder(self.token).is_none() => {
+                self.token += 1;
+                self.act(WorkAction::Join(Joiner {
+                    token: self.token,
+                    max_in_flight: max,
+                    limit: u64::MAX,
+                    extends: self.token.is_multiple_of(2),
+                    address: None,
+                }));
+            }
+            Worker::Pulling if has_work || consumer.has_overdue(now_ms) => {
+                self.token += 1;
+                self.act(WorkAction::Pull {
+                    token: self.token,
+                    max,
+                });
+            }
+            Worker::Nats if has_work => {
+                let request = DeliveryRequest {
+                    revision,
+                    skip_to: plan.skip_to,
+                    count: max,
+                    receiver: 0,
+                };
+                let change = |op| vec![stream(StreamOp::Consumer("c".into(), op))];
+                let deliveries = self.commit(change(ConsumerOp::Deliver(request))).deliveries;
+                let grants = deliveries.iter().flat_map(|delivery| &delivery.grants);
+                let acks = grants.map(|grant| (grant.offset, Ack::Done)).collect();
+                self.commit(change(ConsumerOp::Acknowledge(acks)));
+            }
+            _ => return None,
+        }
+        Some(())
+    }
+
+    /// Lets the time pass until the leader or a waiting pull has a reason to act.
+    fn wait(&mut self) {
+        let (state, now_ms) = (&self.log.state, self.now_ms);
+        let tick_ms = state.due_ms().into_iter().chain(state.consumers.wake_ms()).min();
+        let letter_ms = state.consumers.due_letters().map(|(due_ms, _)| *due_ms);
+        let chance_ms = self.consumer().and_then(|of| of.chance_ms(now_ms));
+        let others = letter_ms.chain(chance_ms).filter(|ms| *ms > now_ms);
+        self.now_ms = others.chain(tick_ms).fold(now_ms + LOOK_MS, u64::min).max(now_ms);
+        if tick_ms.is_some_and(|tick_ms| tick_ms <= self.now_ms) {
+            self.commit(Vec::new());
+        }
+    }
+
+    /// Returns the counts while a job has not ended.
+    fn open_jobs(&self) -> Option<JobCounts> {
+        let (state, consumer) = (&self.log.state, self.consumer()?);
+        let (topic, position) = (state.topics.get("S")?, state.position(&self.key, consumer));
+        let selected = consumer
+            .selector("S")
+            .scan(topic, position)
+            .filter(|(_, size)| size.is_some());
+        let counts = consumer.counts(
+            &self.key,
+            &state.topics,
+            self.now_ms,
+            Some(selected.count() as u64),
+        );
+        (counts.waiting + counts.running + counts.retrying > 0).then_some(counts)
+    }
+
+    fn work_off(&mut self) -> Result<(), String> {
+        self.begin();
+        let (until_ms, last_index) = (
+            self.now_ms + PATIENCE_MS,
+            self.log.state.next_index() + MOST_ENTRIES,
+        );
+        while let Some(counts) = self.open_jobs() {
+            if self.now_ms > until_ms || self.log.state.next_index() > last_index {
+                let (state, now_ms, worker) = (&self.log.state, self.now_ms, self.worker);
+                let lanes = state.lanes(&self.key, now_ms, "", 3);
+                return Err(format!(
+                    "jobs do not end with the worker {worker:?}: {counts:?}, {lanes:?}"
+                ));
+            }
+            self.now_ms += 1;
+            let is_due = (self.log.state.consumers.wake_ms()).is_some_and(|wake_ms| wake_ms <= self.now_ms);
+            let has_acted = self
+                .tend_letters()
+                .or_else(|| self.answer())
+                .or_else(|| self.ask());
+            if is_due || has_acted.is_none() {
+                self.wait();
+            }
+        }
+        Ok(())
+    }
+}
+
+fn run(seed: u64) -> Result<(), String> {
+    let mut log = RandomLog::of_jobs(seed);
+    let entries = log.below(600);
+    make_faults(&mut log, entries)?;
+    let has_acks = |of: &Consumer| of.definition.ack_policy != AckPolicy::None;
+    let (worker, key) = match seed % 4 {
+        0 if log.state.consumers.nats("S", "c").is_some_and(has_acks) => (Worker::Nats, Key::nats("S", "c")),
+        1 => (Worker::Pulling, group_key()),
+        _ => (Worker::Member, group_key()),
+    };
+    let now_ms = log.state.clock_ms;
+    Calm {
+        log,
+        worker,
+        key,
+        now_ms,
+        token: 1 << 32,
+    }
+    .work_off()
+}
+
+/// `WIBER_CHECK_SEEDS=10000` searches longer.
+#[test]
+fn healthy_workers_keep_their_jobs_and_every_job_ends() {
+    let seeds = std::env::var("WIBER_CHECK_SEEDS").map_or(24, |seeds| seeds.parse().unwrap());
+    let failures: Vec<_> = (0..seeds)
+        .inspect(|seed| println!("seed {seed}"))
+        .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed).err()?)))
+        .inspect(|failure| println!("{failure}"))
+        .collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn the_rules_of_log_format_4_fail_these_checks() {
+    for (mutant, failure) in [
+        (Mutant::OrphanKeepsPlace, "jobs do not end"),
+        (Mutant::OrderTakesRunningJob, "is taken from its worker"),
+        (Mutant::TimeoutTakesNeighbours, "is taken from its worker"),
+    ] {
+        mutant::break_promise(Some(mutant));
+        let found =
+            (0..300).find_map(|seed| run(seed).err().inspect(|_| println!("{mutant:?}: seed {seed}")));
+        assert!(
+            found.as_ref().is_some_and(|found| found.contains(failure)),
+            "{mutant:?}: {found:?}"
+        );
+    }
+}
