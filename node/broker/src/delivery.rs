@@ -5,6 +5,7 @@
 //! `load.rs` reads the granted records.
 
 pub mod compat;
+mod contact;
 pub(crate) mod dead_letters;
 mod describing;
 mod holding;

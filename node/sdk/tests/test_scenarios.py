@@ -104,6 +104,24 @@ def test_a_handler_that_blocks_for_three_deadlines_runs_once(nodes: Nodes, drive
     assert workers[0].said("start") + workers[1].said("start") == ["a 1"]
 
 
+@pytest.mark.parametrize("language", ["python", "typescript"])
+def test_a_job_for_a_frozen_worker_runs_once_at_another_one(nodes: Nodes, drive: Drive) -> None:
+    frozen = drive("work", "1")
+    enqueue(nodes, "a", "sleep 100")
+    await_counts(nodes, done=1)
+    frozen.process.send_signal(signal.SIGSTOP)
+    enqueue(nodes, "b", "sleep 0")
+    await_counts(nodes, running=1)
+    other = drive("work", "1")
+    await_counts(nodes, done=2)
+    other.process.terminate()
+    other.await_end()
+    frozen.process.send_signal(signal.SIGCONT)
+    enqueue(nodes, "c", "sleep 0")
+    await_counts(nodes, done=3)
+    assert (frozen.said("start"), other.said("start")) == (["a 1", "c 1"], ["b 1"])
+
+
 @pytest.mark.parametrize("fault", ["killed", "paused"])
 def test_a_running_job_outlives_its_node(fault: str, nodes: Nodes, drive: Drive) -> None:
     nodes.ask("QUEUE jobs --ack-timeout 30000")

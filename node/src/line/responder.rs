@@ -272,7 +272,7 @@ impl Responder<'_> {
             self.await_member_changes().await?;
         }
         match command {
-            Command::Ping => Reply::Pong.write(&mut self.out),
+            Command::Ping => self.ping(),
             Command::Sub { topic } => self.sub(topic).await?,
             Command::Subscribe(subscribe) if let Some(member) = subscribe.group => {
                 self.subscribe_group(&subscribe, member).await?;

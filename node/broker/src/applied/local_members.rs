@@ -29,6 +29,14 @@ pub(crate) struct LocalMember {
     pub has_stopped: AtomicBool,
 }
 
+impl LocalMember {
+    /// Ends the membership, so that its client joins again.
+    pub(crate) fn dismiss(&self) {
+        self.is_dismissed.store(true, Relaxed);
+        self.wake.notify_one();
+    }
+}
+
 #[derive(Default)]
 pub(crate) struct LocalMembers {
     by_token: Mutex<BTreeMap<u64, Arc<LocalMember>>>,
@@ -66,8 +74,7 @@ impl LocalMembers {
     /// Ends all memberships.
     pub(crate) fn dismiss_all(&self) {
         for local in self.by_token.lock().values() {
-            local.is_dismissed.store(true, Relaxed);
-            local.wake.notify_one();
+            local.dismiss();
         }
     }
 

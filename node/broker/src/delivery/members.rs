@@ -11,11 +11,12 @@ use std::{
 };
 
 use rand::RngExt as _;
+use tokio::time::Instant;
 use tokio_util::task::AbortOnDropHandle;
 use wiber_protocol::work_op::{Parting, Receipt, Verdict, WorkAction};
 use wiber_state::{Consumer, Grant, Key};
 
-use super::{Job, OnSend, holding, jobs::JobReader, load::PAGE_RECORDS};
+use super::{Job, OnSend, contact::Contact, holding::Holding, jobs::JobReader, load::PAGE_RECORDS};
 use crate::{
     applied::local_members::LocalMember, platform::runtime, read::fetch::FetchError, replica::Replica,
 };
@@ -42,6 +43,7 @@ pub struct Membership {
     key: Key,
     pub(crate) token: u64,
     local: Arc<LocalMember>,
+    contact: Arc<Contact>,
     /// Whether the log may have the member.
     pub(crate) may_be_known: bool,
     /// The deliveries whose nacks are not applied yet.
@@ -57,6 +59,7 @@ pub struct Feed {
     reader: JobReader,
     token: u64,
     local: Arc<LocalMember>,
+    contact: Arc<Contact>,
     /// The numbers of the last delivery that was read, and of the last reported skip.
     read: u64,
     skips: u64,
@@ -80,6 +83,7 @@ impl Membership {
             key,
             token,
             local: replica.local_members.add(token),
+            contact: Arc::default(),
             may_be_known: true,
             nacked: BTreeSet::new(),
             taken: u64::MAX,
@@ -95,6 +99,7 @@ impl Membership {
             reader: JobReader::new(&self.replica, &self.key, group.id),
             token: self.token,
             local: self.local.clone(),
+            contact: self.contact.clone(),
             read: 0,
             must_pause: false,
             extends: group.holder(self.token)?.extends,
@@ -104,8 +109,28 @@ impl Membership {
 
     /// Extends each of the member's records for up to `longest`, while the membership lasts.
     pub fn hold(&mut self, longest: Duration) {
-        let holding = holding::hold(self.replica.clone(), self.key.clone(), self.token, longest);
-        self.holding = Some(AbortOnDropHandle::new(runtime::spawn(holding)));
+        let holding = Holding {
+            replica: self.replica.clone(),
+            key: self.key.clone(),
+            token: self.token,
+            local: self.local.clone(),
+            contact: self.contact.clone(),
+            longest,
+        };
+        self.holding = Some(AbortOnDropHandle::new(runtime::spawn(holding.run())));
+        self.note_ping();
+    }
+
+    pub fn note_ping(&self) {
+        if self.holding.is_some() {
+            self.contact.note_ping(Instant::now());
+        }
+    }
+
+    /// Notes that the jobs that were sent so far have reached the worker. Returns whether the node holds them.
+    pub fn note_taken(&self) -> bool {
+        self.contact.note_taken(Instant::now());
+        self.holding.is_some()
     }
 
     /// Asks for no further records, without waiting for the commit.
@@ -284,6 +309,9 @@ impl Feed {
             let Receipt { offset, delivery, .. } = job.receipt.receipt;
             group.is_some_and(|group| group.held_by(self.token, offset) == Some(delivery))
         });
+        if let Some(member) = group.and_then(|group| group.holder(self.token)) {
+            (self.contact).note_sent(self.read, member.ended_count(), ack_timeout_ms, Instant::now());
+        }
         let (local, last) = (self.local.clone(), self.read);
         Ok((jobs, Box::new(move || _ = local.sent.fetch_max(last, Relaxed))))
     }

@@ -53,6 +53,18 @@ impl Membership {
         true
     }
 
+    /// Notes a sign of life of the member's client.
+    pub fn note_ping(&self) {
+        if let Side::Member(membership) = &self.0 {
+            membership.note_ping();
+        }
+    }
+
+    /// Notes that the records that were sent so far have reached the worker. Returns whether this node holds them.
+    pub fn note_taken(&self) -> bool {
+        matches!(&self.0, Side::Member(membership) if membership.note_taken())
+    }
+
     /// Drains, and gives back the records after the one with this receipt, or else all, without costing them an attempt.
     /// Returns `false` if the log's format does not allow that, or the receipt is not of this group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {

@@ -114,14 +114,18 @@ class Connection:
         _, _, self.cluster, *members = (await self.ask(b"NODES\n")).words
         self.members = [member.partition("=")[2] for member in members]
 
+    def send(self, commands: bytes, count: int = 1) -> asyncio.Future[Answer | None]:
+        """Writes commands at once. The result is None if the connection ends before their answer."""
+        answered: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
+        self._waiting.append((count, len(commands), Answer(), answered))
+        self._writer.write(commands)
+        return answered
+
     async def ask(self, commands: bytes, count: int = 1) -> Answer:
         """Sends commands that get `count` final lines. Raises the first of them that is no success."""
         if self.closed.done():
             raise NodeFailed(self.closed.result())
-        answered: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
-        self._waiting.append((count, len(commands), Answer(), answered))
-        self._writer.write(commands)
-        answer = await answered
+        answer = await self.send(commands, count)
         if answer is None:
             raise NodeFailed(self.closed.result(), may_be_done=True)
         failures = [text for text in answer.lines if not text.startswith(("OK ", "PONG"))]

@@ -62,9 +62,11 @@ class Lease:
         self._receipt, self._via = delivery._fields["receipt"], via
         self._timeout = delivery._fields["ack_timeout_ms"] / 1000
 
-    async def run(self, places: asyncio.Semaphore, call: Callable[[Job], Future[Ended]]) -> None:
+    async def run(self, places: asyncio.Semaphore, call: Callable[[Job], Future[Ended]], may_be_stale: bool) -> None:
         extending = threads.spawn(self._extend())
         try:
+            if may_be_stale and await self._has_left():
+                return
             error = await self._work(places, call)
             self.takes_receipts = False
             if error is not None:
@@ -75,6 +77,16 @@ class Lease:
         finally:
             self.takes_receipts = False
             extending.cancel()
+
+    async def _has_left(self) -> bool:
+        """Returns whether the cluster has given the job back while it was on its way."""
+        receipt = self._receipt
+        try:
+            await self._cluster.ask(line("EXTEND", self._job.topic, GROUP, receipt=receipt))
+        except WiberError as error:
+            log.debug("cannot extend %s before its start: %s", self._name, error)
+            return isinstance(error, Refused) and error.code == "receipt_expired" and receipt == self._receipt
+        return False
 
     async def _work(self, places: asyncio.Semaphore, call: Callable[[Job], Future[Ended]]) -> BaseException | None:
         """Returns why the job must be given back. The node holds a job without an answer for `max_run`."""

@@ -16,6 +16,7 @@ from typing import TYPE_CHECKING, Any
 from . import threads, tracing
 from .cluster import log
 from .connection import PATIENT_TICKS, Connection, NodeFailed
+from .contact import Contact
 from .errors import Defer, Refused, Seconds, WiberError, seconds
 from .handle import GROUP
 from .job import Job
@@ -155,13 +156,15 @@ class _Shift:
         """Joins at one node, and returns when that is lost."""
         cluster, worker, last_receipt = self.client._cluster, self.worker, None
         connection, is_member = await cluster.open(), True
+        contact = Contact(connection, self.name)
 
         async def take(text: str) -> None:
             nonlocal last_receipt
             if text.startswith("RECORD ") and is_member:
                 fields = json.loads(text[7:])
                 last_receipt = fields["receipt"]
-                self._take(Job(fields), connection)
+                contact.confirm()
+                self._take(Job(fields), connection, contact.has_stalled())
             elif text.startswith("ENDED "):
                 connection.close(text)
             elif text.startswith("SKIPPED "):
@@ -173,11 +176,13 @@ class _Shift:
         hold = line("HOLD", self.name, GROUP, **{"for": ms(worker.max_run)})
         try:
             await _unless_silent(connection, work + hold, 2)
+            contact.confirm()
             self.has_joined = True
             log.info("the worker of %s has joined at %s", self.name, connection.address)
             try:
                 while True:
                     await asyncio.wait([connection.closed], timeout=_PING_SECONDS)
+                    contact.has_stalled()
                     await _unless_silent(connection, b"PING\n")
             except NodeFailed as failure:
                 log.info("the worker of %s has lost its node: %s", self.name, failure)
@@ -199,7 +204,7 @@ class _Shift:
             )
         connection.close()
 
-    def _take(self, job: Job, connection: Connection) -> None:
+    def _take(self, job: Job, connection: Connection, may_be_stale: bool) -> None:
         name = job.offset, job.id
         lease = self.leases.get(name)
         if lease and lease.takes_receipts:
@@ -207,7 +212,7 @@ class _Shift:
             lease.renew(job, connection)
         else:
             lease = self.leases[name] = Lease(self.client._cluster, job, connection, self.worker.max_run, self.stopping)
-            lease.task = threads.spawn(lease.run(self.places, self._call))
+            lease.task = threads.spawn(lease.run(self.places, self._call, may_be_stale))
             lease.task.add_done_callback(lambda _: self.leases.get(name) is lease and self.leases.pop(name))
             self._keep(lease.task)
         connection.leases.add(lease.task)

@@ -131,6 +131,13 @@ export class Connection {
     throw new NodeFailed(`${this.address}: ${cause.slice(0, 200)}`, true);
   }
 
+  /** Sends a command whose answer does not matter. Resolves when it has left the process, or the connection has ended. */
+  tell(command: string): Promise<void> {
+    if (this.#failure) return Promise.resolve();
+    this.#waiting.add({ count: 1, bytes: command.length, answer: new Answer(), end: () => undefined });
+    return new Promise((sent) => this.#socket.write(command, () => sent()));
+  }
+
   close(reason = "closed"): void {
     this.#failure ??= new NodeFailed(`${this.address}: ${reason}`, true);
     this.isRetired = true;

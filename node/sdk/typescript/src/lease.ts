@@ -70,7 +70,23 @@ export class Lease {
     this.#stop.abort(reason);
   }
 
-  async run(): Promise<void> {
+  /** Returns whether the cluster has given the job back while it was on its way. */
+  async #hasLeft(): Promise<boolean> {
+    const { receipt, topic } = this.delivery;
+    try {
+      await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }));
+      return false;
+    } catch (error) {
+      log.info(`cannot extend ${this.#name} before its start: ${error}`);
+      return codeOf(error) === "receipt_expired" && receipt === this.delivery.receipt;
+    }
+  }
+
+  async run(mayBeStale: boolean): Promise<void> {
+    if (mayBeStale && (await this.#hasLeft())) {
+      this.takesReceipts = false;
+      return this.ended.set();
+    }
     const pauseMs = Math.min(HURRIED_MS, this.delivery.ack_timeout_ms / 3);
     const firstPause = setTimeout(() => void this.#extend(pauseMs), pauseMs);
     try {

@@ -1,6 +1,7 @@
 /** Workers: they join a queue, and stay in it through failures. */
 
 import { type Connection, NodeFailed, PATIENT_TICKS } from "./connection.js";
+import { Contact } from "./contact.js";
 import { codeOf, milliseconds, Refused } from "./errors.js";
 import type { Job } from "./job.js";
 import { Lease, type Shift } from "./lease.js";
@@ -138,16 +139,24 @@ export class Worker<Data = unknown, Result = unknown> {
     if (stopping.isSet) return;
     const [connection, left] = [await cluster.open(), new Latch()];
     let after: string | undefined;
+    const contact = new Contact(connection, name);
+    const take = (text: string) => {
+      if (left.isSet) return;
+      const fields: Fields = JSON.parse(text.slice(7));
+      after = fields.receipt;
+      this.#take(fields, connection, contact.hasStalled());
+    };
     connection.onPush = (text) => {
-      if (text.startsWith("RECORD ") && !left.isSet) {
-        const fields: Fields = JSON.parse(text.slice(7));
-        after = fields.receipt;
-        this.#take(fields, connection);
+      if (text.startsWith("RECORD ")) {
+        const confirming = contact.confirm();
+        if (confirming) return confirming.then(() => take(text));
+        take(text);
       } else if (text.startsWith("ENDED ")) {
         connection.close(text);
       } else if (text.startsWith("SKIPPED ")) {
         log.warn(`the jobs ${text.split(" ").slice(3, 5).join(" to ")} of ${name} were deleted before they ran`);
       }
+      return undefined;
     };
     // The end of this connection counts as a crash, so only `#leave` closes it.
     connection.closesWhenSilent = false;
@@ -157,10 +166,12 @@ export class Worker<Data = unknown, Result = unknown> {
     try {
       const work = line(["WORK", name, GROUP], { maxInFlight: this.#concurrency });
       if (!stopping.isSet) await unlessSilent(connection, work + line(["HOLD", name, GROUP], { for: maxRunMs }), 2);
+      void contact.confirm();
       isMember = this.#hasJoined = true;
       log.info(`the worker of ${name} has joined at ${connection.address}`);
       while (!stopping.isSet) {
         await connection.closed.wait(PING_MS);
+        contact.hasStalled();
         await unlessSilent(connection, "PING\n");
       }
     } catch (error) {
@@ -183,7 +194,7 @@ export class Worker<Data = unknown, Result = unknown> {
     connection.close();
   }
 
-  #take(fields: Fields, connection: Connection): void {
+  #take(fields: Fields, connection: Connection, mayBeStale: boolean): void {
     const name = `${fields.offset} ${fields.id}`;
     const known = this.#leases.get(name);
     if (known?.takesReceipts) {
@@ -193,6 +204,6 @@ export class Worker<Data = unknown, Result = unknown> {
     }
     const lease = new Lease(this.#shift, fields, connection);
     this.#leases.set(name, lease);
-    this.#keep(lease.run().then(() => void (this.#leases.get(name) === lease && this.#leases.delete(name))));
+    this.#keep(lease.run(mayBeStale).then(() => void (this.#leases.get(name) === lease && this.#leases.delete(name))));
   }
 }

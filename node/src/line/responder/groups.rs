@@ -112,11 +112,21 @@ impl Responder<'_> {
         Ok(())
     }
 
-    /// Answers `HOLD`.
-    pub(super) fn hold(&mut self, key: &Key, longest: Duration) {
+    /// Answers `PING`, which is also a sign of life of this connection's members.
+    pub(super) fn ping(&mut self) {
+        let memberships = self
+            .subscriptions
+            .values()
+            .filter_map(|of| of.membership.as_ref());
+        memberships.for_each(|(_, membership)| membership.note_ping());
+        Reply::Pong.write(&mut self.out);
+    }
+
+    /// Answers `HOLD` or `TAKEN`. `change` returns whether the node holds the member's records.
+    pub(super) fn hold(&mut self, key: &Key, change: impl FnOnce(&mut Membership) -> bool) {
         match self.membership(&key.topic, &key.name) {
             Ok(found) => {
-                WorkReply::Holding(found.is_some_and(|found| found.hold(longest))).write(&mut self.out);
+                WorkReply::Holding(found.is_some_and(change)).write(&mut self.out);
             }
             Err(error) => refusals::group(error, key, self.session, &mut self.out),
         }

@@ -19,7 +19,11 @@ impl Responder<'_> {
         deliveries: &mut mpsc::Receiver<Queued>,
     ) -> Result<(), Disconnected> {
         if let JobsCommand::Hold(group, ms) = command {
-            self.hold(&key_of(group), Duration::from_millis(ms));
+            self.hold(&key_of(group), |member| member.hold(Duration::from_millis(ms)));
+            return Ok(());
+        }
+        if let JobsCommand::Taken(group) = command {
+            self.hold(&key_of(group), |member| member.note_taken());
             return Ok(());
         }
         self.await_member_changes().await?;

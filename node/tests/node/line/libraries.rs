@@ -50,3 +50,74 @@ fn a_silent_member_keeps_its_job_for_as_long_as_the_node_holds_it() {
     assert_eq!(worker.line(), "ENDED q timed_out");
     assert!(began.elapsed() > Duration::from_secs(3), "{:?}", began.elapsed());
 }
+
+fn offset_and_attempt(record: &str) -> (u64, u64) {
+    let job: serde_json::Value = serde_json::from_str(record.strip_prefix("RECORD ").unwrap()).unwrap();
+    (job["offset"].as_u64().unwrap(), job["delivery"].as_u64().unwrap())
+}
+
+fn receipt(record: &str) -> &str {
+    record
+        .split_once(r#""receipt":""#)
+        .unwrap()
+        .1
+        .split('"')
+        .next()
+        .unwrap()
+}
+
+#[test]
+fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job_stays() {
+    let cluster = one();
+    let [conn, frozen, other] = &mut [0; 3].map(|at| cluster.conn(at));
+    cluster.await_answer(0, "QUEUE q --ack-timeout 2000", "OK queue");
+    frozen.ask("WORK q workers");
+    frozen.ask("HOLD q workers --for 3600000");
+    conn.ask("PUB q runs");
+    let running = frozen.line();
+    assert_eq!(frozen.ask("TAKEN q workers"), "OK holding true");
+    // The delay is longer than a confirmation lasts.
+    conn.ask("PUBLISH q 1 --id unseen --delay 100\nx");
+    assert_eq!(offset_and_attempt(&frozen.line()), (2, 1));
+
+    other.ask("WORK q workers");
+    assert_eq!(offset_and_attempt(&other.line()), (2, 1));
+    let ack = format!("ACK q workers --receipt {}", receipt(&running));
+    assert_eq!(conn.ask(&ack), "OK acked q workers 1");
+    assert!(frozen.line().starts_with("ENDED q "));
+}
+
+#[test]
+fn a_held_job_survives_the_timeout_of_a_cancelled_neighbour() {
+    let cluster = one();
+    let [conn, worker] = &mut [0; 2].map(|at| cluster.conn(at));
+    cluster.await_answer(0, "QUEUE q --ack-timeout 2000 --max-deliveries 1", "OK queue");
+    worker.ask("WORK q workers --max-in-flight 2");
+    worker.ask("HOLD q workers --for 3600000");
+    for _ in 0..3 {
+        conn.ask("PUB q x");
+    }
+    let (_, neighbour) = (worker.line(), worker.line());
+    assert!(conn.ask("CANCEL q workers --offsets 1").starts_with("OK "));
+    assert_eq!(offset_and_attempt(&worker.line()), (3, 1));
+    let ack = format!("ACK q workers --receipt {}", receipt(&neighbour));
+    assert_eq!(conn.ask(&ack), "OK acked q workers 2");
+}
+
+#[test]
+fn a_held_job_survives_its_old_deadline_when_the_queue_gets_a_longer_one() {
+    let cluster = one();
+    let [conn, worker] = &mut [0; 2].map(|at| cluster.conn(at));
+    cluster.await_answer(0, "QUEUE q --ack-timeout 2000 --max-deliveries 1", "OK queue");
+    worker.ask("WORK q workers --max-in-flight 1");
+    worker.ask("HOLD q workers --for 3600000");
+    conn.ask("PUB q held");
+    conn.ask("PUB q abandoned");
+    assert!(conn.ask("PULL q workers").starts_with("RECORD "));
+    assert_eq!(conn.line(), "OK pulled 1");
+    conn.ask("QUEUE q --ack-timeout 600000");
+    let counts = wait_for("the later job has timed out", TIMEOUT, || {
+        Some(conn.ask("JOBS q workers --limit 0")).filter(|counts| !counts.contains(r#""dead":0"#))
+    });
+    assert!(counts.contains(r#""running":1"#), "{counts}");
+}

@@ -42,6 +42,7 @@ const USAGE_LANE: LineError = LineError::Usage(
 );
 const USAGE_FIND: LineError = LineError::Usage("FIND <topic> <message id> [--before <offset>]");
 const USAGE_HOLD: LineError = LineError::Usage("HOLD <topic> <group> --for <ms>");
+const USAGE_TAKEN: LineError = LineError::Usage("TAKEN <topic> <group>");
 
 const BAD_LANE: LineError = LineError::Usage("a lane is the start of a key, of 1 to 256 bytes");
 const BAD_LANES: LineError = LineError::Usage("the limit of a list is 1 to 1000 lanes");
@@ -104,6 +105,8 @@ pub enum JobsCommand {
     },
     /// Lets the node extend each job of this connection's member for so many milliseconds.
     Hold(GroupName, u64),
+    /// Says that the jobs that were sent so far have reached the worker of this connection's member.
+    Taken(GroupName),
 }
 
 /// A group, or else the NATS consumer of this name.
@@ -237,6 +240,7 @@ impl JobsCommand {
                     Ok(Self::Find { topic, id, before })
                 })
             }),
+            "TAKEN" => Self::of_group(rest, USAGE_TAKEN, |group, _| Ok(Self::Taken(group))),
             "HOLD" => Self::of_group(rest, USAGE_HOLD, |group, options| {
                 Ok(Self::Hold(group, options.millis("--for")?.ok_or(USAGE_HOLD)?))
             }),
@@ -290,7 +294,7 @@ impl JobsCommand {
             }
             Self::FindQueue(name) => check_topic(name),
             Self::Find { topic, id, .. } => check_topic(topic).and(check_id(id)),
-            Self::Pause { group, .. } | Self::Hold(group, _) => {
+            Self::Pause { group, .. } | Self::Hold(group, _) | Self::Taken(group) => {
                 check(!group.is_nats, NATS_CONSUMER)?;
                 check_topic(&group.topic).and(check_group(&group.group))
             }
@@ -392,6 +396,7 @@ impl JobsCommand {
                 push_words(out, &["FIND", topic, id]);
                 push_given(out, "before", *before);
             }
+            Self::Taken(group) => group.write("TAKEN", out),
             Self::Hold(group, ms) => {
                 group.write("HOLD", out);
                 push_option(out, "for", ms);
@@ -434,6 +439,7 @@ mod tests {
             "JOBS t g --lane a",
             "FIND t m-1 --before 7",
             "HOLD t g --for 500",
+            "TAKEN t g",
             "DISMISS t g --harms lost,no_worker",
             "DISMISS t g",
             "JOBS t g --after-letter 0 --find a%20b",

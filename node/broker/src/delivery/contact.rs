@@ -1,0 +1,139 @@
+//! Finds out which jobs have reached the worker of a member.
+//!
+//! A node sees no difference between a handler that blocks its process and a process that is frozen. It can only tell whether the
+//! worker gave a sign of life after a job was sent, or just before. If so, the worker may be busy with that job. If not, it was
+//! frozen or blocked already, and has not seen it.
+
+use std::time::Duration;
+
+use parking_lot::Mutex;
+use tokio::{sync::Notify, time::Instant};
+
+/// A worker that confirms its jobs need not do so again within this time.
+const CONFIRMED_FOR: Duration = Duration::from_millis(5);
+/// The libraries of log format 4 confirm nothing, but send `PING` every half second. A worker with such a pause is taken for one.
+const PING_PAUSES: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
+const PINGED_FOR: Duration = Duration::from_millis(1_500);
+
+/// The signs of life that a worker gives.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Habit {
+    /// Its silence means nothing, so every job counts as having reached it.
+    #[default]
+    Silent,
+    /// It sends `PING` regularly, and answers its jobs.
+    Pings,
+    /// It sends `TAKEN` before it starts a job.
+    Confirms,
+}
+
+#[derive(Debug, Default)]
+struct Signs {
+    habit: Habit,
+    heard: Option<Instant>,
+    /// The numbers of the last delivery that was sent, and of the last one that has reached the worker.
+    sent: u64,
+    reached: u64,
+    /// The member's number of ended deliveries, and the group's deadline, when they were last seen.
+    ended: u64,
+    ack_timeout_ms: u64,
+}
+
+impl Signs {
+    fn hear(&mut self, now: Instant) {
+        (self.heard, self.reached) = (Some(now), self.sent);
+    }
+
+    /// Answers come on other connections, so they show only in the group's state.
+    fn follow_answers(&mut self, ended: u64, now: Instant) {
+        if std::mem::replace(&mut self.ended, ended) != ended && self.habit == Habit::Pings {
+            self.hear(now);
+        }
+    }
+}
+
+#[derive(Debug, Default)]
+pub(super) struct Contact {
+    signs: Mutex<Signs>,
+    /// Notified when a job is sent with another deadline than the one before.
+    pub has_other_timeout: Notify,
+}
+
+impl Contact {
+    /// Notes a `PING`, or the `HOLD` from which the first pause counts.
+    pub(super) fn note_ping(&self, now: Instant) {
+        let mut signs = self.signs.lock();
+        if signs.habit == Habit::Silent
+            && signs
+                .heard
+                .is_some_and(|last| PING_PAUSES.contains(&(now - last)))
+        {
+            signs.habit = Habit::Pings;
+        }
+        if signs.habit != Habit::Confirms {
+            signs.hear(now);
+        }
+    }
+
+    pub(super) fn note_taken(&self, now: Instant) {
+        let mut signs = self.signs.lock();
+        signs.habit = Habit::Confirms;
+        signs.hear(now);
+    }
+
+    /// Notes that the deliveries up to the number `last` are being sent. So many deliveries of the member have `ended`.
+    pub(super) fn note_sent(&self, last: u64, ended: u64, ack_timeout_ms: u64, now: Instant) {
+        let mut signs = self.signs.lock();
+        signs.follow_answers(ended, now);
+        signs.sent = last;
+        let lasting = if signs.habit == Habit::Confirms {
+            CONFIRMED_FOR
+        } else {
+            PINGED_FOR
+        };
+        if signs.heard.is_some_and(|heard| now - heard <= lasting) {
+            signs.reached = last;
+        }
+        if std::mem::replace(&mut signs.ack_timeout_ms, ack_timeout_ms) != ack_timeout_ms {
+            self.has_other_timeout.notify_one();
+        }
+    }
+
+    /// Returns the number of the last delivery that has reached the worker, or `None` if the worker does not tell.
+    pub(super) fn reached(&self, ended: u64, now: Instant) -> Option<u64> {
+        let mut signs = self.signs.lock();
+        signs.follow_answers(ended, now);
+        (signs.habit != Habit::Silent).then_some(signs.reached)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_job_has_reached_a_worker_that_was_heard_just_before_or_afterwards() {
+        let start = Instant::now();
+        let at = |ms| start + Duration::from_millis(ms);
+        let contact = Contact::default();
+        contact.note_ping(at(0));
+        contact.note_ping(at(1));
+        contact.note_sent(1, 0, 1, at(9_000));
+        assert_eq!(contact.reached(0, at(9_000)), None);
+
+        contact.note_ping(at(10_000));
+        contact.note_ping(at(10_500));
+        contact.note_sent(2, 0, 1, at(11_000));
+        contact.note_sent(3, 0, 1, at(13_000));
+        assert_eq!(contact.reached(0, at(14_000)), Some(2));
+        assert_eq!(contact.reached(1, at(15_000)), Some(3));
+
+        contact.note_taken(at(16_000));
+        contact.note_sent(4, 1, 1, at(16_004));
+        contact.note_ping(at(16_050));
+        contact.note_sent(5, 2, 1, at(16_051));
+        assert_eq!(contact.reached(2, at(17_000)), Some(4));
+        contact.note_taken(at(18_000));
+        assert_eq!(contact.reached(2, at(18_000)), Some(5));
+    }
+}
