@@ -14,6 +14,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from . import threads
 from .cluster import Cluster
 from .errors import OutcomeUnknown, Refused, Seconds, seconds
+from .login import Secret
 from .message import Message, Options, Record, escaped, line, new_id, one_topic, required, word
 from .subscription import Subscription
 from .threads import blocking, on_loop
@@ -32,6 +33,26 @@ class Published:
 
     id: str
     offset: int | None
+
+
+def _addresses(given: str | Sequence[str]) -> list[str]:
+    texts = given.split(",") if isinstance(given, str) else list(given)
+    # The text is not quoted, because it may contain a password.
+    if re.search("[@?=]", "".join(texts)):
+        raise ValueError("an address is host:port, without a login; pass `user` and `password` for that")
+    return list(dict.fromkeys(map(_address, texts)))
+
+
+def _login(user: str, password: str | None) -> Secret:
+    if not password and (file := os.environ.get("WIBER_PASSWORD_FILE")):
+        # The error of a strict decoder would contain the password.
+        password = Path(file).read_text("utf-8-sig", "replace")
+    elif not password:
+        password = os.environ.get("WIBER_PASSWORD", "")
+    password = password.strip()
+    if not password or "\n" in password or ":" in user:
+        raise ValueError(f"the user {user.partition(':')[0]} needs a password of one line, apart from its name")
+    return Secret(f"AUTH {word(user, 'a user')} {password}\n".encode(errors="replace"))
 
 
 def _address(text: str) -> str:
@@ -68,20 +89,13 @@ class Client:
         timeout: Seconds = 10,
     ) -> None:
         variable = os.environ.get
-        addresses = addresses or variable("WIBER_ADDR") or _DEFAULT_ADDRESSES
-        texts = addresses.split(",") if isinstance(addresses, str) else addresses
-        self._addresses = list(dict.fromkeys(map(_address, texts)))
+        self._addresses = _addresses(addresses or variable("WIBER_ADDR") or _DEFAULT_ADDRESSES)
         tls = tls or variable("WIBER_TLS_CA") or None
         if tls is not None and not isinstance(tls, ssl.SSLContext):
             tls = ssl.create_default_context(cadata=None if tls is True else Path(tls).read_text("utf-8-sig"))
         self._tls, self._login, self._timeout = tls, b"", seconds(timeout)
         if user := user or variable("WIBER_USER"):
-            file = variable("WIBER_PASSWORD_FILE")
-            password = password or (Path(file).read_text("utf-8-sig") if file else variable("WIBER_PASSWORD"))
-            password = (password or "").strip()
-            if not password or "\n" in password:
-                raise ValueError(f"the user {user} needs a password of one line")
-            self._login = line("AUTH", word(user, "a user"), password)
+            self._login = _login(str(user), password)
         self._clusters: dict[object, Cluster] = {}
 
     @property
@@ -192,10 +206,10 @@ class Client:
         await self.aclose()
 
 
-_defaults: dict[tuple[str | None, ...], Client] = {}
+_defaults: dict[Secret, Client] = {}
 
 
 def default_client() -> Client:
     """Returns the client for the current environment variables. A queue without a client uses it."""
-    values = tuple(map(os.environ.get, VARIABLES))
+    values = Secret(os.fsencode("\0".join(os.environ.get(name, "") for name in VARIABLES)))
     return _defaults.get(values) or _defaults.setdefault(values, Client())

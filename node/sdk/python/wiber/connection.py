@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import re
 import ssl
 from collections import deque
 from collections.abc import Awaitable, Callable
@@ -12,6 +13,7 @@ from typing import Any
 
 from . import threads
 from .errors import Conflict, Denied, Refused
+from .login import Streams, open_plain
 from .message import Record
 
 #: Silence is counted in ticks and not by the clock, so that a pause of this process is not blamed on the node.
@@ -86,14 +88,21 @@ class Connection:
     async def open(cls, address: str, tls: ssl.SSLContext | None, login: bytes) -> Connection:
         """Connects, logs in, and asks the node for its cluster."""
         host, _, port = address.rpartition(":")
-        opening = asyncio.open_connection(host.strip("[]"), int(port), ssl=tls, limit=_MAX_LINE_BYTES)
+
+        async def connect(host: str) -> Streams:
+            opening = asyncio.open_connection(host.strip("[]"), int(port), ssl=tls, limit=_MAX_LINE_BYTES)
+            return await asyncio.wait_for(opening, TICK * PATIENT_TICKS)
+
         try:
-            connection = cls(address, *await asyncio.wait_for(opening, TICK * PATIENT_TICKS))
+            streams, login = (
+                await open_plain(connect, host, login) if login and not tls else (await connect(host), login)
+            )
+            connection = cls(address, *streams)
         except ssl.SSLError as error:
             raise Denied(f"untrusted: {address}: {error}; check the CA, and that the node has TLS") from None
         except ConnectionRefusedError:
             raise NodeFailed(f"{address}: connection refused") from None
-        except (OSError, asyncio.TimeoutError) as error:
+        except (OSError, ValueError, asyncio.TimeoutError) as error:
             raise NodeFailed(f"{address}: {str(error) or 'no answer'}") from None
         try:
             if login:
@@ -107,8 +116,14 @@ class Connection:
     async def _log_in(self, login: bytes) -> None:
         try:
             await self.ask(login)
-        except Refused as error:
-            raise error if error.code != "unknown" else Denied("unauthorized: this node has no users") from None
+            return
+        except (Refused, NodeFailed) as error:
+            if isinstance(error, Refused) and error.code == "unknown":
+                raise Denied("unauthorized: this node has no users") from None
+            if not re.search(r"\b(AUTH|auth)\b", str(error).removeprefix(self.address)):
+                raise
+        # The server's answer quotes the login. Out here, that error does not become the context of this one.
+        raise NodeFailed(f"{self.address}: the answer is not that of a node; is this the client port?")
 
     async def ask_members(self) -> None:
         _, _, self.cluster, *members = (await self.ask(b"NODES\n")).words

@@ -6,6 +6,7 @@ from collections.abc import Callable, Sequence
 from typing import TYPE_CHECKING, Any, Literal, overload
 
 from .client import Client, default_client
+from .cluster import log
 from .errors import Refused, Seconds
 from .handle import GROUP, RESULT_TTL, JobHandle, State
 from .message import Message, Options, escaped, header_options, line, ms, required, word
@@ -213,7 +214,9 @@ class Queue:
             text=escaped(message.body.decode() or None, "the data"),
             **_settings(zone=zone, every=ms(every), overlap=overlap),
         )
-        await self.client._cluster.ask(command, changes=True, needs=[self._declaration])
+        answer = await self.client._cluster.ask(command, changes=True, needs=[self._declaration])
+        if warning := answer.document.get("warning"):
+            log.warning("the schedule %s: %s", name, warning)
 
     schedule = blocking(aschedule)
 

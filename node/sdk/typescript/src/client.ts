@@ -52,10 +52,13 @@ export class Client {
     const { addresses, tls = env.WIBER_TLS_CA, user = env.WIBER_USER, password, timeoutMs = 10_000, ...others } = given;
     refuseOthers(others, "a client");
     const texts = (String(addresses ?? "") || env.WIBER_ADDR || DEFAULT_ADDRESSES).split(",");
+    // The text is not quoted, because it may contain a password.
+    if (/[@?=]/.test(texts.join()))
+      throw new RangeError("an address is host:port, without a login; pass `user` and `password` for that");
     const file = env.WIBER_PASSWORD_FILE;
     const secret = user && (password || (file ? readFileSync(file, "utf8") : env.WIBER_PASSWORD))?.trim();
-    if (user && (!secret || secret.includes("\n")))
-      throw new RangeError(`the user ${user} needs a password of one line`);
+    if (user && (!secret || secret.includes("\n") || /:/.test(user)))
+      throw new RangeError(`the user ${`${user}`.split(":")[0]} needs a password of one line, apart from its name`);
     const access = {
       tls: tls ? tlsOptions(tls) : undefined,
       login: secret ? line(["AUTH", word(user, "a user"), secret]) : "",

@@ -36,12 +36,15 @@ export class Cluster {
   #opening: Promise<Connection> | undefined;
   #census: Promise<void> | undefined;
   readonly #declared = new Map<string, Promise<void>>();
+  /** It has the password, which `inspect` and `JSON.stringify` would show in any other kind of field. */
+  readonly #access: Access;
 
   constructor(
     private readonly given: string[],
-    private readonly access: Access,
+    access: Access,
     private readonly timeoutMs: number,
   ) {
+    this.#access = access;
     this.#addresses = [...given];
     this.#next = given[Math.floor(Math.random() * given.length)] ?? "";
   }
@@ -120,7 +123,7 @@ export class Cluster {
     const address = this.#next;
     let connection: Connection | undefined;
     try {
-      connection = await Connection.open(address, this.access);
+      connection = await Connection.open(address, this.#access);
       if (connection.cluster !== this.id) await this.#countVotes();
       if (connection.cluster !== this.id)
         throw new NodeFailed(`${address}: it is in the cluster ${connection.cluster}, not in ${this.id}`);
@@ -180,7 +183,7 @@ export class Cluster {
   }
 
   async #vote(address: string): Promise<Connection | Error> {
-    const vote = await Connection.open(address, this.access).catch((error: Error) => error);
+    const vote = await Connection.open(address, this.#access).catch((error: Error) => error);
     if (vote instanceof Connection) vote.close();
     return vote;
   }

@@ -3,6 +3,7 @@
 import net from "node:net";
 import tls from "node:tls";
 import { Conflict, codeOf, Denied, Refused } from "./errors.js";
+import { openPlain } from "./login.js";
 import type { Fields } from "./message.js";
 import { Latch } from "./time.js";
 
@@ -58,6 +59,19 @@ export interface Access {
   login: string;
 }
 
+/** Returns a socket, which may still be connecting, and the login to send on it. */
+async function connect(address: string, access: Access): Promise<[net.Socket, string]> {
+  const at = address.lastIndexOf(":");
+  const [host, port] = [address.slice(0, at).replace(/[[\]]/g, ""), Number(address.slice(at + 1))];
+  const servername = net.isIP(host) ? undefined : host;
+  if (access.tls) return [tls.connect({ host, port, servername, ...access.tls }), access.login];
+  if (!access.login) return [net.connect({ host, port }), ""];
+  return openPlain(host, port, access.login).catch((error: NodeJS.ErrnoException) => {
+    const reason = error.code === "ECONNREFUSED" ? "connection refused" : error.message || error.code;
+    throw error instanceof Denied ? error : new NodeFailed(`${address}: ${reason}`);
+  });
+}
+
 export class Connection {
   cluster = "";
   members: string[] = [];
@@ -77,26 +91,33 @@ export class Connection {
 
   private constructor(
     readonly address: string,
-    options: tls.ConnectionOptions | undefined,
+    socket: net.Socket,
   ) {
-    const at = address.lastIndexOf(":");
-    const [host, port] = [address.slice(0, at).replace(/[[\]]/g, ""), Number(address.slice(at + 1))];
-    const servername = net.isIP(host) ? undefined : host;
-    this.#socket = options ? tls.connect({ host, port, servername, ...options }) : net.connect({ host, port });
-    void this.#read(this.#socket.setNoDelay().setEncoding("utf8").unref());
+    this.#socket = socket;
+    void this.#read(socket.setNoDelay().setEncoding("utf8").unref());
   }
 
   /** Connects, logs in, and asks the node for its cluster. */
   static async open(address: string, access: Access): Promise<Connection> {
-    const connection = new Connection(address, access.tls);
+    const [socket, login] = await connect(address, access);
+    const connection = new Connection(address, socket);
     try {
-      if (access.login) await connection.ask(access.login);
+      if (login) await connection.#logIn(login);
       await connection.askMembers();
       return connection;
     } catch (error) {
       connection.close();
-      throw access.login && codeOf(error) === "unknown" ? new Denied("unauthorized: this node has no users") : error;
+      throw error;
     }
+  }
+
+  async #logIn(login: string): Promise<void> {
+    await this.ask(login).catch((error: Error) => {
+      if (codeOf(error) === "unknown") throw new Denied("unauthorized: this node has no users");
+      if (!/\b(AUTH|auth)\b/.test(error.message.replace(this.address, ""))) throw error;
+      // The server's answer quotes the login.
+      throw new NodeFailed(`${this.address}: the answer is not that of a node; is this the client port?`);
+    });
   }
 
   async askMembers(): Promise<void> {

@@ -4,6 +4,7 @@ import { type Client, defaultClient } from "./client.js";
 import { codeOf, milliseconds, Refused } from "./errors.js";
 import { JobHandle, type JobState, RESULT_TTL } from "./handle.js";
 import { escaped, GROUP, headerOptions, line, refuseOthers, required, word } from "./line.js";
+import { log } from "./log.js";
 import { Message, type MessageOptions } from "./message.js";
 
 /** The settings that are left out stay as they are. A rate is a text such as `10/s` or `500/15m`; "none" removes a limit. */
@@ -205,7 +206,9 @@ export class Queue<Data = unknown, Result = unknown> {
         ...settings({ zone, every: milliseconds(everyMs), overlap }),
       },
     );
-    await this.client.cluster.ask(command, { changes: true, needs: [this.declaration] });
+    const answer = await this.client.cluster.ask(command, { changes: true, needs: [this.declaration] });
+    const { warning } = answer.document<{ warning?: string }>();
+    if (warning) log.warn(`the schedule ${name}: ${warning}`);
   }
 
   /** Deletes a schedule, if it exists. */

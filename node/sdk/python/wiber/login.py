@@ -1,0 +1,70 @@
+"""Keeps a password out of every text, and off the network unless the node can take it in no other way."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import ipaddress
+import logging
+from collections.abc import Awaitable, Callable
+
+from .errors import Denied
+
+Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
+_ANSWER_SECONDS = 2
+#: An empty TLS record, and the alert with which a node without TLS answers it.
+_TLS_START, _NO_TLS = b"\x16\x03\x01\x00\x00", b"\x15\x03\x03\x00\x02\x02\x28"
+_IN_CLEAR = "the cluster has no TLS, so the password is sent unencrypted; turn TLS on, and set WIBER_TLS_CA"
+_NO_LOGIN = "the node offers TLS, so this client works without a login; set WIBER_TLS_CA to send the password"
+
+
+class Secret(bytes):
+    """Bytes that neither a debugger nor the report of an error shows."""
+
+    def __repr__(self) -> str:
+        return "<secret>"
+
+    __str__ = __repr__
+
+
+@functools.cache
+def _warn_once(text: str) -> None:
+    logging.getLogger("wiber").warning("%s", text)
+
+
+async def _answer(streams: Streams, question: bytes) -> bytes:
+    reader, writer = streams
+    try:
+        writer.write(question)
+        answer = await asyncio.wait_for(reader.readline(), _ANSWER_SECONDS)
+    finally:
+        writer.transport.abort()
+    if not answer or answer.startswith(b"ERR unavailable too many"):
+        raise ConnectionError(answer.decode(errors="replace").strip() or "the node has closed the connection")
+    return answer
+
+
+async def open_plain(connect: Callable[[str], Awaitable[Streams]], host: str, login: bytes) -> tuple[Streams, bytes]:
+    """Connects without TLS. Returns the connection, and the login to send on it, which may be empty.
+
+    Off loopback, the node must first answer that it has users and no TLS. Each question ends its connection.
+    """
+    streams = await connect(host)
+    peer = (streams[1].get_extra_info("peername") or [""])[0]
+    if peer and ipaddress.ip_address(peer.removeprefix("::ffff:")).is_loopback:
+        return streams, login
+    # The name may lead to another machine the next time, so the further connections go to `peer`.
+    answer = await _answer(streams, b"NODES\n")
+    is_needed = answer.startswith(b"ERR unauthorized: this node requires a user")
+    if answer.startswith(b"ERR unauthorized") and not is_needed:
+        raise Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA")
+    if not is_needed:
+        # The node lets this machine in without a login. A login would still limit the client to its user's rights.
+        answer = await _answer(await connect(peer), b" ".join(login.split()[:2]) + b"\n")
+        if answer.startswith(b"ERR unknown"):
+            raise Denied("unauthorized: this node has no users")
+        if not answer.startswith((b"ERR unauthorized: wrong user", b"OK authenticated")):
+            raise ConnectionError("the answer is not that of a node; is this the client port?")
+        is_needed = answer.startswith(b"ERR") and await _answer(await connect(peer), _TLS_START) == _NO_TLS
+    _warn_once(_IN_CLEAR if is_needed else _NO_LOGIN)
+    return await connect(peer), login if is_needed else b""

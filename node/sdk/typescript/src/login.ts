@@ -1,0 +1,71 @@
+/** Keeps a password off the network, unless the node can take it in no other way. */
+
+import { once } from "node:events";
+import net from "node:net";
+import { Denied } from "./errors.js";
+import { log } from "./log.js";
+
+/** As in a connection, silence is counted in ticks. */
+const [TICK_MS, PATIENT_TICKS] = [250, 8];
+const MAX_ANSWER_LENGTH = 1 << 20;
+/** An empty TLS record, and the alert with which a node without TLS answers it. */
+const [TLS_START, NO_TLS] = ["\x16\x03\x01\x00\x00", "\x15\x03\x03\x00\x02\x02\x28"];
+const IN_CLEAR = "the cluster has no TLS, so the password is sent unencrypted; turn TLS on, and set WIBER_TLS_CA";
+const NO_LOGIN = "the node offers TLS, so this client works without a login; set WIBER_TLS_CA to send the password";
+const warned = new Set<string>();
+
+async function inTime<T>(socket: net.Socket, step: Promise<T>): Promise<T> {
+  let ticks = 0;
+  const watch = setInterval(() => ++ticks > PATIENT_TICKS && socket.destroy(new Error("no answer")), TICK_MS);
+  return step.finally(() => clearInterval(watch));
+}
+
+async function connect(host: string, port: number): Promise<net.Socket> {
+  const socket = net.connect({ host, port });
+  await inTime(socket, once(socket, "connect"));
+  return socket;
+}
+
+async function answerOf(socket: net.Socket, question: string): Promise<string> {
+  const read = async () => {
+    let text = "";
+    for await (const chunk of socket.setEncoding("latin1")) {
+      text += chunk;
+      if (text.includes("\n") || text.length > MAX_ANSWER_LENGTH) break;
+    }
+    return text;
+  };
+  socket.write(question);
+  const answer = await inTime(socket, read());
+  if (answer && !answer.startsWith("ERR unavailable too many")) return answer;
+  throw new Error(answer.trim() || "the node has closed the connection");
+}
+
+/**
+ * Connects without TLS. Returns the connection, and the login to send on it, which may be empty.
+ *
+ * Off loopback, the node must first answer that it has users and no TLS. Each question ends its connection.
+ */
+export async function openPlain(host: string, port: number, login: string): Promise<[net.Socket, string]> {
+  const socket = await connect(host, port);
+  const peer = socket.remoteAddress ?? "";
+  if (/^(::1$|(::ffff:)?127\.)/.test(peer)) return [socket, login];
+  // The name may lead to another machine the next time, so the further connections go to `peer`.
+  const ask = async (question: string) => answerOf(await connect(peer, port), question);
+  const first = await answerOf(socket, "NODES\n");
+  let isNeeded = first.startsWith("ERR unauthorized: this node requires a user");
+  if (first.startsWith("ERR unauthorized") && !isNeeded)
+    throw new Denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem in WIBER_TLS_CA");
+  if (!isNeeded) {
+    // The node lets this machine in without a login. A login would still limit the client to its user's rights.
+    const answer = await ask(`${login.split(" ", 2).join(" ")}\n`);
+    if (answer.startsWith("ERR unknown")) throw new Denied("unauthorized: this node has no users");
+    if (!/^(ERR unauthorized: wrong user|OK authenticated)/.test(answer))
+      throw new Error("the answer is not that of a node; is this the client port?");
+    isNeeded = answer.startsWith("ERR") && (await ask(TLS_START)) === NO_TLS;
+  }
+  const warning = isNeeded ? IN_CLEAR : NO_LOGIN;
+  if (!warned.has(warning)) log.warn(warning);
+  warned.add(warning);
+  return [await connect(peer, port), isNeeded ? login : ""];
+}
