@@ -5,6 +5,7 @@
 mod format_1;
 pub(crate) mod format_2;
 pub(crate) mod format_3;
+pub(crate) mod format_4;
 
 use std::{fs, path::Path};
 
@@ -67,7 +68,7 @@ fn read_topic(conn: &mut Conn, topic: &str, from: u64) -> Vec<Value> {
     }
 }
 
-/// Returns the consumer groups that the command `GROUPS` lists, without the counts, which no release has.
+/// Returns the consumer groups that the command `GROUPS` lists, without the counts, which the older releases lack.
 #[track_caller]
 pub(crate) fn groups(conn: &mut Conn) -> Vec<Value> {
     conn.send("GROUPS\n");

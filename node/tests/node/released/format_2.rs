@@ -141,7 +141,9 @@ fn check_groups(conn: &mut Conn, expected: &Value) {
     });
     for group in found {
         let name = ["topic", "group"].map(|key| group[key].as_str().expect("a name"));
-        assert_includes(&group, &expected[name.join(" ")]);
+        let mut expected = expected[name.join(" ")].clone();
+        expected.as_object_mut().expect("a group").remove("counts");
+        assert_includes(&group, &expected);
     }
 }
 

@@ -15,6 +15,7 @@ use crate::support::{
 };
 
 pub(crate) const ARCHIVE: &str = "cb5e3030-format3.tar.xz";
+const TOPICS: usize = 29;
 
 #[test]
 fn the_folders_of_cb5e3030_are_kept_and_stay_in_their_log_format() {
@@ -34,30 +35,33 @@ fn the_folders_of_cb5e3030_are_kept_in_the_newest_log_format() {
 fn a_backup_by_cb5e3030_is_restored() {
     let unpacked = unpack_released(ARCHIVE);
     let cluster = restored_from_file(&unpacked.path().join("backup.wiber"), 3);
-    check_with(&cluster, acknowledge_by_offset);
+    check_with(&cluster, &expected_json(ARCHIVE), TOPICS, acknowledge_by_offset);
 }
 
 #[test]
 fn a_new_backup_of_the_folders_of_cb5e3030_is_restored_after_the_switch() {
     let cluster = Cluster::open_released(ARCHIVE);
     cluster.switch_format();
-    check_with(&restored_from(cluster, 3), acknowledge_by_offset);
+    let restored = restored_from(cluster, 3);
+    check_with(&restored, &expected_json(ARCHIVE), TOPICS, acknowledge_by_offset);
 }
 
 /// Compares each node's answers with those of the release, then continues to work with the data.
 pub(crate) fn check(cluster: &Cluster) {
-    check_with(cluster, finish);
+    check_with(cluster, &expected_json(ARCHIVE), TOPICS, finish);
 }
 
-/// `end_job` ends the running job of a topic, and gets its receipt.
-fn check_with(cluster: &Cluster, end_job: fn(&mut Conn, &str, &str)) {
-    let expected = expected_json(ARCHIVE);
+/// Ends the running job of a topic, and gets its receipt.
+pub(super) type EndJob = fn(&mut Conn, &str, &str);
+
+/// Like [`check`], for any archive that has this data among its `topics`.
+pub(super) fn check_with(cluster: &Cluster, expected: &Value, topics: usize, end_job: EndJob) {
     let answers = &expected["answers"];
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     for at in cluster.running() {
         runtime.block_on(async { check_streams(&connect(cluster, at).await, &answers["nats 3"]).await });
     }
-    check_against(cluster, answers, 29);
+    check_against(cluster, answers, topics);
     for ending in ENDINGS {
         let (topic, receipt) = (format!("bills{ending}"), &expected["receipts"][ending]);
         let mut conn = cluster.conn(cluster.wait_for_leader());
@@ -104,7 +108,7 @@ async fn check_streams(context: &Context, expected: &Value) {
     }
 }
 
-fn finish(conn: &mut Conn, topic: &str, receipt: &str) {
+pub(super) fn finish(conn: &mut Conn, topic: &str, receipt: &str) {
     conn.check(
         &format!("BATCH 1 --ack {topic} pay --receipt {receipt}"),
         "OK batch 1",
@@ -117,7 +121,7 @@ fn finish(conn: &mut Conn, topic: &str, receipt: &str) {
 }
 
 /// A restored cluster is another cluster, so it takes no receipt of the first one.
-fn acknowledge_by_offset(conn: &mut Conn, topic: &str, receipt: &str) {
+pub(super) fn acknowledge_by_offset(conn: &mut Conn, topic: &str, receipt: &str) {
     let answer = conn.ask(&format!("ACK {topic} pay --receipt {receipt}"));
     assert!(answer.starts_with("ERR receipt_expired"), "{answer}");
     conn.check(&format!("ACK {topic} pay 1"), &format!("OK acked {topic} pay 1"));

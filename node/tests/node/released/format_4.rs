@@ -1,0 +1,112 @@
+//! The data of 6999ccec, which has log format 4: that of [`super::format_3`], and queues, lanes and schedules. The archive's
+//! `expected.json` holds what that release answered, and the receipts of the running jobs.
+
+use serde_json::Value;
+
+use super::{
+    format_2::{ENDINGS, assert_includes, expected_json},
+    format_3::{self, EndJob, acknowledge_by_offset, finish},
+    restored_from, restored_from_file,
+};
+use crate::support::{
+    cluster::{Cluster, unpack_released},
+    conn::Conn,
+    rows::record,
+};
+
+pub(crate) const ARCHIVE: &str = "6999ccec-format4.tar.xz";
+const TOPICS: usize = 37;
+
+#[test]
+fn the_folders_of_6999ccec_are_kept_and_stay_in_their_log_format() {
+    let cluster = Cluster::open_released(ARCHIVE);
+    check(&cluster);
+    cluster.await_log_format(4);
+}
+
+#[test]
+fn the_folders_of_6999ccec_and_a_new_backup_are_kept_in_the_newest_log_format() {
+    let cluster = Cluster::open_released(ARCHIVE);
+    cluster.switch_format();
+    check_queues(&cluster, &expected_json(ARCHIVE)["answers"]);
+    check_with(&restored_from(cluster, 3), acknowledge_by_offset);
+}
+
+#[test]
+fn a_backup_by_6999ccec_is_restored() {
+    let unpacked = unpack_released(ARCHIVE);
+    let cluster = restored_from_file(&unpacked.path().join("backup.wiber"), 3);
+    check_with(&cluster, acknowledge_by_offset);
+}
+
+/// Compares each node's answers with those of the release, then continues to work with the data.
+pub(crate) fn check(cluster: &Cluster) {
+    check_with(cluster, finish);
+    let receipts = &expected_json(ARCHIVE)["receipts"];
+    for ending in ENDINGS {
+        let receipt = receipts[ending][1].as_str().expect("a receipt");
+        continue_queues(&mut cluster.conn(cluster.wait_for_leader()), ending, receipt);
+    }
+}
+
+fn check_with(cluster: &Cluster, end_job: EndJob) {
+    let mut expected = expected_json(ARCHIVE);
+    check_queues(cluster, &expected["answers"]);
+    for ending in ENDINGS {
+        expected["receipts"][ending] = expected["receipts"][ending][0].take();
+    }
+    format_3::check_with(cluster, &expected, TOPICS, end_job);
+}
+
+fn check_queues(cluster: &Cluster, answers: &Value) {
+    for at in cluster.running() {
+        let conn = &mut cluster.conn(at);
+        for ending in ENDINGS {
+            let queue = format!("mails{ending}");
+            let expected = &answers[&queue];
+            let listed = document(conn, &format!("JOBS {queue} workers"));
+            assert_includes(&listed["counts"], &expected[0]);
+            assert_each_includes(&listed["jobs"], &expected[1]);
+            let lanes = document(conn, &format!("LANES {queue} workers"));
+            assert_each_includes(&lanes["lanes"], &expected[2]);
+            assert_each_includes(&document(conn, &format!("DELAYED {queue}")), &expected[3]);
+            let settings = document(conn, &format!("GROUP {queue} workers --set"));
+            assert_includes(&settings, &expected[4]);
+        }
+        assert_each_includes(&document(conn, "SCHEDULES")["schedules"], &answers["schedules"]);
+    }
+}
+
+/// One waiting job has the key of the running one, the other is in a paused lane, and the queue `held` is paused.
+fn continue_queues(conn: &mut Conn, ending: &str, receipt: &str) {
+    let (mails, held) = (format!("mails{ending}"), format!("held{ending}"));
+    for (queue, release, offset) in [
+        (&mails, format!("ACK {mails} workers --receipt {receipt}"), 8),
+        (&mails, format!("LANE {mails} workers --lane spam --paused no"), 7),
+        (&held, format!("RESUME {held} workers"), 1),
+    ] {
+        conn.check(&format!("PULL {queue} workers"), "OK pulled 0");
+        let answer = conn.ask(&release);
+        assert!(answer.starts_with("OK "), "{release}: {answer}");
+        let job = record(&conn.ask(&format!("PULL {queue} workers --wait 10000")));
+        assert_eq!(job["offset"], offset, "after {release}");
+        conn.expect("OK pulled 1");
+    }
+}
+
+/// Returns the JSON of an answer `OK <word> <JSON>`.
+#[track_caller]
+fn document(conn: &mut Conn, command: &str) -> Value {
+    let answer = conn.ask(command);
+    let json = answer.strip_prefix("OK ").and_then(|rest| rest.split_once(' '));
+    serde_json::from_str(json.expect(&answer).1).expect(&answer)
+}
+
+#[track_caller]
+fn assert_each_includes(found: &Value, expected: &Value) {
+    let [found, expected] = [found, expected].map(|list| list.as_array().expect("a list"));
+    assert_eq!(found.len(), expected.len(), "{found:?}");
+    for (found, expected) in found.iter().zip(expected) {
+        assert_includes(found, expected);
+    }
+}
