@@ -51,7 +51,7 @@ use crate::{
 };
 
 pub(crate) use self::{
-    groups::Joined,
+    groups::{Joined, Requests},
     submit::{Pending, Route, Write},
 };
 pub use self::{

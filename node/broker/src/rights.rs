@@ -210,6 +210,14 @@ impl Rights {
         })
     }
 
+    /// Returns whether the user has `right` for any topic.
+    pub(crate) fn has_any(&self, right: TopicRight) -> bool {
+        match self {
+            Self::All => true,
+            Self::Of(user) => !user.granted(right).0.0.is_empty(),
+        }
+    }
+
     /// Returns whether listings show this topic and its groups.
     pub(crate) fn lists(&self, topic: &str) -> bool {
         match self {

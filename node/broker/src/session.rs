@@ -14,14 +14,18 @@ mod jobs;
 mod listing;
 mod reading;
 mod report;
+mod revoking;
 mod schedules;
 pub mod streams;
 mod writing;
 
-use std::{net::SocketAddr, sync::Arc};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, OnceLock},
+};
 
 use parking_lot::Mutex;
-use wiber_protocol::upkeep::ClusterLimits;
+use wiber_protocol::{revocation::Sender, upkeep::ClusterLimits};
 
 pub use self::{
     consumers::SubjectLimit,
@@ -30,6 +34,7 @@ pub use self::{
     group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
     reading::{ReadEnd, ReadError, Reading},
     report::Report,
+    revoking::RevokeError,
     schedules::ScheduleError,
     writing::{Finish, Message, Named, Request, Submitted, WriteError, Writer},
 };
@@ -66,6 +71,8 @@ struct Memory {
     confirmation: Arc<Mutex<Option<access::Confirmation>>>,
     /// Each change of a topic or group whose result is open holds a clone.
     open_changes: Arc<()>,
+    /// Set when the client names its connection.
+    sender: OnceLock<Sender>,
 }
 
 impl Broker {

@@ -86,6 +86,7 @@ pub fn weight(record: &Record) -> usize {
             action: GroupAction::Ack { offsets },
             ..
         }) if offsets.iter().any(|range| range.start() < range.end()) => 16,
+        Command::Revoke(revocation) => 16 + revocation.names.len(),
         Command::Release => 4,
         _ if matched_bytes > 0 => matched_bytes.max(32),
         _ if extras.delay.is_some() => 4,
@@ -152,6 +153,7 @@ impl Submission {
             Command::Stream(op) => op.may_free_space(),
             Command::Group(op) => op.action == GroupAction::Delete,
             Command::Schedule(op) => op.action == ScheduleAction::Delete,
+            Command::Revoke(revocation) => revocation.is_urgent,
             _ => false,
         })
     }
@@ -175,9 +177,14 @@ impl Submission {
         })
     }
 
-    /// Returns whether every record deletes a delayed message.
+    /// Returns whether every record deletes a delayed message or revokes connections.
     fn only_cancels(&self) -> bool {
-        let cancels = |record| matches!(Command::of(record), Command::Topic(TopicAction::Cancel { .. }));
+        let cancels = |record| {
+            matches!(
+                Command::of(record),
+                Command::Topic(TopicAction::Cancel { .. }) | Command::Revoke(_)
+            )
+        };
         self.records.iter().all(cancels)
     }
 

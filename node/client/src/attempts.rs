@@ -2,7 +2,7 @@
 //! the deadline passes.
 //!
 //! A node that does not answer may still have executed the command. Then the command is sent again only if a second
-//! execution changes nothing, as for a publish.
+//! execution changes nothing, as for a publish. The first copy is [revoked](crate::revoke) before that.
 //!
 //! If no node gives a definite answer, the error is *unavailable* if the command certainly had no effect, and *unknown*
 //! otherwise.
@@ -119,7 +119,11 @@ impl Inner {
                 break;
             }
             let mut next = self.after(node);
-            match try_node(node, is_open).await {
+            let outcome = match self.revoke_lost(node, until).await {
+                Ok(()) => try_node(node, is_open).await,
+                Err(reason) => Outcome::NotDone { reason, hint: None },
+            };
+            match outcome {
                 Outcome::Done(result) => {
                     self.prefer(node);
                     return Ok(result);
@@ -161,13 +165,20 @@ impl Inner {
         until: Instant,
         judge: impl Fn(&Answer) -> Outcome<T>,
     ) -> Outcome<T> {
-        let until = until.min(Instant::now() + self.options.attempt_timeout);
-        match timeout_at(
-            until,
-            self.nodes.get(node).publishes.ask(command, cluster.cloned()),
+        let (to, attempt_end) = (
+            self.nodes.get(node),
+            Instant::now() + self.options.attempt_timeout,
+        );
+        let answer = timeout_at(
+            until.min(attempt_end),
+            to.publishes.ask(command, cluster.cloned()),
         )
-        .await
-        {
+        .await;
+        // A call at its deadline is not repeated. So a short deadline does not take the connection from the other calls.
+        if answer.is_err() && attempt_end < until {
+            self.dialer.lost.note(to.publishes.name());
+        }
+        match answer {
             Ok(Ok(answer)) => judge(&answer),
             Ok(Err(failure)) => Outcome::from(failure),
             Err(_) => Outcome::Unknown {

@@ -23,10 +23,14 @@ use wiber_protocol::{
     census::{Census, GRACE, Progress},
     config::NodeSpec,
     line::NodesLine,
+    revocation::ConnectionName,
 };
 
 pub(crate) use self::greeting::NotOpened;
-use crate::{ClientOptions, Connecting, Incoming, Outgoing, Outside, connection_error::ConnectionError};
+use crate::{
+    ClientOptions, Connecting, Incoming, Outgoing, Outside, connection_error::ConnectionError,
+    lost::LostConnections,
+};
 
 /// A census answers for this long whether a node is refused. So the retries of commands cause few connections.
 const CENSUS_LIFETIME: Duration = Duration::from_millis(500);
@@ -40,6 +44,16 @@ pub(crate) struct Opened {
     pub(crate) outgoing: Outgoing,
     /// `None` for a node of the first release, which does not name its cluster.
     pub(crate) cluster: Option<ClusterId>,
+    /// `None` for a connection that only reads, and with an older node.
+    pub(crate) name: Option<ConnectionName>,
+}
+
+/// What a connection is for.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Use {
+    Reads,
+    /// The connection gets a name, by which it can be revoked.
+    Changes,
 }
 
 #[derive(Debug, Default)]
@@ -61,6 +75,7 @@ pub(crate) struct Dialer {
     last: tokio::sync::Mutex<Option<(Census, Instant)>>,
     /// Whether a task repeats the census, because no majority of the present addresses has named a cluster yet.
     is_confirming: AtomicBool,
+    pub(crate) lost: LostConnections,
 }
 
 impl Dialer {
@@ -73,6 +88,7 @@ impl Dialer {
             expected: OnceLock::new(),
             last: tokio::sync::Mutex::new(None),
             is_confirming: AtomicBool::new(false),
+            lost: LostConnections::default(),
         })
     }
 
@@ -108,8 +124,8 @@ impl Dialer {
     }
 
     /// Connects to `node`, if it is in the client's cluster.
-    pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec) -> Result<Opened, NotOpened> {
-        self.open_with(self.outside.connect(node), node).await
+    pub(crate) async fn open(self: &Arc<Self>, node: &NodeSpec, used: Use) -> Result<Opened, NotOpened> {
+        self.open_with(self.outside.connect(node), node, used).await
     }
 
     /// Like [`Self::open`], with the future that connects.
@@ -117,23 +133,26 @@ impl Dialer {
         self: &Arc<Self>,
         connecting: Connecting<'_>,
         node: &NodeSpec,
+        used: Use,
     ) -> Result<Opened, NotOpened> {
-        let (incoming, outgoing, line) = greeting::greet(connecting, node, &self.options).await?;
-        let cluster = match line {
+        let name = (used == Use::Changes).then(|| ConnectionName::from_random(self.outside.random_u64()));
+        let greeted = greeting::greet(connecting, node, &self.options, name).await?;
+        let cluster = match greeted.nodes {
             Some(line) => Some(self.admit(node, line).await.map_err(NotOpened::Failed)?),
             None => None,
         };
         Ok(Opened {
-            incoming,
-            outgoing,
+            incoming: greeted.incoming,
+            outgoing: greeted.outgoing,
             cluster,
+            name: greeted.name,
         })
     }
 
     /// Asks `node` for its cluster. Returns `None` if it names none, for whatever reason.
     pub(crate) async fn ask(&self, node: &NodeSpec) -> Option<NodesLine> {
-        let greeted = greeting::greet(self.outside.connect(node), node, &self.options).await;
-        greeted.ok()?.2
+        let greeted = greeting::greet(self.outside.connect(node), node, &self.options, None).await;
+        greeted.ok()?.nodes
     }
 
     /// Returns the client's cluster if `line`, the answer of `node`, names it. Otherwise returns why the node is refused.

@@ -51,6 +51,7 @@ mod group;
 mod keys;
 mod link;
 mod listing;
+mod lost;
 mod meter;
 mod newer_node;
 mod nodes;
@@ -64,6 +65,7 @@ mod read_all;
 mod reasons;
 mod refusal;
 mod request;
+mod revoke;
 mod schedules;
 #[cfg(feature = "tls")]
 mod secure;

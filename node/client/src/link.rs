@@ -6,12 +6,15 @@
 //!
 //! A `BATCH` with its messages counts as one command. An older node would store the messages one by one, so the first
 //! batch of a connection holds them back until the node has accepted the `BATCH` line.
+//!
+//! A connection that may still hold a change is noted as [lost](crate::lost). Once it is revoked, it takes no further commands,
+//! and is replaced when it has answered the earlier ones.
 
 use std::{
     collections::VecDeque,
     pin::pin,
     sync::{
-        Arc,
+        Arc, Mutex, PoisonError,
         atomic::{AtomicUsize, Ordering::Relaxed},
     },
     time::Duration,
@@ -30,11 +33,13 @@ use wiber_protocol::{
         GroupDetails, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, MAX_BATCH_RECORDS, MAX_READ_BYTES,
         RecordDetails, RecordLineError, Reply, TopicDetails,
     },
+    revocation::{ConnectionName, REVOKED_REASON},
 };
 
 use crate::{
     connection_error::ConnectionError,
-    dialer::{ClusterId, Dialer, NotOpened, Opened},
+    dialer::{ClusterId, Dialer, NotOpened, Opened, Use},
+    lost::UNDECIDED,
     outside::Incoming,
     reasons::{Failure, Reason},
     sender::Sender,
@@ -112,19 +117,37 @@ pub(crate) struct Link {
     requests: mpsc::Sender<Request>,
     /// Counts each record, topic or group as it arrives, before its answer is complete.
     pub(crate) records: Arc<AtomicUsize>,
+    name: Arc<OpenName>,
+}
+
+/// The name of a link's connection, while that is open.
+#[derive(Debug, Default)]
+struct OpenName(Mutex<Option<ConnectionName>>);
+
+impl OpenName {
+    fn set(&self, name: Option<ConnectionName>) {
+        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = name;
+    }
 }
 
 impl Link {
     /// Starts the task that owns the connection to `node`. The task ends when the link is dropped.
-    pub(crate) fn open(node: &NodeSpec, dialer: &Arc<Dialer>) -> Self {
-        Self::open_patient(node, dialer, dialer.options.attempt_timeout * 2)
+    pub(crate) fn open(node: &NodeSpec, dialer: &Arc<Dialer>, used: Use) -> Self {
+        Self::open_patient(node, dialer, used, dialer.options.attempt_timeout * 2)
     }
 
     /// Like [`Self::open`], for a node that may be silent for `stall_timeout` before it answers.
-    pub(crate) fn open_patient(node: &NodeSpec, dialer: &Arc<Dialer>, stall_timeout: Duration) -> Self {
+    pub(crate) fn open_patient(
+        node: &NodeSpec,
+        dialer: &Arc<Dialer>,
+        used: Use,
+        stall_timeout: Duration,
+    ) -> Self {
         let (requests, queue) = mpsc::channel(MAX_QUEUED);
-        let records = Arc::<AtomicUsize>::default();
+        let (records, name) = (Arc::<AtomicUsize>::default(), Arc::<OpenName>::default());
         let link = LinkTask {
+            used,
+            name: name.clone(),
             records: records.clone(),
             dialer: Arc::clone(dialer),
             node: node.clone(),
@@ -132,7 +155,17 @@ impl Link {
             queue,
         };
         tokio::spawn(link.run());
-        Self { requests, records }
+        Self {
+            requests,
+            records,
+            name,
+        }
+    }
+
+    /// Returns the name of the open connection. A command whose caller has stopped waiting is on that connection, on one that is
+    /// noted as lost, or will not be sent.
+    pub(crate) fn name(&self) -> Option<ConnectionName> {
+        *self.name.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Sends one command and waits for its complete answer, without a timeout.
@@ -174,6 +207,8 @@ impl Link {
 }
 
 struct LinkTask {
+    used: Use,
+    name: Arc<OpenName>,
     records: Arc<AtomicUsize>,
     dialer: Arc<Dialer>,
     node: NodeSpec,
@@ -185,14 +220,19 @@ struct LinkTask {
 impl LinkTask {
     async fn run(mut self) {
         while let Some(first) = self.queue.recv().await {
-            match self.dialer.open(&self.node).await {
+            match self.dialer.open(&self.node, self.used).await {
                 Ok(opened) => {
                     let left = self.dialer.left(opened.cluster.clone());
+                    self.name.set(opened.name);
                     let mut connection = Connection::new(opened);
                     connection.send(first);
                     let reason = connection.serve(&mut self, left).await;
                     let NodeSpec { host, port, .. } = &self.node;
                     tracing::debug!(host, port, %reason, "connection ended");
+                    if connection.waiting.iter().any(|waiting| !waiting.is_revocation) {
+                        self.dialer.lost.note(connection.name);
+                    }
+                    self.name.set(None);
                     connection.fail(&reason);
                 }
                 Err(reason) => {
@@ -227,11 +267,15 @@ struct Waiting {
     /// Returns the answer to the caller.
     answer: oneshot::Sender<Result<Answer, Failure>>,
     is_batch: bool,
+    /// A late copy of a revocation does no harm.
+    is_revocation: bool,
 }
 
 /// The state of an open connection.
 struct Connection {
     cluster: Option<ClusterId>,
+    name: Option<ConnectionName>,
+    is_revoked: bool,
     incoming: Incoming,
     sender: Sender,
     lines: LineSplitter,
@@ -254,10 +298,13 @@ impl Connection {
             incoming,
             outgoing,
             cluster,
+            name,
         }: Opened,
     ) -> Self {
         Self {
             cluster,
+            name,
+            is_revoked: false,
             incoming,
             sender: Sender::new(outgoing),
             lines: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
@@ -286,9 +333,13 @@ impl Connection {
             self.batches = Batches::Asked(request.commands.split_off(line_bytes));
         }
         self.sender.queue(&request.commands);
+        let is_revocation = request.commands.starts_with(b"REVOKE ");
         let answers = request.answers.into_iter();
-        self.waiting
-            .extend(answers.map(|answer| Waiting { answer, is_batch }));
+        self.waiting.extend(answers.map(|answer| Waiting {
+            answer,
+            is_batch,
+            is_revocation,
+        }));
     }
 
     /// Sends commands and receives answers until the connection fails, the client is dropped, or the client has `left` the
@@ -296,7 +347,11 @@ impl Connection {
     async fn serve(&mut self, link: &mut LinkTask, left: impl Future<Output = ()>) -> ConnectionError {
         let (mut left, stall_timeout) = (pin!(left), link.stall_timeout);
         loop {
+            if self.is_revoked && self.waiting.is_empty() {
+                return ConnectionError::Refused(REVOKED_REASON.to_owned());
+            }
             let room = self.waiting.len() < MAX_IN_FLIGHT
+                && !self.is_revoked
                 && self.sender.unsent_bytes() < MAX_UNSENT_BYTES
                 && !matches!(self.batches, Batches::Asked(_));
             let stalled_at = self.alive_at + stall_timeout;
@@ -308,7 +363,7 @@ impl Connection {
                 biased;
                 read = self.incoming.read_buf(received) => match read {
                     Ok(0) => return ConnectionError::Closed,
-                    Ok(_) => if let Err(reason) = self.take_lines(&link.records) { return reason },
+                    Ok(_) => if let Err(reason) = self.take_lines(link) { return reason },
                     Err(e) => return ConnectionError::Receive(e),
                 },
                 sent = self.sender.send_some(), if !self.sender.is_flushed() => if let Err(reason) = sent {
@@ -326,7 +381,7 @@ impl Connection {
         }
     }
 
-    fn take_lines(&mut self, records: &AtomicUsize) -> Result<(), ConnectionError> {
+    fn take_lines(&mut self, link: &LinkTask) -> Result<(), ConnectionError> {
         self.alive_at = Instant::now();
         while let Some(line) = self.lines.next_line() {
             let Line::Text(line) = line else {
@@ -334,7 +389,7 @@ impl Connection {
             };
             let line = std::str::from_utf8(&line)?;
             if self.arriving.take(line)? {
-                records.fetch_add(1, Relaxed);
+                link.records.fetch_add(1, Relaxed);
                 self.arrived_bytes += line.len();
                 if self.arrived_bytes > MAX_ANSWER_BYTES {
                     return Err(ConnectionError::Unexpected(format!(
@@ -349,6 +404,10 @@ impl Connection {
             {
                 return Err(ConnectionError::Denied(text.to_owned()));
             }
+            if line.as_bytes() == UNDECIDED {
+                link.dialer.lost.note(self.name);
+            }
+            self.is_revoked |= line.strip_prefix("ERR unavailable ") == Some(REVOKED_REASON);
             if self.waiting.front().is_some_and(|waiting| waiting.is_batch) && self.take_batch_line(line) {
                 continue;
             }

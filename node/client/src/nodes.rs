@@ -4,18 +4,25 @@
 use std::sync::{Arc, PoisonError, RwLock, atomic::Ordering::Relaxed};
 
 use tokio::{
-    sync::{Mutex, watch},
+    sync::{Mutex, Semaphore, watch},
     time::Instant,
 };
 use wiber_protocol::{config::NodeSpec, line::Consistency};
 
-use crate::{dialer::Dialer, link::Link, reasons::Reason, spare::Spare};
+use crate::{
+    dialer::{Dialer, Use},
+    link::Link,
+    reasons::Reason,
+    spare::Spare,
+};
 
 /// A node and the connections to it.
 #[derive(Debug)]
 pub(crate) struct Node {
     pub(crate) spec: NodeSpec,
     pub(crate) publishes: Link,
+    /// The turn of the call that revokes the lost connections for all calls that wait for this node.
+    pub(crate) revocation_turn: Semaphore,
     pub(crate) spare: Spare,
     /// The last answer to whether the node has the newest records, and its time. The lock is held during the question.
     pub(crate) has_newest: Mutex<Option<(Result<(), Reason>, Instant)>>,
@@ -55,11 +62,12 @@ impl Nodes {
             }
             nodes.push(Arc::new(Node {
                 spec: spec.clone(),
-                publishes: Link::open(spec, dialer),
+                publishes: Link::open(spec, dialer, Use::Changes),
+                revocation_turn: Semaphore::new(1),
                 spare: Spare::default(),
                 has_newest: Mutex::default(),
-                strong_reads: Link::open(spec, dialer),
-                local_reads: Link::open(spec, dialer),
+                strong_reads: Link::open(spec, dialer, Use::Reads),
+                local_reads: Link::open(spec, dialer, Use::Reads),
                 is_used: watch::Sender::new(true),
             }));
         }

@@ -108,7 +108,7 @@ impl OrderedPublisher {
     ///
     /// Gives up when no message was acknowledged for the time `timeout`. The remaining messages then fail with
     /// [`PublishError::Unknown`] or [`PublishError::Unavailable`]. A message that failed with `Unknown` may still be
-    /// stored later, even after the messages of the next call.
+    /// stored later, before log format 5 even after the messages of the next call.
     ///
     /// All messages are in memory at the same time, so pass a bounded number.
     pub async fn publish(&mut self, messages: &[Message], timeout: Duration) -> Vec<PublishResult> {
@@ -300,12 +300,15 @@ impl Inner {
         messages: &[Pending],
         until: Instant,
     ) -> Vec<Outcome<PublishResult>> {
+        let not_published = |reason: Reason| Outcome::NotDone { reason, hint: None };
+        if let Err(reason) = self.revoke_lost(node, until).await {
+            return messages.iter().map(|_| not_published(reason.clone())).collect();
+        }
         let until = until.min(Instant::now() + self.options.attempt_timeout);
         let commands: Vec<&[u8]> = messages.iter().map(|message| &message.command[..]).collect();
         let commands = Bytes::from(commands.concat());
         let to = self.nodes.get(node);
         let link = &to.publishes;
-        let not_published = |reason: Reason| Outcome::NotDone { reason, hint: None };
         let answers = match timeout_at(until, link.ask_all(commands, messages.len())).await {
             Ok(Ok(answers)) => answers,
             Ok(Err(failure)) => {
@@ -318,16 +321,22 @@ impl Inner {
                 return messages.iter().map(|_| not_published(reason.clone())).collect();
             }
         };
-        let mut outcomes = Vec::with_capacity(messages.len());
+        let (mut outcomes, mut is_late) = (Vec::with_capacity(messages.len()), false);
         for (message, answer) in messages.iter().zip(answers) {
             outcomes.push(match timeout_at(until, answer).await {
                 Ok(Ok(Ok(answer))) => self.judge_publish(&message.id, &answer.reply),
                 Ok(Ok(Err(failure))) => failure.into(),
                 Ok(Err(_)) => Failure::Lost(link::ENDED.to_owned()).into(),
-                Err(_) => Outcome::Unknown {
-                    reason: Reason::no_answer_in_time(),
-                },
+                Err(_) => {
+                    is_late = true;
+                    Outcome::Unknown {
+                        reason: Reason::no_answer_in_time(),
+                    }
+                }
             });
+        }
+        if is_late {
+            self.dialer.lost.note(link.name());
         }
         outcomes
     }

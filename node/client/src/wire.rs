@@ -13,13 +13,14 @@ use tokio::{
 use wiber_protocol::{
     denial,
     line::{Command, Line, LineSplitter, MAX_ANSWER_LINE_BYTES, OriginLine},
+    revocation::ConnectionName,
 };
 
 pub(crate) use self::intake::Intake;
 use crate::{
     Inner,
     connection_error::ConnectionError,
-    dialer::{ClusterId, NotOpened, Opened},
+    dialer::{ClusterId, NotOpened, Opened, Use},
     nodes::Node,
     outside::Incoming,
     sender::Sender,
@@ -33,6 +34,8 @@ pub(crate) const SHARED_KEEPALIVES: u32 = 15;
 pub(crate) struct Wire {
     /// The cluster of the node, if it names one.
     pub(crate) cluster: Option<ClusterId>,
+    /// See [`Opened::name`].
+    pub(crate) name: Option<ConnectionName>,
     /// Completes when the client changes to another cluster. The connection must not be used after that.
     left: Pin<Box<dyn Future<Output = ()> + Send + Sync>>,
     incoming: Incoming,
@@ -53,7 +56,7 @@ pub(crate) struct Wire {
 }
 
 impl Wire {
-    pub(crate) async fn connect(client: &Inner, node: &Node) -> Result<Self, ConnectionError> {
+    pub(crate) async fn connect(client: &Inner, node: &Node, used: Use) -> Result<Self, ConnectionError> {
         let mut is_shared = false;
         let connecting = Box::pin(async {
             let (incoming, outgoing);
@@ -61,11 +64,12 @@ impl Wire {
             Ok((incoming, outgoing))
         });
         // The box keeps the greeting out of the memory of every waiting reader.
-        let opened = Box::pin(client.dialer.open_with(connecting, &node.spec)).await;
+        let opened = Box::pin(client.dialer.open_with(connecting, &node.spec, used)).await;
         let Opened {
             incoming,
             outgoing,
             cluster,
+            name,
         } = opened.map_err(|failure| match failure {
             NotOpened::Unavailable(line) => ConnectionError::of_answer(&line),
             NotOpened::Failed(error) => error,
@@ -73,6 +77,7 @@ impl Wire {
         Ok(Self {
             left: Box::pin(client.dialer.left(cluster.clone())),
             cluster,
+            name,
             incoming,
             sender: Sender::new(outgoing),
             splitter: LineSplitter::new(MAX_ANSWER_LINE_BYTES),

@@ -31,6 +31,7 @@ pub mod progress;
 pub mod quantity;
 pub mod record;
 pub mod reorder;
+pub mod revocation;
 pub mod rpc;
 pub mod schedule;
 pub mod settings;

@@ -70,6 +70,10 @@ pub enum Action {
     Replace,
 }
 
+/// The header of `POST /members` with the [`Members::membership_index`] that the client has just seen. If the members have changed
+/// since, the answer is 412. So a copy of the request cannot take effect after a repetition has succeeded.
+pub const HEADER_SEEN_INDEX: &str = "wiber-membership-index";
+
 /// The body of `POST /members`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]

@@ -12,10 +12,11 @@
 //! record = flags: u8 · topic: ref · node: ref · id: bytes
 //!        · ts_us: varint · correction_us: zigzag varint · error_bound_us: varint · lamport: varint
 //!        · header_count: varint · { key: bytes, value: bytes }*
-//!        · [expect: varint] · [group_op: bytes] · [extras] · body: the rest
+//!        · [expect: varint] · [group_op: bytes] · [extras] · [sender] · body: the rest
 //! ```
 //! `correction_us` is the corrected time minus `ts_us`. A field in brackets is present if its flag is set. The type
-//! `bytes` is a length as a varint, and then that many bytes. The type `ref` is the index of a name, as a varint.
+//! `bytes` is a length as a varint, and then that many bytes. The type `ref` is the index of a name, as a varint. Consecutive records
+//! with the same sender share it: only the first one has the field, and the others have a flag.
 
 mod extras;
 mod form;
@@ -28,11 +29,12 @@ use std::sync::Arc;
 use bytes::{BufMut, Bytes, BytesMut};
 
 pub use self::extras::{Delay, Extras, MAX_KEY_BYTES, Origin};
-use self::form::{Names, put_record, read_record};
+use self::form::{Names, put_record, read_record, read_with_sender};
 pub use self::skim::{Head, Skimmed};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
+    revocation::{REVOCATIONS_FORMAT, Sender},
 };
 
 const VERSION: u8 = 1;
@@ -82,6 +84,9 @@ pub struct Record {
     pub group_op: Option<GroupOp>,
     /// The key, the time to live and other fields. A record that has any of them needs log format 2.
     pub extras: Option<Box<Extras>>,
+    /// The client's connection, if it has a name. It only decides whether the record is applied, so only
+    /// [`Batch::encode_for`] writes it, from log format 5 on, and only [`Batch::decode`] reads it.
+    pub sender: Option<Sender>,
     pub body: Bytes,
 }
 
@@ -174,29 +179,47 @@ impl Batch {
             put_bytes(&mut out, name.as_bytes());
         }
         put_varint(&mut out, self.records.len() as u64);
-        let mut extras = BytesMut::new();
-        for (record, (topic, node)) in self.records.iter().zip(refs) {
-            put_record(&mut out, record, topic, node, &mut extras, format);
+        let (mut extras, mut previous) = (BytesMut::new(), None);
+        for (record, refs) in self.records.iter().zip(refs) {
+            let sender = record.sender.filter(|_| format >= REVOCATIONS_FORMAT);
+            put_record(&mut out, record, refs, (sender, previous), &mut extras, format);
+            previous = sender;
         }
         out.freeze()
     }
 
     /// Decodes a batch. The message bodies share the input's memory.
     pub fn decode(bytes: Bytes) -> Result<Self, DecodeError> {
-        Self::decode_some(bytes, |_| true)
+        let mut previous = None;
+        Self::decode_with(
+            bytes,
+            |_| true,
+            |reader, names| {
+                let record = read_with_sender(reader, names, previous)?;
+                previous = record.sender;
+                Ok(record)
+            },
+        )
     }
 
-    /// Decodes only the records at the positions for which `is_wanted` returns true.
+    /// Decodes only the records at the positions for which `is_wanted` returns true, without their senders.
     pub fn decode_some(bytes: Bytes, is_wanted: impl Fn(u32) -> bool) -> Result<Self, DecodeError> {
-        let mut reader = Reader::new(bytes);
+        Self::decode_with(bytes, is_wanted, read_record)
+    }
 
+    fn decode_with(
+        bytes: Bytes,
+        is_wanted: impl Fn(u32) -> bool,
+        mut read: impl FnMut(Reader, &[Arc<str>]) -> Result<Record, DecodeError>,
+    ) -> Result<Self, DecodeError> {
+        let mut reader = Reader::new(bytes);
         let (clock_ms, names) = read_head(&mut reader)?;
         let count = reader.count("batch records")?;
         let mut records = Vec::with_capacity(count);
         for ordinal in (0_u32..).take(count) {
             let record = reader.bytes("record")?;
             if is_wanted(ordinal) {
-                records.push(read_record(Reader::new(record), &names)?);
+                records.push(read(Reader::new(record), &names)?);
             }
         }
         reader.finish("batch")?;

@@ -45,6 +45,16 @@ async function produce(end: string): Promise<void> {
   for (const result of await Promise.all(handles.map((job) => job.result()))) console.log(`result ${result}`);
 }
 
+async function steer(go: string): Promise<void> {
+  await jobs.enqueue("sleep 0");
+  // The client learns the other members meanwhile.
+  await sleep(1000);
+  console.log("ready");
+  while (!existsSync(go)) await sleep(20);
+  await jobs.pause();
+  await jobs.resume();
+}
+
 async function follow(topic: string): Promise<void> {
   const records = await new Client().subscribe(topic, { start: "oldest" });
   for (;;) {
@@ -59,4 +69,5 @@ async function follow(topic: string): Promise<void> {
 
 const [command, argument = ""] = process.argv.slice(2);
 if (command === "work") new Worker(jobs, handle, { concurrency: Number(argument) });
+else if (command === "steer") await steer(argument);
 else await (command === "produce" ? produce : follow)(argument);

@@ -69,6 +69,17 @@ def produce(end: Path, is_async: bool) -> None:
         say("result", asyncio.run(handle.aresult()) if is_async else handle.result())
 
 
+def steer(go: Path) -> None:
+    jobs.enqueue("sleep 0")
+    # The client learns the other members meanwhile.
+    time.sleep(1)
+    say("ready")
+    while not go.exists():
+        time.sleep(0.02)
+    jobs.pause()
+    jobs.resume()
+
+
 def follow(topic: str) -> None:
     records = wiber.Client().subscribe(topic, start="oldest")
     while True:
@@ -85,5 +96,7 @@ if __name__ == "__main__":
         wiber.run(wiber.Worker(jobs, awaited if form == "async" else plain, concurrency=int(argument)))
     elif command == "produce":
         produce(Path(argument), form == "async")
+    elif command == "steer":
+        steer(Path(argument))
     else:
         follow(argument)

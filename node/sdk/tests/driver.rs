@@ -72,6 +72,17 @@ async fn produce(client: &Client, end: &Path) -> Result<(), Box<dyn Error>> {
     Ok(())
 }
 
+async fn steer(client: &Client, go: &Path) -> Result<(), Box<dyn Error>> {
+    let jobs = client.queue("jobs");
+    jobs.enqueue("sleep 0").await?;
+    println!("ready");
+    while !go.exists() {
+        sleep(Duration::from_millis(20)).await;
+    }
+    jobs.group().pause().await?;
+    Ok(jobs.group().resume().await?)
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::connect(&std::env::var("WIBER_ADDR")?).await?;
@@ -83,6 +94,7 @@ async fn main() -> Result<(), Box<dyn Error>> {
             Ok(worker.parallel(words[1].parse()?).run_until(stop, handle).await?)
         }
         "produce" => produce(&client, Path::new(&words[1])).await,
+        "steer" => steer(&client, Path::new(&words[1])).await,
         _ => {
             let mut records = client.subscribe(&words[1], Some(1))?;
             loop {

@@ -70,6 +70,16 @@ class Nodes:
     def pause(self, at: int, is_paused: bool) -> None:
         self.processes[at].send_signal(signal.SIGSTOP if is_paused else signal.SIGCONT)
 
+    def follower(self) -> int:
+        def roles() -> list[str] | None:
+            statuses = (
+                json.load(urllib.request.urlopen(f"http://127.0.0.1:{port + 100}/status")) for port in self.ports
+            )
+            found = [status["role"] for status in statuses]
+            return found if sorted(set(found)) == ["follower", "leader"] else None
+
+        return wait_for("a leader", roles).index("follower")
+
     def cut_off(self, at: int, is_cut: bool) -> None:
         """Cuts the links to the other nodes. Clients still reach the node."""
         for other in set(range(len(self.ports))) - {at}:

@@ -2,7 +2,7 @@
 
 Each library has a driver. `work N` runs N jobs of the queue `jobs` at once, and publishes each id to `effects` in the
 job's finish. `produce FILE` enqueues numbered jobs until the file exists, and then awaits their results.
-`follow TOPIC` prints records.
+`follow TOPIC` prints records. `steer FILE` enqueues a job, waits for the file, and then pauses and resumes the queue.
 """
 
 import os
@@ -133,6 +133,20 @@ def test_a_running_job_outlives_its_node(fault: str, nodes: Nodes, drive: Drive)
     nodes.kill(0) if fault == "killed" else nodes.pause(0, True)
     await_counts(nodes, done=1)
     assert (worker.said("st"), other.said("st")) == (["art a 1"], [])
+
+
+def test_a_thawed_node_does_not_carry_out_its_copy_of_a_call(nodes: Nodes, drive: Drive, tmp_path: Path) -> None:
+    frozen = nodes.follower()
+    addresses = nodes.addresses.split(",")
+    program = drive("steer", "go", at=addresses[frozen])
+    program.await_line("ready")
+    nodes.pause(frozen, True)
+    (tmp_path / "go").touch()
+    assert program.await_end() == 0
+    nodes.pause(frozen, False)
+    log = nodes.folder / f"n{frozen}.log"
+    wait_for("the thawed node has met its copy", lambda: "pause group" in log.read_text())
+    assert nodes.ask("PULL jobs workers")[-1] == "OK pulled 1"
 
 
 def test_errors_retry_and_special_ones_reject_and_defer(nodes: Nodes, drive: Drive) -> None:

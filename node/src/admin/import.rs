@@ -11,6 +11,8 @@ use wiber_broker::{Session, jetstream::error::ApiError, streams::LEADER_TIMEOUT}
 use wiber_protocol::{
     codec::Reader,
     import::{Answer, MAX_REQUEST_BYTES},
+    line::ConnectionCommand,
+    revocation::{HEADER_CONNECTION, HEADER_REVOKE},
 };
 
 use super::{Refusal, login::forbidden, members::refuse, post::binary_body};
@@ -32,6 +34,7 @@ async fn step(session: &Session, headers: &HeaderMap, body: Body) -> Result<Answ
     let bytes = binary_body(headers, body, "`wiber import --from` sends it", MAX_REQUEST_BYTES).await?;
     let request = Reader::new(bytes).get("request");
     let request = request.map_err(|error| (StatusCode::BAD_REQUEST, error.to_string()))?;
+    let session = Box::pin(named(session, headers)).await?;
     let answer = async {
         let streams = session.streams(Instant::now() + LEADER_TIMEOUT).await?;
         streams.import(request).await
@@ -44,4 +47,32 @@ async fn step(session: &Session, headers: &HeaderMap, body: Body) -> Result<Answ
         };
         (status, error.description.into())
     })
+}
+
+/// Revokes the earlier attempts of a step, and returns a session with the name of this attempt.
+async fn named(session: &Session, headers: &HeaderMap) -> Result<Session, Refusal> {
+    let text_of = |header| {
+        headers
+            .get(header)
+            .map(|value| value.to_str().unwrap_or_default())
+    };
+    let malformed = |header| {
+        (
+            StatusCode::BAD_REQUEST,
+            format!("the header {header} is malformed"),
+        )
+    };
+    let session = session.fork();
+    if let Some(text) = text_of(HEADER_CONNECTION) {
+        let parse = |(name, index): (&str, &str)| Some((name.parse().ok()?, index.parse().ok()?));
+        let parsed = text.split_once(' ').and_then(parse);
+        let (name, opened_index) = parsed.ok_or_else(|| malformed(HEADER_CONNECTION))?;
+        session.name_connection(name, Some(opened_index));
+    }
+    if let Some(text) = text_of(HEADER_REVOKE) {
+        let names = ConnectionCommand::parse_names(text).ok_or_else(|| malformed(HEADER_REVOKE))?;
+        let revoked = session.revoke(names).await;
+        revoked.map_err(|error| (StatusCode::SERVICE_UNAVAILABLE, error.to_string()))?;
+    }
+    Ok(session)
 }

@@ -18,7 +18,7 @@ use wiber_broker::{ChangeError, Operator};
 use wiber_net::admin;
 use wiber_protocol::{
     config::NodeSpec,
-    members::{ChangeRequest, Members},
+    members::{ChangeRequest, HEADER_SEEN_INDEX, Members},
 };
 
 use super::{
@@ -92,6 +92,18 @@ pub(super) async fn post(
         Ok(request) => request,
         Err(error) => return refuse(StatusCode::BAD_REQUEST, &format!("{error}: {EXAMPLE}")),
     };
+    let seen_index = match headers
+        .get(HEADER_SEEN_INDEX)
+        .map(|value| value.to_str().ok()?.parse().ok())
+    {
+        Some(None) => {
+            return refuse(
+                StatusCode::BAD_REQUEST,
+                &format!("the header {HEADER_SEEN_INDEX} is no number"),
+            );
+        }
+        index => index.flatten(),
+    };
     let operator = match controls.members() {
         Ok(operator) => operator,
         Err(reason) => {
@@ -100,12 +112,25 @@ pub(super) async fn post(
         }
     };
     if is_local(query.as_deref()) {
+        if let Some(refusal) = outdated(operator, seen_index) {
+            return refusal;
+        }
         let changed = operator.change(&request).await;
         let unchanged = changed == Err(ChangeError::NoMajority);
         return answer(operator, changed)
             .unwrap_or_else(|| unavailable(&why_unavailable(operator), unchanged));
     }
-    change(operator, request, LEADER_TIMEOUT, || operator.other_leader()).await
+    change(operator, request, seen_index, LEADER_TIMEOUT, || {
+        operator.other_leader()
+    })
+    .await
+}
+
+/// Refuses a request if the members have changed since its client saw them, see [`HEADER_SEEN_INDEX`].
+fn outdated(operator: &Operator, seen_index: Option<u64>) -> Option<Response> {
+    let reason = "the members have changed since this request was made";
+    (operator.members().membership_index > seen_index?)
+        .then(|| refuse(StatusCode::PRECONDITION_FAILED, reason))
 }
 
 /// Returns why no leader can do a change.
@@ -135,12 +160,16 @@ fn answer(operator: &Operator, changed: Result<(), ChangeError>) -> Option<Respo
 pub(super) async fn change(
     operator: &Operator,
     mut request: ChangeRequest,
+    seen_index: Option<u64>,
     longest: Duration,
     other_leader: impl Fn() -> Option<NodeSpec>,
 ) -> Response {
     // The time in which a leader works on the change does not count.
     let mut failing_since = Instant::now();
     loop {
+        if let Some(refusal) = outdated(operator, seen_index) {
+            return refusal;
+        }
         let (asked, has_led) = (Instant::now(), operator.leads());
         let changed = operator.change(&request).await;
         let unchanged = changed == Err(ChangeError::NoMajority);
@@ -156,7 +185,7 @@ pub(super) async fn change(
         }
         let reason = if let Some(leader) = other_leader() {
             let asked = Instant::now();
-            match pass_on(&leader, &request, &other_leader).await {
+            match pass_on(&leader, &request, seen_index, &other_leader).await {
                 Passed::Answered(response) => return response,
                 Passed::NotSent(reason) => reason,
                 Passed::Lost => {
@@ -191,6 +220,7 @@ enum Passed {
 async fn pass_on(
     leader: &NodeSpec,
     request: &ChangeRequest,
+    seen_index: Option<u64>,
     other_leader: &impl Fn() -> Option<NodeSpec>,
 ) -> Passed {
     // Check first that the leader answers, because the request itself can take long.
@@ -204,7 +234,11 @@ async fn pass_on(
         Ok(json) => json,
         Err(error) => return Passed::NotSent(error.to_string()),
     };
-    let answer = admin::fetch(leader, admin::post(LOCAL_MEMBERS, json), CHANGE_TIMEOUT);
+    let mut post = admin::post(LOCAL_MEMBERS, json);
+    if let Some(index) = seen_index {
+        post.headers_mut().insert(HEADER_SEEN_INDEX, index.into());
+    }
+    let answer = admin::fetch(leader, post, CHANGE_TIMEOUT);
     let lost = async {
         while other_leader().as_ref() == Some(leader) {
             tokio::time::sleep(RETRY_PAUSE).await;

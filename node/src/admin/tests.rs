@@ -492,7 +492,7 @@ async fn a_change_fails_if_the_leader_does_not_answer_on_its_admin_port() {
     drop(listener);
     let add = serde_json::from_str(r#"{"action": "add", "id": "n4"}"#).unwrap();
     let longest = Duration::from_millis(10);
-    let answer = members::change(Broker::blank(None).operator(), add, longest, || {
+    let answer = members::change(Broker::blank(None).operator(), add, None, longest, || {
         Some(leader.clone())
     })
     .await;

@@ -3,6 +3,7 @@
 use wiber_broker::{AccessError, GroupRefusal, Key, ReadError, Session, WriteError, read::fetch::FetchError};
 use wiber_protocol::{
     line::{LineError, Reply, WorkRefusal},
+    revocation::REVOKED_REASON,
     rpc::PublishOutcome,
     work_op::{Expiry, WorkOutcome},
 };
@@ -125,6 +126,10 @@ pub(super) fn group_change(
             let max = session.limits().topics;
             Reply::TooManyTopics { max }.write(out);
         }
+        PublishOutcome::SenderRevoked => Reply::Unavailable {
+            reason: REVOKED_REASON,
+        }
+        .write(out),
         PublishOutcome::TopicBusy => Reply::Unavailable { reason: TOPIC_BUSY }.write(out),
         PublishOutcome::Work(WorkOutcome::TooManyCancelled) => {
             WorkRefusal::TooManyCancelled.write(TOO_MANY_CANCELLED, out);

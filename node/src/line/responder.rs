@@ -13,7 +13,7 @@ use futures_util::FutureExt as _;
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    BegunPull, Key, Membership, OnSend, Session, Submitted,
+    BegunPull, Key, Membership, OnSend, RevokeError, Session, Submitted,
     budget::output::{Account, Charge},
     platform::pauses::share_thread,
 };
@@ -24,6 +24,7 @@ use wiber_protocol::{
         WorkReply,
     },
     pattern::Pattern,
+    revocation::ConnectionName,
 };
 
 use super::{Clients, order::Progress, refusals, subscription::Form};
@@ -62,6 +63,7 @@ pub(super) enum Step {
     Schedule(Box<ScheduleCommand>),
     /// The group of a `STOP`, its receipt, and whether it detaches.
     Stop(Box<(Key, Option<String>, bool)>),
+    Revoke(Vec<ConnectionName>),
     Quit,
     /// The client asks for channels, so the connection carries no further lines.
     Channels(Input),
@@ -234,6 +236,7 @@ impl Responder<'_> {
                     self.out.extend_from_slice(&line);
                 }
                 Some(Step::Stop(asked)) => Box::pin(self.stop(&asked.0, asked.1.as_deref(), asked.2)).await?,
+                Some(Step::Revoke(names)) => Box::pin(self.revoke(names)).await?,
                 Some(Step::Quit) => {
                     Reply::Bye.write(&mut self.out);
                     return self.flush().await.map(|()| None);
@@ -325,6 +328,19 @@ impl Responder<'_> {
             | Command::DeleteGroup { .. }
             | Command::SeekGroup { .. }
             | Command::Quit => unreachable!("the reader handles this command"),
+        }
+        Ok(())
+    }
+
+    /// Answers `REVOKE`.
+    async fn revoke(&mut self, names: Vec<ConnectionName>) -> Result<(), Disconnected> {
+        match self.wait(self.session.revoke(names)).await? {
+            Ok(is_revoked) => WorkReply::Revoked(is_revoked).write(&mut self.out),
+            Err(RevokeError::Access(error)) => refusals::access(error, &mut self.out),
+            Err(error) => {
+                let reason = &error.to_string();
+                Reply::Unavailable { reason }.write(&mut self.out);
+            }
         }
         Ok(())
     }

@@ -18,6 +18,7 @@ use std::{collections::BTreeSet, sync::Arc};
 use wiber_protocol::{
     import::Imported,
     record::{Batch, Delay, Origin, Record},
+    revocation::Sender,
     rpc::PublishOutcome,
     work_op::{WorkAction, WorkOp},
 };
@@ -61,11 +62,14 @@ impl State {
             log_index,
             ordinal: 0,
         };
+        let mut last_sender = (None, false);
         for atomic in batch.records.split_inclusive(|record| !record.extras().with_next) {
-            let finish = Finish::of(atomic);
+            let is_revoked = self.is_revoked(&atomic[0], &mut last_sender);
+            let finish = Finish::of(atomic).filter(|_| !is_revoked);
             let is_single =
                 finish.is_none() && (atomic.len() == 1 || mutant::is_broken(Mutant::BatchNotAtomic));
             let refusals = match &finish {
+                _ if is_revoked => Some(vec![PublishOutcome::SenderRevoked; atomic.len()]),
                 Some(finish) => self.finish_refusal(finish),
                 None if is_single => None,
                 None => self.batch_refusal(atomic),
@@ -124,6 +128,18 @@ impl State {
         applied.news = std::mem::take(&mut self.streams.news);
         self.weigh(entry_bytes, batch);
         applied
+    }
+
+    /// Returns whether the record's connection is revoked. `last` keeps the answer for the previous record's sender, so that a
+    /// connection's records share one look-up. A revocation has no sender, and so ends that run.
+    fn is_revoked(&self, record: &Record, last: &mut (Option<Sender>, bool)) -> bool {
+        if record.sender != last.0 {
+            let is_revoked = record
+                .sender
+                .is_some_and(|sender| self.revocations.covers(sender));
+            *last = (record.sender, is_revoked);
+        }
+        last.1
     }
 
     /// Returns the topics in which the batch can cancel jobs by newer records of their keys.
@@ -208,6 +224,13 @@ impl State {
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
             Command::Work(op) => self.change_work(origin, record, op),
             Command::Schedule(op) => self.apply_schedule(origin.log_index, record, op),
+            Command::Revoke(revocation) => {
+                crate::format_refusal(record, self.format.number).unwrap_or_else(|| {
+                    self.revocations
+                        .revoke(revocation, origin.log_index, self.limits.revoked_names);
+                    PublishOutcome::Revoked
+                })
+            }
             Command::Publish if let Some(run) = &record.extras().schedule_op => {
                 self.apply_schedule(origin.log_index, record, run)
             }

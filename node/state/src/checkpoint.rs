@@ -4,8 +4,8 @@
 use std::sync::Arc;
 
 use super::{
-    Consumer, Forgotten, Key, extent::TopicEnd, journal::Changes, old_groups::Groups, streams::Streams,
-    sweeps::Sweeps,
+    Consumer, Forgotten, Key, Revocations, extent::TopicEnd, journal::Changes, old_groups::Groups,
+    streams::Streams, sweeps::Sweeps,
 };
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
@@ -13,6 +13,7 @@ use wiber_protocol::{
     ids::LogId,
     membership::Membership,
     put,
+    revocation::REVOCATIONS_FORMAT,
     upkeep::{ClusterLimits, Policy, read_format},
 };
 
@@ -22,6 +23,7 @@ const VERSION_WITH_STREAMS: u8 = 6;
 /// The version in log format 3. It ends with the streams and the sweeps.
 const VERSION_WITH_SWEEPS: u8 = 7;
 /// The version in later log formats. It ends like that of format 3, and then has the number of the format and the policy.
+/// From format 5 on, the revocations follow.
 const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
@@ -47,6 +49,8 @@ pub struct Checkpoint {
     /// Empty in log format 3.
     pub groups: Groups,
     pub producers: Forgotten,
+    /// Empty before log format 5.
+    pub revocations: Revocations,
     pub streams: Streams,
     /// The NATS consumers in log format 2. In format 3, the deltas have all consumers.
     pub consumers: Changes<Key, Arc<Consumer>>,
@@ -99,6 +103,9 @@ impl Checkpoint {
         if version == VERSION_WITH_FORMAT {
             put_varint(out, self.log_format().into());
             put!(out, self.policy, self.streams.copies);
+        }
+        if self.log_format() >= REVOCATIONS_FORMAT {
+            self.revocations.put(out);
         }
     }
 
@@ -155,6 +162,9 @@ impl Checkpoint {
         if version == VERSION_WITH_FORMAT {
             checkpoint.policy = reader.get("policy")?;
             checkpoint.streams.copies = reader.get("copied streams")?;
+        }
+        if number >= REVOCATIONS_FORMAT {
+            checkpoint.revocations = Revocations::read(reader)?;
         }
         checkpoint.format = limits.map(|limits| (number, limits));
         Ok((checkpoint, ends))

@@ -5,6 +5,7 @@
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     record::Record,
+    revocation::Revocation,
     schedule::ScheduleOp,
     stream_op::StreamOp,
     topic_op::TopicAction,
@@ -32,6 +33,7 @@ pub enum Command<'a> {
     Work(&'a WorkOp),
     /// A change of a schedule.
     Schedule(&'a ScheduleOp),
+    Revoke(&'a Revocation),
 }
 
 impl<'a> Command<'a> {
@@ -51,6 +53,7 @@ impl<'a> Command<'a> {
             },
             _ if let Some(op) = &extras.work_op => Self::Work(op),
             _ if let Some(op) = extras.schedule_op.as_deref().filter(|op| !op.is_run()) => Self::Schedule(op),
+            _ if let Some(revocation) = &extras.revocation => Self::Revoke(revocation),
             _ if extras.releases.is_some() => Self::Release,
             _ => Self::Publish,
         }

@@ -83,7 +83,7 @@ pub fn expand_each(
     if entry.kind != EntryKind::Records {
         return Ok(Vec::new());
     }
-    let batch = Batch::decode(entry.payload())?;
+    let batch = Batch::decode_some(entry.payload(), |_| true)?;
     let mut lamport = note.lamport_before;
     let mut committed = Vec::new();
     for (ordinal, record) in (0_u32..).zip(batch.records) {

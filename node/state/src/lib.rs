@@ -29,6 +29,7 @@ mod old_groups;
 mod overlaps;
 mod paged;
 mod read;
+mod revocations;
 mod saved;
 mod saving;
 mod schedules;
@@ -84,6 +85,7 @@ pub use read::{
     selection::{Query, Selection, Start, selection_steps},
     survey::{Survey, Usage},
 };
+pub use revocations::Revocations;
 pub use saved::{Packer, SavedState, SegmentChanges};
 pub use schedules::{Scheduled, Schedules};
 pub use snapshot::Snapshot;
@@ -155,6 +157,7 @@ pub struct State {
     pub topics: Topics,
     pub delayed: Delayed,
     pub ids: Ids,
+    pub revocations: Revocations,
     pub consumers: Consumers,
     /// The consumer groups before log format 3.
     pub groups: Groups,

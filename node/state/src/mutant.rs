@@ -12,6 +12,12 @@ pub enum Mutant {
     AckBeforeQuorum,
     /// Messages are not checked for duplicates, even if the publisher has chosen their ids.
     DedupOff,
+    /// The records of a revoked connection take effect.
+    RevokedSenderApplied,
+    /// A node confirms a revocation without committing it.
+    RevocationNotCommitted,
+    /// A checkpoint omits the revoked connections.
+    RevocationsNotInCheckpoint,
     /// Truncating the log keeps one entry too many.
     TruncateOffByOne,
     /// A snapshot replaces even records that retention has not deleted. A node that installs the snapshot never gets

@@ -7,8 +7,8 @@ use wiber_protocol::{codec::DecodeError, ids::LogId};
 
 use crate::{
     Age, Checkpoint, Chunks, Consumers, DedupWindow, Delayed, Delta, Forgotten, Ids, Index, LeaderTasks,
-    Remembered, Schedules, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps, Topics,
-    UpkeepState,
+    Remembered, Revocations, Schedules, SealedSegment, SegmentMeta, Snapshot, State, StateLimits, Sweeps,
+    Topics, UpkeepState,
     delta::{Purpose, Sum},
     index::GrowingSegment,
     mutant::{self, Mutant},
@@ -86,6 +86,7 @@ impl State {
             delayed: Delayed::new(sum.delayed),
             schedules: Schedules::new(sum.schedules),
             ids: Ids::new(window, sum.long_ids),
+            revocations: checkpoint.revocations,
             consumers,
             groups: checkpoint.groups,
             streams,
@@ -200,6 +201,11 @@ impl State {
                 Forgotten::default()
             } else {
                 self.ids.window.producers.clone()
+            },
+            revocations: if mutant::is_broken(Mutant::RevocationsNotInCheckpoint) {
+                Revocations::default()
+            } else {
+                self.revocations.clone()
             },
             groups: self.groups.clone(),
             streams: self.streams.without_tasks(),

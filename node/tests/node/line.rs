@@ -13,6 +13,7 @@ mod patterns;
 mod pipelines;
 mod publishes;
 mod reads;
+mod revocations;
 mod schedules;
 mod subscriptions;
 mod topics;

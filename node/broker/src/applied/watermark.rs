@@ -75,7 +75,7 @@ impl Watermarks {
                     Command::Work(op) => touch_group(&op.group),
                     Command::Group(op) => touch_group(&op.group),
                     Command::Stream(_) | Command::Topic(_) => consumers.touch_all(log_index),
-                    Command::Schedule(_) => {}
+                    Command::Schedule(_) | Command::Revoke(_) => {}
                     Command::Publish | Command::Release | Command::DeadLetter { .. } => {
                         subjects.touch(record.extras().key.as_deref().unwrap_or(topic), log_index);
                     }

@@ -13,6 +13,7 @@ use wiber_protocol::{
     line::{GroupLine, SubscribeStart},
     pattern::Pattern,
     record::Record,
+    revocation::Sender,
     rpc::PublishOutcome,
     settings::GroupPolicy,
     work::{GroupChanges, GroupConfig},
@@ -61,6 +62,14 @@ fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
     outcomes.first().copied().ok_or(GroupRefusal::Unknown)
 }
 
+/// What one client asks of groups. Every record of these requests names the client's connection, so a revocation also stops a
+/// request between two of its steps.
+#[derive(Clone, Copy)]
+pub(crate) struct Requests<'a> {
+    broker: &'a Broker,
+    sender: Option<Sender>,
+}
+
 impl Broker {
     /// Returns the groups and NATS consumers of the matching topics, sorted by topic. Only the leader reports the number of
     /// members, so clients can tell that its list is the newest.
@@ -106,6 +115,36 @@ impl Broker {
         lines
     }
 
+    /// Returns the requests about groups of a client on the connection `sender`.
+    pub(crate) fn requests(&self, sender: Option<Sender>) -> Requests<'_> {
+        Requests { broker: self, sender }
+    }
+
+    /// Commits the changes that no client waits for, such as the leave of a member. Repeating one does no harm.
+    pub(super) async fn commit_posts(&self) -> Infallible {
+        let replica: Arc<Replica> = self.loaded().await;
+        loop {
+            let posts = replica.local_members.next_posts(POSTS_AT_ONCE).await;
+            let records = posts
+                .iter()
+                .map(|(key, action)| self.stamper.work_op(key, action.clone()));
+            let route = Route::Reachable(Instant::now() + replica.timings.election_timeout_max);
+            match self.commit(records.collect(), route).await {
+                PublishResult::Committed(_) | PublishResult::Forwarded(_) => {
+                    replica.local_members.committed(posts.len());
+                }
+                refusal => {
+                    if refusal == PublishResult::NoRoom {
+                        replica.local_members.keep_only_leaves();
+                    }
+                    sleep(POST_PAUSE).await;
+                }
+            }
+        }
+    }
+}
+
+impl Requests<'_> {
     /// Creates a group at `start`, or changes its settings.
     pub(crate) async fn set_group(
         &self,
@@ -162,9 +201,11 @@ impl Broker {
             group: key.name.to_string(),
             action: GroupAction::Seek { next_offset },
         };
-        let record = self
-            .stamper
-            .group_op(&self.stamper.moment(), key.topic.clone(), op);
+        let stamper = &self.broker.stamper;
+        let record = Record {
+            sender: self.sender,
+            ..stamper.group_op(&stamper.moment(), key.topic.clone(), op)
+        };
         match self.commit_one(record).await? {
             PublishOutcome::GroupChanged => Ok(next_offset),
             other => Err(GroupRefusal::Refused(other)),
@@ -173,34 +214,18 @@ impl Broker {
 
     /// Commits one change. Fails unless it had an effect.
     async fn change_group(&self, key: &Key, action: WorkAction) -> Result<WorkOutcome, GroupRefusal> {
-        effect(self.commit_one(self.stamper.work_op(key, action)).await?)
+        effect(self.commit_one(self.work_op(key, action)).await?)
+    }
+
+    fn work_op(&self, key: &Key, action: WorkAction) -> Record {
+        Record {
+            sender: self.sender,
+            ..self.broker.stamper.work_op(key, action)
+        }
     }
 
     async fn commit_one(&self, record: Record) -> Result<PublishOutcome, GroupRefusal> {
-        only_outcome(self.commit(vec![record], Route::Known).await)
-    }
-
-    /// Commits the changes that no client waits for, such as the leave of a member. Repeating one does no harm.
-    pub(super) async fn commit_posts(&self) -> Infallible {
-        let replica: Arc<Replica> = self.loaded().await;
-        loop {
-            let posts = replica.local_members.next_posts(POSTS_AT_ONCE).await;
-            let records = posts
-                .iter()
-                .map(|(key, action)| self.stamper.work_op(key, action.clone()));
-            let route = Route::Reachable(Instant::now() + replica.timings.election_timeout_max);
-            match self.commit(records.collect(), route).await {
-                PublishResult::Committed(_) | PublishResult::Forwarded(_) => {
-                    replica.local_members.committed(posts.len());
-                }
-                refusal => {
-                    if refusal == PublishResult::NoRoom {
-                        replica.local_members.keep_only_leaves();
-                    }
-                    sleep(POST_PAUSE).await;
-                }
-            }
-        }
+        only_outcome(self.broker.commit(vec![record], Route::Known).await)
     }
 }
 

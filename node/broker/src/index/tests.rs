@@ -30,6 +30,7 @@ const LIMITS: StateLimits = StateLimits {
     segment_bytes: 1_500,
     segment_entries: 8,
     window: WindowLimits::DEFAULT,
+    revoked_names: 4,
 };
 const TOPICS: [&str; 3] = ["a", "b", "rare"];
 

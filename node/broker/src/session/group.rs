@@ -17,7 +17,7 @@ pub use self::feed::{FeedError, MemberFeed, MemberNews};
 use super::{AccessError, Session, audit};
 pub use crate::{broker::BegunPull, delivery::OnSend};
 use crate::{
-    broker::{Joined, Joining},
+    broker::{Joined, Joining, Requests},
     delivery::{self, Job, Pulled},
     observe::counters::count_many,
     refusal::GroupRefusal,
@@ -102,7 +102,7 @@ impl Session {
         entry.describe(&audit::listed(&changes.values()));
         let set = async {
             let replica = self.replica_for(key, changes.needs_manage()).await?;
-            self.broker
+            self.requests()
                 .set_group(&replica, key, start, changes, own, &mut entry)
                 .await
         };
@@ -117,7 +117,7 @@ impl Session {
         let pause = async {
             let replica = self.replica_for(key, true).await?;
             self.memory.own_writes.expect_change(&replica);
-            self.broker.pause_group(key, paused).await
+            self.requests().pause_group(key, paused).await
         };
         let result = pause.await;
         entry.end(audit::of_group(&result, |()| None));
@@ -130,7 +130,7 @@ impl Session {
         let seek = async {
             let replica = self.replica_for(key, true).await?;
             self.memory.own_writes.expect_change(&replica);
-            self.broker.seek_group(&replica, key, corrected_us).await
+            self.requests().seek_group(&replica, key, corrected_us).await
         };
         let result = seek.await;
         entry.describe(&match &result {
@@ -162,7 +162,9 @@ impl Session {
         let settle = async {
             let (replica, key) = (self.replica_for(key, true).await?, key.clone());
             self.memory.own_writes.expect_change(&replica);
-            self.broker.settle(&replica, key, redrives, letters, within).await
+            self.requests()
+                .settle(&replica, key, redrives, letters, within)
+                .await
         };
         let result = settle.await;
         entry.end(audit::of_group(&result, |settled| Some(settled.count)));
@@ -197,7 +199,7 @@ impl Session {
         // A job that a member has given back goes first.
         let is_ready = !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key), Ok(None));
         is_ready.then_some(())?;
-        Some(self.broker.begin_pull(&replica, key, max).await)
+        Some(self.requests().begin_pull(&replica, key, max).await)
     }
 
     /// Takes up to `max` jobs. If there are none, waits for some until `give_up` completes.
@@ -214,7 +216,7 @@ impl Session {
             None => None,
         };
         let pulled = match pulled {
-            None => self.broker.pull(&replica, key, max, give_up).await?,
+            None => self.requests().pull(&replica, key, max, give_up).await?,
             found => found,
         };
         self.check_keys(&key.topic, None)?;
@@ -232,7 +234,7 @@ impl Session {
             let entry = entry.insert(self.audit_group("set group", &key));
             entry.describe(&audit::listed(&changes.values()));
         };
-        let joined = self.broker.join(&replica, joining, own, begin).await;
+        let joined = self.requests().join(&replica, joining, own, begin).await;
         // A join that fails may have changed the settings before.
         if let Some(entry) = entry {
             entry.end(if joined.is_ok() {
@@ -260,6 +262,10 @@ impl Session {
     /// Fails if the user may not be a member of this topic's groups.
     pub fn check_member(&self, topic: &str) -> Result<(), AccessError> {
         Ok(self.rights.check_name(TopicRight::Subscribe, topic)?)
+    }
+
+    pub(super) fn requests(&self) -> Requests<'_> {
+        self.broker.requests(self.sender())
     }
 
     /// A request needs the right `manage` if it can make the group skip, repeat or reorder records.

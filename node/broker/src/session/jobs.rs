@@ -35,7 +35,7 @@ impl Session {
         entry.describe(details.trim_start());
         let declare = async {
             let replica = self.replica_for(&key, true).await?;
-            self.broker.declare(&replica, name, changes).await
+            self.requests().declare(&replica, name, changes).await
         };
         let result = declare.await;
         entry.end(audit::of_group(&result, |_| None));
@@ -63,7 +63,7 @@ impl Session {
     pub async fn jobs(&self, key: &Key, query: JobQuery) -> Result<JobList, GroupRefusal> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.broker.serving().map_err(AccessError::from)?;
-        let key = self.broker.find_consumer(&replica, key.clone()).await?;
+        let key = self.requests().find_consumer(&replica, key.clone()).await?;
         let list = replica.jobs(&key, query).await?;
         list.ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))
     }
@@ -84,7 +84,7 @@ impl Session {
     pub async fn lanes(&self, key: &Key, after: &str, limit: u64) -> Result<LaneList, GroupRefusal> {
         self.authorize(SubjectUse::read(&key.topic, None)).await?;
         let replica = self.broker.serving().map_err(AccessError::from)?;
-        let key = self.broker.find_consumer(&replica, key.clone()).await?;
+        let key = self.requests().find_consumer(&replica, key.clone()).await?;
         replica
             .lanes(&key, after, limit)
             .ok_or(GroupRefusal::Refused(PublishOutcome::NoSuchGroup))
@@ -101,7 +101,9 @@ impl Session {
         entry.describe(&format!("lane={lane:?} {}", audit::listed(&changes.values())));
         let set = async {
             let replica = self.replica_for(key, true).await?;
-            self.broker.set_lane(&replica, key.clone(), lane, changes).await
+            self.requests()
+                .set_lane(&replica, key.clone(), lane, changes)
+                .await
         };
         let result = set.await;
         entry.end(audit::of_group(&result, |_| None));
@@ -117,7 +119,7 @@ impl Session {
         ));
         let dismiss = async {
             let replica = self.replica_for(key, true).await?;
-            self.broker.dismiss(&replica, key.clone(), harms).await
+            self.requests().dismiss(&replica, key.clone(), harms).await
         };
         let result = dismiss.await;
         entry.end(audit::of_group(&result, |_| None));
@@ -134,7 +136,7 @@ impl Session {
         let run = async {
             let replica = self.replica_for(key, true).await?;
             self.memory.own_writes.expect_change(&replica);
-            self.broker.run_jobs(&replica, key.clone(), jobs).await
+            self.requests().run_jobs(&replica, key.clone(), jobs).await
         };
         let result = run.await;
         entry.end(audit::of_group(&result, |count| Some(*count)));
@@ -151,7 +153,7 @@ impl Session {
         let cancel = async {
             let replica = self.replica_for(key, true).await?;
             self.memory.own_writes.expect_change(&replica);
-            self.broker.cancel_jobs(&replica, key.clone(), jobs).await
+            self.requests().cancel_jobs(&replica, key.clone(), jobs).await
         };
         let result = cancel.await;
         entry.end(audit::of_group(&result, |count| Some(*count)));

@@ -9,6 +9,7 @@ use tokio::time::{Instant, sleep};
 use wiber_protocol::{
     line::{PublishCommand, PublishOptions},
     record::{Extras, Record},
+    revocation::REVOKED_REASON,
     rpc::PublishOutcome,
     schedule::{
         MAX_SCHEDULES, MAX_SCHEDULES_BYTES, Schedule, ScheduleAction, ScheduleDetails, ScheduleOp,
@@ -197,7 +198,7 @@ impl Session {
             extras: extras.boxed(),
             ..stamper.stamped(&stamper.moment(), topic.into())
         };
-        let outcomes = match self.broker.commit(vec![record], Route::Known).await {
+        let outcomes = match self.commit(vec![record], Route::Known).await {
             PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes) => outcomes,
             PublishResult::NotLeader | PublishResult::Unreachable(_) => {
                 return Err(AccessError::NotLeader.into());
@@ -209,6 +210,7 @@ impl Session {
             [PublishOutcome::Schedule(ScheduleOutcome::Changed)] => return Ok(()),
             [PublishOutcome::Schedule(ScheduleOutcome::TooMany)] => ScheduleError::TooMany,
             [PublishOutcome::NeedsFormat(format)] => ScheduleError::NeedsUpgrade(self.format_refusal(format)),
+            [PublishOutcome::SenderRevoked] => ScheduleError::Unavailable(REVOKED_REASON),
             [PublishOutcome::TopicBusy] => ScheduleError::Unavailable("the topic is being deleted"),
             _ => ScheduleError::Unavailable("another request has just changed the schedule: try again"),
         })

@@ -188,7 +188,7 @@ impl Stream<'_> {
         let broker = &self.session.broker;
         let records = vec![broker.stamper().stream_op(self.name, op)];
         let route = Route::Working(Instant::now() + LEADER_TIMEOUT);
-        let removed = match ApiError::unless_committed(broker.commit(records, route).await)?[..] {
+        let removed = match ApiError::unless_committed(self.session.commit(records, route).await)?[..] {
             [PublishOutcome::TopicChanged { removed }] => removed,
             [PublishOutcome::Sweeping { .. }] | [] | [_, _, ..] => return Err(ApiError::UNKNOWN_RESULT),
             [refusal] => return Err(self.session.refusal(self.name, refusal)),

@@ -399,7 +399,8 @@ impl Writer {
         }
         let (stamper, trace) = (self.session.broker.stamper(), self.session.trace());
         let moment = self.moment.get_or_insert_with(|| stamper.moment());
-        let record = make(stamper, moment, Arc::clone(&self.topic));
+        let mut record = make(stamper, moment, Arc::clone(&self.topic));
+        record.sender = self.session.sender();
         if trace.allow_local(EventKind::Publish) {
             trace.local(EventKind::Publish, 0, |event| {
                 event.records = Some(1);

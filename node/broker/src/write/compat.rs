@@ -3,6 +3,7 @@
 use wiber_protocol::{
     entry::{Cut, EntryKind},
     record::Record,
+    revocation::REVOCATIONS_FORMAT,
     upkeep::{NEWEST_LOG_FORMAT, Upkeep},
 };
 
@@ -49,7 +50,15 @@ impl Batcher {
         new_topics: &mut NewTopics,
     ) -> Option<PendingBatch> {
         let format = &self.log_format;
-        while format.is_new() && !format.has_applied(term) && self.is_wanted(term, &batch) {
+        // A new leader may not have applied the switch yet, and would then leave out the senders.
+        let drops_senders = || {
+            format.current() < REVOCATIONS_FORMAT
+                && batch.records.iter().any(|record| record.sender.is_some())
+        };
+        while !format.has_applied(term)
+            && (format.is_new() || drops_senders())
+            && self.is_wanted(term, &batch)
+        {
             tokio::time::sleep(LEASE_CHECK_INTERVAL).await;
         }
         // In an older format, `apply` refuses such a batch.

@@ -6,7 +6,10 @@
 use std::sync::Arc;
 
 use tokio::sync::{OwnedSemaphorePermit, Semaphore, mpsc};
-use wiber_protocol::rpc::{ForwardReply, ForwardRequest, Request, Response};
+use wiber_protocol::{
+    revocation::REVOCATIONS_FORMAT,
+    rpc::{ForwardReply, ForwardRequest, Request, Response},
+};
 
 use super::{FORWARDS_IN_FLIGHT, Forward, PendingBatch, PublishResult, Submission};
 use crate::{
@@ -101,6 +104,12 @@ impl Forwarder {
             let readable = connected.max_format().format.max(format);
             let Some(mut batch) = batch.within_format(readable) else {
                 continue;
+            };
+            // This node may have missed the switch to the format with senders. The leader encodes the records again.
+            let format = if readable >= REVOCATIONS_FORMAT {
+                readable
+            } else {
+                format
             };
             let forward = ForwardRequest {
                 term,

@@ -1,15 +1,16 @@
-//! Sends the steps of an import to Wiber, and repeats each until a node has done it.
+//! Sends the steps of an import to Wiber, and repeats each until a node has done it. A repetition revokes the earlier attempts.
 
 use std::{cell::Cell, time::Duration};
 
 use anyhow::bail;
-use bytes::BytesMut;
+use bytes::{Bytes, BytesMut};
 use tokio::time::{Instant, sleep};
 use wiber_net::admin;
 use wiber_protocol::{
     config::NodeSpec,
     import::{Answer, Request, Step},
     put,
+    revocation::{ConnectionName, HEADER_CONNECTION, HEADER_REVOKE},
 };
 
 use super::source::Stream;
@@ -25,6 +26,8 @@ pub(super) struct Target<'a> {
     own: OwnCluster,
     /// The node that has done the last step.
     current: Cell<Option<usize>>,
+    /// The log index in the last answer. The first step only asks, and needs none.
+    applied_index: Cell<Option<u64>>,
 }
 
 impl<'a> Target<'a> {
@@ -33,6 +36,7 @@ impl<'a> Target<'a> {
             nodes,
             own: OwnCluster::new(nodes),
             current: Cell::new(None),
+            applied_index: Cell::new(None),
         }
     }
 
@@ -51,7 +55,8 @@ impl<'a> Target<'a> {
         };
         put!(&mut body, request);
         let (body, mut at) = (body.freeze(), self.current.get().unwrap_or(0));
-        let mut attempt = 0;
+        // `PATIENCE` and `PAUSE` keep the lost names below the limit of one revocation.
+        let (mut attempt, mut lost) = (0, Vec::new());
         loop {
             attempt += 1;
             let node = &self.nodes[at];
@@ -62,9 +67,11 @@ impl<'a> Target<'a> {
             };
             let reason = match checked {
                 Ok(()) => {
-                    match ask_within(node, admin::post_bytes("/import", body.clone()), STEP_TIMEOUT).await {
+                    let request = self.attempt(body.clone(), &mut lost)?;
+                    match ask_within::<Answer>(node, request, STEP_TIMEOUT).await {
                         Ok(answer) => {
                             self.current.set(Some(at));
+                            self.applied_index.set(answer.applied_index);
                             return Ok(answer);
                         }
                         Err(refusal) if refusal.may_pass => refusal.reason,
@@ -79,5 +86,20 @@ impl<'a> Target<'a> {
             at = (at + 1) % self.nodes.len();
             sleep(PAUSE).await;
         }
+    }
+
+    /// Returns a request that revokes the `lost` attempts, and adds its own name to them.
+    fn attempt(&self, body: Bytes, lost: &mut Vec<String>) -> anyhow::Result<admin::AdminRequest> {
+        let mut request = admin::post_bytes("/import", body);
+        let headers = request.headers_mut();
+        if !lost.is_empty() {
+            headers.insert(HEADER_REVOKE, lost.join(" ").try_into()?);
+        }
+        if let Some(index) = self.applied_index.get() {
+            let name = ConnectionName::from_random(rand::random());
+            headers.insert(HEADER_CONNECTION, format!("{name} {index}").try_into()?);
+            lost.push(name.to_string());
+        }
+        Ok(request)
     }
 }

@@ -11,7 +11,7 @@ use tokio::{
 use wiber_net::admin::{self, StatusCode};
 use wiber_protocol::{
     config::NodeSpec,
-    members::{ChangeRequest, Members},
+    members::{ChangeRequest, HEADER_SEEN_INDEX, Members},
     status::NodeStatus,
 };
 
@@ -169,7 +169,7 @@ async fn ask(
 ) -> anyhow::Result<Answer> {
     // Check first that the node answers and knows a leader: the request itself can take long.
     let unchanged = true;
-    match own_list_of(node, own, LOOK_PAUSE).await {
+    let seen_index = match own_list_of(node, own, LOOK_PAUSE).await {
         Err(reason) => return Ok(Answer::NotSent(reason)),
         Ok(members) => {
             if let Some(reason) = members.lost_majority() {
@@ -178,12 +178,14 @@ async fn ask(
             if members.leader.is_none() {
                 return Ok(Answer::NotSent(NodeError::NoLeader));
             }
+            members.membership_index
         }
-    }
-    let json = serde_json::to_vec(request)?;
+    };
+    let mut post = admin::post("/members", serde_json::to_vec(request)?);
+    post.headers_mut().insert(HEADER_SEEN_INDEX, seen_index.into());
     let answer = tokio::select! {
         biased;
-        answer = admin::fetch(node, admin::post("/members", json), CHANGE_TIMEOUT) => answer,
+        answer = admin::fetch(node, post, CHANGE_TIMEOUT) => answer,
         end = watch(node, hint) => match end {
             End::Silent => return Ok(Answer::Lost("it no longer answers".to_owned())),
             // Dropping the request cancels it.
@@ -203,6 +205,10 @@ async fn ask(
     if code == StatusCode::SERVICE_UNAVAILABLE {
         let reason = detail;
         return Ok(Answer::NoMajority { reason, unchanged });
+    }
+    // The node may have begun the change at an earlier leader.
+    if code == StatusCode::PRECONDITION_FAILED {
+        return Ok(Answer::Lost(detail));
     }
     bail!(detail)
 }

@@ -1,4 +1,4 @@
-//! Connects to a node and asks it for its cluster, before any other command.
+//! Connects to a node and asks it for its cluster, before any other command. Also names a connection for changes.
 
 use tokio::{
     io::{AsyncReadExt as _, AsyncWriteExt as _},
@@ -6,7 +6,8 @@ use tokio::{
 };
 use wiber_protocol::{
     config::NodeSpec,
-    line::{NodesLine, Reply},
+    line::{ConnectionCommand, NodesLine, Reply, WorkReply},
+    revocation::ConnectionName,
 };
 
 use crate::{ClientOptions, Connecting, Incoming, Outgoing, connection_error::ConnectionError, outside};
@@ -22,50 +23,88 @@ pub(crate) enum NotOpened {
     Failed(ConnectionError),
 }
 
-/// Returns the connection and the node's answer to `NODES`, which is `None` for a node of the first release.
+/// A connection whose node has answered.
+pub(super) struct Greeted {
+    pub(super) incoming: Incoming,
+    pub(super) outgoing: Outgoing,
+    /// `None` for a node of the first release.
+    pub(super) nodes: Option<NodesLine>,
+    /// The name, if the node has taken it.
+    pub(super) name: Option<ConnectionName>,
+}
+
 pub(super) async fn greet(
     connecting: Connecting<'_>,
     node: &NodeSpec,
     options: &ClientOptions,
-) -> Result<(Incoming, Outgoing, Option<NodesLine>), NotOpened> {
+    name: Option<ConnectionName>,
+) -> Result<Greeted, NotOpened> {
     let connected = outside::connect(connecting, node, options.connect_timeout).await;
-    let (mut incoming, mut outgoing) = connected.map_err(NotOpened::Failed)?;
+    let (incoming, outgoing) = connected.map_err(NotOpened::Failed)?;
     let limit = options.attempt_timeout.saturating_mul(2);
-    let line = timeout(limit, ask(&mut incoming, &mut outgoing))
-        .await
-        .unwrap_or(Err(ConnectionError::NoAnswer(limit)))
-        .map_err(NotOpened::Failed)?;
-    match NodesLine::parse(&line) {
-        Some(nodes) => Ok((incoming, outgoing, Some(nodes))),
-        None if line == "ERR unknown" => Ok((incoming, outgoing, None)),
-        None if matches!(Reply::parse(&line), Some(Reply::Unavailable { .. })) => {
-            Err(NotOpened::Unavailable(line))
-        }
-        None => Err(NotOpened::Failed(ConnectionError::of_answer(&line))),
-    }
+    let greeted = timeout(limit, ask(incoming, outgoing, name)).await;
+    greeted.unwrap_or(Err(NotOpened::Failed(ConnectionError::NoAnswer(limit))))
 }
 
-/// Sends `NODES` and returns the answer. A node sends nothing after it, so no later bytes are lost.
-async fn ask(incoming: &mut Incoming, outgoing: &mut Outgoing) -> Result<String, ConnectionError> {
-    outgoing
-        .write_all(b"NODES\n")
-        .await
-        .map_err(ConnectionError::Send)?;
-    outgoing.flush().await.map_err(ConnectionError::Send)?;
+/// Sends `NODES` and the name. A node sends nothing after its answers, so no later bytes are lost.
+async fn ask(
+    mut incoming: Incoming,
+    mut outgoing: Outgoing,
+    mut name: Option<ConnectionName>,
+) -> Result<Greeted, NotOpened> {
+    let mut commands = b"NODES\n".to_vec();
+    if let Some(name) = name {
+        ConnectionCommand::Name(name).write(&mut commands);
+    }
+    let unsent = |error| NotOpened::Failed(ConnectionError::Send(error));
+    outgoing.write_all(&commands).await.map_err(unsent)?;
+    outgoing.flush().await.map_err(unsent)?;
     let mut received = Vec::with_capacity(512);
-    while received.len() <= MAX_LINE_BYTES {
-        let searched = received.len();
+    let line = next_line(&mut incoming, &mut received)
+        .await
+        .map_err(NotOpened::Failed)?;
+    let nodes = match NodesLine::parse(&line) {
+        Some(nodes) => Some(nodes),
+        None if line == "ERR unknown" => None,
+        None if matches!(Reply::parse(&line), Some(Reply::Unavailable { .. })) => {
+            return Err(NotOpened::Unavailable(line));
+        }
+        None => return Err(NotOpened::Failed(ConnectionError::of_answer(&line))),
+    };
+    if name.is_some() {
+        let line = next_line(&mut incoming, &mut received)
+            .await
+            .map_err(NotOpened::Failed)?;
+        if line == "ERR unknown" {
+            name = None;
+        } else if WorkReply::parse(&line) != Some(WorkReply::Named(true)) {
+            return Err(NotOpened::Failed(ConnectionError::of_answer(&line)));
+        }
+    }
+    Ok(Greeted {
+        incoming,
+        outgoing,
+        nodes,
+        name,
+    })
+}
+
+/// Takes the next line out of `received`, after reading as much as that needs.
+async fn next_line(incoming: &mut Incoming, received: &mut Vec<u8>) -> Result<String, ConnectionError> {
+    let mut searched = 0;
+    while searched <= MAX_LINE_BYTES {
+        if let Some(end) = received[searched..].iter().position(|byte| *byte == b'\n') {
+            let line: Vec<u8> = received.drain(..=searched + end).collect();
+            return Ok(String::from_utf8_lossy(&line).trim_end().to_owned());
+        }
+        searched = received.len();
         if incoming
-            .read_buf(&mut received)
+            .read_buf(received)
             .await
             .map_err(ConnectionError::Receive)?
             == 0
         {
             return Err(ConnectionError::Closed);
-        }
-        if let Some(end) = received[searched..].iter().position(|byte| *byte == b'\n') {
-            let line = String::from_utf8_lossy(&received[..searched + end]);
-            return Ok(line.trim_end().to_owned());
         }
     }
     Err(ConnectionError::LineTooLong(MAX_LINE_BYTES))

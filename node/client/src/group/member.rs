@@ -6,7 +6,7 @@ use std::{collections::VecDeque, sync::Arc, time::Duration};
 use futures_util::future::OptionFuture;
 use tokio::{
     sync::{mpsc, oneshot},
-    time::sleep,
+    time::{Instant, sleep},
 };
 use tokio_util::sync::CancellationToken;
 use wiber_protocol::{
@@ -23,6 +23,7 @@ use crate::{
     Detailed, Inner, Meter,
     connection_error::ConnectionError,
     detailed::Queued,
+    dialer::Use,
     origin::Origin,
     reasons::Reasons,
     wire::{Intake, Wire},
@@ -254,11 +255,16 @@ impl MemberTask {
     }
 
     /// Receives records from one node until the connection ends.
-    async fn serve(&mut self, node: usize, joined: &mut bool) -> Result<(), Disconnect> {
+    async fn serve(&mut self, at: usize, joined: &mut bool) -> Result<(), Disconnect> {
         let client = Arc::clone(&self.client);
-        let node = client.nodes.get(node);
+        let node = client.nodes.get(at);
         let spec = &node.spec;
-        let mut wire = Wire::connect(&client, &node).await?;
+        let mut wire = Wire::connect(&client, &node, Use::Changes).await?;
+        // A late copy of an earlier join could create the group again, or undo a change of its timeouts.
+        let revoked = client
+            .revoke_lost(at, Instant::now() + client.options.attempt_timeout)
+            .await;
+        revoked.map_err(|reason| ConnectionError::Refused(reason.to_string()))?;
         wire.intake = self.meter.as_ref().map(Intake::for_records);
         self.check_origin(&mut wire, &spec.id).await?;
         let mut drain = Some(self.drain.clone());
@@ -276,12 +282,19 @@ impl MemberTask {
                     wire.queue(&self.work_command(WorkRequest::Drain))?;
                     continue;
                 }
-                line = wire.next() => line?,
+                line = wire.next() => line,
                 Some(nack) = self.nacks.recv() => {
                     self.nack(&mut wire, nack)?;
                     continue;
                 }
             };
+            if !*joined {
+                client
+                    .dialer
+                    .lost
+                    .note_unless_decided(wire.name, line.as_deref().ok());
+            }
+            let line = line?;
             let line = std::str::from_utf8(&line).map_err(ConnectionError::NotUtf8)?;
             if !*joined && let Some(Reply::OffsetOutOfRange { start, .. }) = Reply::parse(line) {
                 let event = Detailed::Other(self.skip_to(start)?);

@@ -20,6 +20,7 @@ use crate::{
     Detailed, Inner, Meter, Refusal, Restart,
     connection_error::ConnectionError,
     detailed::Queued,
+    dialer::Use,
     nodes::Node,
     origin::Origin,
     reasons::{Reason, Reasons},
@@ -168,7 +169,9 @@ impl SubscriptionTask {
     /// Connects to a node and subscribes there.
     async fn connect(&mut self, client: &Inner, node: &Node) -> Result<Wire, Disconnect> {
         let pattern = self.pattern.as_str().to_owned();
-        let mut wire = self.release_until(Wire::connect(client, node)).await??;
+        let mut wire = self
+            .release_until(Wire::connect(client, node, Use::Reads))
+            .await??;
         wire.intake = self.meter.as_ref().map(Intake::for_records);
         let line = self.release_until(wire.origin(&pattern)).await??;
         self.check_origin(&wire, line)?;

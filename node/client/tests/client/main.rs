@@ -8,6 +8,7 @@ mod ordered;
 mod publish;
 mod read;
 mod request;
+mod revoke;
 mod send;
 mod subscribe;
 mod support;

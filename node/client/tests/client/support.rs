@@ -1,6 +1,14 @@
-//! A fake node. Each test scripts the node's answers, except that to the `NODES` with which a connection begins.
+//! A fake node. Each test scripts the node's answers, except those to the `NODES` and the `CONNECTION` with which a connection
+//! begins.
 
-use std::{future::Future, time::Duration};
+use std::{
+    future::Future,
+    sync::{
+        Arc,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
+    time::Duration,
+};
 
 use tokio::{
     io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader},
@@ -40,6 +48,8 @@ pub(crate) struct FakeNode {
     pub(crate) spec: NodeSpec,
     /// The answer to the first `NODES` of each connection. At first it is that of the first release.
     greeting: watch::Sender<String>,
+    /// Whether the node takes the names of connections. At first it is too old for that.
+    takes_names: Arc<AtomicBool>,
     /// The connections on which a second command has arrived.
     connections: Mutex<mpsc::Receiver<NodeConnection>>,
     _listening: AbortOnDropHandle<()>,
@@ -56,16 +66,22 @@ impl FakeNode {
         };
         let (greeting, answer) = watch::channel("ERR unknown".to_owned());
         let (used, connections) = mpsc::channel(1);
+        let takes_names = Arc::<AtomicBool>::default();
         Self {
             spec,
             greeting,
+            takes_names: takes_names.clone(),
             connections: Mutex::new(connections),
-            _listening: AbortOnDropHandle::new(tokio::spawn(listen(listener, answer, used))),
+            _listening: AbortOnDropHandle::new(tokio::spawn(listen(listener, answer, takes_names, used))),
         }
     }
 
     pub(crate) fn greet_with(&self, answer: &str) {
         self.greeting.send_replace(answer.to_owned());
+    }
+
+    pub(crate) fn take_names(&self) {
+        self.takes_names.store(true, Relaxed);
     }
 
     /// Accepts the next connection that the client uses for a command.
@@ -81,11 +97,16 @@ impl FakeNode {
     }
 }
 
-async fn listen(listener: TcpListener, answer: watch::Receiver<String>, used: mpsc::Sender<NodeConnection>) {
+async fn listen(
+    listener: TcpListener,
+    answer: watch::Receiver<String>,
+    takes_names: Arc<AtomicBool>,
+    used: mpsc::Sender<NodeConnection>,
+) {
     let mut greetings = JoinSet::new();
     loop {
         let (stream, _) = listener.accept().await.expect("a connection");
-        let (answer, used) = (answer.clone(), used.clone());
+        let (answer, takes_names, used) = (answer.clone(), takes_names.clone(), used.clone());
         greetings.spawn(async move {
             let mut stream = BufReader::new(stream);
             let mut line = String::new();
@@ -96,8 +117,19 @@ async fn listen(listener: TcpListener, answer: watch::Receiver<String>, used: mp
                 .filter(|_| line == "NODES\n")?;
             let answer = format!("{}\n", *answer.borrow());
             stream.write_all(answer.as_bytes()).await.ok()?;
+            let mut name = String::new();
+            if stream.fill_buf().await.ok()?.starts_with(b"CONNECTION ") {
+                stream.read_line(&mut name).await.ok()?;
+                name = name["CONNECTION ".len()..].trim_end().to_owned();
+                let answer = if takes_names.load(Relaxed) {
+                    "OK named true\n"
+                } else {
+                    "ERR unknown\n"
+                };
+                stream.write_all(answer.as_bytes()).await.ok()?;
+            }
             stream.fill_buf().await.ok()?.first()?;
-            used.send(NodeConnection { stream }).await.ok()
+            used.send(NodeConnection { stream, name }).await.ok()
         });
     }
 }
@@ -137,6 +169,8 @@ pub(crate) fn client(nodes: &[&NodeSpec], options: ClientOptions) -> Client {
 /// The node's side of a connection.
 pub(crate) struct NodeConnection {
     stream: BufReader<TcpStream>,
+    /// The name that the client has given the connection, or nothing.
+    pub(crate) name: String,
 }
 
 impl NodeConnection {

@@ -21,6 +21,12 @@ pub enum Broken {
     AckBeforeQuorum,
     /// The nodes store a record twice if a client sends it twice with the same id.
     DedupOff,
+    /// The records of a revoked connection take effect.
+    RevokedSenderApplied,
+    /// A node confirms a revocation without committing it.
+    RevocationNotCommitted,
+    /// A checkpoint omits the revoked connections.
+    RevocationsNotInCheckpoint,
     /// Truncating the log keeps one entry too many.
     TruncateOffByOne,
     /// A snapshot contains the latest state instead of the state at its log index.
@@ -179,6 +185,8 @@ impl Broken {
             Self::FilesNotScrubbed => (&[Fault::FileRot], 1_500),
             Self::AgeByWallClock => (&[Fault::ClockJump], 200),
             Self::ExpiryTakenForAnswer => (&[Fault::Pause, Fault::Split], 1_500),
+            Self::RevokedSenderApplied | Self::RevocationNotCommitted => (&[Fault::Pause], 600),
+            Self::RevocationsNotInCheckpoint => (&[Fault::Pause, Fault::Crash], 600),
             Self::HandOutUnchecked => (&[Fault::SlowDisk], 600),
             Self::BehindNodePulls
             | Self::HeartbeatsWhileBehind
@@ -271,6 +279,9 @@ impl Broken {
             Self::NoRoomToConsume => settings.use_nats(Nats::FullWorkQueue),
             Self::ReadWithoutMajority => settings.nodes = 5,
             Self::SettingNotInCheckpoint
+            | Self::RevokedSenderApplied
+            | Self::RevocationNotCommitted
+            | Self::RevocationsNotInCheckpoint
             | Self::RunRepeated
             | Self::RunEarly
             | Self::SchedulesNotInCheckpoint => {
@@ -336,6 +347,9 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::DamageNotRepaired) => Some(Mutant::DamageNotRepaired),
         Some(Broken::FilesNotScrubbed) => Some(Mutant::FilesNotScrubbed),
         Some(Broken::DedupOff) => Some(Mutant::DedupOff),
+        Some(Broken::RevokedSenderApplied) => Some(Mutant::RevokedSenderApplied),
+        Some(Broken::RevocationNotCommitted) => Some(Mutant::RevocationNotCommitted),
+        Some(Broken::RevocationsNotInCheckpoint) => Some(Mutant::RevocationsNotInCheckpoint),
         Some(Broken::TruncateOffByOne) => Some(Mutant::TruncateOffByOne),
         Some(Broken::SnapshotAtLastApplied) => Some(Mutant::SnapshotAtLastApplied),
         Some(Broken::AgeByWallClock) => Some(Mutant::AgeByWallClock),

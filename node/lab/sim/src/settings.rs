@@ -212,5 +212,6 @@ pub(crate) const SMALL_RESERVE_BYTES: u64 = 64 << 10;
 pub(crate) const STATE_LIMITS: StateLimits = StateLimits {
     segment_bytes: 12 << 10,
     segment_entries: 48,
+    revoked_names: 4,
     window: WindowLimits::DEFAULT,
 };

@@ -31,3 +31,5 @@ pub(crate) const STUCK: &str = "stuck";
 pub(crate) const JOBS: &str = "work.jobs";
 /// The runs of schedules.
 pub(crate) const RUNS: &str = "work.runs";
+/// The topic of a group whose setting counts one program's calls. It has no records.
+pub(crate) const CALLS: &str = "once.calls";

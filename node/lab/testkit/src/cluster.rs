@@ -331,7 +331,8 @@ impl Cluster {
         self.ask_admin(at, admin::post(path, json.to_owned()))
     }
 
-    fn ask_admin(&self, at: usize, request: admin::AdminRequest) -> Option<(u16, String)> {
+    /// Sends any request to a node's admin port. Returns the same as [`Self::get`].
+    pub fn ask_admin(&self, at: usize, request: admin::AdminRequest) -> Option<(u16, String)> {
         ask_admin(self.address(at), request, ADMIN_TIMEOUT)
     }
 

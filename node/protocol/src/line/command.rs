@@ -3,6 +3,7 @@
 //! White space separates words. The message of a `PUB` is the rest of the line, without the white space at the
 //! message's start and end. Verbs are upper case, except `PING`, which is accepted in any case.
 
+mod connection;
 mod headers;
 mod keys;
 mod listing;
@@ -21,6 +22,7 @@ mod work;
 use std::fmt;
 
 pub use self::{
+    connection::ConnectionCommand,
     headers::{check_headers, decode_header},
     keys::{KeySubscribeCommand, Keys},
     options::PublishOptions,

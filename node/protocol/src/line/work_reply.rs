@@ -50,6 +50,10 @@ pub enum WorkReply {
     Found(Whereabouts),
     /// Whether the connection has such a member.
     Holding(bool),
+    /// Whether the connection has got the name. It keeps an earlier one.
+    Named(bool),
+    /// Whether the connections are revoked. They are not before log format 5.
+    Revoked(bool),
 }
 
 impl WorkReply {

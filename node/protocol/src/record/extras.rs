@@ -3,13 +3,14 @@
 //! ```text
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
-//!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes]
+//!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation]
 //! ```
 
 use bytes::{Bytes, BytesMut};
 
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
+    revocation::{REVOCATIONS_FORMAT, Revocation},
     schedule::{SCHEDULES_FORMAT, ScheduleOp},
     stream_op::import::Imported,
     stream_op::{StreamMessage, StreamOp, Timing},
@@ -34,6 +35,7 @@ const STREAM_OP: u64 = 1 << 10;
 const WORK_OP: u64 = 1 << 11;
 const ORIGINAL: u64 = 1 << 12;
 const SCHEDULE_OP: u64 = 1 << 13;
+const REVOCATION: u64 = 1 << 14;
 
 /// When a delayed record is added to its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -80,6 +82,8 @@ pub struct Extras {
     pub schedule_op: Option<Box<ScheduleOp>>,
     /// In a dead letter, what else is needed to restore its original. Only the broker reads it. It needs log format 4.
     pub original: Option<Bytes>,
+    /// If set, the record is no message and has no topic, but revokes connections. It needs log format 5.
+    pub revocation: Option<Box<Revocation>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -100,6 +104,7 @@ impl Extras {
         work_op: None,
         schedule_op: None,
         original: None,
+        revocation: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -120,11 +125,12 @@ impl Extras {
         self.stream_message.as_ref()?.imported
     }
 
-    /// Returns whether the record changes a topic, a stream, a group or a schedule.
+    /// Returns whether the record changes a topic, a stream, a group or a schedule, or revokes connections.
     pub fn is_change(&self) -> bool {
         self.topic_op.is_some()
             || self.stream_op.is_some()
             || self.work_op.is_some()
+            || self.revocation.is_some()
             || self.schedule_op.as_ref().is_some_and(|op| !op.is_run())
     }
 
@@ -155,6 +161,7 @@ impl Extras {
             .max(self.stream_op.as_deref().map_or(0, StreamOp::log_format))
             .max(self.work_op.as_deref().map_or(0, WorkOp::log_format))
             .max(self.schedule_op.as_ref().map_or(0, |_| SCHEDULES_FORMAT))
+            .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
     }
 
     /// Encodes the fields in their oldest log format, so the bytes are the same before and after a switch.
@@ -180,6 +187,7 @@ impl Extras {
             (WORK_OP, self.work_op.is_some()),
             (SCHEDULE_OP, self.schedule_op.is_some()),
             (ORIGINAL, self.original.is_some()),
+            (REVOCATION, self.revocation.is_some()),
         ];
 
         put_varint(
@@ -217,12 +225,15 @@ impl Extras {
         if let Some(original) = &self.original {
             put_bytes(out, original);
         }
+        if let Some(revocation) = &self.revocation {
+            revocation.put(out);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= SCHEDULE_OP << 1 || (has(DELAY) && has(AT)) {
+        if flags >= REVOCATION << 1 || (has(DELAY) && has(AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(KEY).then(|| reader.string("record key")).transpose()?;
@@ -253,6 +264,9 @@ impl Extras {
                 .then(|| reader.get("schedule action").map(Box::new))
                 .transpose()?,
             original: has(ORIGINAL).then(|| reader.bytes("original")).transpose()?,
+            revocation: has(REVOCATION)
+                .then(|| Revocation::read(reader).map(Box::new))
+                .transpose()?,
         })
     }
 }

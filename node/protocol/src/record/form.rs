@@ -8,6 +8,7 @@ use super::{Extras, Record};
 use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint, unzigzag, varint_len, zigzag},
     group_op::GroupOp,
+    revocation::Sender,
 };
 
 /// The flag of a record whose id the client chose.
@@ -22,8 +23,10 @@ const FLAG_EXPECT: u8 = 8;
 const FLAG_GROUP_OP: u8 = 16;
 /// The flag of a record with [`Extras`].
 const FLAG_EXTRAS: u8 = 32;
-const ALL_FLAGS: u8 =
-    FLAG_EXTRAS | FLAG_CLIENT_ID | FLAG_SYNCHRONISED | FLAG_BINARY_SAFE | FLAG_EXPECT | FLAG_GROUP_OP;
+/// The flag of a record with a [`Sender`] of its own.
+const FLAG_SENDER: u8 = 64;
+/// The flag of a record that has the sender of the record before it.
+const FLAG_SAME_SENDER: u8 = 128;
 
 /// The topic and node names of a batch, each listed once, in the order of their first use.
 #[derive(Default)]
@@ -67,7 +70,7 @@ impl<'a> Names<'a> {
     }
 }
 
-/// Returns the size of the encoded record without its extras, in bytes.
+/// Returns the size of the encoded record without its extras and its sender, in bytes.
 fn record_len(record: &Record, topic: u64, node: u64) -> usize {
     let bytes_len = |text: &str| varint_len(text.len() as u64) + text.len();
     let headers: usize = record
@@ -92,12 +95,13 @@ fn record_len(record: &Record, topic: u64, node: u64) -> usize {
         + record.body.len()
 }
 
-/// Writes the length of a record, and then the record. `extras` is a buffer to reuse.
+/// Writes the length of a record, and then the record. `previous` is the sender of the record before it, and `extras` a
+/// buffer to reuse.
 pub(super) fn put_record(
     out: &mut BytesMut,
     record: &Record,
-    topic: u64,
-    node: u64,
+    (topic, node): (u64, u64),
+    (sender, previous): (Option<Sender>, Option<Sender>),
     extras: &mut BytesMut,
     format: u32,
 ) {
@@ -105,8 +109,16 @@ pub(super) fn put_record(
     if let Some(fields) = &record.extras {
         fields.put(extras, format);
     }
-    put_varint(out, (record_len(record, topic, node) + extras.len()) as u64);
     let mut flags = if extras.is_empty() { 0 } else { FLAG_EXTRAS };
+    match sender {
+        None => {}
+        Some(_) if sender == previous => flags |= FLAG_SAME_SENDER,
+        Some(sender) => {
+            flags |= FLAG_SENDER;
+            sender.put(extras);
+        }
+    }
+    put_varint(out, (record_len(record, topic, node) + extras.len()) as u64);
     if record.client_id {
         flags |= FLAG_CLIENT_ID;
     }
@@ -146,9 +158,21 @@ pub(super) fn put_record(
     out.put_slice(&record.body);
 }
 
-pub(super) fn read_record(mut reader: Reader, names: &[Arc<str>]) -> Result<Record, DecodeError> {
+/// Reads a record without its sender.
+pub(super) fn read_record(reader: Reader, names: &[Arc<str>]) -> Result<Record, DecodeError> {
+    let mut record = read_with_sender(reader, names, None)?;
+    record.sender = None;
+    Ok(record)
+}
+
+/// `previous` is the sender of the record before this one.
+pub(super) fn read_with_sender(
+    mut reader: Reader,
+    names: &[Arc<str>],
+    previous: Option<Sender>,
+) -> Result<Record, DecodeError> {
     let flags = reader.u8("record flags")?;
-    if flags & !ALL_FLAGS != 0 {
+    if flags & FLAG_SENDER != 0 && flags & FLAG_SAME_SENDER != 0 {
         return Err(DecodeError::unknown("record flags", flags));
     }
     let topic = read_name(&mut reader, "record topic", names)?;
@@ -172,6 +196,11 @@ pub(super) fn read_record(mut reader: Reader, names: &[Arc<str>]) -> Result<Reco
     let extras = (flags & FLAG_EXTRAS != 0)
         .then(|| Extras::read(&mut reader).map(Box::new))
         .transpose()?;
+    let sender = if flags & FLAG_SENDER == 0 {
+        previous.filter(|_| flags & FLAG_SAME_SENDER != 0)
+    } else {
+        Some(Sender::read(&mut reader)?)
+    };
     let body = reader.rest();
     Ok(Record {
         topic,
@@ -188,6 +217,7 @@ pub(super) fn read_record(mut reader: Reader, names: &[Arc<str>]) -> Result<Reco
         expect,
         group_op,
         extras,
+        sender,
         body,
     })
 }

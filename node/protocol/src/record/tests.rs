@@ -45,6 +45,7 @@ fn record() -> impl Strategy<Value = Record> {
                     expect,
                     group_op,
                     extras: extras.and_then(Extras::boxed),
+                    sender: None,
                     body: body.into(),
                 }
             },
@@ -69,6 +70,7 @@ fn the_encoding_of_a_batch_is_fixed() {
         binary_safe: false,
         expect: None,
         group_op: None,
+        sender: None,
         body: Bytes::from_static(b"xy"),
     };
     let mut plain = record("u", "", "n1");
@@ -84,6 +86,32 @@ fn the_encoding_of_a_batch_is_fixed() {
     expected.extend_from_slice(b"\x12\x03\0\x01\x01a\xac\x02\x01\x02\xc8\x01\x01\x01k\x01vxy");
     expected.extend_from_slice(b"\x0b\0\x02\x01\0\0\0\0\0\0xy");
     assert_eq!(batch.encode().to_vec(), expected);
+}
+
+#[test]
+fn consecutive_records_share_their_sender_which_only_format_5_stores() {
+    let sent_on = |name: Option<u64>| Record {
+        sender: name.map(|name| Sender {
+            user: 7,
+            name: crate::revocation::ConnectionName::from_random(name),
+            opened_index: 300,
+        }),
+        body: Bytes::from_static(b"xy"),
+        ..Record::default()
+    };
+    let batch = |names: [Option<u64>; 5]| Batch {
+        clock_ms: 0,
+        records: names.map(sent_on).into(),
+    };
+    let (named, unnamed) = (
+        batch([Some(1), Some(1), Some(2), None, Some(2)]),
+        batch([None; 5]),
+    );
+    let bytes = named.encode_for(5);
+    assert_eq!(bytes.len(), unnamed.encode().len() + 3 * 12);
+    assert_eq!(named.encode_for(4), unnamed.encode());
+    assert_eq!(Batch::decode_some(bytes.clone(), |_| true), Ok(unnamed));
+    assert_eq!(Batch::decode(bytes), Ok(named));
 }
 
 #[test]

@@ -205,6 +205,10 @@ pub enum PublishOutcome {
     /// A stream refused the message or the change. Nothing was stored.
     Stream(StreamRefusal),
     Work(crate::work_op::WorkOutcome),
+    /// The connection on which the record arrived is revoked. Nothing was changed.
+    SenderRevoked,
+    /// The revocation is in effect.
+    Revoked,
 }
 
 /// Published records that a follower forwards to the leader of `term`. A later leader rejects them, so that they are

@@ -132,6 +132,8 @@ wire! { Compact:
         26 => Work(outcome),
         27 => NeedsFormat(format),
         28 => Schedule(outcome),
+        29 => SenderRevoked,
+        30 => Revoked,
     }
 }
 

@@ -145,6 +145,8 @@ pub struct Answer {
     pub can_continue: bool,
     pub max_message_bytes: u64,
     pub remarks: Vec<String>,
+    /// The last entry that the node has applied, for [`crate::revocation::HEADER_CONNECTION`]. Older nodes name none.
+    pub applied_index: Option<u64>,
 }
 
 wire! { Compact:

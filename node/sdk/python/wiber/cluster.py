@@ -2,6 +2,9 @@
 
 A node of another cluster can take the address of a stopped one. After a restore, the same addresses rightly lead to a
 new cluster. So the addresses vote, and only a majority makes the client change its cluster.
+
+A frozen node may carry out its copy of a command long after another node has. So a connection on which a change got
+no answer is lost, and the next change first makes the cluster refuse everything from there.
 """
 
 from __future__ import annotations
@@ -22,6 +25,8 @@ from .errors import Denied, OutcomeUnknown, Refused, Unavailable
 T = TypeVar("T")
 log = logging.getLogger("wiber")
 _REFRESH_SECONDS = 5
+_READS = (b"READ ", b"FIND ", b"JOBS ", b"LANES ", b"QUEUES ")
+_MAX_REVOKED_NAMES = 1000
 
 
 class Cluster:
@@ -38,6 +43,8 @@ class Cluster:
         self._link: asyncio.Task[Connection] | None = None
         self._census: asyncio.Task[None] | None = None
         self._declared: dict[bytes, asyncio.Task[Answer]] = {}
+        #: The names of the lost connections. No change is sent before they are revoked, so there are few.
+        self._lost: set[str] = set()
 
     async def ask(
         self,
@@ -54,7 +61,7 @@ class Cluster:
         If they make `changes`, an attempt without an answer may still take effect. Only the refusals in `final` rule
         that out. With `cluster`, no other one gets the commands.
         """
-        is_open = False
+        is_open, is_read = False, commands.startswith(_READS)
 
         async def attempt() -> Answer:
             nonlocal is_open
@@ -69,9 +76,13 @@ class Cluster:
             if any(declaration not in self._declared for declaration in needs):
                 raise NodeFailed("the cluster was replaced")
             try:
+                if self._lost and not is_read:
+                    await self.revoke_lost(link)
                 return await link.ask(commands, count)
             except NodeFailed as failure:
                 is_open |= changes and failure.may_be_done
+                if not is_read:
+                    self.note_failure(link, failure)
                 self.avoid(link.address)
                 link.is_retired = True
                 raise
@@ -83,6 +94,22 @@ class Cluster:
             if (is_open and code not in final) or code == "id_expired":
                 raise OutcomeUnknown(f"the request may or may not have taken effect: {error}") from None
             raise
+
+    def note_failure(self, connection: Connection, failure: NodeFailed) -> None:
+        """Notes the connection as lost if the change that has failed on it may still take effect."""
+        if failure.may_be_done and connection.name:
+            self._lost.add(connection.name)
+
+    async def revoke_lost(self, via: Connection) -> None:
+        """After a failure, no change may be sent. A cluster before log format 5 revokes nothing."""
+        async with via.revocation_turn:
+            while names := sorted(self._lost)[:_MAX_REVOKED_NAMES]:
+                try:
+                    await via.ask_if_known(f"REVOKE {' '.join(names)}\n".encode())
+                except NodeFailed as failure:
+                    # The change itself is not sent yet.
+                    raise NodeFailed(str(failure)) from None
+                self._lost.difference_update(names)
 
     async def retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Repeats `attempt` until the timeout. After each round of the nodes, pauses a little longer."""
@@ -133,6 +160,7 @@ class Cluster:
                     await self._count_votes()
                 if connection.cluster != self.id:
                     raise NodeFailed(f"{address}: it is in the cluster {connection.cluster}, not in {self.id}")
+                await connection.take_name()
             except BaseException:
                 connection.close()
                 raise

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import json
+import os
 import re
 import ssl
 from collections import deque
@@ -68,6 +69,10 @@ class Connection:
     def __init__(self, address: str, reader: asyncio.StreamReader, writer: asyncio.StreamWriter) -> None:
         self.address, self._writer = address, writer
         self.cluster = ""
+        #: The name by which the cluster can be made to refuse this connection's changes. Older nodes take none.
+        self.name = ""
+        #: The turn of the call that revokes the lost connections for all calls that wait here.
+        self.revocation_turn = asyncio.Lock()
         self.members: list[str] = []
         #: Takes the lines of a subscription or a membership. Nothing is read while it waits.
         self.on_push: Callable[[str], Awaitable[None]] | None = None
@@ -124,6 +129,21 @@ class Connection:
                 raise
         # The server's answer quotes the login. Out here, that error does not become the context of this one.
         raise NodeFailed(f"{self.address}: the answer is not that of a node; is this the client port?")
+
+    async def take_name(self) -> None:
+        name = os.urandom(8).hex()
+        if await self.ask_if_known(f"CONNECTION {name}\n".encode()):
+            self.name = name
+
+    async def ask_if_known(self, command: bytes) -> bool:
+        """Returns `False` if the node is too old for the command."""
+        try:
+            await self.ask(command)
+        except Refused as error:
+            if error.code != "unknown":
+                raise
+            return False
+        return True
 
     async def ask_members(self) -> None:
         _, _, self.cluster, *members = (await self.ask(b"NODES\n")).words

@@ -170,12 +170,17 @@ class _Shift:
             elif text.startswith("SKIPPED "):
                 log.warning("the jobs %s to %s of %s were deleted before they ran", *text.split()[3:5], self.name)
 
-        # The end of this connection counts as a crash, so only `_leave` closes it.
-        connection.on_push, connection.closes_when_silent = take, False
         work = line("WORK", self.name, GROUP, max_in_flight=worker.concurrency)
         hold = line("HOLD", self.name, GROUP, **{"for": ms(worker.max_run)})
         try:
-            await _unless_silent(connection, work + hold, 2)
+            await cluster.revoke_lost(connection)
+            # The end of this connection counts as a crash, so only `_leave` closes it.
+            connection.on_push, connection.closes_when_silent = take, False
+            try:
+                await _unless_silent(connection, work + hold, 2)
+            except NodeFailed as failure:
+                cluster.note_failure(connection, failure)
+                raise
             contact.confirm()
             self.has_joined = True
             log.info("the worker of %s has joined at %s", self.name, connection.address)
@@ -260,7 +265,7 @@ async def _unless_silent(connection: Connection, commands: bytes, count: int = 1
     asking = threads.shared(connection.ask(commands, count))
     while not (await asyncio.wait([asking], timeout=_PING_SECONDS))[0]:
         if connection.silent_ticks > PATIENT_TICKS:
-            raise NodeFailed(f"{connection.address}: no answer")
+            raise NodeFailed(f"{connection.address}: no answer", may_be_done=True)
     asking.result()
 
 

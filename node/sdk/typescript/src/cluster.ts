@@ -3,6 +3,9 @@
  *
  * A node of another cluster can take the address of a stopped one. After a restore, the same addresses rightly lead to a
  * new cluster. So the addresses vote, and only a majority makes the client change its cluster.
+ *
+ * A frozen node may carry out its copy of a command long after another node has. So a connection on which a change got
+ * no answer is lost, and the next change first makes the cluster refuse everything from there.
  */
 
 import { type Access, type Answer, Connection, NodeFailed } from "./connection.js";
@@ -11,6 +14,8 @@ import { log } from "./log.js";
 import { sleep } from "./time.js";
 
 const REFRESH_MS = 5_000;
+const READS = /^(READ|FIND|JOBS|LANES|QUEUES) /;
+const MAX_REVOKED_NAMES = 1_000;
 
 export interface Asking {
   /** The number of final lines. */
@@ -38,6 +43,8 @@ export class Cluster {
   readonly #declared = new Map<string, Promise<void>>();
   /** It has the password, which `inspect` and `JSON.stringify` would show in any other kind of field. */
   readonly #access: Access;
+  /** The names of the lost connections. No change is sent before they are revoked, so there are few. */
+  readonly #lost = new Set<string>();
 
   constructor(
     private readonly given: string[],
@@ -52,6 +59,7 @@ export class Cluster {
   /** Sends commands that are safe to repeat. */
   async ask(commands: string | Buffer, { count, changes, final, needs, cluster }: Asking = {}): Promise<Answer> {
     const declarations = [...new Set(needs)].filter((declaration) => declaration !== undefined);
+    const isRead = typeof commands === "string" && READS.test(commands);
     let isOpen = false;
     const attempt = async () => {
       for (const declaration of declarations) {
@@ -63,19 +71,48 @@ export class Cluster {
       if (cluster && cluster !== link.cluster) throw new Unavailable("the cluster was replaced during this request");
       if (declarations.some((declaration) => !this.#declared.has(declaration)))
         throw new NodeFailed("the cluster was replaced");
-      return link.ask(commands, count).catch((error) => {
+      try {
+        if (this.#lost.size > 0 && !isRead) await this.revokeLost(link);
+        return await link.ask(commands, count);
+      } catch (error) {
         if (error instanceof NodeFailed) {
           isOpen ||= Boolean(changes) && error.mayBeDone;
+          if (!isRead) this.noteFailure(link, error);
           this.avoid(link.address);
           link.isRetired = true;
         }
         throw error;
-      });
+      }
     };
     return this.retry(attempt).catch((error) => {
       if (!((isOpen && !final?.includes(codeOf(error))) || codeOf(error) === "id_expired")) throw error;
       throw new OutcomeUnknown(`the request may or may not have taken effect: ${error.message}`);
     });
+  }
+
+  /** Notes the connection as lost if the change that has failed on it may still take effect. */
+  noteFailure(connection: Connection, error: unknown): void {
+    if (error instanceof NodeFailed && error.mayBeDone && connection.name) this.#lost.add(connection.name);
+  }
+
+  /** After a failure, no change may be sent. A cluster before log format 5 revokes nothing. */
+  async revokeLost(via: Connection): Promise<void> {
+    const revoke = async () => {
+      const names = [...this.#lost].slice(0, MAX_REVOKED_NAMES);
+      try {
+        await via.askIfKnown(`REVOKE ${names.join(" ")}\n`);
+      } catch (error) {
+        // The change itself is not sent yet.
+        throw error instanceof NodeFailed ? new NodeFailed(error.message) : error;
+      } finally {
+        via.revoking = undefined;
+      }
+      for (const name of names) this.#lost.delete(name);
+    };
+    while (this.#lost.size > 0) {
+      via.revoking ??= revoke();
+      await via.revoking;
+    }
   }
 
   /** Repeats `attempt` until the timeout. After each round of the nodes, pauses a little longer. */
@@ -127,6 +164,7 @@ export class Cluster {
       if (connection.cluster !== this.id) await this.#countVotes();
       if (connection.cluster !== this.id)
         throw new NodeFailed(`${address}: it is in the cluster ${connection.cluster}, not in ${this.id}`);
+      await connection.takeName();
     } catch (error) {
       connection?.close();
       this.avoid(address);

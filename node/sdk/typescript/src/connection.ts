@@ -1,5 +1,6 @@
 /** One connection to one node. */
 
+import { randomBytes } from "node:crypto";
 import net from "node:net";
 import tls from "node:tls";
 import { Conflict, codeOf, Denied, Refused } from "./errors.js";
@@ -74,6 +75,10 @@ async function connect(address: string, access: Access): Promise<[net.Socket, st
 
 export class Connection {
   cluster = "";
+  /** The name by which the cluster can be made to refuse this connection's changes. Older nodes take none. */
+  name = "";
+  /** The revocation of the lost connections, which all calls that wait here share. */
+  revoking: Promise<void> | undefined;
   members: string[] = [];
   /** Takes the lines of a subscription or a membership. Nothing is read while it waits. */
   onPush: ((text: string) => Promise<void> | undefined) | undefined;
@@ -118,6 +123,22 @@ export class Connection {
       // The server's answer quotes the login.
       throw new NodeFailed(`${this.address}: the answer is not that of a node; is this the client port?`);
     });
+  }
+
+  async takeName(): Promise<void> {
+    const name = randomBytes(8).toString("hex");
+    if (await this.askIfKnown(`CONNECTION ${name}\n`)) this.name = name;
+  }
+
+  /** Returns `false` if the node is too old for the command. */
+  async askIfKnown(command: string): Promise<boolean> {
+    try {
+      await this.ask(command);
+      return true;
+    } catch (error) {
+      if (codeOf(error) !== "unknown") throw error;
+      return false;
+    }
   }
 
   async askMembers(): Promise<void> {

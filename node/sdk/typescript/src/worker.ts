@@ -53,7 +53,7 @@ async function unlessSilent(connection: Connection, commands: string, count = 1)
   const [asking, answered] = [connection.ask(commands, count), new Latch()];
   void Promise.allSettled([asking]).then(() => answered.set());
   while (!(await answered.wait(PING_MS))) {
-    if (connection.silentTicks > PATIENT_TICKS) throw new NodeFailed(`${connection.address}: no answer`);
+    if (connection.silentTicks > PATIENT_TICKS) throw new NodeFailed(`${connection.address}: no answer`, true);
   }
   await asking;
 }
@@ -158,12 +158,13 @@ export class Worker<Data = unknown, Result = unknown> {
       }
       return undefined;
     };
-    // The end of this connection counts as a crash, so only `#leave` closes it.
-    connection.closesWhenSilent = false;
     left.listen(() => this.#keep(this.#leave(connection, after)));
     left.listen(stopping.listen(() => left.set()));
     let isMember = false;
     try {
+      await cluster.revokeLost(connection);
+      // The end of this connection counts as a crash, so only `#leave` closes it.
+      connection.closesWhenSilent = false;
       const work = line(["WORK", name, GROUP], { maxInFlight: this.#concurrency });
       if (!stopping.isSet) await unlessSilent(connection, work + line(["HOLD", name, GROUP], { for: maxRunMs }), 2);
       void contact.confirm();
@@ -177,7 +178,10 @@ export class Worker<Data = unknown, Result = unknown> {
     } catch (error) {
       if (stopping.isSet) return;
       cluster.avoid(connection.address);
-      if (!isMember) throw error;
+      if (!isMember) {
+        cluster.noteFailure(connection, error);
+        throw error;
+      }
       log.info(`the worker of ${name} has lost its node: ${error}`);
     } finally {
       left.set();

@@ -5,9 +5,9 @@ use wiber_broker::{AccessError, Key, WriteError, rights::Forbidden};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, JobsCommand, KeySubscribeCommand, Line, LineError, LineSplitter,
-        ReceiptCommand, ScheduleCommand, StopCommand, TopicCommand, WorkCommand, WorkRequest,
-        looks_like_http,
+        Command, CommandError, ConnectionCommand, JobsCommand, KeySubscribeCommand, Line, LineError,
+        LineSplitter, ReceiptCommand, ScheduleCommand, StopCommand, TopicCommand, WorkCommand, WorkReply,
+        WorkRequest, looks_like_http,
     },
     topic_op::TopicAction,
     work::receipt_offset,
@@ -94,6 +94,11 @@ impl Reader<'_> {
                 if let Some(parsed) = ScheduleCommand::parse(&text) =>
             {
                 more(Box::pin(self.ask_schedule(parsed, text.len())).await)
+            }
+            Err(CommandError::Line(LineError::Unknown))
+                if let Some(parsed) = ConnectionCommand::parse(&text) =>
+            {
+                more(Box::pin(self.ask_connection(parsed, text.len())).await)
             }
             Err(CommandError::Line(LineError::Unknown)) => more(Box::pin(self.ask_stop(&text)).await),
             Err(CommandError::Line(_)) if KeySubscribeCommand::parse(&text).is_some() => {
@@ -188,6 +193,30 @@ impl Reader<'_> {
         }
         self.note_turn(Some(Turn::Any));
         Some(())
+    }
+
+    /// Names the connection at once, because the next write must carry the name. Passes a revocation to the responder.
+    async fn ask_connection(
+        &mut self,
+        parsed: Result<ConnectionCommand, LineError>,
+        bytes: usize,
+    ) -> Option<()> {
+        if bytes > LONG_COMMAND_BYTES {
+            self.await_answers().await?;
+        }
+        let answer = match parsed {
+            Ok(ConnectionCommand::Name(name)) => {
+                let reply = WorkReply::Named(self.session.name_connection(name, None));
+                refusals::written(|out| reply.write(out))
+            }
+            Ok(ConnectionCommand::Revoke(names)) => {
+                self.step(Step::Revoke(names)).await?;
+                self.note_turn(Some(Turn::Any));
+                return Some(());
+            }
+            Err(error) => error_line(error),
+        };
+        self.step(Step::Line(answer)).await
     }
 
     /// Handles the command of the line `text`. Returns `None` if the connection has ended.

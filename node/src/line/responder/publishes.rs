@@ -7,6 +7,7 @@ use wiber_broker::{Named, Request, Submitted, Unavailable, write::PublishResult}
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{LineError, Reply, WorkRefusal, WorkReply},
+    revocation::REVOKED_REASON,
     rpc::PublishOutcome,
     stream_op::StreamRefusal,
     work_op::{Receipt, Verdict, WorkOp, WorkOutcome},
@@ -144,6 +145,9 @@ impl Responder<'_> {
             PublishOutcome::NoSuchTopic => Reply::NoSuchTopic { topic },
             PublishOutcome::TopicExists => Reply::TopicExists { topic },
             PublishOutcome::DeleteDenied => Reply::DeleteDenied { topic },
+            PublishOutcome::SenderRevoked => Reply::Unavailable {
+                reason: REVOKED_REASON,
+            },
             PublishOutcome::TopicBusy => Reply::Unavailable { reason: TOPIC_BUSY },
             PublishOutcome::NotDelayed => match request {
                 Some(Request::Cancel(id)) => Reply::NotDelayed { id },
@@ -163,6 +167,7 @@ impl Responder<'_> {
             PublishOutcome::Stream(_)
             | PublishOutcome::Sweeping { .. }
             | PublishOutcome::Schedule(_)
+            | PublishOutcome::Revoked
             | PublishOutcome::TooManyGroups
             | PublishOutcome::Work(_) => Reply::TimeoutWaitingCommit,
         };

@@ -32,6 +32,8 @@ pub struct StateLimits {
     pub segment_bytes: u64,
     pub segment_entries: u32,
     pub window: WindowLimits,
+    /// Maximum number of remembered names of revoked connections. [`crate::Revocations`] says what happens beyond it.
+    pub revoked_names: usize,
 }
 
 impl Default for StateLimits {
@@ -40,6 +42,7 @@ impl Default for StateLimits {
             segment_bytes: 64 << 20,
             segment_entries: 1 << 16,
             window: WindowLimits::default(),
+            revoked_names: 4_096,
         }
     }
 }

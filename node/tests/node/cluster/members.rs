@@ -3,6 +3,8 @@
 use std::{fs, thread};
 
 use serde_json::Value;
+use wiber_net::admin;
+use wiber_protocol::members::HEADER_SEEN_INDEX;
 use wiber_testkit::change_members;
 
 use crate::support::{TIMEOUT, cluster::Cluster, node_id, wait_for};
@@ -59,6 +61,26 @@ pub(crate) fn wait_for_vote(cluster: &Cluster, at: usize) {
         (takes_part && status["out_of_service"].is_null() && cluster.conn(at).reads_strongly("t"))
             .then_some(())
     });
+}
+
+#[test]
+fn a_late_copy_of_a_change_is_refused_after_the_members_have_changed() {
+    let cluster = Cluster::start(3);
+    cluster.publish_surely("t", "1");
+    let (leader, removed) = (cluster.wait_for_leader(), cluster.follower());
+    let other = 3 - leader - removed;
+    let (_, members) = cluster.get(leader, "/members").expect("an answer");
+    let members: Value = serde_json::from_str(&members).expect("JSON");
+    let seen = members["membership_index"].as_u64().expect("an index");
+    let send = |through, json| {
+        let mut request = admin::post("/members", json);
+        request.headers_mut().insert(HEADER_SEEN_INDEX, seen.into());
+        cluster.ask_admin(through, request).map(|(code, _)| code)
+    };
+    assert_eq!(change(&cluster, other, &remove(removed)).len(), 2);
+    for through in [leader, other] {
+        assert_eq!(send(through, remove(other)), Some(412));
+    }
 }
 
 #[test]

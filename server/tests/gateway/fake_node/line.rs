@@ -17,6 +17,11 @@ impl Node {
             if line == "CHANNELS\n" {
                 return stream.write_all(b"ERR unknown\n").await;
             }
+            if line.starts_with("CONNECTION ") {
+                stream.write_all(b"ERR unknown\n").await?;
+                line.clear();
+                continue;
+            }
             let command = Command::parse(line.trim_end().as_bytes()).unwrap();
             if let Command::Publish(publish) = &command {
                 // The body ends with a line end.

@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 use wiber_state::Key;
 
-use super::{Broker, GroupRefusal, Route, effect, has_settings, start_of_new};
+use super::{GroupRefusal, Requests, Route, effect, has_settings, start_of_new};
 use crate::{
     delivery::{
         Feed, Membership,
@@ -51,7 +51,7 @@ pub(crate) enum Joined {
     Coordinated(compat::Membership, MemberHandle),
 }
 
-impl Broker {
+impl Requests<'_> {
     /// Creates the group or changes its settings, and joins it. Calls `on_change` before it changes an existing group.
     pub(crate) async fn join(
         &self,
@@ -104,8 +104,8 @@ impl Broker {
             address: joining.address.map(|address| address.to_string()),
         };
         let records = [WorkAction::Define { start, changes }, WorkAction::Join(member)]
-            .map(|action| self.stamper.work_op(key, action));
-        let outcomes = GroupRefusal::unless_committed(self.commit(records.into(), Route::Known).await);
+            .map(|action| self.work_op(key, action));
+        let outcomes = GroupRefusal::unless_committed(self.broker.commit(records.into(), Route::Known).await);
         let result = outcomes.and_then(|outcomes| {
             outcomes
                 .into_iter()
@@ -134,8 +134,8 @@ impl Broker {
         };
         let (names, stamper, coordinators) = (
             (&*joining.key.topic, &*joining.key.name),
-            &self.stamper,
-            &self.coordinators,
+            &self.broker.stamper,
+            &self.broker.coordinators,
         );
         let start = start_of_new(replica, &joining.key, joining.start.unwrap_or_default(), own).await?;
         if start.is_some() {

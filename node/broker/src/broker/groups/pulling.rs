@@ -6,7 +6,7 @@ use tokio::time::{Instant, sleep};
 use wiber_protocol::work_op::{WorkAction, WorkOutcome};
 use wiber_state::Key;
 
-use super::{Broker, GroupRefusal, effect, only_outcome};
+use super::{GroupRefusal, Requests, effect, only_outcome};
 use crate::{
     broker::{Pending, Route, Write},
     delivery::{Pulled, prospect::Prospect},
@@ -39,15 +39,15 @@ impl BegunPull {
     }
 }
 
-impl Broker {
+impl Requests<'_> {
     pub(crate) async fn begin_pull(&self, replica: &Arc<Replica>, key: &Key, max: u64) -> BegunPull {
         let pulled = Pulled::new(replica, key);
         let token = pulled.token;
         let write = Write {
-            records: vec![self.stamper.work_op(key, WorkAction::Pull { token, max })],
+            records: vec![self.work_op(key, WorkAction::Pull { token, max })],
             ..Write::default()
         };
-        let pending = self.submit(write, Route::Known).await;
+        let pending = self.broker.submit(write, Route::Known).await;
         BegunPull { max, pulled, pending }
     }
 
@@ -67,7 +67,7 @@ impl Broker {
         if let Ok(pulled) = self.try_pull(replica, key, max).await? {
             return Ok(Some(pulled));
         }
-        let turns = self.pull_turns.of(key);
+        let turns = self.broker.pull_turns.of(key);
         let _turn = tokio::select! {
             biased;
             () = &mut give_up => return Ok(None),

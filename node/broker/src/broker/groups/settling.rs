@@ -10,7 +10,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, Kind};
 
-use super::{Broker, GroupRefusal, exists};
+use super::{GroupRefusal, Requests, exists};
 use crate::{
     delivery::redrive::{Found, STEP_LETTERS},
     replica::Replica,
@@ -21,14 +21,14 @@ const REQUEST_TIME: Duration = Duration::from_millis(500);
 
 /// One request.
 struct Settling<'a> {
-    broker: &'a Broker,
+    requests: Requests<'a>,
     key: Key,
     redrives: bool,
     scope: u64,
     result: Settled,
 }
 
-impl Broker {
+impl Requests<'_> {
     /// Redrives or drops those of `letters` whose offsets are `within` a range. If no group has the name in `key`, it
     /// means the NATS consumer.
     pub(crate) async fn settle(
@@ -56,7 +56,7 @@ impl Broker {
                 .map_or(0, |dead| dead.created_index)
         };
         let mut request = Settling {
-            broker: self,
+            requests: *self,
             key,
             redrives,
             scope,
@@ -186,7 +186,7 @@ impl Settling<'_> {
             scope: self.scope,
             letters,
         };
-        let outcome = self.broker.change_group(&self.key, action).await?;
+        let outcome = self.requests.change_group(&self.key, action).await?;
         if let WorkOutcome::Done(count) | WorkOutcome::Full(count) = outcome {
             self.result.count += count;
         }

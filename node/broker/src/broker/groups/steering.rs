@@ -9,7 +9,7 @@ use wiber_protocol::{
 };
 use wiber_state::{Key, Kind};
 
-use super::{Broker, GroupRefusal, exists};
+use super::{GroupRefusal, Requests, exists};
 use crate::{delivery::redrive::STEP_LETTERS, replica::Replica};
 
 /// Maximum number of jobs of one commit.
@@ -25,7 +25,7 @@ impl Replica {
     }
 }
 
-impl Broker {
+impl Requests<'_> {
     pub(crate) async fn declare(
         &self,
         replica: &Replica,

@@ -123,6 +123,7 @@ impl Import<'_> {
             can_continue: state.streams.copy(name).is_none_or(|copy| copy.last == last),
             max_message_bytes: session.max_message_bytes() as u64,
             remarks,
+            applied_index: state.applied.map(|at| at.index),
         }
     }
 
@@ -144,7 +145,7 @@ impl Import<'_> {
             .for_publishes(records.iter().map(Record::size_bytes).sum()))
         .await;
         let route = Route::Working(Instant::now() + LEADER_TIMEOUT);
-        for outcome in ApiError::unless_committed(session.broker.commit(records, route).await)? {
+        for outcome in ApiError::unless_committed(session.commit(records, route).await)? {
             match outcome {
                 PublishOutcome::Published { .. } | PublishOutcome::TopicChanged { .. } => {}
                 // An earlier attempt of this request was committed meanwhile.

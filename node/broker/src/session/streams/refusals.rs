@@ -1,6 +1,8 @@
 //! Turns the outcomes that refuse a message or a change into the errors of `JetStream`.
 
-use wiber_protocol::{rpc::PublishOutcome, stream_op::StreamRefusal, work_op::WorkOutcome};
+use wiber_protocol::{
+    revocation::REVOKED_REASON, rpc::PublishOutcome, stream_op::StreamRefusal, work_op::WorkOutcome,
+};
 use wiber_state::{MAX_STREAM_SUBJECTS, State};
 
 use crate::{
@@ -15,6 +17,7 @@ impl Session {
         match outcome {
             PublishOutcome::NoSuchTopic => ApiError::NO_STREAM,
             PublishOutcome::NoSuchGroup => ApiError::NO_CONSUMER,
+            PublishOutcome::SenderRevoked => ApiError::unavailable(REVOKED_REASON),
             PublishOutcome::TopicBusy => ApiError::OUTDATED,
             PublishOutcome::OffsetMismatch { end: last } | PublishOutcome::KeyMismatch { offset: last } => {
                 ApiError::new(400, 10071, format!("wrong last sequence: {last}"))

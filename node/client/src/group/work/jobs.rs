@@ -15,6 +15,7 @@ use super::{Group, WorkError};
 use crate::{
     Client, ReadError,
     attempts::{Outcome, Repeat},
+    dialer::Use,
     link::{Answer, Link},
     reasons::Reason,
 };
@@ -67,7 +68,12 @@ impl Group {
         // Many jobs take many commits. On a connection of their own, they do not delay the client's publishes and answers.
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
         let attempt = |at, _| async move {
-            let link = Link::open_patient(&inner.nodes.get(at).spec, &inner.dialer, self.deadline);
+            let link = Link::open_patient(
+                &inner.nodes.get(at).spec,
+                &inner.dialer,
+                Use::Changes,
+                self.deadline,
+            );
             match timeout_at(until, link.ask(command.clone(), None)).await {
                 Ok(Ok(Answer { reply, .. })) => match result(&reply) {
                     Some(count) => Outcome::Done(Ok(count)),

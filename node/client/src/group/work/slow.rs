@@ -15,6 +15,7 @@ use super::{Group, WorkError, millis};
 use crate::{
     attempts::{Outcome, Repeat},
     connection_error::ConnectionError,
+    dialer::Use,
     reasons::Reason,
     wire::{Intake, SHARED_KEEPALIVES, Wire},
 };
@@ -199,7 +200,7 @@ impl Group {
             // A connection that has ended while it was idle looks like a lost attempt.
             let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take()).flatten() {
                 Some(wire) => wire,
-                None => match Wire::connect(inner, &node).await {
+                None => match Wire::connect(inner, &node, Use::Changes).await {
                     Ok(wire) => wire.into(),
                     Err(reason) => {
                         return Outcome::NotDone {
@@ -250,9 +251,11 @@ impl Group {
         loop {
             let line = tokio::select! {
                 biased;
-                line = wire.next() => line?,
-                () = &mut give_up => if wire.is_receiving() { continue } else { return Err(ConnectionError::Timeout) },
+                line = wire.next() => line,
+                () = &mut give_up => if wire.is_receiving() { continue } else { Err(ConnectionError::Timeout) },
             };
+            (self.client.inner.dialer.lost).note_unless_decided(wire.name, line.as_deref().ok());
+            let line = line?;
             let line = String::from_utf8_lossy(&line);
             if !line.starts_with("RECORD ") {
                 wire.intake = None;

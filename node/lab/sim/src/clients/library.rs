@@ -5,7 +5,9 @@
 //! - A message that was reported as not stored is never stored.
 //! - If the connection of a subscription breaks, the subscription continues without gaps.
 //! - A request gets its own reply.
+//! - Once a call has succeeded, no copy of it takes effect.
 
+mod calls;
 mod member;
 mod outside;
 mod publisher;
@@ -83,11 +85,15 @@ impl Clients {
     }
 
     fn program(&self, kind: &str, number: u64) -> Program {
+        self.program_with(kind, number, ClientOptions::default())
+    }
+
+    fn program_with(&self, kind: &str, number: u64, options: ClientOptions) -> Program {
         let outside = SimulatedOutside::new(self, self.dice(kind, 1_000 + number));
         let config = &self.cluster.hosts[0].config;
         Program {
             clients: self.clone(),
-            client: Client::within(Arc::new(outside), config, ClientOptions::default()),
+            client: Client::within(Arc::new(outside), config, options),
             name: format!("{kind}{number}"),
             dice: self.dice(kind, number),
         }

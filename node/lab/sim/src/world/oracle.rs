@@ -9,6 +9,7 @@ mod groups;
 mod log;
 mod matching;
 mod nats;
+mod revocations;
 mod schedules;
 pub(crate) mod shop;
 mod short;
@@ -128,6 +129,7 @@ struct Inner {
     streams: nats::Streams,
     shop: shop::Shop,
     schedules: schedules::Schedules,
+    revocations: revocations::Revocations,
     window: Window,
     /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
     open_expired: Vec<(String, String, String)>,

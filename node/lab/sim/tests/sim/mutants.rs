@@ -43,6 +43,21 @@ fn entries_acknowledged_before_they_are_synced_are_detected() {
 }
 
 #[test]
+fn a_record_of_a_revoked_connection_that_takes_effect_is_detected() {
+    is_detected_as(Broken::RevokedSenderApplied, "a record of a revoked connection");
+}
+
+#[test]
+fn a_copy_that_takes_effect_after_its_call_has_succeeded_is_detected() {
+    is_detected_as(Broken::RevocationNotCommitted, "after the call had succeeded");
+}
+
+#[test]
+fn revocations_that_a_checkpoint_omits_are_detected() {
+    is_detected(Broken::RevocationsNotInCheckpoint);
+}
+
+#[test]
 fn votes_that_are_not_synced_are_detected() {
     is_detected(Broken::VoteNotSynced);
 }

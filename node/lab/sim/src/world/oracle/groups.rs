@@ -311,6 +311,11 @@ impl Inner {
         if state.applied.map_or(0, |at| at.index) + 1 != self.log.len() {
             return;
         }
+        if state.revocations != self.reference.revocations {
+            world.fail(format!(
+                "{who} has other revoked connections than a node that never restarted"
+            ));
+        }
         if state.log_format() >= 3 {
             return self.compare_consumers(world, who, &state);
         }

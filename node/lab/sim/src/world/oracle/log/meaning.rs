@@ -53,7 +53,7 @@ impl Inner {
 
     fn apply(&mut self, world: &World, who: &str, stored: &StoredEntry) -> Result<(), DecodeError> {
         let entry = Entry::decode(stored.bytes.clone())?;
-        let change = Change::decode(&entry)?;
+        let mut change = Change::decode(&entry)?;
         if matches!(change, Change::Upkeep(Upkeep::Format(4.., _))) && !self.reference.consumers.is_empty() {
             world.count(Count::SwitchedWithConsumers);
         }
@@ -62,11 +62,15 @@ impl Inner {
         {
             world.count(Count::GroupsConverted);
         }
-        let applied = self
+        let mut applied = self
             .reference
             .apply(entry.log_id, stored.bytes.len() as u64, &change);
         if let Err(violation) = super::check(&self.reference) {
             world.fail(format!("after entry {}, {violation}", stored.index));
+        }
+        if let Change::Records(batch) = &mut change {
+            self.revocations
+                .screen(world, stored.index, batch, &mut applied.outcomes);
         }
         self.book
             .follow_queues(world, &change, &applied.outcomes, &self.reference);

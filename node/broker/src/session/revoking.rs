@@ -1,0 +1,103 @@
+//! Names a session's connection, and revokes others of the same user ([`wiber_protocol::revocation`]).
+
+use wiber_protocol::{
+    record::{Extras, Record},
+    revocation::{ConnectionName, REVOCATIONS_FORMAT, Revocation, Sender},
+    rpc::PublishOutcome,
+};
+use wiber_state::mutant::{self, Mutant};
+
+use super::{AccessError, Session};
+use crate::{broker::Route, rights::TopicRight, write::PublishResult};
+
+/// Why a revocation is not confirmed. Repeating it does no harm.
+#[derive(Debug, thiserror::Error)]
+pub enum RevokeError {
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    #[error("the leader's disk is full, or those of its followers: a lost connection was not revoked")]
+    NoRoom,
+    #[error("the revocation of a lost connection was not committed in time")]
+    Unconfirmed,
+}
+
+impl Session {
+    /// Names the connection, so that its later changes can be revoked. Returns `false` if it has a name, which then stays.
+    ///
+    /// `opened_index` is a [`Sender::opened_index`] from the client. Without it, the client must wait for the answer before it
+    /// sends a change.
+    pub fn name_connection(&self, name: ConnectionName, opened_index: Option<u64>) -> bool {
+        let applied_index = || self.broker.replica().map_or(0, |replica| replica.applied_index());
+        let sender = Sender {
+            user: self.user_hash(),
+            name,
+            opened_index: opened_index.unwrap_or_else(applied_index),
+        };
+        self.memory.sender.set(sender).is_ok()
+    }
+
+    /// Makes the cluster refuse every change that arrives, or has arrived, on this user's connections with these names. Returns
+    /// `false` without doing so if the log is older than format 5, or if the user may change nothing.
+    pub async fn revoke(&self, mut names: Vec<ConnectionName>) -> Result<bool, RevokeError> {
+        let rights = [TopicRight::Publish, TopicRight::Subscribe, TopicRight::Manage];
+        if !rights.into_iter().any(|right| self.rights.has_any(right)) {
+            return Ok(false);
+        }
+        let replica = self.broker.serving().map_err(AccessError::from)?;
+        // This node may have missed the switch. The record must not cause one.
+        let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
+        if is_older() {
+            replica.await_read_index().await.map_err(AccessError::from)?;
+            if is_older() {
+                return Ok(false);
+            }
+        }
+        let user = self.user_hash();
+        names.retain(|name| !replica.state.read().revocations.has(user, *name));
+        if names.is_empty() || mutant::is_broken(Mutant::RevocationNotCommitted) {
+            return Ok(true);
+        }
+        let is_urgent = self.rights.has_any(TopicRight::Manage);
+        let extras = Extras {
+            revocation: Some(Box::new(Revocation {
+                user,
+                is_urgent,
+                names,
+            })),
+            ..Extras::default()
+        };
+        let stamper = self.broker.stamper();
+        let record = Record {
+            extras: extras.boxed(),
+            ..stamper.stamped(&stamper.moment(), "".into())
+        };
+        match self.broker.commit(vec![record], Route::Known).await {
+            PublishResult::Committed(outcomes) | PublishResult::Forwarded(outcomes)
+                if outcomes == [PublishOutcome::Revoked] =>
+            {
+                Ok(true)
+            }
+            PublishResult::NotLeader | PublishResult::Unreachable(_) => Err(AccessError::NotLeader.into()),
+            PublishResult::NoRoom => Err(RevokeError::NoRoom),
+            _ => Err(RevokeError::Unconfirmed),
+        }
+    }
+
+    /// Returns the sender of every record that this session submits for its user.
+    pub(super) fn sender(&self) -> Option<Sender> {
+        self.memory.sender.get().copied()
+    }
+
+    /// Commits records with this session's sender.
+    pub(super) async fn commit(&self, mut records: Vec<Record>, route: Route) -> PublishResult {
+        for record in &mut records {
+            record.sender = self.sender();
+        }
+        self.broker.commit(records, route).await
+    }
+
+    fn user_hash(&self) -> u16 {
+        let [low, high, ..] = crc32c::crc32c(self.user().unwrap_or_default().as_bytes()).to_le_bytes();
+        u16::from_le_bytes([low, high])
+    }
+}

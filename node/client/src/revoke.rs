@@ -1,0 +1,43 @@
+//! Revokes the lost connections before a change is sent. So once a call has succeeded, none of its earlier attempts takes
+//! effect, however long a frozen node or the network keeps it. That needs log format 5.
+
+use tokio::time::{Instant, timeout_at};
+use wiber_protocol::{
+    line::{ConnectionCommand, WorkReply},
+    revocation::MAX_REVOKED_NAMES,
+};
+
+use crate::{Inner, reasons::Reason};
+
+impl Inner {
+    /// Revokes the lost connections through `node`. After an error, the caller must not send its change.
+    pub(crate) async fn revoke_lost(&self, node: usize, until: Instant) -> Result<(), Reason> {
+        if self.dialer.lost.names().is_empty() {
+            return Ok(());
+        }
+        let until = until.min(Instant::now() + self.options.attempt_timeout);
+        // The box keeps this rare request out of the memory of every call.
+        let revoked = Box::pin(timeout_at(until, self.revoke_at(node))).await;
+        revoked.unwrap_or_else(|_| Err(Reason::no_answer_in_time()))
+    }
+
+    async fn revoke_at(&self, node: usize) -> Result<(), Reason> {
+        let node = self.nodes.get(node);
+        let _turn = node.revocation_turn.acquire().await;
+        let lost: Vec<_> = self.dialer.lost.names().iter().copied().collect();
+        for names in lost.chunks(MAX_REVOKED_NAMES) {
+            let mut line = Vec::new();
+            ConnectionCommand::Revoke(names.to_vec()).write(&mut line);
+            let reply = node.publishes.ask(line.into(), None).await?.reply;
+            // A cluster with an older node has an older log format.
+            if !matches!(WorkReply::parse(&reply), Some(WorkReply::Revoked(_))) && reply != "ERR unknown" {
+                return Err(Reason::said(&reply));
+            }
+            self.dialer
+                .lost
+                .names()
+                .retain(|name| names.binary_search(name).is_err());
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,49 @@
+//! A simulated program that gives up its attempts early, so that many copies of its calls are under way.
+
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+
+use tokio::time::sleep;
+use wiber_client::{ClientOptions, GroupSetup, WorkError};
+use wiber_protocol::revocation::REVOCATIONS_FORMAT;
+
+use super::Program;
+use crate::{clients::Clients, say, topic_names::CALLS};
+
+impl Clients {
+    pub(super) fn start_calls(&self) {
+        let options = ClientOptions {
+            attempt_timeout: Duration::from_millis(100),
+            ..ClientOptions::default()
+        };
+        tokio::spawn(self.program_with("wonce", 0, options).count_calls());
+    }
+}
+
+impl Program {
+    /// Sets a group's `max_deliveries` to the number of each call. Begins once the log has the format for revocations.
+    async fn count_calls(self) {
+        self.clients.busy.fetch_add(1, Relaxed);
+        let group = self.client.group(CALLS, "g").deadline(Duration::from_secs(2));
+        let mut number = 0;
+        while !self.clients.is_winding_down() {
+            sleep(self.dice.pause(20, 300)).await;
+            if self.oracle().log_format() < REVOCATIONS_FORMAT {
+                continue;
+            }
+            number += 1;
+            let result = group.set(&GroupSetup::new().max_deliveries(number)).await;
+            say!(
+                self.world(),
+                self.name,
+                "call {number}: {:?}",
+                result.as_ref().map(drop)
+            );
+            match result {
+                Ok(_) => self.oracle().call_succeeded(number.into()),
+                Err(WorkError::Unknown(_) | WorkError::Unavailable(_)) => {}
+                Err(error) => self.fail(&error.to_string()),
+            }
+        }
+        self.clients.busy.fetch_sub(1, Relaxed);
+    }
+}

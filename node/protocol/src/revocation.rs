@@ -1,0 +1,123 @@
+//! Revoking a connection, so that no copy of a repeated request takes effect later.
+//!
+//! A client that gets no answer repeats its request elsewhere. The first copy may still wait in a frozen node or in the
+//! network. So a client names each connection on which it changes something, and revokes that name before it repeats a
+//! request. A record carries its connection as a [`Sender`], and `apply` refuses the records of revoked ones.
+//!
+//! ```text
+//! sender     = user: u16 · name: u64 · opened_index: varint
+//! revocation = user: u16 · is_urgent: flag · count: varint · { name: u64 }*
+//! ```
+
+use std::{fmt, num::NonZeroU64, str::FromStr};
+
+use bytes::{BufMut, BytesMut};
+
+use crate::codec::{DecodeError, Reader, put_varint};
+
+/// The first log format with senders and revocations.
+pub const REVOCATIONS_FORMAT: u32 = 5;
+/// Maximum number of names in one revocation. A client with more sends several.
+pub const MAX_REVOKED_NAMES: usize = 1_000;
+/// The reason of the `ERR unavailable` that answers each change on a revoked connection.
+pub const REVOKED_REASON: &str = "this connection is revoked, so nothing was changed: open a new one";
+/// The header of `POST /import` that names the request like a connection: a name, a space, and a [`Sender::opened_index`].
+pub const HEADER_CONNECTION: &str = "wiber-connection";
+/// The header of `POST /import` with the names to revoke first, separated by spaces.
+pub const HEADER_REVOKE: &str = "wiber-revoke";
+
+/// The random name that a client gives one of its connections. Its text is 16 hexadecimal digits.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct ConnectionName(NonZeroU64);
+
+/// A text that is no [`ConnectionName`].
+#[derive(Debug, thiserror::Error)]
+#[error("the name of a connection is 16 hexadecimal digits, which are not all 0")]
+pub struct BadName;
+
+impl ConnectionName {
+    pub fn from_random(number: u64) -> Self {
+        Self(NonZeroU64::new(number).unwrap_or(NonZeroU64::MIN))
+    }
+
+    pub fn put(self, out: &mut BytesMut) {
+        out.put_u64_le(self.0.get());
+    }
+
+    pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let name = NonZeroU64::new(reader.u64("connection name")?);
+        name.map(Self)
+            .ok_or(DecodeError::unknown("connection name", 0_u8))
+    }
+}
+
+impl fmt::Display for ConnectionName {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{:016x}", self.0)
+    }
+}
+
+impl FromStr for ConnectionName {
+    type Err = BadName;
+
+    fn from_str(text: &str) -> Result<Self, BadName> {
+        let is_digits = text.len() == 16 && text.bytes().all(|byte| byte.is_ascii_hexdigit());
+        let number = u64::from_str_radix(text, 16).ok().filter(|_| is_digits);
+        number.and_then(NonZeroU64::new).map(Self).ok_or(BadName)
+    }
+}
+
+/// The named connection on which a request arrived.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Sender {
+    /// A hash of the user's name. Each user revokes only its own connections.
+    pub user: u16,
+    pub name: ConnectionName,
+    /// A log index that was committed before the client sent its first change. Any revocation of the name comes after it.
+    pub opened_index: u64,
+}
+
+impl Sender {
+    pub(crate) fn put(self, out: &mut BytesMut) {
+        out.put_u16_le(self.user);
+        self.name.put(out);
+        put_varint(out, self.opened_index);
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            user: reader.u16("sender's user")?,
+            name: ConnectionName::read(reader)?,
+            opened_index: reader.varint("sender's first index")?,
+        })
+    }
+}
+
+/// A request to refuse all later records of some connections.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Revocation {
+    /// See [`Sender::user`].
+    pub user: u16,
+    /// Whether the user may delete records. A full disk then takes the revocation like the deletion that may wait for it.
+    pub is_urgent: bool,
+    pub names: Vec<ConnectionName>,
+}
+
+impl Revocation {
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        out.put_u16_le(self.user);
+        out.put_u8(self.is_urgent.into());
+        put_varint(out, self.names.len() as u64);
+        for name in &self.names {
+            name.put(out);
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        Ok(Self {
+            user: reader.u16("revoking user")?,
+            is_urgent: reader.flag("urgency of a revocation")?,
+            names: reader.list("revoked names", ConnectionName::read)?,
+        })
+    }
+}

@@ -1,0 +1,154 @@
+//! The revoked connections, whose records `apply` refuses ([`wiber_protocol::revocation`]).
+//!
+//! A node can be frozen for any time, so no name may simply be dropped. When there are too many, the older names of one user are
+//! replaced by a log index, and every connection of this user that was opened before that index counts as revoked. That includes
+//! the forgotten ones, because a connection is opened before its revocation. It also includes some that are still in use. Their
+//! clients learn that nothing was changed, and connect again.
+//!
+//! The user with the most names forgets. So a user who revokes without end costs no other user a connection.
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut, BytesMut};
+use wiber_protocol::{
+    codec::{DecodeError, Reader, put_varint},
+    revocation::{ConnectionName, Revocation, Sender},
+};
+
+use crate::mutant::{self, Mutant};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Revocations {
+    /// By [`Sender::user`].
+    users: BTreeMap<u16, OfUser>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct OfUser {
+    /// The revocations up to this log entry are forgotten.
+    forgotten_index: u64,
+    /// Each revoked name, with the log entry that revoked it.
+    names: BTreeMap<ConnectionName, u64>,
+}
+
+impl OfUser {
+    /// Forgets at least half of the names. Larger steps keep the cost of a revocation constant.
+    fn forget_older_half(&mut self) {
+        let mut indexes: Vec<u64> = self.names.values().copied().collect();
+        let middle = (indexes.len() - 1) / 2;
+        let last = *indexes.select_nth_unstable(middle).1;
+        assert!(
+            last >= self.forgotten_index,
+            "a revocation is older than a forgotten one"
+        );
+        self.names.retain(|_, index| *index > last);
+        self.forgotten_index = last;
+    }
+}
+
+impl Revocations {
+    /// Returns whether the records of `sender` must be refused.
+    pub(crate) fn covers(&self, sender: Sender) -> bool {
+        let covers = |user: &OfUser| {
+            sender.opened_index < user.forgotten_index || user.names.contains_key(&sender.name)
+        };
+        self.users.get(&sender.user).is_some_and(covers) && !mutant::is_broken(Mutant::RevokedSenderApplied)
+    }
+
+    /// Returns whether a revocation of this name is remembered.
+    pub fn has(&self, user: u16, name: ConnectionName) -> bool {
+        self.users
+            .get(&user)
+            .is_some_and(|user| user.names.contains_key(&name))
+    }
+
+    /// Applies the revocation in the entry `log_index`. Afterwards, all users together have at most `max_names`.
+    pub(crate) fn revoke(&mut self, revocation: &Revocation, log_index: u64, max_names: usize) {
+        let names = &mut self.users.entry(revocation.user).or_default().names;
+        for name in &revocation.names {
+            names.entry(*name).or_insert(log_index);
+        }
+        while self.users.values().map(|user| user.names.len()).sum::<usize>() > max_names
+            && let Some(largest) = self.users.values_mut().max_by_key(|user| user.names.len())
+        {
+            largest.forget_older_half();
+        }
+    }
+
+    pub(crate) fn put(&self, out: &mut BytesMut) {
+        put_varint(out, self.users.len() as u64);
+        for (hash, user) in &self.users {
+            out.put_u16_le(*hash);
+            put_varint(out, user.forgotten_index);
+            put_varint(out, user.names.len() as u64);
+            for (name, index) in &user.names {
+                name.put(out);
+                put_varint(out, *index);
+            }
+        }
+    }
+
+    pub(crate) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
+        let name =
+            |reader: &mut Reader| Ok((ConnectionName::read(reader)?, reader.varint("revocation index")?));
+        let users = reader.list("revoking users", |reader| {
+            let hash = reader.u16("revoking user")?;
+            let user = OfUser {
+                forgotten_index: reader.varint("forgotten revocations")?,
+                names: reader.list("revoked names", name)?.into_iter().collect(),
+            };
+            Ok((hash, user))
+        })?;
+        Ok(Self {
+            users: users.into_iter().collect(),
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const MAX_NAMES: usize = 8;
+
+    fn sender(user: u16, name: u64, opened_index: u64) -> Sender {
+        Sender {
+            user,
+            name: ConnectionName::from_random(name),
+            opened_index,
+        }
+    }
+
+    fn revoke(all: &mut Revocations, Sender { user, name, .. }: Sender, log_index: u64) {
+        let revocation = Revocation {
+            user,
+            is_urgent: false,
+            names: vec![name],
+        };
+        all.revoke(&revocation, log_index, MAX_NAMES);
+    }
+
+    #[test]
+    fn a_connection_stays_revoked_after_its_name_is_forgotten() {
+        let mut all = Revocations::default();
+        for index in 1..100 {
+            revoke(&mut all, sender(1, index, index - 1), index);
+            assert!((1..=index).all(|name| all.covers(sender(1, name, name - 1))));
+            assert!(!all.covers(sender(1, 1_000, index)), "a new connection works");
+            assert!(all.users[&1].names.len() <= MAX_NAMES);
+        }
+        let mut out = BytesMut::new();
+        all.put(&mut out);
+        assert_eq!(Revocations::read(&mut Reader::new(out.freeze())), Ok(all));
+    }
+
+    #[test]
+    fn no_user_revokes_the_connections_of_another_by_their_names_or_by_a_flood() {
+        let (mut all, lost, in_use) = (Revocations::default(), sender(2, 7, 0), sender(2, 8, 0));
+        revoke(&mut all, lost, 1);
+        for index in 2..100 {
+            revoke(&mut all, sender(1, index, 0), index);
+        }
+        assert!(all.covers(lost) && !all.covers(in_use));
+    }
+}

@@ -1,0 +1,155 @@
+//! Tests `CONNECTION` and `REVOKE`. A command on a revoked connection stands for the copy that a frozen node has kept.
+
+use bytes::BytesMut;
+use wiber_net::admin;
+use wiber_protocol::{
+    import::{Request, Step},
+    put,
+    revocation::{HEADER_CONNECTION, HEADER_REVOKE, REVOKED_REASON},
+};
+
+use super::one;
+use crate::support::{cluster::Cluster, conn::Conn, rows::record};
+
+const NAME: &str = "00000000000000a1";
+
+fn named(cluster: &Cluster, at: usize, name: &str) -> Conn {
+    let mut conn = cluster.conn(at);
+    conn.check(&format!("CONNECTION {name}"), "OK named true");
+    conn
+}
+
+#[test]
+fn no_change_of_a_revoked_connection_takes_effect() {
+    let cluster = Cluster::start(3);
+    let (leader, follower) = (cluster.wait_for_leader(), cluster.follower());
+    for command in [
+        "QUEUE q --lanes 1",
+        "PUBLISH q 1 --key dead\nx",
+        "PUBLISH q 1 --key running\nx",
+        "PUBLISH q 1 --key waiting\nx",
+        "PUBLISH q 1 --id later --delay 3600000\nx",
+        "SCHEDULE s --topic q --every 3600000",
+    ] {
+        cluster.await_answer(leader, command, "OK ");
+    }
+    let mut other = cluster.conn(leader);
+    let [dead, running] = [(); 2].map(|()| {
+        let job = record(&other.ask("PULL q workers --wait 10000"));
+        other.expect("OK pulled 1");
+        job["receipt"].as_str().expect("a receipt").to_owned()
+    });
+    other.check(&format!("REJECT q workers --receipt {dead}"), "OK rejected 1");
+    let before = other.ask("JOBS q workers");
+
+    let lost = [(leader, NAME), (follower, "00000000000000a2")].map(|(at, name)| named(&cluster, at, name));
+    other.check(&format!("REVOKE {NAME} 00000000000000a2"), "OK revoked true");
+    let refusal = format!("ERR unavailable {REVOKED_REASON}");
+    for mut conn in lost {
+        assert!(conn.reads_strongly("q"), "a revoked connection still reads");
+        for command in [
+            "PUB q x",
+            "PUBLISH new 1 --id m\nx",
+            "TOPIC q --purge",
+            "TOPIC q --delete",
+            "CANCEL q later",
+            "QUEUE q --max-deliveries 3",
+            "GROUP q workers --set --backoff 5",
+            "GROUP q workers --seek 9",
+            "GROUP q workers --since 1",
+            "GROUP q workers --delete",
+            "SUBSCRIBE q --group new",
+            "PULL q workers",
+            "ACK q workers 2",
+            &format!("NACK q workers --receipt {running}"),
+            "PAUSE q workers",
+            "LANE q workers --lane waiting --paused yes",
+            "CANCEL q workers --key waiting",
+            "RUN q workers --all",
+            "DISMISS q workers",
+            "REDRIVE q workers --all",
+            "SCHEDULE s --topic q --every 1000",
+            "SCHEDULE s --delete",
+        ] {
+            assert_eq!(conn.ask(command), refusal, "{command}");
+        }
+        for head in ["BATCH 2", &format!("BATCH 2 --ack q workers --receipt {running}")] {
+            conn.check(&format!("{head}\nPUBLISH q 1\nx\nPUBLISH q 1\ny"), "OK batch 2");
+            assert_eq!([conn.line(), conn.line()], [refusal.as_str(); 2], "{head}");
+        }
+    }
+    let states = |jobs: &str| {
+        jobs.split("\"state\":")
+            .skip(1)
+            .map(|rest| rest[..6].to_owned())
+            .collect::<Vec<_>>()
+    };
+    assert_eq!(states(&before).len(), 3);
+    assert_eq!(states(&other.ask("JOBS q workers")), states(&before));
+    named(&cluster, follower, "00000000000000a3").check("PAUSE q workers", "OK paused true");
+}
+
+#[test]
+fn a_revocation_outlives_a_restart() {
+    let mut cluster = one();
+    cluster.publish_surely("t", "1");
+    cluster.await_answer(0, &format!("REVOKE {NAME}"), "OK revoked true");
+    cluster.kill_all();
+    cluster.start();
+    cluster.publish_surely("t", "2");
+    let mut conn = named(&cluster, 0, NAME);
+    conn.check("CONNECTION 00000000000000a2", "OK named false");
+    conn.check("PUB t x", &format!("ERR unavailable {REVOKED_REASON}"));
+    for wrong in [
+        "CONNECTION a1",
+        "CONNECTION 0000000000000000",
+        "REVOKE",
+        "REVOKE +0000000000000a1",
+    ] {
+        assert!(conn.ask(wrong).starts_with("ERR usage: "), "{wrong}");
+    }
+}
+
+#[test]
+fn a_revocation_does_not_switch_the_log_format_and_works_after_the_switch() {
+    let mut cluster = Cluster::of(1);
+    cluster.start_node_with(0, &["--first-log-format", "4"]);
+    cluster.publish_surely("t", "1");
+    let mut conn = named(&cluster, 0, NAME);
+    conn.check(&format!("REVOKE {NAME}"), "OK revoked false");
+    assert!(conn.ask("PUB t x").starts_with("OK published "));
+    cluster.await_log_format(4);
+    cluster.switch_format();
+    conn.check(&format!("REVOKE {NAME}"), "OK revoked true");
+    conn.check("PUB t x", &format!("ERR unavailable {REVOKED_REASON}"));
+}
+
+#[test]
+fn a_step_of_an_import_is_refused_once_its_repetition_has_revoked_it() {
+    let cluster = one();
+    cluster.publish_surely("t", "1");
+    let send = |step, header, value: &str| {
+        let (stream, mut body) = ("S".to_owned(), BytesMut::new());
+        let created_us = 1;
+        put!(
+            &mut body,
+            Request {
+                stream,
+                created_us,
+                step
+            }
+        );
+        let mut request = admin::post_bytes("/import", body.freeze());
+        request
+            .headers_mut()
+            .insert(header, value.try_into().expect("a header"));
+        cluster.ask_admin(0, request).expect("an answer")
+    };
+    let config = r#"{"name":"S","subjects":["s"]}"#.to_owned();
+    let (code, text) = send(Step::Begin { config }, HEADER_REVOKE, NAME);
+    assert_eq!(code, 200, "{text}");
+    let (code, text) = send(Step::Discard, HEADER_CONNECTION, &format!("{NAME} 0"));
+    assert!(code == 503 && text.contains(REVOKED_REASON), "{code} {text}");
+    assert_eq!(send(Step::Discard, HEADER_CONNECTION, NAME).0, 400);
+    assert!(cluster.conn(0).ask("TOPICS S").starts_with("TOPIC "));
+}
