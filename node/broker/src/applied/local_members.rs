@@ -25,7 +25,9 @@ pub(crate) struct LocalMember {
     pub sent: AtomicU64,
     /// Whether this node has ended the membership.
     pub is_dismissed: AtomicBool,
-    /// Whether the client takes no further records.
+    /// Whether the client has asked for no further records.
+    pub has_drained: AtomicBool,
+    /// Whether it does not even take those that are on their way.
     pub has_stopped: AtomicBool,
 }
 

@@ -15,6 +15,9 @@ const CONFIRMED_FOR: Duration = Duration::from_millis(5);
 const PING_PAUSES: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
 const PINGED_FOR: Duration = Duration::from_millis(1_500);
 
+/// See [`wiber_state::Holder::ends`].
+type Ends = (u64, u64);
+
 /// The signs of life that a worker gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Habit {
@@ -34,8 +37,10 @@ struct Signs {
     /// The numbers of the last delivery that was sent, and of the last one that has reached the worker.
     sent: u64,
     reached: u64,
-    /// The member's number of ended deliveries, and the group's deadline, when they were last seen.
-    ended: u64,
+    /// When the worker last sent a command.
+    spoke: Option<Instant>,
+    /// The member's deliveries, and the group's deadline, when they were last seen.
+    ended: Ends,
     ack_timeout_ms: u64,
 }
 
@@ -44,9 +49,10 @@ impl Signs {
         (self.heard, self.reached) = (Some(now), self.sent);
     }
 
-    /// Answers come on other connections, so they show only in the group's state.
-    fn follow_answers(&mut self, ended: u64, now: Instant) {
-        if std::mem::replace(&mut self.ended, ended) != ended && self.habit == Habit::Pings {
+    /// Answers come on other connections, so they show only in the group's state: as deliveries that end without a timeout.
+    fn follow_answers(&mut self, ended: Ends, now: Instant) {
+        let before = std::mem::replace(&mut self.ended, ended);
+        if self.habit == Habit::Pings && ended.0 != before.0 && ended.1 == before.1 {
             self.hear(now);
         }
     }
@@ -63,6 +69,7 @@ impl Contact {
     /// Notes a `PING`, or the `HOLD` from which the first pause counts.
     pub(super) fn note_ping(&self, now: Instant) {
         let mut signs = self.signs.lock();
+        signs.spoke = Some(now);
         if signs.habit == Habit::Silent
             && signs
                 .heard
@@ -77,12 +84,12 @@ impl Contact {
 
     pub(super) fn note_taken(&self, now: Instant) {
         let mut signs = self.signs.lock();
-        signs.habit = Habit::Confirms;
+        (signs.habit, signs.spoke) = (Habit::Confirms, Some(now));
         signs.hear(now);
     }
 
-    /// Notes that the deliveries up to the number `last` are being sent. So many deliveries of the member have `ended`.
-    pub(super) fn note_sent(&self, last: u64, ended: u64, ack_timeout_ms: u64, now: Instant) {
+    /// Notes that the deliveries up to the number `last` are being sent.
+    pub(super) fn note_sent(&self, last: u64, ended: Ends, ack_timeout_ms: u64, now: Instant) {
         let mut signs = self.signs.lock();
         signs.follow_answers(ended, now);
         signs.sent = last;
@@ -99,11 +106,21 @@ impl Contact {
         }
     }
 
-    /// Returns the number of the last delivery that has reached the worker, or `None` if the worker does not tell.
-    pub(super) fn reached(&self, ended: u64, now: Instant) -> Option<u64> {
+    /// Returns the number of the delivery after which jobs may be given back, because they have not reached the worker. The member's
+    /// oldest job has the delivery `oldest`.
+    pub(super) fn reached(&self, oldest: u64, ended: Ends, now: Instant) -> Option<u64> {
         let mut signs = self.signs.lock();
         signs.follow_answers(ended, now);
-        (signs.habit != Habit::Silent).then_some(signs.reached)
+        match signs.habit {
+            Habit::Silent => None,
+            // Its handler may only block it. Such a worker would still run the jobs that were given back meanwhile.
+            Habit::Pings if oldest <= signs.reached => None,
+            Habit::Pings | Habit::Confirms => Some(signs.reached),
+        }
+    }
+
+    pub(super) fn has_spoken_since(&self, time: Instant) -> bool {
+        self.signs.lock().spoke > Some(time)
     }
 }
 
@@ -118,22 +135,31 @@ mod tests {
         let contact = Contact::default();
         contact.note_ping(at(0));
         contact.note_ping(at(1));
-        contact.note_sent(1, 0, 1, at(9_000));
-        assert_eq!(contact.reached(0, at(9_000)), None);
+        contact.note_sent(1, (0, 0), 1, at(9_000));
+        assert_eq!(contact.reached(1, (0, 0), at(9_000)), None);
 
         contact.note_ping(at(10_000));
         contact.note_ping(at(10_500));
-        contact.note_sent(2, 0, 1, at(11_000));
-        contact.note_sent(3, 0, 1, at(13_000));
-        assert_eq!(contact.reached(0, at(14_000)), Some(2));
-        assert_eq!(contact.reached(1, at(15_000)), Some(3));
+        contact.note_sent(2, (1, 0), 1, at(11_000));
+        contact.note_sent(3, (1, 0), 1, at(13_000));
+        assert_eq!(
+            contact.reached(2, (1, 0), at(14_000)),
+            None,
+            "its handler may block it"
+        );
+        assert_eq!(
+            contact.reached(3, (2, 2), at(14_000)),
+            Some(2),
+            "a timeout is no sign of life"
+        );
+        assert_eq!(contact.reached(4, (3, 2), at(15_000)), Some(3));
 
         contact.note_taken(at(16_000));
-        contact.note_sent(4, 1, 1, at(16_004));
+        contact.note_sent(4, (3, 2), 1, at(16_004));
         contact.note_ping(at(16_050));
-        contact.note_sent(5, 2, 1, at(16_051));
-        assert_eq!(contact.reached(2, at(17_000)), Some(4));
+        contact.note_sent(5, (3, 2), 1, at(16_051));
+        assert_eq!(contact.reached(4, (3, 2), at(17_000)), Some(4));
         contact.note_taken(at(18_000));
-        assert_eq!(contact.reached(2, at(18_000)), Some(5));
+        assert_eq!(contact.reached(4, (3, 2), at(18_000)), Some(5));
     }
 }

@@ -2,8 +2,8 @@
 //!
 //! A worker cannot extend while a handler blocks its event loop, or holds the lock of its interpreter. Its connection still shows
 //! that it lives. But a frozen process has a connection, too. So a job that has not reached its worker in time (`contact.rs`) goes
-//! back without losing an attempt, as soon as the group has another worker. The member then gets no further jobs, and ends with
-//! the last one that it has. Its worker joins again when it runs.
+//! back without losing an attempt, as soon as the group has another worker. The member then gets no further jobs until its
+//! worker runs again. If it has no job left, the membership ends, and the worker joins again.
 
 use std::{
     collections::BTreeMap,
@@ -12,8 +12,8 @@ use std::{
 };
 
 use tokio::time::{Instant, timeout};
-use wiber_protocol::work_op::{Verdict, WorkAction};
-use wiber_state::{Consumer, Grant, Holder, Key};
+use wiber_protocol::work_op::{Joiner, Verdict, WorkAction};
+use wiber_state::{Consumer, Grant, Holder, Key, State};
 
 use super::{contact::Contact, jobs::JobReader};
 use crate::{applied::local_members::LocalMember, replica::Replica};
@@ -41,7 +41,8 @@ struct Seen {
     /// For each delivery, when it was first seen and last extended.
     jobs: BTreeMap<u64, (Instant, Instant)>,
     ack_timeout: Option<Duration>,
-    has_given_back: bool,
+    /// When this task has drained the member, and on which terms that had joined.
+    drained: Option<(Instant, Joiner)>,
 }
 
 impl Holding {
@@ -57,14 +58,14 @@ impl Holding {
                     return;
                 };
                 let pause = ack_timeout(group) / LOOKS_PER_TIMEOUT;
-                (self.look(group, member, state.clock_ms, &mut seen), pause)
+                let mut actions = self.extend(group, member, &mut seen);
+                actions.extend(self.follow_worker(group, member, &state, &mut seen));
+                (actions, pause)
             };
             if !actions.is_empty() {
                 self.replica.local_members.post_all(&self.key, actions);
             }
-            if seen.has_given_back && seen.jobs.is_empty() {
-                self.local.dismiss();
-            }
+
             // Both endings lead to the next look.
             _ = timeout(
                 pause.min(LONGEST_PAUSE),
@@ -74,8 +75,8 @@ impl Holding {
         }
     }
 
-    /// Returns what must be committed for the member's jobs.
-    fn look(&self, group: &Consumer, member: &Holder, clock_ms: u64, seen: &mut Seen) -> Vec<WorkAction> {
+    /// Returns the extensions that are due.
+    fn extend(&self, group: &Consumer, member: &Holder, seen: &mut Seen) -> Vec<WorkAction> {
         let (now, ack_timeout) = (Instant::now(), ack_timeout(group));
         // A job keeps the deadline of the old setting until it is extended.
         let is_retimed =
@@ -98,17 +99,56 @@ impl Holding {
             seen.jobs.insert(grant.sequence, (first, extended));
         }
 
-        let reached = self.contact.reached(member.ended_count(), now);
-        let patience = ack_timeout.clamp(SHORTEST_PATIENCE, LONGEST_PATIENCE);
-        let is_late = |grant: Grant| now - seen.jobs[&grant.sequence].0 >= patience;
-        let unreached = || reached.into_iter().flat_map(|last| group.handouts(member, last));
-        if unreached().next().is_some_and(is_late) && group.has_other_worker(self.token, clock_ms) {
-            seen.has_given_back = true;
-            self.local.has_stopped.store(true, Relaxed);
-            actions.extend(unreached().map(|grant| reader.answer(&grant, Verdict::Unsent)));
-            actions.push(WorkAction::Drain { token: self.token });
-        }
         actions
+    }
+
+    /// Gives back the jobs that have not reached the worker, and drains the member until the worker runs again.
+    fn follow_worker(
+        &self,
+        group: &Consumer,
+        member: &Holder,
+        state: &State,
+        seen: &mut Seen,
+    ) -> Vec<WorkAction> {
+        let now = Instant::now();
+        let Some(oldest) = seen.jobs.keys().next() else {
+            if seen.drained.is_some() {
+                self.local.dismiss();
+            }
+            return Vec::new();
+        };
+        let reached = self.contact.reached(*oldest, member.ends(), now);
+        let unreached: Vec<_> = reached
+            .into_iter()
+            .flat_map(|last| group.handouts(member, last))
+            .collect();
+        let patience = ack_timeout(group).clamp(SHORTEST_PATIENCE, LONGEST_PATIENCE);
+        let is_late = |grant: &Grant| now - seen.jobs[&grant.sequence].0 >= patience;
+        if unreached.first().is_some_and(is_late) && group.has_other_worker(self.token, state.clock_ms) {
+            let joiner = seen
+                .drained
+                .take()
+                .map_or_else(|| member.joiner(), |(_, joiner)| joiner);
+            seen.drained = Some((now, joiner));
+            let reader = JobReader::new(&self.replica, &self.key, group.id);
+            let unsent = unreached
+                .iter()
+                .map(|grant| reader.answer(grant, Verdict::Unsent));
+            return unsent.chain([WorkAction::Drain { token: self.token }]).collect();
+        }
+        // Before log format 5, a drain is final.
+        let can_resume = state.log_format() >= 5 && !self.local.has_drained.load(Relaxed);
+        match seen
+            .drained
+            .take_if(|(since, _)| can_resume && self.contact.has_spoken_since(*since))
+        {
+            // The member stays noted as drained until the state shows otherwise, because a post can be dropped.
+            Some((since, joiner)) if !member.is_responsive() || self.replica.local_members.has_posts() => {
+                seen.drained = Some((since, joiner.clone()));
+                vec![WorkAction::Join(joiner)]
+            }
+            _ => Vec::new(),
+        }
     }
 }
 

@@ -135,6 +135,7 @@ impl Membership {
 
     /// Asks for no further records, without waiting for the commit.
     pub fn drain(&self) {
+        self.local.has_drained.store(true, Relaxed);
         self.replica
             .local_members
             .post(&self.key, WorkAction::Drain { token: self.token });
@@ -148,6 +149,7 @@ impl Membership {
             return false;
         };
         self.taken = self.taken.min(taken);
+        self.local.has_drained.store(true, Relaxed);
         self.local.has_stopped.store(true, Relaxed);
         let untaken = self.answers(&Verdict::Unsent, |delivery| delivery > self.taken);
         // Before log format 4, a returned record makes room for another one. So the drain comes last.
@@ -310,7 +312,7 @@ impl Feed {
             group.is_some_and(|group| group.held_by(self.token, offset) == Some(delivery))
         });
         if let Some(member) = group.and_then(|group| group.holder(self.token)) {
-            (self.contact).note_sent(self.read, member.ended_count(), ack_timeout_ms, Instant::now());
+            (self.contact).note_sent(self.read, member.ends(), ack_timeout_ms, Instant::now());
         }
         let (local, last) = (self.local.clone(), self.read);
         Ok((jobs, Box::new(move || _ = local.sent.fetch_max(last, Relaxed))))

@@ -85,7 +85,11 @@ class Lease:
             await self._cluster.ask(line("EXTEND", self._job.topic, GROUP, receipt=receipt))
         except WiberError as error:
             log.debug("cannot extend %s before its start: %s", self._name, error)
-            return isinstance(error, Refused) and error.code == "receipt_expired" and receipt == self._receipt
+            if isinstance(error, Refused) and error.code == "cancelled":
+                # The job keeps its key until it is answered.
+                self._job._stop(JobCancelled("the job was cancelled"))
+                return False
+            return isinstance(error, Refused) and error.code in _OVER and receipt == self._receipt
         return False
 
     async def _work(self, places: asyncio.Semaphore, call: Callable[[Job], Future[Ended]]) -> BaseException | None:

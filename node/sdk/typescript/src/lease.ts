@@ -78,7 +78,10 @@ export class Lease {
       return false;
     } catch (error) {
       log.info(`cannot extend ${this.#name} before its start: ${error}`);
-      return codeOf(error) === "receipt_expired" && receipt === this.delivery.receipt;
+      if (codeOf(error) !== "cancelled") return OVER.includes(codeOf(error)) && receipt === this.delivery.receipt;
+      // The job keeps its key until it is answered.
+      this.#abort(new JobCancelled("the job was cancelled"));
+      return false;
     }
   }
 

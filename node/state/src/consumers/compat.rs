@@ -74,15 +74,15 @@ impl Era {
         self >= Self::Format4
     }
 
-    /// Whether the attempt of an isolated job ends at its deadline if it has no holder. Otherwise it ends only when the job is the
-    /// first of the isolated ones, and can keep a place of `max_running` from them for ever.
+    /// Whether the attempt of an isolated job without a holder ends at its deadline. Before log format 5, such a job kept its place
+    /// of `max_running` for ever if another isolated job was due earlier.
     pub(crate) fn watches_orphans(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
 
     /// Whether the jobs of a key that run when the order is turned on stay with their workers, and a job that waits for its key
     /// keeps its delay.
-    pub(crate) fn orders_gently(self) -> bool {
+    pub(crate) fn order_keeps_running_jobs(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrderTakesRunningJob)
     }
 
@@ -94,6 +94,17 @@ impl Era {
     /// Whether the settings of a lane also reach the longer lanes that are left from an earlier number of parts. Otherwise these get
     /// them only on a node that restarts.
     pub(crate) fn updates_former_lanes(self) -> bool {
+        self >= Self::Format5
+    }
+
+    /// Whether a member that joins again under its token takes jobs again after a drain.
+    pub(crate) fn resumes_members(self) -> bool {
+        self >= Self::Format5
+    }
+
+    /// Whether a NATS consumer with dead letters always waits for them. Before log format 5, it gave up the messages whose letters
+    /// were due whenever it woke for another deadline.
+    pub(crate) fn awaits_all_letters(self) -> bool {
         self >= Self::Format5
     }
 

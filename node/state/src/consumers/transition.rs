@@ -10,6 +10,7 @@
 //!     └─────────────────────────────── a redrive ────────────────────── dead
 //!
 //!  Ended: from any of these to cancelled or lost. A running job is first Doomed or Deleted, and ends with its attempt.
+//!  A job without a holder, such as a message of a NATS consumer, is never TimedOut: it is Overdue, or simply Delivered again.
 //! ```
 //!
 //! This file says what a transition does to the job itself. The files in `rules/` decide which one happens and compute its
@@ -57,10 +58,10 @@ pub(crate) enum Transition<'a> {
     Reported(Option<&'a str>),
 
     // A job leaves its holder without an answer.
-    /// The deadline has passed. A job that `is_suspect` has its next attempt alone.
+    /// The deadline has passed. The job has its next attempt alone if it `is_isolated`, and is otherwise no longer isolated.
     TimedOut {
         due_ms: u64,
-        is_suspect: bool,
+        is_isolated: bool,
     },
     /// The worker's connection has ended. The job may be the cause.
     Crashed {
@@ -76,7 +77,7 @@ pub(crate) enum Transition<'a> {
     Excused {
         due_ms: u64,
     },
-    /// The time of a running job without a holder is over. It gives up its place of `max_running`, and its share of its key.
+    /// The deadline of a job without a holder has passed. The job stops counting as running.
     Overdue,
 
     // A job waits elsewhere, or for another time.
@@ -175,7 +176,7 @@ impl Transition<'_> {
                     job.due_ms = due_ms;
                 }
             }
-            // A worker that answers has not crashed, so these three end a suspicion.
+            // A worker that answers has not crashed, so these three reset `losses`.
             Self::Nacked { due_ms } => job.fail(Failure::Nacked, due_ms, 0),
             Self::Rejected { due_ms } => job.fail(Failure::Rejected, due_ms, 0),
             Self::Deferred { due_ms } => {
@@ -188,11 +189,11 @@ impl Transition<'_> {
             Self::Stopped => job.failure = Some(Failure::Nacked),
             Self::Reported(error) => job.error = error.map(Into::into),
 
-            Self::TimedOut { due_ms, is_suspect } => {
+            Self::TimedOut { due_ms, is_isolated } => {
                 job.fail(
                     Failure::Timeout,
                     due_ms,
-                    if is_suspect { LOSSES_TO_ISOLATE } else { 0 },
+                    if is_isolated { LOSSES_TO_ISOLATE } else { 0 },
                 );
             }
             Self::Crashed { due_ms } => job.fail(Failure::MemberLeft, due_ms, job.losses.saturating_add(1)),

@@ -474,3 +474,31 @@ fn attempts(ack_timeout_ms: u64, max_deliveries: u64) -> wiber_protocol::setting
     (settings.ack_timeout_ms, settings.max_deliveries) = (ack_timeout_ms, max_deliveries);
     settings
 }
+
+/// Turning on the order makes the consumer wake at the deadline that the last message has, too.
+#[test]
+fn a_new_order_leaves_running_messages_alone_and_each_gets_its_dead_letter() {
+    let mut case = Case::new();
+    let (term, index) = (1, case.state.next_index());
+    let switch = Change::Upkeep(Upkeep::Format(5, ClusterLimits::default()));
+    case.state.apply(LogId { term, index }, 1, &switch);
+    let mut definition = ConsumerDefinition {
+        settings: attempts(100, 1),
+        max_pending: 9,
+        ..worker(&[])
+    };
+    definition.rules.has_dead_letters = true;
+    case.define(definition.clone(), 0);
+    case.fill("aab");
+    assert_eq!(case.deliver().len(), 3);
+    definition.settings.order = wiber_protocol::work::Order::Key;
+    case.define(definition, 0);
+    let counts = case
+        .consumer()
+        .counts(&Key::nats("S", "c"), &case.state.topics, 0, None);
+    assert_eq!(counts.running, 3);
+    case.clock_ms = 100;
+    case.apply(Vec::new());
+    let due: Vec<_> = case.consumer().due_letters(100).map(|due| due.offset).collect();
+    assert_eq!((due, case.consumer().kept_count()), (vec![1, 3], 0));
+}

@@ -82,9 +82,15 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
 
     other.ask("WORK q workers");
     assert_eq!(offset_and_attempt(&other.line()), (2, 1));
+
+    // The worker runs again, and gets jobs beside the one that it has.
+    other.ask("HOLD q workers --for 3600000");
+    other.ask("DRAIN q workers");
+    assert_eq!(frozen.ask("PING"), "PONG");
+    conn.ask("PUB q later");
+    assert_eq!(offset_and_attempt(&frozen.line()), (3, 1));
     let ack = format!("ACK q workers --receipt {}", receipt(&running));
     assert_eq!(conn.ask(&ack), "OK acked q workers 1");
-    assert!(frozen.line().starts_with("ENDED q "));
 }
 
 #[test]

@@ -72,10 +72,12 @@ impl Consumers {
                 return (PublishOutcome::Work(outcome), is_done.then_some(receipt.offset));
             }
             WorkAction::Join(joiner) => self.edit_and_dispatch(key, env, |group, context| {
-                if group.holders.member_count() >= MAX_MEMBERS {
+                let known = group.holders.number_of(joiner.token);
+                if let Some(number) = known.filter(|_| group.era.resumes_members()) {
+                    group.holders.resume(number, joiner);
+                } else if group.holders.member_count() >= MAX_MEMBERS {
                     return WorkOutcome::TooManyMembers;
-                }
-                if group.holders.number_of(joiner.token).is_none() {
+                } else if known.is_none() {
                     group.join(
                         Holder::new(joiner, Some(record.node.clone()), context.now_ms),
                         context.date_ms,

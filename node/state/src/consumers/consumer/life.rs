@@ -1,8 +1,8 @@
-//! Carries out the transitions of jobs. No other file can change a pending job.
+//! Carries out the transitions of jobs. No rule can change a pending job in another way.
 //!
 //! Holders, locks, lanes, ledger, history and meter each know something about a job. If every rule updated them itself, one
 //! rule would forget one of them. So a rule only names a [`Transition`], and [`Consumer::pass`] tells all parts. A new part
-//! that must follow jobs gets one line there.
+//! that must follow jobs gets one line there. Only the changes of many jobs at once, at the end of this file, go past it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -151,7 +151,7 @@ impl Consumer {
         let offsets: Vec<_> = self.pending.keys().copied().collect();
         let mut contested = BTreeSet::new();
         for &offset in &offsets {
-            let is_running = self.era.orders_gently() && self.pending[&offset].is_at_worker();
+            let is_running = self.era.order_keeps_running_jobs() && self.pending[&offset].is_at_worker();
             match self.lock(offset, context.source) {
                 Err(key) if is_running => _ = contested.insert(key),
                 Err(_) => self.pass(offset, Transition::Queued, context),
@@ -200,7 +200,11 @@ impl Consumer {
     /// Lets the job go on that has got the lock of its key.
     fn unqueue(&mut self, offset: Option<u64>, context: &Context<'_>) {
         if let Some((offset, job)) = offset.and_then(|offset| Some((offset, self.pending.get(&offset)?))) {
-            let due_ms = if self.era.orders_gently() { job.due_ms } else { 0 };
+            let due_ms = if self.era.order_keeps_running_jobs() {
+                job.due_ms
+            } else {
+                0
+            };
             self.pass(offset, Transition::Unqueued { due_ms }, context);
         }
     }
@@ -338,8 +342,8 @@ impl Consumer {
         }
     }
 
-    /// Returns whether a running job without a holder could hold up others beyond its deadline. Any other one is the first
-    /// thing that a choice looks at then, or gets its dead letter or its end.
+    /// Returns whether a running job without a holder needs its own timer, because it is isolated or runs out of turn. Every choice
+    /// begins with the other due jobs, so those need none.
     fn needs_watching(&self, offset: u64, job: &Pending) -> bool {
         let is_isolated = job.is_isolated() && !self.pending.is_exhausted(job) && self.era.watches_orphans();
         job.fate.is_none() && (is_isolated || self.backlog.is_out_of_turn(offset))

@@ -61,8 +61,8 @@ pub(crate) struct Backlog {
     /// The jobs that were cancelled while they waited here. Those that the consumer has come to may stay for a while.
     cancelled: BTreeSet<u64>,
     locks: Locks,
-    /// The jobs that run beside others of their keys, because they began before the order was turned on. They are in the queues
-    /// of their locks, which no job has meanwhile.
+    /// The jobs that run beside others of their keys, because they began before the order was turned on. They are listed in the
+    /// queues of their keys. Such a key's lock has no owner until the last of them stops.
     out_of_turn: BTreeSet<u64>,
     /// `None` without lanes and limits.
     lanes: Option<Box<Lanes>>,

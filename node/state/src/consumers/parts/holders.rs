@@ -105,13 +105,24 @@ impl Holder {
         self.silent_since_ms.is_some()
     }
 
-    /// Returns how many of the holder's deliveries have ended, in whatever way.
-    pub fn ended_count(&self) -> u64 {
-        self.received - self.held.len() as u64
+    /// Returns the terms on which the member can join again, to get further jobs after a drain.
+    pub fn joiner(&self) -> Joiner {
+        Joiner {
+            token: self.token,
+            max_in_flight: self.max_in_flight,
+            limit: self.remaining,
+            extends: self.extends,
+            address: None,
+        }
+    }
+
+    /// Returns how many of the holder's deliveries have ended in any way, and the number of the last one that has timed out.
+    pub fn ends(&self) -> (u64, u64) {
+        (self.received - self.held.len() as u64, self.last_timed_out)
     }
 
     /// Returns whether the holder answers, and wants further jobs.
-    pub(crate) fn is_responsive(&self) -> bool {
+    pub fn is_responsive(&self) -> bool {
         !self.is_silent() && self.remaining > 0
     }
 
@@ -326,6 +337,15 @@ impl Holders {
             member.remaining = 0;
             if for_good {
                 member.max_in_flight = 0;
+            }
+        });
+    }
+
+    /// Lets a member that was drained take jobs again. Any other one stays as it is.
+    pub(crate) fn resume(&mut self, number: u64, joiner: &Joiner) {
+        self.edit(number, |member| {
+            if member.max_in_flight == 0 {
+                (member.max_in_flight, member.remaining) = (joiner.max_in_flight, joiner.limit);
             }
         });
     }

@@ -106,8 +106,7 @@ impl Consumer {
 
     /// Ends a change of the consumer. Tells `report` what the topics must know of it.
     pub(crate) fn close_change(&mut self, context: &Context<'_>, mut report: impl FnMut(Ended, u64)) {
-        self.end_watched(context);
-        self.end_fated(context);
+        self.end_unheld(context);
         let (source, Some(ledger)) = (context.source, &mut self.ledger) else {
             return;
         };

@@ -284,6 +284,9 @@ impl Consumer {
 
     /// Gives up the messages whose last attempt has ended, and returns their last deliveries.
     pub(crate) fn give_up(&mut self, context: &Context<'_>) -> Vec<Grant> {
+        if self.definition.rules.has_dead_letters && self.era.awaits_all_letters() {
+            return Vec::new();
+        }
         let due: Vec<_> = self
             .pending()
             .due(Wait::Letter, context.now_ms)

@@ -16,7 +16,6 @@ use crate::{
         context::{Context, Source},
         job::{Fate, Pending, Place},
         key::Kind,
-        parts::pending::Wait,
         transition::Transition,
     },
     mutant::{self, Mutant},
@@ -128,19 +127,5 @@ impl Consumer {
             self.pass(*offset, Transition::Doomed(fate.unwrap_or(Fate::Purged)), context);
         }
         self.lose(offsets, context);
-    }
-
-    /// Ends the jobs with a fate whose workers have answered or run out of time.
-    pub(super) fn end_fated(&mut self, context: &Context<'_>) {
-        if self.pending().first_due(Wait::End, context.now_ms).is_none() {
-            return;
-        }
-        let mut offsets: Vec<_> = self.pending().due(Wait::End, context.now_ms).collect();
-        offsets.sort_unstable();
-        for offset in &offsets {
-            self.pass(*offset, Transition::Revoked, context);
-        }
-        self.lose(&offsets, context);
-        self.schedule_dispatch(context.now_ms);
     }
 }

@@ -4,17 +4,22 @@
 //!
 //! 1. The holder has the deadline (`parts/holders.rs`). Each dispatch sets the group's wake time to the earliest one, and the
 //!    leader appends an entry then, so that the next dispatch calls [`Consumer::expire`].
-//! 2. That names the transition [`Transition::TimedOut`], and [`Consumer::pass`] tells all parts. The attempt has counted since
-//!    its delivery. The receipt stays current until the next one, so a late answer is still accepted.
-//! 3. The job keeps the lock of its key, and waits: for another delivery, for its dead letter after the last attempt, or for
-//!    its end if it was cancelled or deleted meanwhile (`Wait` in `parts/pending.rs`).
-//! 4. The holder keeps its other jobs. It is *silent* until its next answer, and gets fewer new ones (`dispatch.rs`). A silent member
-//!    that normally extends its jobs gets none, and is removed with its last job, because its process must be frozen.
+//! 2. That names the transition [`Transition::TimedOut`], and [`Consumer::pass`] tells all parts. The job frees its place of
+//!    `max_running`. The events, the history and the meter record the timeout.
+//! 3. The attempt has counted since its delivery. The receipt stays current until the next one, so a late answer is accepted.
+//! 4. The job keeps its key locked. Only one that ran out of turn queues for the lock (`consumer/life.rs`).
+//! 5. After its last attempt, the job waits for its dead letter (`letters.rs`). If it was cancelled or deleted meanwhile, it ends.
+//!    Otherwise it is due again, preferably at another holder: at once, or from the attempt `backoff_crashes_from` on after the backoff.
+//! 6. A timeout is no crash, so the job is no longer isolated. Only a job that pulls have often let time out has its last attempt
+//!    alone. If an isolated job times out at a member that does not extend, no waiting job stays isolated.
+//! 7. The holder keeps its other jobs. It is *silent* until its next answer, even a refused one, and gets fewer new jobs
+//!    (`dispatch.rs`). A silent member that normally extends gets none, and is removed with its last job.
 //!
 //! A running job can also have no holder: every message of a NATS consumer, and an *orphan*, whose member the cluster has
-//! removed. Such a job waits for its deadline like for a retry, and is simply delivered again. Where it keeps something from
-//! other jobs, [`Transition::Overdue`] ends its attempt first: a choice by lanes does that for the retries that it finds due, and
-//! [`Consumer::end_watched`] for the jobs that no choice would find.
+//! removed. Such a job waits for its deadline like for a retry, and is simply delivered again. After its last attempt it gets its dead
+//! letter, or a NATS consumer without those gives it up (`nats.rs`). Where the job keeps something from others,
+//! [`Transition::Overdue`] ends its attempt first: a choice by lanes does that for the retries that it finds due, and
+//! [`Consumer::end_unheld`] for the jobs that no choice would find.
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event, jobs::JobState, work::backoff_after, work_op::Parting,
@@ -45,7 +50,7 @@ impl Consumer {
             let attempts = self.attempts(offset);
             let timed_out = Transition::TimedOut {
                 due_ms: context.now_ms + self.crash_delay_ms(offset),
-                is_suspect: is_pull
+                is_isolated: is_pull
                     && attempts >= PULL_TIMEOUTS_TO_ISOLATE
                     && Some(attempts + 1) == self.definition.max_deliveries(),
             };
@@ -59,6 +64,7 @@ impl Consumer {
                 }
             }
         }
+        // A worker that extends its jobs loses all of them only if it is frozen. Older eras have removed it above.
         let frozen = self
             .holders
             .silent()
@@ -74,8 +80,28 @@ impl Consumer {
         self.leave(number, Parting::Dismissed { sent: u64::MAX }, context);
     }
 
+    /// Acts on the deadlines of the jobs without a holder that no choice would find. Every change of a consumer ends with this.
+    pub(super) fn end_unheld(&mut self, context: &Context<'_>) {
+        self.end_watched(context);
+        self.end_fated(context);
+    }
+
+    /// Ends the jobs with a fate whose workers have answered or run out of time.
+    fn end_fated(&mut self, context: &Context<'_>) {
+        if self.pending().first_due(Wait::End, context.now_ms).is_none() {
+            return;
+        }
+        let mut offsets: Vec<_> = self.pending().due(Wait::End, context.now_ms).collect();
+        offsets.sort_unstable();
+        for offset in &offsets {
+            self.pass(*offset, Transition::Revoked, context);
+        }
+        self.lose(&offsets, context);
+        self.schedule_dispatch(context.now_ms);
+    }
+
     /// Ends the attempts of the watched jobs whose deadlines have passed.
-    pub(super) fn end_watched(&mut self, context: &Context<'_>) {
+    fn end_watched(&mut self, context: &Context<'_>) {
         while let Some(offset) = self.pending().first_due(Wait::Deadline, context.now_ms) {
             self.pass(offset, Transition::Overdue, context);
             self.schedule_dispatch(context.now_ms);

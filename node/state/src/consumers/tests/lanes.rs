@@ -443,3 +443,19 @@ fn a_wrong_setting_is_refused() {
         PublishOutcome::Work(WorkOutcome::TooManyLanes)
     );
 }
+
+#[test]
+fn a_lane_that_is_left_from_other_parts_has_the_same_settings_after_a_restart() {
+    let per_ms = 60_000;
+    let mut case = Case::with_lanes("1", |group| {
+        (group.lanes, group.lane_rate) = (Some(2), Some(Some(Rate { count: 1, per_ms })));
+    });
+    case.change(&Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())));
+    assert_eq!(case.take(1), [1]);
+    case.set(|group| group.lanes = Some(1));
+    case.set_lane("n", |lane| lane.max_running = Some(Some(1)));
+    assert_eq!(
+        (case.group().backlog.lane_count(), case.state.check()),
+        (Some(3), Ok(()))
+    );
+}
