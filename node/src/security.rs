@@ -20,8 +20,10 @@ use tokio::sync::watch;
 use wiber_net::tls::{Chain, Connector, Expiry, NodeTls};
 use wiber_protocol::config::{ConfigFile, NodeEntry, TlsDir};
 
+pub(crate) use wiber_net::tls::NO_TLS_ALERT;
+
 pub(crate) use self::{
-    gate::{Caller, Demands, Gate, NO_TLS_ALERT, TLS_START},
+    gate::{Caller, Demands, Gate, TLS_START},
     probes::{SIGNATURE_BYTES, SignedProbes},
     transport::TlsTransport,
     users::Login,

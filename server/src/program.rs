@@ -10,7 +10,10 @@ use crate::{
     reach::announce_tokens,
 };
 
-use wiber_protocol::upkeep::{PIN_VARIABLE, parse_pin};
+use wiber_protocol::{
+    text::without_logins,
+    upkeep::{PIN_VARIABLE, parse_pin},
+};
 use wiber_telemetry::log::LogFormat;
 
 /// The exit code when the gateway cannot start because of invalid arguments, an invalid configuration or a port that is
@@ -33,7 +36,7 @@ pub fn main(commit: &'static str) -> anyhow::Result<ExitCode> {
                 let text = error.to_string();
                 let first = text.split("\n\n").next().unwrap_or_default();
                 let words: Vec<&str> = first.trim_start_matches("error: ").split_whitespace().collect();
-                eprintln!("wiber-gateway: {} (see --help)", words.join(" "));
+                eprintln!("wiber-gateway: {} (see --help)", without_logins(&words.join(" ")));
                 return Ok(ExitCode::from(STARTUP_ERROR));
             }
             Err(help) => help.exit(),

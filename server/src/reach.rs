@@ -30,16 +30,22 @@ pub(crate) struct ReachOptions {
     #[arg(long, env = "WIBER_BIND", value_name = "ADDRESS")]
     bind: Option<Bind>,
     /// URL under which users reach the gateway; required behind a proxy. Every request then needs a token
-    #[arg(long, env = "WIBER_PUBLIC_URL", value_name = "URL")]
+    #[arg(long, env = "WIBER_PUBLIC_URL", hide_env_values = true, value_name = "URL")]
     pub(crate) public_url: Option<PublicUrl>,
     /// Let the pages of this origin use the API with a token, such as `http://localhost:5173` (repeatable)
-    #[arg(long, env = "WIBER_ALLOW_ORIGIN", value_name = "URL", value_delimiter = ',', value_parser = origin)]
+    #[arg(long, env = "WIBER_ALLOW_ORIGIN", hide_env_values = true, value_name = "URL", value_delimiter = ',', value_parser = origin)]
     pub(crate) allow_origin: Vec<String>,
     /// Serve HTTPS with this certificate chain (PEM)
     #[arg(long, env = "WIBER_TLS_CERT", value_name = "FILE", requires = "tls_key")]
     tls_cert: Option<PathBuf>,
     /// Private key of the certificate (PEM)
-    #[arg(long, env = "WIBER_TLS_KEY", value_name = "FILE", requires = "tls_cert")]
+    #[arg(
+        long,
+        env = "WIBER_TLS_KEY",
+        hide_env_values = true,
+        value_name = "FILE",
+        requires = "tls_cert"
+    )]
     tls_key: Option<PathBuf>,
 }
 

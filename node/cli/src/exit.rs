@@ -4,7 +4,7 @@
 
 use std::{fmt::Display, io::Write as _, process::ExitCode};
 
-use wiber_protocol::text::controls_terminal;
+use wiber_protocol::text::{controls_terminal, without_logins};
 
 /// The exit code for a wrong command line or configuration.
 const USAGE_ERROR: u8 = 2;
@@ -81,7 +81,7 @@ pub fn interrupted(progress: impl Display) -> ExitCode {
 }
 
 fn print_error(reason: impl Display) {
-    let line = format!("wiber: {}\n", one_line(&reason.to_string()));
+    let line = format!("wiber: {}\n", without_logins(&one_line(&reason.to_string())));
     // Ignore a write error: if stderr is closed, the exit code still reports the failure.
     let _ = std::io::stderr().write_all(line.as_bytes());
 }

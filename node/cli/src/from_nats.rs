@@ -38,7 +38,7 @@ pub(crate) struct FromNatsOptions {
     #[arg(long, value_name = "NAME", value_delimiter = ',', requires = "from")]
     drop_setting: Vec<String>,
     /// A file with a JWT and its seed, or with the seed of an `NKey`
-    #[arg(long, value_name = "FILE", env = "NATS_CREDS")]
+    #[arg(long, value_name = "FILE", env = "NATS_CREDS", hide_env_values = true)]
     nats_creds: Option<PathBuf>,
     /// Trust this CA instead of the system's
     #[arg(long, value_name = "FILE", env = "NATS_CA")]
@@ -47,7 +47,13 @@ pub(crate) struct FromNatsOptions {
     #[arg(long, value_name = "FILE", env = "NATS_CERT", requires = "nats_key")]
     nats_cert: Option<PathBuf>,
     /// The key of the client certificate
-    #[arg(long, value_name = "FILE", env = "NATS_KEY", requires = "nats_cert")]
+    #[arg(
+        long,
+        value_name = "FILE",
+        env = "NATS_KEY",
+        hide_env_values = true,
+        requires = "nats_cert"
+    )]
     nats_key: Option<PathBuf>,
     /// The domain of `JetStream`
     #[arg(long, value_name = "NAME", requires = "from")]

@@ -42,6 +42,18 @@ impl<T: Serialize> Listing<T> {
         print(&text).map(|_| ())
     }
 
+    /// Like [`Self::print`], but a table has its last column only if an item `needs` it.
+    pub(crate) fn print_with_rare_column(
+        &self,
+        items: &[T],
+        json: bool,
+        needs: fn(&T) -> bool,
+    ) -> anyhow::Result<()> {
+        let count = self.columns.len() - usize::from(!items.iter().any(needs));
+        let columns = &self.columns[..count];
+        Self { columns, ..*self }.print(items, json)
+    }
+
     /// Prints the pages that `next` returns as one list, in bounded memory. A JSON document of several pages has the count
     /// at its end.
     pub(crate) async fn print_pages(
@@ -96,6 +108,7 @@ impl<T: Serialize> Listing<T> {
         let columns = [self.columns, &[Column::text("")]].concat();
         let row = |item| {
             let mut cells = (self.row)(item);
+            cells.truncate(self.columns.len());
             cells.push(Cell::default());
             cells
         };

@@ -8,7 +8,7 @@ use wiber_protocol::{line::JobsCommand, pattern::Pattern, settings::Retention};
 use crate::{
     exit::{UsageError, one_line, usage},
     exit_codes,
-    format::escaped,
+    format::{escaped, zoned_time},
     grid::{Cell, Column},
     groups::settings::described,
     listing::Listing,
@@ -70,6 +70,7 @@ const QUEUES: Listing<Queue> = Listing {
         Column::number("cancelled"),
         Column::number("lost"),
         Column::text("paused"),
+        Column::text("deferred until"),
     ],
     row,
 };
@@ -80,6 +81,7 @@ fn row(queue: &Queue) -> Vec<Cell> {
     let mut cells = vec![Cell::words(&queue.name)];
     cells.extend(numbers.map(|number| Cell::new(number.to_string())));
     cells.push(Cell::yes_or_no(queue.settings.paused));
+    cells.push(Cell::known(queue.deferred_until_ms, zoned_time));
     cells
 }
 
@@ -165,5 +167,5 @@ async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
         let pattern = Pattern::new(pattern)?;
         queues.retain(|queue| pattern.matches(&queue.name));
     }
-    QUEUES.print(&queues, options.json)
+    QUEUES.print_with_rare_column(&queues, options.json, |queue| queue.deferred_until_ms.is_some())
 }

@@ -18,6 +18,7 @@ use wiber_protocol::{
     census::{Census, Doubt},
     config::NodeSpec,
     denial,
+    group_report::DeferredGroup,
     status::{BackupAges, Formation, MemberList, MemberStatus, NodeStatus, Quorum, Role, Standing, Verdict},
 };
 
@@ -225,7 +226,13 @@ fn backup_line(report: &Report<'_>) -> String {
 }
 
 /// Formats the nodes as a table or as a JSON document. The text ends in a line end.
-fn write(report: &Report<'_>, attention: &Attention, json: bool, style: Style) -> anyhow::Result<String> {
+fn write(
+    report: &Report<'_>,
+    attention: &Attention,
+    deferred: &[DeferredGroup],
+    json: bool,
+    style: Style,
+) -> anyhow::Result<String> {
     #[derive(Serialize)]
     struct Document<'a> {
         leader: Option<&'a str>,
@@ -234,6 +241,8 @@ fn write(report: &Report<'_>, attention: &Attention, json: bool, style: Style) -
         nodes: &'a [NodeRow<'a>],
         #[serde(skip_serializing_if = "<[_]>::is_empty")]
         attention: &'a [AttentionItem],
+        #[serde(skip_serializing_if = "<[_]>::is_empty")]
+        deferred: &'a [DeferredGroup],
     }
     Ok(if json {
         let document = Document {
@@ -242,6 +251,7 @@ fn write(report: &Report<'_>, attention: &Attention, json: bool, style: Style) -
             members: report.members.as_ref().map(|members| &members.0[..]),
             nodes: &report.rows,
             attention: &attention.items,
+            deferred,
         };
         escaped(&serde_json::to_string(&document)?) + "\n"
     } else {
@@ -261,6 +271,7 @@ fn write(report: &Report<'_>, attention: &Attention, json: bool, style: Style) -
             + &nats
             + &backup_line(report)
             + &hint.unwrap_or_default()
+            + &attention::deferred_lines(deferred)
             + &attention::lines(attention)
     })
 }
@@ -287,7 +298,13 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
     let attention = attention::Watcher::default();
     let text = |answers: &[NodeAnswer<NodeStatus>]| {
         let report = Report::new(answers);
-        write(&report, &attention.newest(&report), options.json, style)
+        write(
+            &report,
+            &attention.newest(&report),
+            &attention.deferred.borrow(),
+            options.json,
+            style,
+        )
     };
     if options.watch {
         tokio::select! {
@@ -466,6 +483,7 @@ mod tests {
         let text = write(
             &Report::new(&answer),
             &Attention::default(),
+            &[],
             true,
             Style::default(),
         )

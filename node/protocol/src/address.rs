@@ -19,6 +19,13 @@ pub fn parse_list(text: &str) -> Result<Vec<NodeSpec>, AddressError> {
         address: address.to_owned(),
         reason,
     };
+    // The password may contain a separator, so no part of the text is quoted.
+    if text.contains(['@', '?', '=']) {
+        return Err(error(
+            crate::text::HIDDEN,
+            "an address has no login; name the user and the password apart from it",
+        ));
+    }
     let words = text.split(|c: char| c == ',' || c == ';' || c.is_whitespace());
     let words: Vec<&str> = words.filter(|word| !word.is_empty()).collect();
     if words.is_empty() {
@@ -146,6 +153,7 @@ mod tests {
             ("box:9101,9102", "needs its host"),
             ("http://box:8080/", "gateway"),
             ("[::1:2", "the host"),
+            ("wiber://shop:se,cret@box:1", "`…` is not"),
             ("config/cluster.yaml", "the host"),
         ] {
             let error = parse_list(text).unwrap_err().to_string();

@@ -13,6 +13,7 @@ use crate::{
     jobs::JobCounts,
     line::{GroupDetails, GroupLine},
     progress::{Harm, Progress},
+    text::hide,
     work::GroupConfig,
 };
 
@@ -178,6 +179,16 @@ pub struct GroupReport {
     pub nats: Option<NatsConsumer>,
 }
 
+impl GroupReport {
+    /// Removes the keys, and the filters that can name keys, for a user who may not read the topic.
+    pub fn hide_keys(&mut self) {
+        self.locked.clear();
+        self.parked.iter_mut().for_each(|parked| parked.key.clear());
+        let of_group = self.config.iter_mut().flat_map(|config| &mut config.keys);
+        hide(of_group.chain(self.nats.iter_mut().flat_map(|nats| &mut nats.filters)));
+    }
+}
+
 /// A key whose record has become a dead letter in a group with `on_exhausted: hold`.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
@@ -321,6 +332,18 @@ pub struct GroupList {
     pub matching: u64,
     /// Up to 100 of them, the worst off first.
     pub groups: Vec<ListedGroup>,
+    /// The first 100 of the matching groups that a worker has deferred as a whole. Absent if there is none.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub deferred: Vec<DeferredGroup>,
+}
+
+/// A group that delivers nothing until a time.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct DeferredGroup {
+    pub topic: String,
+    pub group: String,
+    pub until_ms: i64,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]

@@ -247,6 +247,9 @@ pub struct Queue {
     /// Says so if the topic is older than the queue and keeps its done jobs, or if a deleted group has left dead letters.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub notice: Option<String>,
+    /// Present while a `defer` holds back the whole queue: until when, in milliseconds since the Unix epoch.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub deferred_until_ms: Option<i64>,
 }
 
 impl Queue {

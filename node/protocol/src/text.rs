@@ -1,5 +1,5 @@
-//! Text from outside: converts the Unicode encodings of editors to UTF-8, and knows the characters that must not reach a
-//! terminal.
+//! Text from outside: converts the Unicode encodings of editors to UTF-8, knows the characters that must not reach a
+//! terminal, and hides secrets.
 
 /// A byte that never occurs in UTF-8.
 const INVALID: u8 = 0xff;
@@ -8,6 +8,36 @@ const INVALID: u8 = 0xff;
 /// the characters that reorder text (Unicode TR 9, section 2).
 pub fn controls_terminal(c: char) -> bool {
     c.is_control() || matches!(c, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
+/// Stands for a text that its reader may not see.
+pub const HIDDEN: &str = "…";
+
+/// Replaces each text by [`HIDDEN`].
+pub fn hide<'a>(texts: impl IntoIterator<Item = &'a mut String>) {
+    for text in texts {
+        HIDDEN.clone_into(text);
+    }
+}
+
+/// Hides the login of each address in an error message, as in `nats://shop:secret@host` or `shop:secret@host`. A password may
+/// contain any character, so all is hidden up to the last `@` of the word.
+pub fn without_logins(message: &str) -> String {
+    let words = message.split(' ').map(|word| {
+        let Some((before, host)) = word.rsplit_once('@') else {
+            return word.to_owned();
+        };
+        let quotes = before.len() - before.trim_start_matches(['`', '\'', '"']).len();
+        let (start, login) = before.split_at(before.find("://").map_or(quotes, |at| at + 3));
+        // In a URL, a token can stand alone. After the first slash, `@` is part of a path.
+        match login.split_once('/') {
+            None if start.ends_with("://") => {}
+            found if found.map_or(login, |(first, _)| first).contains(':') => {}
+            _ => return word.to_owned(),
+        }
+        format!("{start}{HIDDEN}@{host}")
+    });
+    words.collect::<Vec<_>>().join(" ")
 }
 
 /// Converts UTF-8, UTF-16 or UTF-32 to UTF-8, piece by piece. A byte order mark stays in the text.
@@ -124,6 +154,20 @@ mod tests {
             }
         }
         assert_eq!(decoded(b"a\0b\0c\n", 3), b"a\0b\0c\n");
+    }
+
+    #[test]
+    fn a_login_is_hidden_and_other_words_stay() {
+        for (message, expected) in [
+            ("no 'nats://a:p@ss@host:1' here", "no 'nats://…@host:1' here"),
+            ("`a:pass@host`", "`…@host`"),
+            ("tls://token@host", "tls://…@host"),
+            ("s3://id:se/cret@bucket/x", "s3://…@bucket/x"),
+        ] {
+            assert_eq!(without_logins(message), expected);
+        }
+        let plain = "error: daily@17 and @daily in s3://bucket/a@b";
+        assert_eq!(without_logins(plain), plain);
     }
 
     #[test]

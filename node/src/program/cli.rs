@@ -248,7 +248,7 @@ fn find<'a>(
 fn usage_line(error: &clap::Error) -> StartError {
     let text = error.to_string();
     let first = text.split("\n\n").next().unwrap_or_default();
-    let line = one_line(first.trim_start_matches("error: "));
+    let line = wiber_protocol::text::without_logins(&one_line(first.trim_start_matches("error: ")));
     StartError::Usage(format!("{line} (see --help)"))
 }
 

@@ -33,8 +33,6 @@ use crate::{
 
 /// The first bytes of a TLS connection (RFC 8446, section 5.1).
 pub(crate) const TLS_START: [u8; 2] = [22, 3];
-/// The fatal TLS alert `handshake_failure` (RFC 8446, section 6).
-pub(crate) const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
 
 /// Maximum number of unauthenticated connections of a port; see [`Pending`]. They also get at most half of the port's
 /// connections.
@@ -45,7 +43,7 @@ const MAX_AUTH_BYTES: usize = 512;
 /// A refused connection is closed after its client has sent so many more bytes.
 const MAX_DISCARDED_BYTES: u64 = 4 << 20;
 
-/// Why a caller gets no session.
+/// Why a caller gets no session. The libraries decide by the start of these texts whether they send a password without TLS.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum Unauthorized {
     #[error("unauthorized: this node requires TLS; connect with the cluster's ca.pem (wiber: --tls-ca)")]

@@ -12,8 +12,8 @@ use tokio_rustls::TlsConnector;
 
 use crate::{
     Credentials, Expiry, Stream, TlsError,
-    failure::{denied, explain, is_denied, is_plain_port},
-    files,
+    failure::{denied, explain, is_denied, is_plain_port, needs_tls},
+    files, plain,
 };
 
 /// Maximum length of the answer to `AUTH`, in bytes. A longer answer fails the login.
@@ -26,6 +26,8 @@ pub struct Connector {
     /// When the first of the trusted certificate authorities expires.
     ca_expiry: Option<Arc<Expiry>>,
     is_tls_optional: bool,
+    /// See [`Self::never_in_clear`].
+    is_never_in_clear: bool,
     credentials: Option<Credentials>,
     /// See [`Self::replace`].
     successor: Arc<RwLock<Option<Connector>>>,
@@ -54,11 +56,21 @@ impl Connector {
         }
     }
 
-    /// Logs in on every connection. Without TLS, the password is sent only to a loopback address.
+    /// Logs in on every connection. Without TLS, the password is sent only to a loopback address, or with a warning to a
+    /// node that has answered that it has users and no TLS.
     #[must_use]
     pub fn login(self, credentials: Credentials) -> Self {
         Self {
             credentials: Some(credentials),
+            ..self.current()
+        }
+    }
+
+    /// Without TLS, sends the password only to a loopback address, whatever a node answers.
+    #[must_use]
+    pub fn never_in_clear(self) -> Self {
+        Self {
+            is_never_in_clear: true,
             ..self.current()
         }
     }
@@ -110,7 +122,13 @@ impl Connector {
 
     /// Returns how many round trips [`Self::open_and_log_in`] takes.
     pub fn round_trips(&self) -> u32 {
-        1 + u32::from(self.tls.is_some()) + u32::from(self.credentials.is_some())
+        // Asking the node takes a question and another connection.
+        let asking = 2 * u32::from(self.may_send_in_clear());
+        1 + u32::from(self.tls.is_some()) + u32::from(self.credentials.is_some()) + asking
+    }
+
+    fn may_send_in_clear(&self) -> bool {
+        self.credentials.is_some() && !(self.is_tls() || self.is_tls_optional || self.is_never_in_clear)
     }
 
     /// Connects to any port of a node, without a login and without a timeout.
@@ -134,12 +152,7 @@ impl Connector {
     pub fn credentials_for(&self, stream: &Stream) -> io::Result<Option<&Credentials>> {
         match (stream, &self.credentials) {
             (Stream::Plain(_), _) if self.is_tls_optional => Ok(None),
-            (Stream::Plain(tcp), Some(_)) if !tcp.peer_addr()?.ip().to_canonical().is_loopback() => {
-                Err(denied(
-                    "untrusted: a password is not sent without TLS; name the cluster's ca.pem (--tls-ca)"
-                        .to_owned(),
-                ))
-            }
+            (Stream::Plain(tcp), Some(_)) if !is_loopback(tcp)? => Err(needs_tls()),
             (_, credentials) => Ok(credentials.as_ref()),
         }
     }
@@ -155,8 +168,17 @@ impl Connector {
     }
 
     async fn log_in(&self, host: &str, port: u16) -> io::Result<Stream> {
-        let mut stream = self.open(host, port).await?;
-        let Some(credentials) = self.credentials_for(&stream)? else {
+        let (mut stream, credentials) = match (self.open(host, port).await?, &self.credentials) {
+            (Stream::Plain(tcp), Some(credentials)) if self.may_send_in_clear() && !is_loopback(&tcp)? => {
+                let (tcp, takes_password) = Box::pin(plain::ask_node(tcp, credentials.user())).await?;
+                (Stream::Plain(tcp), takes_password.then_some(credentials))
+            }
+            (stream, _) => {
+                let credentials = self.credentials_for(&stream)?;
+                (stream, credentials)
+            }
+        };
+        let Some(credentials) = credentials else {
             return Ok(stream);
         };
         stream.write_all(credentials.to_line().as_bytes()).await?;
@@ -168,6 +190,13 @@ impl Connector {
         match String::from_utf8_lossy(&answer).trim_end() {
             // A node without `tls:` has no users, and does not know the verb.
             "OK authenticated" | "ERR unknown" => Ok(stream),
+            // Another kind of server may quote the login.
+            line if line
+                .split(|c: char| !c.is_ascii_alphabetic())
+                .any(|word| word.eq_ignore_ascii_case("AUTH")) =>
+            {
+                Err(plain::no_node())
+            }
             line => Err(match line.strip_prefix("ERR ") {
                 Some(text) if text.starts_with("unauthorized:") => denied(text.to_owned()),
                 _ => io::Error::other(format!("the node answered the login with `{line}`")),
@@ -181,6 +210,10 @@ pub(crate) fn client(roots: Arc<RootCertStore>) -> ConfigBuilder<ClientConfig, W
         .with_safe_default_protocol_versions()
         .expect("ring supports the default versions")
         .with_root_certificates(roots)
+}
+
+fn is_loopback(socket: &TcpStream) -> io::Result<bool> {
+    Ok(socket.peer_addr()?.ip().to_canonical().is_loopback())
 }
 
 async fn tcp(host: &str, port: u16) -> io::Result<TcpStream> {

@@ -14,6 +14,10 @@ pub(crate) fn denied(text: String) -> io::Error {
     io::Error::new(io::ErrorKind::PermissionDenied, text)
 }
 
+pub(crate) fn needs_tls() -> io::Error {
+    denied("untrusted: a password is not sent without TLS; name the cluster's ca.pem (--tls-ca)".to_owned())
+}
+
 /// Replaces an error of TLS by one that names the cause and the way out. Returns other errors as they are.
 pub fn explain(error: io::Error) -> io::Error {
     match tls_error(&error) {

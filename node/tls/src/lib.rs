@@ -8,6 +8,7 @@ mod failure;
 mod files;
 
 mod node;
+mod plain;
 mod stream;
 
 pub use crate::{
@@ -17,5 +18,6 @@ pub use crate::{
     failure::{explain, is_denied},
     files::{TlsError, provider, server_config},
     node::{NodeTls, can_name},
+    plain::NO_TLS_ALERT,
     stream::{Chain, Halves, Stream},
 };

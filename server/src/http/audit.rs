@@ -133,7 +133,9 @@ pub(super) async fn log(
     let action = format!("{} {route}", request.method());
     let path = request.uri().path();
     let object = match path.rsplit_once('/') {
-        Some((start, _)) if route.ends_with("{message_id}") => format!("{start}/…"),
+        Some((start, _)) if route.ends_with("{message_id}") || route.ends_with("{lane}") => {
+            format!("{start}/…")
+        }
         _ => path.to_owned(),
     };
     let mut entry = audited.audit.begin(actor, action, &object);

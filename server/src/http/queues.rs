@@ -91,15 +91,24 @@ async fn declare(
     Ok((Extension(IsRoutine(!may_change)), Json(queue)))
 }
 
+/// The setting `keys` can name a key, which the role `look` may not see.
+fn shown(role: UserRole, mut queue: Queue) -> Queue {
+    if role == UserRole::Look {
+        wiber_protocol::text::hide(&mut queue.settings.keys);
+    }
+    queue
+}
+
 async fn show(
     State(gateway): State<GatewayState>,
+    Extension(role): Extension<UserRole>,
     PathOf(name): PathOf<String>,
     _: QueryOf<NoParams>,
 ) -> Result<Json<Queue>, ApiError> {
     check_topic(&name)?;
     let queue = gateway.messages.running_client()?.find_queue(&name).await?;
     queue
-        .map(Json)
+        .map(|queue| Json(shown(role, queue)))
         .ok_or_else(|| ApiError::new(StatusCode::NOT_FOUND, "There is no such queue.").code("no_queue"))
 }
 
@@ -128,6 +137,7 @@ struct Queues {
 
 async fn list(
     State(gateway): State<GatewayState>,
+    Extension(role): Extension<UserRole>,
     QueryOf(QueuesQuery { after, limit }): QueryOf<QueuesQuery>,
 ) -> Result<Json<Queues>, ApiError> {
     let client = gateway.messages.running_client()?;
@@ -136,5 +146,6 @@ async fn list(
         .last()
         .filter(|_| queues.len() as u64 >= limit)
         .map(|last| last.name.clone());
+    let queues = queues.into_iter().map(|queue| shown(role, queue)).collect();
     Ok(Json(Queues { queues, next_after }))
 }

@@ -71,3 +71,23 @@ fn the_port_option_overrides_the_environment_variable() {
     });
     assert!(text.contains(&port), "{text}");
 }
+
+#[test]
+fn a_password_in_a_url_is_neither_in_the_error_nor_in_the_help() {
+    let (home, url) = (Home::without_gateway(1), "https://ann:s3cret@example.org");
+    let error = start_error(&home, |command| {
+        command.env("WIBER_PUBLIC_URL", url);
+    });
+    assert!(error.contains("https://…@example.org"), "{error}");
+    let mut command = home.command();
+    let help = command
+        .env("WIBER_PUBLIC_URL", url)
+        .arg("--help")
+        .stdout(Stdio::piped())
+        .output();
+    let help = String::from_utf8(help.unwrap().stdout).unwrap();
+    assert!(
+        help.contains("WIBER_PUBLIC_URL") && !help.contains("s3cret"),
+        "{help}"
+    );
+}

@@ -5,7 +5,8 @@ use std::{ops::Bound, sync::Arc};
 use parking_lot::Mutex;
 use wiber_protocol::{
     group_report::{
-        GroupList, GroupSummary, ListedGroup, MAX_REPORTED_GROUPS, RecordTime, TopicGroups, keep_most_lagging,
+        DeferredGroup, GroupList, GroupSummary, ListedGroup, MAX_REPORTED_GROUPS, RecordTime, TopicGroups,
+        keep_most_lagging,
     },
     line::GroupLine,
     overview::{Overview, OverviewQuery, Scan, TopicFacts},
@@ -57,12 +58,14 @@ impl Broker {
         let mut list = GroupList::default();
         let rank = |group: &ListedGroup| group.summary.progress().rank();
         for summary in self.summaries(replica, None, count_open_letters).await {
-            let parked_keys = replica
-                .state
-                .read()
-                .consumers
-                .get(&Key::listed(summary.topic.as_str(), &summary.group))
-                .map_or(0, Consumer::parked_count);
+            let (parked_keys, deferred_until_ms) = {
+                let (state, key) = (
+                    replica.state.read(),
+                    Key::listed(summary.topic.as_str(), &summary.group),
+                );
+                let parked_keys = state.consumers.get(&key).map_or(0, Consumer::parked_count);
+                (parked_keys, replica.deferred_until_ms(&state, &key))
+            };
             let group = ListedGroup {
                 parked_keys,
                 records_per_s: replica.rates.of([summary.topic.as_str()])[0].records_per_s,
@@ -72,6 +75,16 @@ impl Broker {
             list.trouble_count += u64::from(group.summary.is_in_trouble());
             if group.summary.topic.contains(filter) || group.summary.group.contains(filter) {
                 list.matching += 1;
+                if let Some(until_ms) =
+                    deferred_until_ms.filter(|_| list.deferred.len() < MAX_REPORTED_GROUPS)
+                {
+                    let (topic, group) = (group.summary.topic.clone(), group.summary.group.clone());
+                    list.deferred.push(DeferredGroup {
+                        topic,
+                        group,
+                        until_ms,
+                    });
+                }
                 list.groups.insert(
                     list.groups.partition_point(|other| rank(other) >= rank(&group)),
                     group,

@@ -109,10 +109,20 @@ impl Replica {
         }
         if let Some(consumer) = state.consumers.get(key) {
             list.paused = consumer.is_paused(now_ms);
-            let until_ms = consumer.deferred_until_ms(now_ms);
-            list.deferred_until_ms = until_ms.map(|ms| ms.cast_signed() + shift_ms);
+            list.deferred_until_ms = self.deferred_until_ms(&state, key);
         }
         Ok(Some(list))
+    }
+
+    /// Returns the cluster time until which a worker has deferred a whole group.
+    pub(crate) fn deferred_until_ms(&self, state: &State, key: &Key) -> Option<i64> {
+        let now_ms = self.deliveries.clock_ms(state.clock_ms);
+        let left_ms = state
+            .consumers
+            .get(key)?
+            .deferred_until_ms(now_ms)?
+            .saturating_sub(now_ms);
+        Some(self.cluster_clock.moment().corrected_us / 1_000 + left_ms.cast_signed())
     }
 
     /// Lists up to `limit` lanes whose names sort after `after`. Returns `None` if there is no such consumer.
@@ -141,6 +151,7 @@ impl Replica {
         queue.scheduled = state.delayed.count_in(name);
         queue.workers = group.workers(self.deliveries.clock_ms(state.clock_ms));
         (queue.retention, queue.keep_done_ms) = (policy.retention, policy.keep_done_ms);
+        queue.deferred_until_ms = self.deferred_until_ms(state, &key);
         queue.settings = group.definition.settings.clone();
         queue.notice = (policy.retention != Retention::Done).then(|| {
             format!(

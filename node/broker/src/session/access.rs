@@ -47,6 +47,19 @@ impl Session {
         Ok(())
     }
 
+    /// Fails unless the user may read all records of a topic. Must not be called while the state is locked.
+    pub(super) fn check_reader(&self, topic: &str) -> Result<(), Forbidden> {
+        self.rights.check_read(topic)?;
+        self.check_keys(topic, None)
+    }
+
+    /// Hides the setting `keys` of a group from a user who may not read the topic, because it can name a key.
+    pub(super) fn hide_filter(&self, topic: &str, keys: &mut Option<String>) {
+        if keys.is_some() && self.check_reader(topic).is_err() {
+            wiber_protocol::text::hide(keys);
+        }
+    }
+
     /// Returns the replica if it was current a moment ago.
     pub(super) async fn confirmed_replica(&self) -> Result<Arc<Replica>, AccessError> {
         let replica = self.broker.serving().map_err(|_| AccessError::NotLeader)?;

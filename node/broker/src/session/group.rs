@@ -102,9 +102,15 @@ impl Session {
         entry.describe(&audit::listed(&changes.values()));
         let set = async {
             let replica = self.replica_for(key, changes.needs_manage()).await?;
-            self.requests()
+            let has_named_keys = changes.keys.is_some();
+            let mut config = self
+                .requests()
                 .set_group(&replica, key, start, changes, own, &mut entry)
-                .await
+                .await?;
+            if !has_named_keys {
+                self.hide_filter(&key.topic, &mut config.keys);
+            }
+            Ok(config)
         };
         let result = set.await;
         entry.end(audit::of_group(&result, |_| None));

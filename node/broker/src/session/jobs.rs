@@ -18,6 +18,17 @@ use crate::{
 impl Session {
     /// Creates a queue, or changes the named settings. If that changes nothing, the right to publish or to subscribe is enough.
     pub async fn declare_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, GroupRefusal> {
+        let has_named_keys = changes.group.keys.is_some();
+        let queue = self.change_queue(name, changes).await?;
+        Ok(if has_named_keys { queue } else { self.shown(queue) })
+    }
+
+    fn shown(&self, mut queue: Queue) -> Queue {
+        self.hide_filter(&queue.name, &mut queue.settings.keys);
+        queue
+    }
+
+    async fn change_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, GroupRefusal> {
         let key = Key::group(name, QUEUE_GROUP);
         let rights = [TopicRight::Publish, TopicRight::Subscribe, TopicRight::Manage];
         if rights
@@ -48,14 +59,17 @@ impl Session {
             self.strong_replica().await?,
             limit.try_into().unwrap_or(usize::MAX),
         );
-        Ok(replica.queues(after, limit, |name| self.rights.lists(name)).await)
+        let queues = replica.queues(after, limit, |name| self.rights.lists(name)).await;
+        Ok(queues.into_iter().map(|queue| self.shown(queue)).collect())
     }
 
     /// Describes one of the [`Self::queues`].
     pub async fn queue(&self, name: &str) -> Result<Option<Queue>, AccessError> {
         let replica = self.strong_replica().await?;
         let queue = replica.queue(&replica.state.read(), name);
-        Ok(queue.filter(|_| self.rights.lists(name)))
+        Ok(queue
+            .filter(|_| self.rights.lists(name))
+            .map(|queue| self.shown(queue)))
     }
 
     /// Counts and lists the jobs of a group, with a strong read. Here and below, `key` means the NATS consumer if no group has
@@ -98,7 +112,7 @@ impl Session {
         changes: LaneChanges,
     ) -> Result<LaneConfig, GroupRefusal> {
         let mut entry = self.audit_group("set lane", key);
-        entry.describe(&format!("lane={lane:?} {}", audit::listed(&changes.values())));
+        entry.describe(&format!("lane=… {}", audit::listed(&changes.values())));
         let set = async {
             let replica = self.replica_for(key, true).await?;
             self.requests()

@@ -6,7 +6,7 @@ use tokio::sync::watch;
 use wiber_protocol::{
     config::NodeSpec,
     event::TraceEvent,
-    group_report::{GroupList, TopicGroups},
+    group_report::{GroupList, GroupReport, TopicGroups},
     jobs::JobCounts,
     life::Life,
     log_page::LogPage,
@@ -152,13 +152,8 @@ impl Report {
     pub async fn topic_groups(&self, topic: &str, group: Option<&str>) -> Result<TopicGroups, Unavailable> {
         let broker = &self.0.broker;
         let mut report = broker.topic_groups(&*broker.serving()?, topic, group).await;
-        if self.check_reader(topic).is_err() {
-            for group in &mut report.groups {
-                group.locked.clear();
-                for parked in &mut group.parked {
-                    parked.key.clear();
-                }
-            }
+        if self.0.check_reader(topic).is_err() {
+            report.groups.iter_mut().for_each(GroupReport::hide_keys);
         }
         Ok(report)
     }
@@ -167,12 +162,7 @@ impl Report {
     /// be allowed to read it.
     pub async fn life(&self, topic: &str, offset: u64) -> Result<Life, AccessError> {
         let life = self.0.broker.serving()?.life(topic, offset).await;
-        self.check_reader(topic)?;
+        self.0.check_reader(topic)?;
         Ok(life)
-    }
-
-    fn check_reader(&self, topic: &str) -> Result<(), Forbidden> {
-        self.0.rights.check_read(topic)?;
-        self.0.check_keys(topic, None)
     }
 }

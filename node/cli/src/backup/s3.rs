@@ -54,6 +54,10 @@ impl Bucket {
         let place = place.trim_end_matches('/');
         let (name, prefix) = place.split_once('/').unwrap_or((place, ""));
         ensure!(!name.is_empty(), "expected s3://bucket/prefix");
+        ensure!(
+            !(place.contains('@') && name.contains([':', '@'])),
+            "expected s3://bucket/prefix without a login; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
+        );
         let (key, secret) = variable(&["AWS_ACCESS_KEY_ID"])
             .zip(variable(&["AWS_SECRET_ACCESS_KEY"]))
             .context("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")?;

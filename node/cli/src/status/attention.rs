@@ -1,14 +1,17 @@
-//! The topics and groups that need a person, as the page names them.
+//! The topics and groups that need a person, as the page names them, and the groups that are deferred.
 
 use std::{cell::RefCell, convert::Infallible, time::Duration};
 
 use tokio::time::{Instant, sleep, timeout};
 use wiber_api::attention::{Attention, AttentionItem, outage};
 use wiber_net::admin;
-use wiber_protocol::config::NodeSpec;
+use wiber_protocol::{
+    config::NodeSpec,
+    group_report::{DeferredGroup, GroupList},
+};
 
 use super::{NodeRow, Report};
-use crate::{admin::ask, exit::one_line};
+use crate::{admin::ask, exit::one_line, format::zoned_time};
 
 /// The table is followed by this many items.
 const SHOWN_ITEMS: usize = 10;
@@ -21,6 +24,7 @@ pub(super) struct Watcher {
     /// The leader, or in an outage any member that answers.
     node: RefCell<Option<NodeSpec>>,
     known: RefCell<Attention>,
+    pub deferred: RefCell<Vec<DeferredGroup>>,
 }
 
 impl Watcher {
@@ -58,8 +62,13 @@ impl Watcher {
                 ask(&node, admin::get("/group-list"))
             )
         };
+        let mut deferred = Vec::new();
         let attention = match timeout(TIMEOUT, asking).await {
-            Ok(Ok((topics, groups))) => Attention::of(&topics, &groups),
+            Ok(Ok((topics, groups))) => {
+                let attention = Attention::of(&topics, &groups);
+                GroupList { deferred, .. } = groups;
+                attention
+            }
             // An older node has no such reports.
             Ok(Err(refusal)) if !refusal.may_pass => Attention::default(),
             _ => Attention {
@@ -72,6 +81,7 @@ impl Watcher {
             },
         };
         self.known.replace(attention);
+        self.deferred.replace(deferred);
     }
 
     pub(super) async fn follow(&self) -> Infallible {
@@ -81,6 +91,20 @@ impl Watcher {
             sleep((began.elapsed() * PAUSE_FACTOR).max(Duration::from_secs(1))).await;
         }
     }
+}
+
+/// Returns a line for each of the first deferred groups.
+pub(super) fn deferred_lines(groups: &[DeferredGroup]) -> String {
+    let shown = groups.iter().take(SHOWN_ITEMS).map(|of| {
+        let (names, until) = (
+            one_line(&format!("{} on {}", of.group, of.topic)),
+            zoned_time(of.until_ms),
+        );
+        format!("deferred: {names} until {until}\n")
+    });
+    let more =
+        (groups.len() > SHOWN_ITEMS).then(|| "deferred: further groups; see `wiber queues`\n".to_owned());
+    shown.chain(more).collect()
 }
 
 /// Returns a line for each of the worst items, with the names under which `wiber groups dismiss` takes its harms.

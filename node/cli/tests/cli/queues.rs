@@ -242,9 +242,24 @@ async fn the_library_defers_runs_cancels_and_lists_jobs() {
         list.deferred_until_ms.is_some() && list.jobs[0].key.as_deref() == Some("a"),
         "{list:?}"
     );
+    assert!(document(&cluster, "queues")["queues"][0]["deferred_until_ms"].is_i64());
+    assert!(cluster.ok("queues").contains("deferred until"));
+    assert!(
+        cluster
+            .run(&["status"])
+            .1
+            .contains("deferred: workers on q until 20")
+    );
+    assert!(
+        cluster
+            .run(&["status", "--json"])
+            .1
+            .contains(r#""deferred":[{"topic":"q""#)
+    );
 
     assert_eq!(group.cancel(JobsToCancel::Key("b".into())).await, Ok(2));
     assert_eq!(group.run(JobsToRun::All).await, Ok(1));
+    assert!(!(cluster.ok("queues") + &cluster.run(&["status"]).1).contains("deferred"));
     let (offset, delivery, receipt) = pull_one(group).await;
     assert_eq!((offset, delivery), (1, Some(1)));
 

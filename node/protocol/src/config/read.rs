@@ -9,6 +9,7 @@ use super::{
     ConfigFile, NodeEntry, encoding,
     rules::{EXPECTED, allows},
 };
+use crate::text::{HIDDEN, without_logins};
 
 /// Maximum size of a configuration file, in bytes. This is enough for some hundred nodes. In a larger file, finding the
 /// line of an error would take too long.
@@ -27,11 +28,26 @@ impl From<serde_yaml::Error> for Fault {
         let path = text.split(": ").next().unwrap_or_default();
         let path = path.replace(|c: char| c.is_ascii_digit(), "");
         let expected = EXPECTED.iter().find(|(place, _)| *place == path);
-        let problem = text.split(", expected ").next().unwrap_or_default();
+        let mut problem = text.split(", expected ").next().unwrap_or_default().to_owned();
+        // A wrong value among the users may be a password. So may a key such as `password:secret`, which lacks its space.
+        if text.starts_with("users")
+            && let Some(quote) = problem.find(['"', '`'])
+        {
+            let is_key = problem[..quote].ends_with(" key ");
+            let secret = if is_key {
+                problem[quote..].find([':', '=', ' '])
+            } else {
+                Some(0)
+            };
+            if let Some(at) = secret {
+                problem.replace_range(quote + at.., if is_key { "…`" } else { HIDDEN });
+            }
+        }
         match expected {
             Some((_, expected)) if !problem.contains("duplicate key") => {
                 Self(line, format!("{problem}, expected {expected}"))
             }
+            _ if problem.contains(HIDDEN) => Self(line, problem),
             _ => Self(line, text.to_owned()),
         }
     }
@@ -57,6 +73,7 @@ pub(super) fn config(bytes: &[u8]) -> Result<ConfigFile, Fault> {
         // The parser may report a line after the end of the file.
         let line = line.clamp(1, text.lines().count());
         // The reason may quote control characters from the file.
+        let reason = without_logins(&reason);
         let escaped = reason.chars().map(|c| {
             if c.is_control() {
                 c.escape_default().to_string()
@@ -132,7 +149,9 @@ fn check(text: &str, config: &ConfigFile) -> Result<(), Fault> {
         for (place, expected) in EXPECTED {
             let path = place.replace("[]", &format!("[{at}]"));
             if let Some(value) = value_at(&tree, &path).filter(|value| !allows(place, value)) {
-                if place.ends_with("password_hash") {
+                if place.ends_with("password_hash")
+                    || (place == "users[].name" && value.as_str().is_some_and(|name| name.contains(':')))
+                {
                     // The value may be the password itself, which must not reach a log.
                     return fault(&path, &format!("expected {expected}"));
                 }

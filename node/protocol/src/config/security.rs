@@ -97,6 +97,19 @@ mod tests {
             (users(&ann), "c:5: users[1].name: duplicate name"),
             (users("name: bo, password: hunter2"), "c:5: users[1]: unknown key"),
             (
+                users("name: bo, password:hunter2"),
+                "c:5: users[1]: unknown key `password…`",
+            ),
+            (
+                users(&format!("{ann}, token: hunter2")),
+                "c:5: users[1].token: invalid type",
+            ),
+            (
+                users(&ann.replace("ann", "'bo:hunter2'")),
+                "c:5: users[1].name: expected",
+            ),
+            ("users: ['bo:hunter2']".to_owned(), "c:2: users[0]: invalid type"),
+            (
                 users("name: bo, password_hash: hunter2"),
                 "c:5: users[1].password_hash: expected",
             ),

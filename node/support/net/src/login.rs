@@ -82,7 +82,7 @@ impl Login {
             .unwrap_or_default();
         let connector = connector.tls_optional(tls.is_some_and(|(_, entry)| entry.optional));
         Ok(match credentials {
-            Some(credentials) => connector.login(credentials),
+            Some(credentials) => connector.login(credentials).never_in_clear(),
             None => connector,
         })
     }

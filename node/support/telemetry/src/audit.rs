@@ -4,7 +4,7 @@
 //! abandoned half-way leaves a line, too. Every request that may have taken effect is logged. Refusals cost a client
 //! nothing, so they are limited for each period, and the rest is counted.
 //!
-//! A line must contain no key, id, header or body of a message: users who may read none of these can read the log, and
+//! A line must contain no key, lane, id, header or body of a message: users who may read none of these can read the log, and
 //! erasing a message does not reach it.
 
 use std::{
@@ -16,7 +16,9 @@ use std::{
     time::Duration,
 };
 
+use serde::Deserialize as _;
 use serde_json::Value;
+use wiber_protocol::{status::FaultKind, text::HIDDEN};
 
 use crate::log::shortened;
 
@@ -37,6 +39,10 @@ const SHOWN_SUBJECTS: [&str; 4] = [
     "$JS.API.CONSUMER.PAUSE.",
     "$JS.API.CONSUMER.RESET.",
 ];
+
+/// The values of these names can be a part of a message, or a secret.
+const SECRET_NAMES: &str =
+    "filter_subject filter_subjects find headers key keys lane message_id password subject text ticket token";
 
 /// Who has sent a request, and from where.
 #[derive(Clone, Debug, Default)]
@@ -203,17 +209,25 @@ pub fn listed<'a>(values: impl IntoIterator<Item = (&'a str, &'a Value)>) -> Str
         {
             format!("{name}={text}")
         }
-        _ if matches!(
-            name,
-            "headers" | "key" | "message_id" | "subject" | "text" | "token" | "ticket"
-        ) =>
-        {
-            format!("{name}=…")
-        }
+        _ if is_secret(name, value) => format!("{name}={HIDDEN}"),
         Value::String(text) if !text.contains([' ', '=']) => format!("{name}={text}"),
         _ => format!("{name}={value}"),
     });
     shown.collect::<Vec<_>>().join(" ")
+}
+
+/// Returns whether a value must be left out, or contains one that must.
+fn is_secret(name: &str, value: &Value) -> bool {
+    // A form names an inner value as `outer[inner]`.
+    let is_named = |part| SECRET_NAMES.split(' ').any(|secret| secret == part);
+    match value {
+        _ if name.split(['[', ']']).any(is_named) => true,
+        // Any other kind than that of a fault is the text of a job's error.
+        _ if name == "kind" => FaultKind::deserialize(value).is_err(),
+        Value::Object(inner) => inner.iter().any(|(name, value)| is_secret(name, value)),
+        Value::Array(items) => items.iter().any(|item| is_secret(name, item)),
+        _ => false,
+    }
 }
 
 /// Like [`listed`], for the keys of a JSON object. Returns `None` for other bytes.
@@ -248,6 +262,12 @@ mod tests {
     fn secrets_and_parts_of_messages_are_left_out() {
         let listed = listed_json(br#"{"before":7,"key":"ada","note":"a key=b","subject":"$KV.people.ada"}"#);
         assert_eq!(listed.unwrap(), r#"before=7 key=… note="a key=b" subject=…"#);
+        let inner = br#"{"a":[{"lane":"ada"}],"b[keys]":"ada","filter_subject":"ada","find":"ada","kind":"ada","lanes":1}"#;
+        assert_eq!(
+            listed_json(inner).unwrap(),
+            "a=… b[keys]=… filter_subject=… find=… kind=… lanes=1"
+        );
+        assert_eq!(listed_json(br#"{"kind":"cut"}"#).unwrap(), "kind=cut");
         let deletion = listed_json(br#"{"subject":"$JS.API.CONSUMER.DELETE.S.c"}"#);
         assert_eq!(deletion.unwrap(), "subject=$JS.API.CONSUMER.DELETE.S.c");
     }

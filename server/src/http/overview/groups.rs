@@ -61,8 +61,7 @@ pub(super) async fn report(
     .await;
     for (group, mut dead) in report.groups.iter_mut().zip(dead) {
         if role == UserRole::Look {
-            group.locked.clear();
-            group.parked.iter_mut().for_each(|parked| parked.key.clear());
+            group.hide_keys();
         }
         for letter in dead
             .iter_mut()

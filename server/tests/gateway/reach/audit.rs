@@ -44,7 +44,7 @@ fn every_request_for_operators_and_every_deletion_leaves_one_line() {
         part.sort_by_key(|(method, path, cells)| changes(method, path, cells));
         for (method, path, cells) in part {
             ask(home.port, method, &path, &[("authorization", &look)], "");
-            let object = path.replace("message_id", "…");
+            let object = path.replace("message_id", "…").replace("lanes/lane", "lanes/…");
             expected.extend(changes(method, &path, &cells).then(|| json!([object, "look", "refused"])));
         }
         ask(home.port, "DELETE", "/api/topics/last", &[], "");

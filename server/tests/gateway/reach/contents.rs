@@ -25,7 +25,23 @@ const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 fn plant(home: &Home) -> String {
     let settings = r#"{"start":true,"order":"key","on_exhausted":"hold","ack_timeout_ms":600000}"#;
     call(home, "PUT /api/groups/topic/group", settings, 200);
-    call(home, "PUT /api/queues/name", "", 200);
+    let filter = json!({"keys": MARKER, "lanes": 1}).to_string();
+    call(home, "PUT /api/queues/name", &filter, 200);
+    call(home, "PUT /api/groups/topic/filtered", &filter, 200);
+    call(
+        home,
+        &format!("PUT /api/groups/topic/filtered/lanes/{MARKER}"),
+        r#"{"weight":2}"#,
+        200,
+    );
+    let matching =
+        json!({"action": "count", "state": "waiting", "lane": MARKER, "find": MARKER, "kind": MARKER});
+    call(
+        home,
+        "POST /api/groups/topic/filtered/matching",
+        &matching.to_string(),
+        200,
+    );
     let message = |key| {
         let headers = json!({format!("{MARKER}-name"): format!("{MARKER}-value")});
         json!({"topic": "topic", "key": format!("{MARKER}-{key}"), "text": format!("{MARKER}-body"), "headers": headers})
@@ -70,6 +86,10 @@ fn plant(home: &Home) -> String {
             r#"{"name":"stream","subjects":["events.>"]}"#,
         ),
         (&format!("events.{MARKER}"), MARKER),
+        (
+            "$JS.API.CONSUMER.CREATE.stream.c",
+            &json!({"stream_name": "stream", "config": {"durable_name": "c", "filter_subject": format!("events.{MARKER}")}}).to_string(),
+        ),
     ] {
         let request = json!({"subject": subject, "text": text});
         call(home, "POST /api/nats/request", &request.to_string(), 200);
@@ -154,6 +174,8 @@ fn the_role_look_gets_no_part_of_a_message() {
     home.start_real_nodes(&[]);
     let receipt = plant(&home);
     search_answers(&home, "look", &[MARKER, &receipt]);
+    let log = home.log();
+    assert!(log.contains("/lanes/…") && !log.contains(MARKER), "{log}");
 }
 
 #[test]

@@ -218,6 +218,11 @@ impl ConsumerConfig {
             .map(String::as_str)
     }
 
+    pub(crate) fn hide_subjects(&mut self) {
+        let single = Some(&mut self.filter_subject).filter(|subject| !subject.is_empty());
+        wiber_protocol::text::hide(single.into_iter().chain(&mut self.filter_subjects));
+    }
+
     pub fn definition(&self, now_us: i64) -> ConsumerDefinition {
         let pause_ms = self.pause_left(now_us).map_or(0, |left| {
             left.as_secs() * 1_000 + u64::from(left.subsec_millis()) + 1

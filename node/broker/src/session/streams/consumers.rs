@@ -67,6 +67,12 @@ impl<'a> Stream<'a> {
         subjects.try_for_each(|subject| self.require_manage(Some(subject)))
     }
 
+    /// Returns whether the user may see a consumer's filters, which can name keys. Changing a durable consumer needs them.
+    pub(super) fn shows_filters(&self, name: &str, config: &ConsumerConfig) -> bool {
+        self.session.check_consumer(self.name, name).is_ok()
+            || (!config.durable_name.is_empty() && self.require_durable(config).is_ok())
+    }
+
     pub(super) fn managed_consumer(self, name: &'a str) -> Result<ManagedConsumer<'a>, ApiError> {
         let (config, revision) = self.consumer_config(name)?;
         // Clients delete their own temporary consumers when they unsubscribe.

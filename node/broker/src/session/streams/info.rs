@@ -161,6 +161,9 @@ impl Stream<'_> {
                 consumer.next_offset(),
             )
         })?;
+        if !self.shows_filters(name, &info.config) {
+            info.config.hide_subjects();
+        }
         let selector = Selector {
             newest_below,
             ..Selector::of(self.name, &definition.filters)

@@ -162,24 +162,110 @@ const TWO_ADDRESSES: &str = r#"
     WIBER_TLS_CA=certs/ca.pem "$0" pub t x
 "#;
 
-#[test]
-fn only_a_loopback_address_is_trusted() {
-    let unshare = || {
-        let mut command = Command::new("unshare");
-        command.args(["--net", "--pid", "--kill-child"]);
-        command
-    };
-    if !unshare()
+fn unshare() -> Command {
+    let mut command = Command::new("unshare");
+    command.args(["--net", "--pid", "--kill-child"]);
+    command
+}
+
+fn has_namespaces() -> bool {
+    let works = unshare()
         .args(["ip", "link"])
         .output()
-        .is_ok_and(|output| output.status.success())
-    {
+        .is_ok_and(|output| output.status.success());
+    if !works {
         assert_ne!(
             std::env::var("CI").as_deref(),
             Ok("true"),
             "this test needs root and iproute2"
         );
-        return eprintln!("skipped: this test needs root and iproute2");
+        eprintln!("skipped: this test needs root and iproute2");
+    }
+    works
+}
+
+/// The test runs itself again in a network of its own. There the node takes clients at the first address for its own machine's.
+#[tokio::test]
+async fn off_loopback_the_library_gives_its_password_only_to_a_node_with_users_and_without_tls() {
+    const HOSTS: [&str; 2] = ["10.61.0.1", "10.61.0.2"];
+    if std::env::var_os("WIBER_TEST_NETWORK").is_none() {
+        let script = r#"ip link set lo up; for host in $WIBER_TEST_NETWORK; do ip address add $host/32 dev lo; done; "$@""#;
+        let mut again = unshare();
+        again
+            .args(["--mount-proc", "sh", "-ec", script, "sh"])
+            .env("WIBER_TEST_NETWORK", HOSTS.join(" "));
+        again
+            .arg(std::env::current_exe().unwrap())
+            .arg("off_loopback_the_library");
+        return assert!(!has_namespaces() || again.status().unwrap().success());
+    }
+    let mut cluster = Cluster::of(1);
+    cluster.edit_config("host: 127.0.0.1", "host: 10.61.0.1, listen: 0.0.0.0");
+    cluster.secure("");
+    let (connector, port) = (
+        Connector::default().login(cluster.credentials("shop")),
+        cluster.port(0),
+    );
+    let publish = async |host: &str| {
+        let connected = Client::connect_secure(format!("{host}:{port}"), connector.clone()).await;
+        match connected {
+            Ok(client) => format!("{:?}", client.publish("wages", "x", None, TIMEOUT).await),
+            Err(error) => error.to_string(),
+        }
+    };
+    let mut before = "tls: { dir: certs }";
+    for (keys, expected) in [
+        (before, "not sent without TLS"),
+        // Without a login, the client has all rights.
+        ("tls: { dir: certs, optional: true }", "Ok("),
+        ("insecure: true", "the user shop lacks the right"),
+    ] {
+        cluster.kill_all();
+        cluster.edit_config(std::mem::replace(&mut before, keys), keys);
+        cluster.start_node(0);
+        cluster.wait_until_ready();
+        for host in HOSTS {
+            let answer = publish(host).await;
+            assert!(answer.contains(expected), "{keys}, {host}: {answer}");
+        }
+    }
+    let line = format!(
+        "pub orders.eu x --addr {}:{port} --user shop --password-file certs/user-shop.password",
+        HOSTS[1]
+    );
+    let mut command = Command::new(env!("CARGO_BIN_EXE_wiber"));
+    let output = command
+        .args(line.split(' '))
+        .current_dir(cluster.path(""))
+        .output();
+    assert!(
+        code_and_output(&output.unwrap())
+            .2
+            .contains("not sent without TLS")
+    );
+}
+
+#[test]
+fn no_error_of_the_command_shows_a_password() {
+    for line in [
+        "status --addr wiber://shop:s3cret@box:1",
+        "status --addr shop:s3cret,1@box:1",
+        "status wiber://shop:s3cret@box:1",
+        "restore s3://key:s3cret/1@bucket/x --id n1",
+        "import --help",
+    ] {
+        let mut command = Command::new(env!("CARGO_BIN_EXE_wiber"));
+        let output = command.args(line.split(' ')).env("NATS_CREDS", "s3cret").output();
+        let (_, stdout, stderr) = code_and_output(&output.unwrap());
+        let text = stdout + &stderr;
+        assert!(!text.is_empty() && !text.contains("s3cret"), "{line}: {text}");
+    }
+}
+
+#[test]
+fn only_a_loopback_address_is_trusted() {
+    if !has_namespaces() {
+        return;
     }
     let cluster = Cluster::of(1);
     cluster.edit_config("host: 127.0.0.1", "host: 10.61.0.1, listen: 0.0.0.0");

@@ -40,7 +40,9 @@ async fn a_monitor_sees_no_key_header_body_or_error() {
     let mut admin = Client::of(&cluster, "admin").await;
     let publish = format!("PUBLISH orders.eu 6 --id m-{{}} --key {SECRET} --header h={SECRET}\n{SECRET}");
     for command in [
-        "GROUP orders.eu bills --set --order key --on-exhausted hold",
+        &format!("GROUP orders.eu bills --set --order key --on-exhausted hold --keys {SECRET} --lanes 1"),
+        &format!("LANE orders.eu bills --lane {SECRET} --weight 2"),
+        &format!("QUEUE orders.new --keys {SECRET}"),
         &publish.replace("{}", "1"),
         &publish.replace("{}", "2"),
     ] {
@@ -81,6 +83,8 @@ async fn a_monitor_sees_no_key_header_body_or_error() {
                 "{user}, {path}: {answer}"
             );
         }
+        let queues = Client::of(&cluster, user).await.ask("QUEUES").await;
+        assert!(queues.contains(r#""keys":"…""#), "{queues}");
         let parked = get(&cluster, user, GROUP, SECRET).await;
         assert!(parked.contains(r#""parked":[{"key":"","waiting":1"#), "{parked}");
         assert!(
@@ -89,4 +93,13 @@ async fn a_monitor_sees_no_key_header_body_or_error() {
                 .starts_with("HTTP/1.1 403")
         );
     }
+    for (user, command) in [
+        ("shop", "QUEUE orders.new"),
+        ("ops", "QUEUE orders.new --order key"),
+        ("ops", "GROUP orders.eu bills --set --order key"),
+    ] {
+        let answer = Client::of(&cluster, user).await.ask(command).await;
+        assert!(answer.contains(r#""keys":"…""#), "{command}: {answer}");
+    }
+    assert!(admin.ask("QUEUES").await.contains(SECRET));
 }

@@ -240,3 +240,18 @@ async fn a_limited_publisher_learns_nothing_about_the_messages_of_other_subjects
     .await;
     assert!(own.contains(r#""seq":2"#), "{own}");
 }
+
+#[tokio::test]
+async fn a_limited_user_does_not_see_which_other_subjects_a_consumer_wants() {
+    let cluster = start();
+    request(&cluster, "admin", "$JS.API.STREAM.CREATE.S", CREATE).await;
+    let config = r#"{"stream_name":"S","config":{"durable_name":"c","filter_subject":"s.b"}}"#;
+    request(&cluster, "admin", "$JS.API.CONSUMER.CREATE.S.c", config).await;
+    for (user, filter) in [("billing", "s.b"), ("shop", "…")] {
+        let info = request(&cluster, user, "$JS.API.CONSUMER.INFO.S.c", "").await;
+        assert!(
+            info.contains(&format!(r#""filter_subject":"{filter}""#)),
+            "{user}: {info}"
+        );
+    }
+}

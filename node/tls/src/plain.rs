@@ -1,0 +1,71 @@
+//! Asks a node on another machine whether it can take a password only without TLS. Each question ends its connection.
+
+use std::{io, sync::Once};
+
+use tokio::{
+    io::{AsyncBufReadExt as _, AsyncReadExt as _, AsyncWriteExt as _, BufReader},
+    net::TcpStream,
+};
+
+use crate::failure::{denied, needs_tls};
+
+/// Only so many bytes of an answer are read.
+const MAX_ANSWER_BYTES: u64 = 256;
+/// An empty TLS record.
+const TLS_START: &[u8] = &[22, 3, 1, 0, 0];
+/// The fatal alert `handshake_failure` (RFC 8446, section 6), with which a node without TLS answers a TLS record.
+pub const NO_TLS_ALERT: [u8; 7] = [21, 3, 3, 0, 2, 2, 40];
+
+/// Returns a new connection to the peer of `socket`, and whether the password may be sent on it: only if the node has
+/// answered that it has users and no TLS. Fails unless the node has done that, or offers TLS and lets everybody in.
+pub(crate) async fn ask_node(socket: TcpStream, user: &str) -> io::Result<(TcpStream, bool)> {
+    static WARNED: [Once; 2] = [const { Once::new() }; 2];
+    // The name may lead to another machine the next time.
+    let peer = socket.peer_addr()?;
+    let ask = async |question: &[u8]| answer(TcpStream::connect(peer).await?, question).await;
+    let first = answer(socket, b"NODES\n").await?;
+    let takes_password = if first.starts_with(b"ERR unauthorized: this node requires a user") {
+        true
+    } else if first.starts_with(b"ERR unauthorized") {
+        return Err(needs_tls());
+    } else {
+        // The node lets this machine in without a login. A login would still limit the client to its user's rights.
+        match ask(format!("AUTH {user}\n").as_bytes()).await? {
+            line if line.starts_with(b"ERR unauthorized: wrong user") => {
+                ask(TLS_START).await? == NO_TLS_ALERT
+            }
+            line if line.starts_with(b"OK authenticated") => false,
+            line if line.starts_with(b"ERR unknown") => {
+                return Err(denied("unauthorized: this node has no users".to_owned()));
+            }
+            _ => return Err(no_node()),
+        }
+    };
+    WARNED[usize::from(takes_password)].call_once(|| {
+        if takes_password {
+            tracing::warn!("the cluster has no TLS, so the password is sent unencrypted; turn TLS on, and use `Connector::tls`");
+        } else {
+            tracing::warn!("the node offers TLS, so this client works without a login; use `Connector::tls` to send the password");
+        }
+    });
+    let socket = TcpStream::connect(peer).await?;
+    socket.set_nodelay(true)?;
+    Ok((socket, takes_password))
+}
+
+/// Returns the error for an answer that must not be quoted, because it may repeat the login.
+pub(crate) fn no_node() -> io::Error {
+    io::Error::other("the answer is not that of a node; is this the client port?")
+}
+
+async fn answer(mut socket: TcpStream, question: &[u8]) -> io::Result<Vec<u8>> {
+    socket.write_all(question).await?;
+    let (mut reader, mut line) = (BufReader::new(socket.take(MAX_ANSWER_BYTES)), Vec::new());
+    if reader.read_until(b'\n', &mut line).await? == 0 {
+        return Err(io::ErrorKind::UnexpectedEof.into());
+    }
+    if line.starts_with(b"ERR unavailable too many") {
+        return Err(io::Error::other(String::from_utf8_lossy(&line).trim_end()));
+    }
+    Ok(line)
+}
