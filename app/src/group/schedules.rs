@@ -58,7 +58,10 @@ fn row(of: &ScheduleDetails, now_ms: i64, date: &dyn Fn(i64) -> String) -> Row {
         vec![
             Markup::of(&of.name),
             anchor(&pages::topic(&of.topic), &of.topic),
-            Markup::of(&times),
+            match &of.warning {
+                Some(warning) => markup!("{times} <span class=alarm>! {warning}</span>"; times, warning),
+                None => Markup::of(&times),
+            },
             last,
             next,
         ],

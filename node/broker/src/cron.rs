@@ -2,37 +2,34 @@
 //!
 //! Wiber's schedules follow Debian's cron, and those of NATS clients follow `nats-server`. [`Dialect`] has the differences.
 
+mod aws;
+mod fields;
+mod misreadings;
 #[cfg(test)]
 mod tests;
 mod zones;
 
-use std::sync::Arc;
+use std::{iter::successors, sync::Arc};
 
 use chrono::{DateTime, Datelike as _, NaiveDate, Timelike as _};
 use tz::TimeZone;
 
-pub(crate) use self::zones::zone;
+use self::fields::{DATE, FIELDS, Field, MONTH, MovingDay, Values, WEEKDAY, with_sunday_last};
+pub(crate) use self::{
+    misreadings::misreading,
+    zones::{RULES, exact_zone_name, zone},
+};
 
 const DAY: i64 = 86_400;
 /// An expression without a time in this many seconds has none at all. A Sunday on the 29th of February can be 40 years away.
 const HORIZON: i64 = 41 * 365 * DAY;
-
-/// The name of a field, its first and its last value, and the names of its values.
-type Field = (&'static str, u32, u32, &'static str);
-
-const FIELDS: [Field; 6] = [
-    ("second", 0, 59, ""),
-    ("minute", 0, 59, ""),
-    ("hour", 0, 23, ""),
-    ("day of the month", 1, 31, ""),
-    ("month", 1, 12, "jan feb mar apr may jun jul aug sep oct nov dec"),
-    ("day of the week", 0, 6, "sun mon tue wed thu fri sat"),
-];
+/// A zone's new rules move a run by at most this many seconds.
+const LARGEST_SHIFT: i64 = 3 * 3_600;
 
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Dialect {
     /// The seconds are optional, and Sunday is also 7. A day that begins with `*` counts as unrestricted. A fixed time of day
-    /// runs once when the clocks change.
+    /// runs once when the clocks change. The days also have `L`, `W` and `#`.
     Debian,
     /// Six fields. A time that the clocks skip does not run, and one that they repeat runs twice.
     Nats,
@@ -42,7 +39,7 @@ pub(crate) enum Dialect {
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CronError {
     #[error(
-        "a cron expression has five fields (minute, hour, day of the month, month, day of the week), or six with the second first; this one has {0}"
+        "a cron expression has five fields (minute, hour, day of the month, month, day of the week), or six with the second first, and no year; this one has {0}"
     )]
     FieldCount(usize),
     #[error(
@@ -50,6 +47,10 @@ pub enum CronError {
         .field.0, .field.1, .field.2
     )]
     Field { field: Field, text: String },
+    #[error(
+        "these look like the six fields of AWS, which end with the year, but here the second comes first, and there is no year; write {0:?}"
+    )]
+    Aws(String),
     #[error("the cron expression names a time that never comes")]
     Never,
     #[error("the time zone {0:?} is unknown: use a name such as Europe/Berlin, America/New_York or UTC")]
@@ -57,8 +58,7 @@ pub enum CronError {
 }
 
 pub(crate) struct Cron {
-    /// A bit for each value of each field.
-    fields: Vec<u64>,
+    fields: Vec<Values>,
     /// Whether both kinds of day are restricted. Then either one is enough.
     takes_either_day: bool,
     /// Whether each matching local time runs exactly once. Otherwise the expression runs whenever the clocks show a match.
@@ -66,56 +66,57 @@ pub(crate) struct Cron {
     zone: Arc<TimeZone>,
 }
 
-fn bits_of(text: &str, (_, first, last, names): Field) -> Option<u64> {
-    let value = |word: &str| {
-        let found = (first..)
-            .zip(names.split_whitespace())
-            .find(|(_, name)| name.eq_ignore_ascii_case(word));
-        found
-            .map(|(value, _)| value)
-            .or(word.parse().ok())
-            .filter(|value| (first..=last).contains(value))
+/// Returns the six fields of an expression.
+fn words_of(text: &str, dialect: Dialect) -> Result<Vec<&str>, CronError> {
+    let text = match text {
+        "@yearly" | "@annually" => "0 0 0 1 1 *",
+        "@monthly" => "0 0 0 1 * *",
+        "@weekly" => "0 0 0 * * 0",
+        "@daily" | "@midnight" => "0 0 0 * * *",
+        "@hourly" => "0 0 * * * *",
+        other => other,
     };
-    text.split(',').try_fold(0, |bits, item| {
-        let (range, step) = item.split_once('/').unwrap_or((item, "1"));
-        let values = match range.split_once('-') {
-            Some((from, to)) => value(from)?..=value(to)?,
-            None if matches!(range, "*" | "?") => first..=last,
-            None if range == item => value(range)?..=value(range)?,
-            None => value(range)?..=last,
-        };
-        let step = step.parse().ok().filter(|step| *step > 0 && !values.is_empty())?;
-        Some(values.step_by(step).fold(bits, |bits, value| bits | 1 << value))
-    })
+    let mut words: Vec<_> = text.split_whitespace().collect();
+    match words.len() {
+        5 if dialect == Dialect::Debian => words.insert(0, "0"),
+        6 => {}
+        count => return Err(CronError::FieldCount(count)),
+    }
+    Ok(words)
+}
+
+/// Returns the expression in a form that nodes before log format 5 read, too. `None` if it has `L`, `W` or `#`.
+pub(crate) fn for_older_nodes(expression: &str) -> Option<String> {
+    let words = words_of(expression.trim(), Dialect::Debian).unwrap_or_default();
+    let moves = |(at, word): (usize, &&str)| word.split(',').any(|item| MovingDay::parse(item, at).is_some());
+    let fields = expression.trim_end();
+    let days = fields.split_whitespace().last().unwrap_or_default();
+    let (before, behind) = (&fields[..fields.len() - days.len()], &expression[fields.len()..]);
+    (!words.iter().enumerate().any(moves)).then(|| [before, &with_sunday_last(days), behind].concat())
 }
 
 impl Cron {
     pub(crate) fn parse(text: &str, zone: Arc<TimeZone>, dialect: Dialect) -> Result<Self, CronError> {
-        let text = match text {
-            "@yearly" | "@annually" => "0 0 0 1 1 *",
-            "@monthly" => "0 0 0 1 * *",
-            "@weekly" => "0 0 0 * * 0",
-            "@daily" | "@midnight" => "0 0 0 * * *",
-            "@hourly" => "0 0 * * * *",
-            other => other,
-        };
-        let is_debian = dialect == Dialect::Debian;
-        let mut words: Vec<_> = text.split_whitespace().collect();
-        match words.len() {
-            5 if is_debian => words.insert(0, "0"),
-            6 => {}
-            count => return Err(CronError::FieldCount(count)),
-        }
-        let mut limits = FIELDS;
-        limits[5].2 += u32::from(is_debian);
-        let read = |(word, field): (&&str, Field)| {
-            bits_of(word, field).ok_or_else(|| CronError::Field {
-                field,
-                text: (*word).to_owned(),
+        let (words, is_debian) = (words_of(text, dialect)?, dialect == Dialect::Debian);
+        let read = |(at, mut field): (usize, Field)| {
+            let mut word = words[at].to_owned();
+            match (at, dialect) {
+                (WEEKDAY, Dialect::Debian) => word = with_sunday_last(&word),
+                (WEEKDAY, Dialect::Nats) => field.2 = 6,
+                _ => {}
+            }
+            let moving = |item: &str| MovingDay::parse(item, at).filter(|_| is_debian);
+            Values::parse(&word, field, moving).ok_or_else(|| {
+                let (written, text) = (text.split_whitespace().collect::<Vec<_>>(), words[at].to_owned());
+                aws::translated(&written).map_or(CronError::Field { field, text }, CronError::Aws)
             })
         };
-        let mut fields: Vec<u64> = words.iter().zip(limits).map(read).collect::<Result<_, _>>()?;
-        fields[5] |= fields[5] >> 7;
+        let mut fields: Vec<_> = FIELDS
+            .into_iter()
+            .enumerate()
+            .map(read)
+            .collect::<Result<_, _>>()?;
+        fields[WEEKDAY].bits |= fields[WEEKDAY].bits >> 7;
         let is_open = |field: usize| match dialect {
             Dialect::Debian => words[field].starts_with(['*', '?']),
             Dialect::Nats => words[field]
@@ -124,10 +125,10 @@ impl Cron {
         };
         let takes_either_day = !is_open(3) && !is_open(5);
         let has_day = |month: u32| {
-            fields[4] >> month & 1 == 1
-                && NaiveDate::from_ymd_opt(2000, month, fields[3].trailing_zeros()).is_some()
+            fields[MONTH].has(month)
+                && NaiveDate::from_ymd_opt(2000, month, fields[DATE].bits.trailing_zeros()).is_some()
         };
-        if !takes_either_day && !(1..=12).any(has_day) {
+        if !takes_either_day && fields[DATE].moving.is_empty() && !(1..=12).any(has_day) {
             return Err(CronError::Never);
         }
         Ok(Self {
@@ -152,6 +153,14 @@ impl Cron {
                 return Some(at);
             }
         }
+    }
+
+    /// Returns the run after `past` that stands for one that other rules of the zone have planned at `second`: the nearest one.
+    pub(crate) fn nearest(&self, second: i64, past: i64) -> Option<i64> {
+        let later = self.next(second - 1)?;
+        let start = past.max(second - (later - second).min(LARGEST_SHIFT));
+        let earlier = successors(self.next(start), |at| self.next(*at)).take_while(|at| *at < second);
+        Some(earlier.last().unwrap_or(later))
     }
 
     /// Returns by how many seconds the zone is ahead of UTC.
@@ -182,11 +191,15 @@ impl Cron {
     /// Returns the first second after `second` at which a clock with this `offset` matches the fields.
     fn next_match(&self, second: i64, offset: impl Fn(i64) -> Option<i64>) -> Option<i64> {
         let (mut at, has) = (second + 1, |field: usize, value: u32| {
-            self.fields[field] >> value & 1 == 1
+            self.fields[field].has(value)
         });
         while at < second + HORIZON {
             let time = DateTime::from_timestamp(at + offset(at)?, 0)?;
-            let days = [has(3, time.day()), has(5, time.weekday().num_days_from_sunday())];
+            let days = [
+                (DATE, time.day()),
+                (WEEKDAY, time.weekday().num_days_from_sunday()),
+            ]
+            .map(|(field, value)| self.fields[field].has_day(value, time.date_naive()));
             let is_day =
                 has(4, time.month()) && (days == [true; 2] || (self.takes_either_day && days != [false; 2]));
             at += i64::from(match () {

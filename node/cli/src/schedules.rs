@@ -12,7 +12,7 @@ use crate::{
     grid::{Cell, Column},
     listing::Listing,
     nodes::NodesOptions,
-    output::print,
+    output::{print, warn},
     publish::options::header,
     runtime, topic, units, when,
 };
@@ -116,6 +116,7 @@ const SCHEDULES: Listing<ScheduleDetails> = Listing {
         Column::number("skipped"),
         Column::number("refused"),
         Column::text("last run"),
+        Column::text("warning"),
     ],
     row,
 };
@@ -139,16 +140,17 @@ fn row(schedule: &ScheduleDetails) -> Vec<Cell> {
         Cell::new(schedule.skipped.to_string()),
         Cell::new(schedule.refused.to_string()),
         Cell::known(schedule.last_run_ms, |ms| zoned_time(ms) + &outcome),
+        Cell::words(schedule.warning.as_deref().unwrap_or_default()),
     ]
 }
 
-/// Formats a time in this machine's zone. The offset is shown, because the schedule may have another zone.
 pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
     let nodes = options.nodes.resolve()?;
     runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
         let Some(change) = &options.change else {
-            return SCHEDULES.print(&client.schedules().await?, options.json);
+            let schedules = client.schedules().await?;
+            return SCHEDULES.print_with_rare_column(&schedules, options.json, |of| of.warning.is_some());
         };
         match apply(change, &client, options.json).await {
             Ok(report) => print(&(escaped(&report) + "\n")).map(drop),
@@ -163,6 +165,9 @@ async fn apply(change: &Change, client: &Client, is_json: bool) -> Result<String
     let (text, document) = match change {
         Change::Set(declared) => {
             let set = client.set_schedule(&declared.name, &declared.schedule()?).await?;
+            if let Some(warning) = &set.warning {
+                warn(&format!("warning: the schedule {}: {warning}", set.name));
+            }
             let next = zoned_time(set.next_run_ms);
             (format!("set {}: next run at {next}", set.name), json!(set))
         }

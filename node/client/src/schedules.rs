@@ -62,6 +62,7 @@ impl ScheduleError {
 
 impl Client {
     /// Creates or replaces a schedule. A program may repeat this at each start: the next run moves only if the times change.
+    /// A cron expression that cannot mean what it gets is accepted; its [`ScheduleDetails::warning`] is also logged.
     ///
     /// ```no_run
     /// # async fn example(client: &wiber_client::Client) -> Result<(), wiber_client::ScheduleError> {
@@ -79,7 +80,12 @@ impl Client {
     ) -> Result<ScheduleDetails, ScheduleError> {
         let command = ScheduleCommand::Set(name.to_owned(), schedule.clone());
         self.ask_schedules(&command, |reply, _| match reply {
-            ScheduleReply::Set(details) => Some(*details),
+            ScheduleReply::Set(details) => {
+                if let Some(warning) = &details.warning {
+                    tracing::warn!("the schedule {name}: {warning}");
+                }
+                Some(*details)
+            }
             _ => None,
         })
         .await

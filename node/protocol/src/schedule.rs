@@ -11,6 +11,8 @@ use crate::codec::Compact;
 
 /// The first log format with schedules.
 pub const SCHEDULES_FORMAT: u32 = 4;
+/// The first log format whose nodes all read `L`, `W` and `#` in a cron expression.
+pub const MOVING_DAYS_FORMAT: u32 = 5;
 /// Maximum number of schedules in a cluster. A further one is refused.
 pub const MAX_SCHEDULES: usize = 10_000;
 /// Maximum size of all schedules together, because every node keeps them in memory. A declaration beyond it is refused.
@@ -97,6 +99,9 @@ pub struct ScheduleDetails {
     pub skipped: u64,
     /// The number of runs that the topic did not take.
     pub refused: u64,
+    /// Present if `cron` cannot mean what it gets. It says what the expression does, and how to write it instead.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub warning: Option<String>,
 }
 
 /// A part of the list of schedules.

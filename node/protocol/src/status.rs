@@ -14,6 +14,8 @@ mod evidence;
 mod faults;
 mod members;
 mod verdict;
+#[cfg(not(target_arch = "wasm32"))]
+mod zones;
 
 use serde::{Deserialize, Serialize};
 
@@ -32,6 +34,8 @@ pub use self::evidence::{Activity, Audit, DurationSum};
 pub use self::faults::{FAULTS_KEY_VARIABLE, Fault, FaultKind, FaultStatus};
 pub use self::members::{MemberList, Standing};
 pub use self::verdict::{Outlook, Quorum, Trouble, Verdict, Voter};
+#[cfg(not(target_arch = "wasm32"))]
+pub use self::zones::{ZoneRules, ZoneSource};
 
 use crate::ids::{ClusterId, RaftId};
 
@@ -214,6 +218,10 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupAges>,
+    /// Absent until the node has opened its log, and for nodes of older versions.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub zone_rules: Option<ZoneRules>,
     /// What an operator should know, such as a full disk, a limit that is nearly reached, or a difference between
     /// `cluster.yaml` and the committed membership.
     pub warnings: Vec<String>,

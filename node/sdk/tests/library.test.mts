@@ -155,3 +155,13 @@ test("the trace of a request goes on in its job", async (t) => {
   new Worker(queue, () => trace.getActiveSpan()?.spanContext().traceId);
   assert.equal(await queue.job("the-same").result(), first);
 });
+
+test("a worker warns of a misread schedule", async (t) => {
+  await temporaryCluster(t);
+  t.after(() => wiber.setLogger({ warn() {}, info() {} }));
+  const warning = new Promise<string>((end) =>
+    wiber.setLogger({ warn: (text) => text.startsWith("the schedule") && end(text), info() {} }),
+  );
+  new Worker("q", () => {}, { cron: "*/90 * * * *" });
+  assert.match(await warning, /^the schedule q: .*--every 90m/);
+});

@@ -266,6 +266,11 @@ def test_the_trace_of_a_request_goes_on_in_its_job(wiber_cluster: Cluster) -> No
         assert job.result(30) == traces[0]
 
 
+def test_a_worker_warns_of_a_misread_schedule(wiber_cluster: Cluster, caplog: pytest.LogCaptureFixture) -> None:
+    with wiber.Worker(wiber.Queue("q"), print, cron="*/90 * * * *"):
+        wait_for("the warning", lambda: "the schedule q: the step of */90" in caplog.text)
+
+
 def test_tls_and_users_in_both_libraries(nodes: Nodes, start: Start) -> None:
     nodes.wiber("certs")
     hashes = [nodes.wiber("certs", "--user", name).split("password_hash: ")[1].split()[0].strip(",") for name in "ab"]

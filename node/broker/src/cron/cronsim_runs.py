@@ -41,7 +41,12 @@ zones = [(ZoneInfo(name), changes(ZoneInfo(name))) for name in ZONES.split()]
 for _ in range(int(sys.argv[1])):
     zone, jumps = dice.choice(zones)
     minute, hour = field(0, 59, 0.1), field(0, 23, 0.2, likely=(0, 3))
-    five = " ".join([minute, hour, field(1, 31, 0.75), field(1, 12, 0.8, MONTHS), field(0, 7, 0.75, DAYS)])
+    date, day = field(1, 31, 0.75), field(0, 7, 0.75, DAYS)
+    if dice.random() < 0.05:
+        date = dice.choice(["L", "LW", "15,L"])
+    elif dice.random() < 0.05:
+        day = f"{dice.randint(0, 7)}{dice.choice(['L', '#1', '#3', '#5'])}"
+    five = " ".join([minute, hour, date, field(1, 12, 0.8, MONTHS), day])
     ours = theirs = dice.choice([five, five, f"{field(0, 59, 0.05)} {five}"])
     is_fixed = "*" not in (minute[0], hour[0])
     if ours != five and jumps and is_fixed:

@@ -48,7 +48,10 @@ use crate::{
         links::Links,
         names::Names,
     },
-    upkeep::disk_space::{self, Measured},
+    upkeep::{
+        disk_space::{self, Measured},
+        schedules::CheckedExpressions,
+    },
 };
 
 /// The parts of the node from which the `/status` document is built.
@@ -58,6 +61,7 @@ pub(crate) struct StatusBoard {
     pub warnings: Vec<String>,
     /// Warnings that come and go, by name.
     pub shown_warnings: Mutex<std::collections::BTreeMap<&'static str, Option<String>>>,
+    pub checked_expressions: CheckedExpressions,
     pub disk: Mutex<Measured>,
     pub faults: Option<Faults>,
     /// The address of the node's NATS port.
@@ -188,6 +192,7 @@ impl StatusBoard {
         status.configuration = Some(configuration);
         status.warnings.extend(warnings);
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
+        status.zone_rules = Some(replica.zone_rules());
         status.limits = Some(replica.log_format.limits());
         if state.is_leader() {
             status.open_log_format = replica.log_format.open_switch();
@@ -205,19 +210,26 @@ impl StatusBoard {
             status.warnings.push(lost);
         }
         if state.is_leader() {
-            status.warnings.extend(replica.cleaner.obstacle());
-            // After a start, the node has only the time that it has saved.
-            let is_informed = replica.started.elapsed() > crate::backups::FOLLOWER_PATIENCE;
-            let age_ms = status.backups.and_then(|ages| ages.continuous_ms);
-            if let Some(minutes @ 5..) = age_ms.filter(|_| is_informed).map(|ms| ms / 60_000) {
-                status.warnings.push(format!(
-                    "the continuous backup is {minutes} minutes behind: check `wiber backup --follow`, or run `wiber backup --forget` if it has ended for good"
-                ));
-            }
-            status
-                .warnings
-                .extend(replica.failing_schedules().map(|(_, warning)| warning));
+            self.with_leader_warnings(status, replica);
         }
+    }
+
+    fn with_leader_warnings(&self, status: &mut NodeStatus, replica: &Replica) {
+        status.warnings.extend(replica.cleaner.obstacle());
+        // After a start, the node has only the time that it has saved.
+        let is_informed = replica.started.elapsed() > crate::backups::FOLLOWER_PATIENCE;
+        let age_ms = status.backups.and_then(|ages| ages.continuous_ms);
+        if let Some(minutes @ 5..) = age_ms.filter(|_| is_informed).map(|ms| ms / 60_000) {
+            status.warnings.push(format!(
+                "the continuous backup is {minutes} minutes behind: check `wiber backup --follow`, or run `wiber backup --forget` if it has ended for good"
+            ));
+        }
+        status
+            .warnings
+            .extend(replica.failing_schedules().map(|(_, warning)| warning));
+        status
+            .warnings
+            .extend(replica.misread_schedules(&self.checked_expressions));
     }
 
     fn with_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {

@@ -12,8 +12,8 @@ use wiber_protocol::{
     revocation::REVOKED_REASON,
     rpc::PublishOutcome,
     schedule::{
-        MAX_SCHEDULES, MAX_SCHEDULES_BYTES, Schedule, ScheduleAction, ScheduleDetails, ScheduleOp,
-        ScheduleOutcome, SchedulePage, Times,
+        MAX_SCHEDULES, MAX_SCHEDULES_BYTES, MOVING_DAYS_FORMAT, Schedule, ScheduleAction, ScheduleDetails,
+        ScheduleOp, ScheduleOutcome, SchedulePage, Times,
     },
 };
 use wiber_state::Scheduled;
@@ -22,7 +22,8 @@ use wiber_telemetry::audit::{Entry, Outcome};
 use super::{AccessError, Session, WriteError};
 use crate::{
     broker::Route,
-    cron::CronError,
+    cron::{self, CronError},
+    platform::pauses::share_thread,
     replica::Replica,
     rights::SubjectUse,
     upkeep::schedules::{plan, refusal},
@@ -69,7 +70,7 @@ impl Session {
         };
         let (topic, overlap) = (&schedule.topic, schedule.overlap.word());
         entry.describe(&format!("topic={topic} {times} overlap={overlap}"));
-        let result = self.declare_schedule(name, schedule.into(), &mut entry).await;
+        let result = self.declare_schedule(name, schedule, &mut entry).await;
         entry.end(audited(&result));
         result
     }
@@ -116,17 +117,17 @@ impl Session {
             bytes += known.schedule.size_bytes();
             found.push((name.clone(), known.clone()));
         }
-        page.schedules = (found
-            .iter()
-            .map(|(name, known)| self.schedule_details(name, known)))
-        .collect();
+        for (name, known) in &found {
+            page.schedules.push(self.schedule_details(name, known));
+            share_thread().await;
+        }
         Ok(page)
     }
 
     async fn declare_schedule(
         &self,
         name: &str,
-        schedule: Arc<Schedule>,
+        mut schedule: Schedule,
         entry: &mut Entry,
     ) -> Result<ScheduleDetails, ScheduleError> {
         self.may_manage(&schedule).await?;
@@ -143,7 +144,8 @@ impl Session {
         };
         self.writer().message(message).await?;
         let replica = self.strong_replica().await?;
-        let old = known_schedule(&replica, name);
+        make_readable(&replica, &mut schedule.times)?;
+        let (schedule, old) = (Arc::new(schedule), known_schedule(&replica, name));
         if let Some(old) = &old {
             if old.schedule == schedule {
                 entry.mark_routine();
@@ -224,6 +226,7 @@ impl Session {
             Times::Cron { expression, zone } => (details.cron, details.zone) = (Some(expression), Some(zone)),
             Times::EveryMs(ms) => details.every_ms = Some(ms),
         }
+        details.warning = details.cron.as_deref().and_then(cron::misreading);
         if self.rights.check_read(&schedule.topic).is_ok()
             && self.check_keys(&schedule.topic, schedule.key.as_deref()).is_ok()
         {
@@ -238,6 +241,34 @@ impl Session {
         [details.stored, details.skipped, details.refused] = known.counts;
         details
     }
+}
+
+/// Writes the times so that every node that can lead the cluster reads them, also after a return to an earlier release.
+fn make_readable(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
+    let Times::Cron { expression, zone } = times else {
+        return Ok(());
+    };
+    *zone = cron::exact_zone_name(zone).to_owned();
+    let format = &replica.log_format;
+    if format.current() >= MOVING_DAYS_FORMAT {
+        return Ok(());
+    }
+    let way_out = match (
+        cron::for_older_nodes(expression),
+        format.obstacle(MOVING_DAYS_FORMAT),
+    ) {
+        // The first record of a new cluster gives it the newest format.
+        (_, None) if format.is_new() => return Ok(()),
+        (Some(older), _) => {
+            *expression = older;
+            return Ok(());
+        }
+        (None, Some(obstacle)) => format!("but {obstacle}; then run"),
+        (None, None) => "so run".to_owned(),
+    };
+    Err(ScheduleError::NeedsUpgrade(format!(
+        "L, W and # in a cron expression need log format {MOVING_DAYS_FORMAT}, {way_out} `wiber switch-format`"
+    )))
 }
 
 fn known_schedule(replica: &Replica, name: &str) -> Option<Scheduled> {

@@ -1,15 +1,16 @@
-//! The leader's task that publishes the runs of schedules, and the report of the schedules that fail.
+//! The leader's task that publishes the runs of schedules, and the reports of the schedules that fail or are misread.
 //!
 //! The next run is the first one after the present. So of the runs that an outage has missed, only the oldest is stored.
 
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
     record::{Extras, Record},
     rpc::PublishOutcome,
-    schedule::{Plan, RunOutcome, ScheduleAction, ScheduleOp, Times},
-    status::FAILING_SCHEDULES,
+    schedule::{MAX_SCHEDULES, Plan, RunOutcome, ScheduleAction, ScheduleOp, Times, UTC},
+    status::{FAILING_SCHEDULES, ZoneRules},
     stream_op::StreamRefusal,
 };
 use wiber_state::{
@@ -39,6 +40,19 @@ const SMALLEST_STEP_MS: i64 = 1_000;
 const OVERDUE_MS: i64 = 60_000;
 /// The same cause of a delay is logged at most this often.
 const WARNING_PERIOD: Duration = Duration::from_mins(10);
+/// The leader compares the next runs with its own rules of the time zones when its term begins, and then this often.
+const REPLAN_PERIOD: Duration = Duration::from_mins(1);
+/// One status checks at most this many cron expressions for the first time. Later ones check the rest.
+const CHECKS_AT_ONCE: usize = 500;
+
+fn parse(expression: &str, zone: &str) -> Result<Cron, CronError> {
+    let rules = cron::zone(zone).ok_or_else(|| CronError::Zone(zone.to_owned()))?;
+    Cron::parse(expression.trim(), rules, Dialect::Debian)
+}
+
+fn has_zone(known: &Scheduled) -> bool {
+    matches!(&known.schedule.times, Times::Cron { zone, .. } if zone != UTC)
+}
 
 /// Returns the plan for the first run after `after_ms`. An interval keeps the rhythm of the time `anchor_ms`.
 pub(crate) fn plan(times: &Times, anchor_ms: i64, after_ms: i64) -> Result<Plan, CronError> {
@@ -48,8 +62,7 @@ pub(crate) fn plan(times: &Times, anchor_ms: i64, after_ms: i64) -> Result<Plan,
             after_ms + ms - (after_ms - anchor_ms).rem_euclid(ms)
         }
         Times::Cron { expression, zone } => {
-            let zone = cron::zone(zone).ok_or_else(|| CronError::Zone(zone.clone()))?;
-            let cron = Cron::parse(expression.trim(), zone, Dialect::Debian)?;
+            let cron = parse(expression, zone)?;
             cron.next(after_ms.div_euclid(1_000)).ok_or(CronError::Never)? * 1_000
         }
     };
@@ -97,9 +110,16 @@ fn earliest_ms(moment: &Moment) -> i64 {
 /// Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     let mut warned: Option<(String, Instant)> = None;
+    let mut replanned: Option<(u64, Instant)> = None;
     loop {
         let pause = match replica.leader() {
-            Leader::Own { term } => Box::pin(publish_due(&replica, &stamper, term)).await,
+            Leader::Own { term } if replica.log_format.has_applied(term) => {
+                if replanned.is_none_or(|(known, at)| known != term || at.elapsed() > REPLAN_PERIOD) {
+                    Box::pin(replan(&replica, &stamper, term)).await;
+                    replanned = Some((term, Instant::now()));
+                }
+                Box::pin(publish_due(&replica, &stamper, term)).await
+            }
             _ => Ok(PERIOD),
         };
         if let Err(cause) = &pause
@@ -111,6 +131,52 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
             warned = Some((cause.clone(), Instant::now()));
         }
         sleep(pause.unwrap_or(PERIOD)).await;
+    }
+}
+
+/// Returns another plan if the next run was planned by other rules of its zone than this node's.
+fn corrected(known: &Scheduled) -> Option<Plan> {
+    let (Times::Cron { expression, zone }, Plan { after_ms, next_ms }) = (&known.schedule.times, known.plan)
+    else {
+        return None;
+    };
+    // `publish_due` reports a schedule that this node cannot plan, and moves one that a run has overtaken.
+    let cron = parse(expression, zone).ok().filter(|_| next_ms > after_ms)?;
+    let next_ms = 1_000 * cron.nearest(next_ms.div_euclid(1_000), after_ms.div_euclid(1_000))?;
+    Some(Plan { after_ms, next_ms }).filter(|plan| *plan != known.plan)
+}
+
+/// Moves the runs that an earlier leader, or the node that took a declaration, has planned by other rules of their zones.
+async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
+    let zoned: Vec<_> = (replica.state.read().schedules.iter())
+        .filter(|(_, known)| has_zone(known))
+        .map(|(name, known)| (name.clone(), known.clone()))
+        .collect();
+    for part in zoned.chunks(RUNS_AT_ONCE) {
+        let mut records = Vec::new();
+        for (name, known) in part {
+            if let Some(plan) = corrected(known) {
+                let (name, revision) = (name.clone(), known.revision);
+                let action = ScheduleAction::Move { revision, plan };
+                records.push(record(
+                    stamper,
+                    &stamper.moment(),
+                    known,
+                    ScheduleOp { name, action },
+                ));
+            }
+            share_thread().await;
+        }
+        let (count, version) = (records.len(), &cron::RULES.version);
+        // After a failure, the next comparison finds the same runs.
+        if count > 0
+            && matches!(
+                replica.publisher.commit(term, records).await,
+                PublishResult::Committed(_)
+            )
+        {
+            tracing::info!(target: "publish", "moved the next run of {count} schedules to follow the time zone rules {version}");
+        }
     }
 }
 
@@ -204,7 +270,48 @@ pub(crate) fn refusal(outcome: PublishOutcome) -> Option<&'static str> {
     })
 }
 
+/// Whether each cron expression is misread, so that a status need not parse them all. It is emptied when it has twice as many
+/// expressions as a cluster can have.
+#[derive(Default)]
+pub(crate) struct CheckedExpressions(Mutex<BTreeMap<String, bool>>);
+
 impl Replica {
+    /// Returns a warning about the schedules whose cron expressions cannot mean what they get.
+    pub(crate) fn misread_schedules(&self, checked: &CheckedExpressions) -> Option<String> {
+        let (mut checked, state) = (checked.0.lock(), self.state.read());
+        if checked.len() >= 2 * MAX_SCHEDULES {
+            checked.clear();
+        }
+        let most = checked.len() + CHECKS_AT_ONCE;
+        let mut misread = state.schedules.iter().filter_map(|(name, known)| {
+            let Times::Cron { expression, .. } = &known.schedule.times else {
+                return None;
+            };
+            if checked.len() < most && !checked.contains_key(expression) {
+                checked.insert(expression.clone(), cron::misreading(expression).is_some());
+            }
+            checked.get(expression)?.then_some((name, expression))
+        });
+        let (name, expression) = misread.next()?;
+        let (count, warning) = (1 + misread.count(), cron::misreading(expression)?);
+        Some(format!(
+            "schedules may be misread ({count}), such as {name}: {warning}"
+        ))
+    }
+
+    pub(crate) fn zone_rules(&self) -> ZoneRules {
+        let rules = cron::RULES.clone();
+        let state = self.state.read();
+        ZoneRules {
+            schedules: state
+                .schedules
+                .iter()
+                .filter(|(_, known)| has_zone(known))
+                .count() as u64,
+            ..rules
+        }
+    }
+
     /// Returns the number of schedules whose last run was refused or whose next one is overdue, and a warning about them. Only
     /// the leader reports them, because a node that is behind sees every run as overdue.
     pub(crate) fn failing_schedules(&self) -> Option<(u64, String)> {
@@ -236,21 +343,45 @@ mod tests {
     const HOUR: i64 = 3_600_000;
     const EACH_SECOND: &Times = &Times::EveryMs(1_000);
 
-    /// Returns whether a schedule runs at `now_ms`, and its next time. `None` if it is not due.
-    fn step(times: &Times, after_ms: i64, next_ms: i64, now_ms: i64) -> Option<(bool, i64)> {
-        let known = Scheduled {
+    fn scheduled(times: &Times, after_ms: i64, next_ms: i64) -> Scheduled {
+        Scheduled {
             schedule: Schedule::new("t", times.clone()).into(),
             revision: 1,
             plan: Plan { after_ms, next_ms },
             last_run: None,
             last_offset: None,
             counts: [0; 3],
-        };
+        }
+    }
+
+    /// Returns whether a schedule runs at `now_ms`, and its next time. `None` if it is not due.
+    fn step(times: &Times, after_ms: i64, next_ms: i64, now_ms: i64) -> Option<(bool, i64)> {
+        let known = scheduled(times, after_ms, next_ms);
         is_due(&known, now_ms).then(|| match action(&known, now_ms).unwrap() {
             ScheduleAction::Run { plan, .. } => (true, plan.next_ms),
             ScheduleAction::Move { plan, .. } => (false, plan.next_ms),
             other => panic!("{other:?}"),
         })
+    }
+
+    #[test]
+    fn a_run_that_other_rules_of_its_zone_have_planned_moves_to_the_nearest_one() {
+        // The zone is two hours ahead of UTC. The other rules had one or three.
+        for (expression, [after, next], expected) in [
+            ("0 9 * * *", [7, 31], None),
+            ("0 9 * * *", [0, 8], Some(7)),
+            ("0 9 * * *", [6, 30], Some(31)),
+            ("0 9,11 * * *", [6, 8], Some(9)),
+            ("@hourly", [6, 7], None),
+        ] {
+            let times = Schedule::cron("t", expression, "Etc/GMT-2").times;
+            let moved = corrected(&scheduled(&times, after * HOUR, next * HOUR));
+            assert_eq!(
+                moved.map(|plan| plan.next_ms / HOUR),
+                expected,
+                "{expression} {next}"
+            );
+        }
     }
 
     #[test]

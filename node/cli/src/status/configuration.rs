@@ -2,7 +2,7 @@
 
 use wiber_protocol::{
     config::in_words,
-    status::NodeStatus,
+    status::{NodeStatus, ZoneRules, ZoneSource},
     upkeep::{ClusterLimits, PIN_VARIABLE, Policy},
 };
 
@@ -22,6 +22,16 @@ pub(super) fn version(status: &NodeStatus) -> String {
         Some(pin) => format!("{version} {PIN_VARIABLE}={pin}"),
         None => version,
     }
+}
+
+/// Says which rules of the time zones are in use, if a schedule depends on them.
+fn zones(rules: &ZoneRules) -> Option<String> {
+    let source = match (rules.source, &rules.machine_version) {
+        (ZoneSource::Machine, _) => "of the machine".to_owned(),
+        (ZoneSource::BuiltIn, Some(older)) => format!("built in; the machine has {older}"),
+        (ZoneSource::BuiltIn, None) => "built in; the machine has none of a known version".to_owned(),
+    };
+    (rules.schedules > 0).then(|| format!("time zones: rules {}, {source}", rules.version))
 }
 
 /// Returns the lines, each with its line end. `status` is that of the leader if possible.
@@ -58,6 +68,7 @@ pub(super) fn lines(status: &NodeStatus) -> Option<String> {
         ),
         format!("limits: {}", section("limits.")?),
     ];
+    lines.extend(status.zone_rules.as_ref().and_then(zones));
     lines.extend(configuration.differences.iter().map(ToString::to_string));
     Some(lines.iter().map(|line| escaped(line) + "\n").collect())
 }

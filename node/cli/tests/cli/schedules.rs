@@ -53,6 +53,45 @@ fn schedules_are_declared_listed_and_deleted() {
 }
 
 #[test]
+fn a_misread_expression_is_accepted_and_reported_until_it_is_corrected() {
+    let cluster = Cluster::start(1);
+    let set = |cron| {
+        cluster.run(&[
+            "schedules",
+            "set",
+            "s",
+            "t",
+            "--cron",
+            cron,
+            "--zone",
+            "asia/TOKYO",
+        ])
+    };
+    // A deploy repeats its declaration.
+    for _ in 0..2 {
+        let (code, _, stderr) = set("*/90 * * * *");
+        assert!(code == Some(0) && stderr.contains("--every 90m"), "{stderr}");
+    }
+    assert_eq!(
+        listed(&cluster)[0]["next_run_ms"].as_i64().unwrap() % 3_600_000,
+        0
+    );
+    for line in ["schedules", "schedules --json", "status", "status --json"] {
+        assert!(cluster.ok(line).contains("--every 90m"), "{line}");
+    }
+    assert_eq!(set("0 9 L * *").2, "");
+    let (table, status) = (cluster.ok("schedules"), cluster.ok("status"));
+    assert!(
+        table.contains("L * * in Asia/Tokyo") && !table.contains("warning"),
+        "{table}"
+    );
+    assert!(
+        status.contains("\ntime zones: rules 20") && !status.contains("misread"),
+        "{status}"
+    );
+}
+
+#[test]
 fn a_restored_backup_goes_on_with_its_schedules_also_after_cleaning() {
     let cluster = Cluster::start(1);
     cluster.ok("schedules set hourly t --every 1h");

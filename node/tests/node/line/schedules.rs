@@ -237,3 +237,37 @@ fn a_cluster_in_format_3_switches_for_a_schedule_unless_it_is_pinned() {
     set(&mut cluster.conn(0), "s --topic t --every 100");
     cluster.await_log_line(0, "the cause is the schedule s of the topic t");
 }
+
+#[test]
+fn before_format_5_a_schedule_is_stored_only_as_earlier_releases_read_it() {
+    let (weekend, last) = (
+        "s --topic t --cron 0%209%20*%20*%20sat-sun --zone utc",
+        "s --topic t --cron 0%209%20L%20*%20*",
+    );
+    let mut cluster = Cluster::of(1);
+    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "4");
+    cluster.start();
+    let stored = set(&mut cluster.conn(0), weekend);
+    assert_eq!(
+        (stored.cron.as_deref(), stored.zone.as_deref()),
+        (Some("0 9 * * sat-7"), Some("UTC"))
+    );
+    let refusal = "ERR needs_upgrade L, W and # in a cron expression need log format 5";
+    cluster.await_answer(
+        0,
+        &format!("SCHEDULE {last}"),
+        &format!("{refusal}, but n1 runs with"),
+    );
+
+    cluster.stop(0);
+    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "");
+    cluster.start();
+    cluster.await_answer(0, &format!("SCHEDULE {last}"), &format!("{refusal}, so run"));
+    cluster.switch_format();
+    cluster.await_log_format(5);
+    assert_eq!(
+        set(&mut cluster.conn(0), weekend).cron.as_deref(),
+        Some("0 9 * * sat-sun")
+    );
+    assert_eq!(set(&mut cluster.conn(0), last).warning, None);
+}

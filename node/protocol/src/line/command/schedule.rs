@@ -64,7 +64,9 @@ impl Times {
         let zone = zone.unwrap_or_else(|| UTC.to_owned());
         match (cron, every_ms) {
             (Some(expression), None) => Ok(Self::Cron { expression, zone }),
-            (None, Some(ms)) => check(zone == UTC, ZONE_NEEDS_CRON).map(|()| Self::EveryMs(ms)),
+            (None, Some(ms)) => {
+                check(zone.eq_ignore_ascii_case(UTC), ZONE_NEEDS_CRON).map(|()| Self::EveryMs(ms))
+            }
             _ => Err(ONE_KIND),
         }
     }

@@ -1,0 +1,148 @@
+//! Parses one field of a cron expression.
+
+use std::ops::RangeInclusive;
+
+use chrono::{Datelike as _, NaiveDate};
+
+/// The name of a field, its first and its last value, and the names of its values.
+pub(super) type Field = (&'static str, u32, u32, &'static str);
+
+/// Sunday is 0 and 7. In the dialect of NATS, it is only 0.
+pub(super) const FIELDS: [Field; 6] = [
+    ("second", 0, 59, ""),
+    ("minute", 0, 59, ""),
+    ("hour", 0, 23, ""),
+    ("day of the month", 1, 31, ""),
+    ("month", 1, 12, "jan feb mar apr may jun jul aug sep oct nov dec"),
+    ("day of the week", 0, 7, "sun mon tue wed thu fri sat"),
+];
+/// The positions in [`FIELDS`].
+pub(super) const HOUR: usize = 2;
+pub(super) const DATE: usize = 3;
+pub(super) const MONTH: usize = 4;
+pub(super) const WEEKDAY: usize = 5;
+
+pub(super) fn value(word: &str, (_, first, last, names): Field) -> Option<u32> {
+    let found = (first..)
+        .zip(names.split_whitespace())
+        .find(|(_, name)| name.eq_ignore_ascii_case(word));
+    found
+        .map(|(value, _)| value)
+        .or(word.parse().ok())
+        .filter(|value| (first..=last).contains(value))
+}
+
+/// Returns the range and the step of one item of a list.
+pub(super) fn range_and_step(item: &str, field: Field) -> Option<(RangeInclusive<u32>, usize)> {
+    let (range, step) = item.split_once('/').unwrap_or((item, "1"));
+    let values = match range.split_once('-') {
+        Some((from, to)) => value(from, field)?..=value(to, field)?,
+        None if matches!(range, "*" | "?") => field.1..=field.2,
+        None if range == item => value(range, field)?..=value(range, field)?,
+        None => value(range, field)?..=field.2,
+    };
+    let step = step.parse().ok().filter(|step| *step > 0 && !values.is_empty())?;
+    Some((values, step))
+}
+
+/// Writes the Sunday at the end of a range of days as 7, so that `mon-sun` rises.
+pub(super) fn with_sunday_last(days: &str) -> String {
+    let day = |word| value(word, FIELDS[WEEKDAY]);
+    let items = days.split(',').map(|item| {
+        let (range, step) = item.split_at(item.find('/').unwrap_or(item.len()));
+        match range.split_once('-') {
+            Some((from, to)) if day(from) > Some(0) && day(to) == Some(0) => format!("{from}-7{step}"),
+            _ => item.to_owned(),
+        }
+    });
+    items.collect::<Vec<_>>().join(",")
+}
+
+/// A day whose date depends on the month. The forms are those of Quartz; days of the week count from Sunday as 0.
+#[derive(Clone, Copy)]
+pub(super) enum MovingDay {
+    /// `L`, or `L-2`: so many days before the last one.
+    BeforeEnd(u32),
+    /// `15W`, or `LW` without a date: the nearest day from Monday to Friday in the same month.
+    Workday(Option<u32>),
+    /// `friL`: the last such day of the week.
+    Last(u32),
+    /// `fri#2`: the day of the week, and which one of the month it is.
+    Numbered(u32, u32),
+}
+
+impl MovingDay {
+    /// Parses an item of the field at the position `at`.
+    pub(super) fn parse(item: &str, at: usize) -> Option<Self> {
+        let item = item.to_ascii_uppercase();
+        let number = |text: &str, range: RangeInclusive<u32>| text.parse().ok().filter(|n| range.contains(n));
+        let weekday = |word| Some(value(word, FIELDS[WEEKDAY])? % 7);
+        Some(match (at, item.as_str()) {
+            (DATE, "L") => Self::BeforeEnd(0),
+            (DATE, "LW") => Self::Workday(None),
+            (DATE, item) => match item.strip_prefix("L-") {
+                Some(days) => Self::BeforeEnd(number(days, 0..=30)?),
+                None => Self::Workday(Some(number(item.strip_suffix('W')?, 1..=31)?)),
+            },
+            (WEEKDAY, item) => match item.split_once('#') {
+                Some((day, which)) => Self::Numbered(weekday(day)?, number(which, 1..=5)?),
+                None => Self::Last(weekday(item.strip_suffix('L')?)?),
+            },
+            _ => return None,
+        })
+    }
+
+    pub(super) fn is(self, date: NaiveDate) -> bool {
+        let (day, last) = (date.day(), u32::from(date.num_days_in_month()));
+        let weekday = date.weekday().num_days_from_sunday();
+        match self {
+            Self::BeforeEnd(days) => day + days == last,
+            Self::Workday(near) => {
+                let near = near.unwrap_or(last);
+                let is_nearest = match weekday {
+                    0 | 6 => false,
+                    1 => day == near || day == near + 1 || (near, day) == (1, 3),
+                    5 => day == near || day + 1 == near || (near, day + 2) == (last, last),
+                    _ => day == near,
+                };
+                is_nearest && near <= last
+            }
+            Self::Last(wanted) => weekday == wanted && day + 7 > last,
+            Self::Numbered(wanted, which) => weekday == wanted && day.div_ceil(7) == which,
+        }
+    }
+}
+
+/// The values that a field matches.
+#[derive(Default)]
+pub(super) struct Values {
+    /// A bit for each value.
+    pub bits: u64,
+    pub moving: Vec<MovingDay>,
+}
+
+impl Values {
+    pub(super) fn parse(
+        text: &str,
+        field: Field,
+        moving: impl Fn(&str) -> Option<MovingDay>,
+    ) -> Option<Self> {
+        let mut values = Self::default();
+        for item in text.split(',') {
+            match range_and_step(item, field) {
+                Some((range, step)) => range.step_by(step).for_each(|value| values.bits |= 1 << value),
+                None => values.moving.push(moving(item)?),
+            }
+        }
+        Some(values)
+    }
+
+    pub(super) fn has(&self, value: u32) -> bool {
+        self.bits >> value & 1 == 1
+    }
+
+    /// Returns whether the field matches a date, which has this value in it.
+    pub(super) fn has_day(&self, value: u32, date: NaiveDate) -> bool {
+        self.has(value) || self.moving.iter().any(|day| day.is(date))
+    }
+}

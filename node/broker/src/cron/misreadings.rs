@@ -1,0 +1,178 @@
+//! Finds the cron expressions that are valid, but cannot mean what they get. Each warning says what the expression does, and
+//! how to write what its author probably wants.
+
+use chrono::NaiveDate;
+use tz::TimeZone;
+
+use super::{
+    Cron, Dialect, aws,
+    fields::{DATE, FIELDS, HOUR, MONTH, WEEKDAY, range_and_step, with_sunday_last},
+    words_of,
+};
+
+/// For each field: its unit, the time after which it begins again, and the number of its values in that time.
+const CYCLES: [(&str, &str, usize); 6] = [
+    ("second", "minute", 60),
+    ("minute", "hour", 60),
+    ("hour", "day", 24),
+    ("day", "month", 31),
+    ("month", "year", 12),
+    ("day", "week", 7),
+];
+const MONTH_DAYS: [usize; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
+/// A step that does not divide its field is reported if it gives more than this share of the runs that it names, in percent.
+const MOST_RUNS_PERCENT: usize = 110;
+
+/// Returns the warning for an expression of one of Wiber's schedules, if it needs one.
+pub(crate) fn misreading(expression: &str) -> Option<String> {
+    let cron = Cron::parse(expression.trim(), TimeZone::utc().into(), Dialect::Debian).ok()?;
+    let mut words = words_of(expression.trim(), Dialect::Debian).ok()?;
+    let days = with_sunday_last(words[WEEKDAY]);
+    let written: Vec<_> = expression.split_whitespace().collect();
+    let foreign = of_other_dialect(&written, &words);
+    words[WEEKDAY] = &days;
+    foreign
+        .or_else(|| (0..FIELDS.len()).find_map(|at| of_step(&cron, words[at], at)))
+        .or_else(|| of_star_before_step(&words))
+        .or_else(|| of_missing_date(&cron, &words))
+        .or_else(|| of_either_day(&cron, &words))
+}
+
+fn of_other_dialect(written: &[&str], words: &[&str]) -> Option<String> {
+    if let Some(five) = aws::translated(written) {
+        let read = words.iter().zip(FIELDS).enumerate();
+        let read = read.filter_map(|(at, (word, (name, ..)))| match *word {
+            "*" | "?" => (at <= HOUR).then(|| format!("every {name}")),
+            _ => Some(format!("{name} {word}")),
+        });
+        return Some(format!(
+            "these look like the six fields of AWS, which end with the year, but here the second comes first, so it runs at {}; \
+             for what AWS does, write \"{five}\"",
+            read.collect::<Vec<_>>().join(", ")
+        ));
+    }
+    if let Some(at) = [0, 1, HOUR, MONTH]
+        .into_iter()
+        .find(|at| words[*at].contains('?'))
+    {
+        let name = FIELDS[at].0;
+        return Some(format!(
+            "? in the {name} matches every {name}; write the {name} that you want, or *"
+        ));
+    }
+    // Spring has `?`, too, and counts as Wiber does. Only there do `0` and `1-5` make sense.
+    let (days, named) = (words[WEEKDAY], aws::named_days(words[WEEKDAY]));
+    (words[DATE] == "?" && named != days && days != "1-5" && days != "1-7" && !days.contains('0')).then(|| {
+        format!(
+            "? is a sign of Quartz and AWS, where day 1 of the week is Sunday, but here it is Monday, so {days} runs one day \
+             later than there; for what they do, write {named}, or else replace ? by *"
+        )
+    })
+}
+
+/// Checks the steps of the field at the position `at`. A step only picks values of its own field, and is no interval.
+fn of_step(cron: &Cron, word: &str, at: usize) -> Option<String> {
+    let ((unit, cycle, count), field) = (CYCLES[at], FIELDS[at]);
+    let (name, first, ..) = field;
+    word.split(',').filter(|item| item.contains('/')).find_map(|item| {
+        let (range, step) = range_and_step(item, field)?;
+        let values: Vec<_> = range.clone().step_by(step).collect();
+        let way_out = match at {
+            MONTH => "list the months that you want, such as jan,jul".to_owned(),
+            _ if at < HOUR && step.is_multiple_of(count) && CYCLES[at + 1].2.is_multiple_of(step / count) => {
+                format!("write {} there, and */{} in the {cycle}", values[0], step / count)
+            }
+            _ => format!(
+                "for every {step} {unit}s, use an interval instead of cron, such as `--every {step}{}`",
+                &unit[..1]
+            ),
+        };
+        if let [only] = values[..] {
+            return (step != count).then(|| {
+                format!(
+                    "the step of {item} goes beyond its range, so it matches only the {name} {only}, once in each {cycle}; {way_out}"
+                )
+            });
+        }
+        let (runs, units) = if at == DATE {
+            let in_month = |days: &usize| values.iter().filter(|day| **day as usize <= *days).count();
+            (MONTH_DAYS.iter().map(in_month).sum(), 365)
+        } else {
+            (values.len(), count)
+        };
+        let wraps = item == word && *range.end() as usize + 1 >= first as usize + count && goes_on(cron, at);
+        (wraps && step != count && 100 * runs * step > MOST_RUNS_PERCENT * units).then(|| {
+            let values: Vec<_> = values.iter().map(u32::to_string).collect();
+            format!(
+                "the step of {item} begins again in each {cycle}, so it matches the {name} {}, at uneven distances; {way_out}",
+                values.join(",")
+            )
+        })
+    })
+}
+
+/// Returns whether the expression matches two cycles of a field in a row, such as two hours for the minute.
+fn goes_on(cron: &Cron, at: usize) -> bool {
+    let has_pair = |at: usize| cron.fields[at].bits & cron.fields[at].bits >> 1 != 0;
+    match at {
+        HOUR => has_pair(DATE) && has_pair(WEEKDAY),
+        MONTH | WEEKDAY => true,
+        _ => has_pair(at + 1),
+    }
+}
+
+fn of_star_before_step(words: &[&str]) -> Option<String> {
+    let is_step = |word: &str| word.strip_prefix("*/").is_some_and(|step| step != "1");
+    let at = (0..HOUR).find(|at| words[*at] == "*" && is_step(words[at + 1]))?;
+    let ((unit, cycle, _), step) = (CYCLES[at], words[at + 1]);
+    Some(format!(
+        "* in the {unit} runs 60 times in each {cycle} that {step} matches; for one run, write 0 in the {unit}"
+    ))
+}
+
+/// Finds a month that the expression names, and that has none of its dates.
+fn of_missing_date(cron: &Cron, words: &[&str]) -> Option<String> {
+    let dates = &cron.fields[DATE];
+    if !dates.moving.is_empty() || words[MONTH].contains(['*', '?', '-', '/']) {
+        return None;
+    }
+    let lacks_date = |month: u32| NaiveDate::from_ymd_opt(2000, month, dates.bits.trailing_zeros()).is_none();
+    let mut months = (1..).zip(FIELDS[MONTH].3.split(' '));
+    let (_, month) = months.find(|(month, _)| cron.fields[MONTH].has(*month) && lacks_date(*month))?;
+    let effect = if cron.takes_either_day {
+        "only the day of the week counts"
+    } else {
+        "nothing runs"
+    };
+    Some(format!(
+        "the day {} never comes in {month}, so {effect} in that month; for the last day of a month, write L",
+        words[DATE]
+    ))
+}
+
+/// Finds the pairs of days whose author expects that both must match.
+fn of_either_day(cron: &Cron, words: &[&str]) -> Option<String> {
+    let (dates, days) = (cron.fields[DATE].bits, cron.fields[WEEKDAY].bits & 0x7f);
+    let (first, count) = (dates.trailing_zeros(), dates.count_ones());
+    let way_out = match (count == 31, days == 0x7f) {
+        _ if !cron.takes_either_day => return None,
+        (true, false) => "that is every day; write * in the day of the month".to_owned(),
+        (false, true) => "that is every day; write * in the day of the week".to_owned(),
+        _ if days.is_power_of_two() && count == 7 && dates >> first == 0x7f => {
+            let day = FIELDS[WEEKDAY].3.split(' ').nth(days.trailing_zeros() as usize)?;
+            let which = if first > 22 {
+                "L".to_owned()
+            } else {
+                format!("#{}", first.div_ceil(7))
+            };
+            format!(
+                "for one run in a month, write * in the day of the month, and {day}{which} in the day of the week"
+            )
+        }
+        _ => return None,
+    };
+    Some(format!(
+        "it runs on the days {} of the month, and also on each day {} of the week; {way_out}",
+        words[DATE], words[WEEKDAY]
+    ))
+}

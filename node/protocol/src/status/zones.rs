@@ -1,0 +1,25 @@
+//! The rules of the time zones by which a node plans schedules.
+
+use serde::{Deserialize, Serialize};
+
+/// The copy of the IANA database that a node uses.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct ZoneRules {
+    /// Such as `2025b`.
+    pub version: String,
+    pub source: ZoneSource,
+    /// `null` if the machine has no rules, or they name no version.
+    pub machine_version: Option<String>,
+    /// The number of schedules in another zone than UTC.
+    pub schedules: u64,
+}
+
+/// Where the rules of the time zones come from.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+pub enum ZoneSource {
+    Machine,
+    BuiltIn,
+}
