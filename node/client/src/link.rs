@@ -381,7 +381,7 @@ impl Connection {
         }
     }
 
-    fn take_lines(&mut self, link: &LinkTask) -> Result<(), ConnectionError> {
+    fn take_lines(&mut self, task: &LinkTask) -> Result<(), ConnectionError> {
         self.alive_at = Instant::now();
         while let Some(line) = self.lines.next_line() {
             let Line::Text(line) = line else {
@@ -389,7 +389,7 @@ impl Connection {
             };
             let line = std::str::from_utf8(&line)?;
             if self.arriving.take(line)? {
-                link.records.fetch_add(1, Relaxed);
+                task.records.fetch_add(1, Relaxed);
                 self.arrived_bytes += line.len();
                 if self.arrived_bytes > MAX_ANSWER_BYTES {
                     return Err(ConnectionError::Unexpected(format!(
@@ -405,7 +405,7 @@ impl Connection {
                 return Err(ConnectionError::Denied(text.to_owned()));
             }
             if line.as_bytes() == UNDECIDED {
-                link.dialer.lost.note(self.name);
+                task.dialer.lost.note(self.name);
             }
             self.is_revoked |= line.strip_prefix("ERR unavailable ") == Some(REVOKED_REASON);
             if self.waiting.front().is_some_and(|waiting| waiting.is_batch) && self.take_batch_line(line) {

@@ -51,19 +51,17 @@ fn a_silent_member_keeps_its_job_for_as_long_as_the_node_holds_it() {
     assert!(began.elapsed() > Duration::from_secs(3), "{:?}", began.elapsed());
 }
 
-fn offset_and_attempt(record: &str) -> (u64, u64) {
-    let job: serde_json::Value = serde_json::from_str(record.strip_prefix("RECORD ").unwrap()).unwrap();
-    (job["offset"].as_u64().unwrap(), job["delivery"].as_u64().unwrap())
+fn job(record: &str) -> serde_json::Value {
+    serde_json::from_str(record.trim_start_matches("RECORD ")).expect("a record")
 }
 
-fn receipt(record: &str) -> &str {
-    record
-        .split_once(r#""receipt":""#)
-        .unwrap()
-        .1
-        .split('"')
-        .next()
-        .unwrap()
+fn offset_and_attempt(record: &str) -> (u64, u64) {
+    let number = |field| job(record)[field].as_u64().expect("a number");
+    (number("offset"), number("delivery"))
+}
+
+fn receipt(record: &str) -> String {
+    job(record)["receipt"].as_str().expect("a receipt").to_owned()
 }
 
 #[test]
