@@ -5,17 +5,21 @@ import * as wiber from "wiber";
 
 const CONCURRENCY = 64;
 const DATA = { text: "x".repeat(245) };
-const [system, address = "", task, count] = process.argv.slice(2);
+const [system, address = "", task, count, settings] = process.argv.slice(2);
+/** By default, both libraries keep each done job and its result. */
+const hasDefaults = settings === "with defaults";
+const QUEUE = hasDefaults ? "typescript-defaults" : "typescript";
 
 interface Library {
   add(): Promise<unknown>;
   /** Returns the function that stops the worker, and waits for its acknowledgements. */
-  work(handle: (data: typeof DATA) => void): () => Promise<void>;
+  work(handle: (data: typeof DATA) => string): () => Promise<void>;
 }
 
 function ofWiber(): Library {
   const client = new wiber.Client(address);
-  const queue = new wiber.Queue<typeof DATA>("typescript", { client, keepDoneMs: 0, keepResultMs: 0 });
+  const keeping = hasDefaults ? {} : { keepDoneMs: 0, keepResultMs: 0 };
+  const queue = new wiber.Queue<typeof DATA>(QUEUE, { client, ...keeping });
   return {
     add: () => queue.enqueue(DATA),
     work(handle) {
@@ -28,12 +32,13 @@ function ofWiber(): Library {
 function ofBullMq(): Library {
   const [host, port] = address.split(":");
   const connection = { host, port: Number(port) };
-  const queue = new bullmq.Queue("typescript", { connection, defaultJobOptions: { removeOnComplete: true } });
+  const keeping = hasDefaults ? {} : { defaultJobOptions: { removeOnComplete: true } };
+  const queue = new bullmq.Queue(QUEUE, { connection, ...keeping });
   return {
     add: () => queue.add("job", DATA),
     work(handle) {
       const options = { connection, concurrency: CONCURRENCY };
-      const worker = new bullmq.Worker("typescript", async (job) => handle(job.data), options);
+      const worker = new bullmq.Worker(QUEUE, async (job) => handle(job.data), options);
       return () => worker.close();
     },
   };
@@ -52,6 +57,7 @@ if (task === "add") {
       if (data.text !== DATA.text) reject(new Error(`a job has the data ${data}`));
       if (left === Number(count)) began = performance.now();
       if (--left === 0) setImmediate(() => resolve(stop()));
+      return "done";
     });
   });
 }

@@ -70,14 +70,16 @@ pub(super) fn measure(
             cluster.end()?;
             rustix::fs::sync();
         }
-        for library in libraries.iter().filter(|library| library.has_peer) {
-            let redis = Redis::start(&home.folder().join("redis"), guard)?;
-            let mut round = Round {
-                system: library.peer,
-                processor_time: &|| redis.processor_time(),
-                all: &mut all,
-            };
-            library.run(library.peer, &redis.address, &mut round)?;
+        for library in &libraries {
+            for peer in library.peers {
+                let redis = Redis::start(peer, &home.folder().join("redis"), guard)?;
+                let mut round = Round {
+                    system: peer.name,
+                    processor_time: &|| redis.processor_time(),
+                    all: &mut all,
+                };
+                library.run(peer.name, &redis.address, &mut round)?;
+            }
         }
     }
     while let Some(name) = all.first().map(|first| first.name.clone()) {
@@ -87,7 +89,13 @@ pub(super) fn measure(
         let processor_us = median(|measured| measured.processor_us);
         results.note(figure.noting(format!("the servers take {processor_us:.1} µs each")));
     }
-    if plan.only.is_empty() && libraries.iter().filter(|library| library.has_peer).count() < 2 {
+    if plan.only.is_empty()
+        && libraries
+            .iter()
+            .filter(|library| !library.peers.is_empty())
+            .count()
+            < 3
+    {
         say(format_args!(
             "  the peers need redis-server, node and python3 with celery[redis]"
         ));

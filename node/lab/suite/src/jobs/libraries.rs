@@ -16,14 +16,37 @@ use crate::{guard::Guard, home, machine, plan::Plan, wait_for};
 
 const REDIS: &str = "redis-server";
 
+#[derive(Clone, Copy)]
 pub(super) struct Library {
     language: &'static str,
     program: [&'static str; 2],
+    /// Whether done jobs and their results are kept. The program gets these words.
+    settings: &'static str,
     adds: &'static str,
     jobs: u64,
-    pub(super) peer: &'static str,
-    pub(super) has_peer: bool,
+    /// Empty if the peer is not installed.
+    pub(super) peers: &'static [Peer],
 }
+
+/// Another library with its Redis.
+pub(super) struct Peer {
+    pub(super) name: &'static str,
+    /// Whether Redis flushes before it answers, as Wiber does. By default, Redis writes no log.
+    flushes: bool,
+}
+
+const BULLMQ: Peer = Peer {
+    name: "BullMQ",
+    flushes: true,
+};
+const BULLMQ_IN_MEMORY: Peer = Peer {
+    name: "BullMQ in memory",
+    flushes: false,
+};
+const CELERY: Peer = Peer {
+    name: "Celery",
+    flushes: true,
+};
 
 fn succeeds(words: &[&str]) -> bool {
     let output = Command::new(words[0]).args(&words[1..]).output();
@@ -33,37 +56,57 @@ fn succeeds(words: &[&str]) -> bool {
 /// Returns the libraries that can run from the current folder.
 pub(super) fn installed(plan: &Plan) -> Vec<Library> {
     let has_redis = succeeds(&[REDIS, "--version"]);
+    let has_celery = has_redis && succeeds(&["python3", "-c", "import celery, redis"]);
+    let typescript = Library {
+        language: "TypeScript",
+        program: ["node", "node/sdk/build/bench.mjs"],
+        settings: "keeping nothing",
+        adds: "adds 64 at a time",
+        jobs: plan.jobs,
+        peers: if has_redis { &[BULLMQ] } else { &[] },
+    };
     let all = [
         Library {
-            language: "TypeScript",
-            program: ["node", "node/sdk/build/bench.mjs"],
-            adds: "adds 64 at a time",
-            jobs: plan.jobs,
-            peer: "BullMQ",
-            has_peer: has_redis,
+            settings: "with defaults",
+            peers: if has_redis {
+                &[BULLMQ, BULLMQ_IN_MEMORY]
+            } else {
+                &[]
+            },
+            ..typescript
         },
+        typescript,
+        // Celery's defaults keep no results and acknowledge a job before it runs, so they compare with nothing here.
         Library {
             language: "Python",
             program: ["python3", "node/sdk/tests/bench.py"],
+            settings: "keeping nothing",
             adds: "adds one by one",
             jobs: plan.jobs / 20,
-            peer: "Celery",
-            has_peer: has_redis && succeeds(&["python3", "-c", "import celery, redis"]),
+            peers: if has_celery { &[CELERY] } else { &[] },
         },
     ];
     let runs = |[runner, file]: [&str; 2]| Path::new(file).exists() && succeeds(&[runner, "--version"]);
     all.into_iter()
-        .filter(|library| plan.has_load(library.language) && runs(library.program))
+        .filter(|library| {
+            library.tasks().iter().any(|(_, name)| plan.has_load(name)) && runs(library.program)
+        })
         .collect()
 }
 
 impl Library {
+    /// Returns the program's word for each task, and the name of its figure.
+    fn tasks(&self) -> [(&'static str, String); 2] {
+        let name = |does| format!("one {} process {does}, {}", self.language, self.settings);
+        [("add", name(self.adds)), ("work", name("runs 64 at a time"))]
+    }
+
     pub(super) fn run(&self, system: &str, address: &str, round: &mut Round<'_>) -> anyhow::Result<()> {
-        for (task, name) in [("add", self.adds), ("work", "runs 64 at a time")] {
-            let name = format!("one {} process {name}", self.language);
+        for (task, name) in self.tasks() {
             round.measure(&name, self.jobs, || {
                 let output = Command::new(self.program[0])
                     .args([self.program[1], system, address, task, &self.jobs.to_string()])
+                    .arg(self.settings)
                     .envs([
                         ("PYTHONPATH", "node/sdk/python"),
                         ("PYTHONDONTWRITEBYTECODE", "1"),
@@ -83,7 +126,7 @@ impl Library {
     }
 }
 
-/// One Redis that flushes before it answers. Dropping this value kills it.
+/// One Redis. Dropping this value kills it.
 pub(super) struct Redis<'a> {
     pub(super) address: String,
     running: Child,
@@ -92,12 +135,13 @@ pub(super) struct Redis<'a> {
 }
 
 impl<'a> Redis<'a> {
-    pub(super) fn start(folder: &Path, guard: &'a Guard) -> anyhow::Result<Self> {
+    pub(super) fn start(peer: &Peer, folder: &Path, guard: &'a Guard) -> anyhow::Result<Self> {
         fs::create_dir_all(folder)?;
         let port = home::free_ports(1)?[0].to_string();
         let running = Command::new(REDIS)
             .args(["--bind", "127.0.0.1", "--port", &port, "--save", ""])
-            .args(["--appendonly", "yes", "--appendfsync", "always"])
+            .args(["--appendonly", if peer.flushes { "yes" } else { "no" }])
+            .args(["--appendfsync", "always"])
             .current_dir(folder)
             .stdout(Stdio::null())
             .process_group(0)
