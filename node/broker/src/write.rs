@@ -12,6 +12,8 @@ mod compat;
 pub(crate) mod disk_space;
 mod forwarder;
 pub(crate) mod log_format;
+pub(crate) mod purpose;
+mod results;
 mod stamp;
 
 use std::sync::Arc;
@@ -24,9 +26,7 @@ use wiber_protocol::{
     membership::Member,
     record::{Batch, Record},
     rpc::PublishOutcome,
-    schedule::ScheduleAction,
     stream_op::{ConsumerOp, StreamOp},
-    topic_op::TopicAction,
     work_op::WorkAction,
 };
 use wiber_state::Command;
@@ -146,53 +146,6 @@ impl Submission {
         self.records.iter().map(Record::size_bytes).sum()
     }
 
-    /// Returns whether all records are changes that may delete records, a group or a schedule. These are accepted on a full disk.
-    fn may_free_space(&self) -> bool {
-        self.records.iter().all(|record| match Command::of(record) {
-            Command::Topic(op) => !matches!(op, TopicAction::Create { .. } | TopicAction::Cancel { .. }),
-            Command::Stream(op) => op.may_free_space(),
-            Command::Group(op) => op.action == GroupAction::Delete,
-            Command::Schedule(op) => op.action == ScheduleAction::Delete,
-            Command::Revoke(revocation) => revocation.is_urgent,
-            _ => false,
-        })
-    }
-
-    /// Returns whether every record serves a delivery or ends one, and `is_wanted` is true for its topic.
-    fn only_consumes(&self, is_wanted: impl Fn(&str) -> bool) -> bool {
-        self.records.iter().all(|record| {
-            let consumes = matches!(
-                Command::of(record),
-                Command::Stream(StreamOp::Consumer(
-                    _,
-                    ConsumerOp::Deliver(_) | ConsumerOp::Acknowledge(_) | ConsumerOp::Terminate { .. }
-                ))
-            );
-            let answers = matches!(Command::of(record), Command::Work(op) if matches!(
-                op.action,
-                WorkAction::Answer { .. } | WorkAction::Join(_) | WorkAction::Pull { .. } | WorkAction::Drain { .. }
-                    | WorkAction::Cancel { .. }
-            ));
-            (consumes || answers) && is_wanted(&record.topic)
-        })
-    }
-
-    /// Returns whether every record deletes a delayed message or revokes connections.
-    fn only_cancels(&self) -> bool {
-        let cancels = |record| {
-            matches!(
-                Command::of(record),
-                Command::Topic(TopicAction::Cancel { .. }) | Command::Revoke(_)
-            )
-        };
-        self.records.iter().all(cancels)
-    }
-
-    /// Returns whether members only leave. Few can join on a full disk, so these records take little space.
-    fn only_leaves(&self) -> bool {
-        self.records.iter().all(|record| matches!(Command::of(record), Command::Work(op) if matches!(op.action, WorkAction::Leave { .. })))
-    }
-
     /// Sends the result to the submitter, unless the submitter has stopped waiting.
     pub(crate) fn finish(self, result: PublishResult) {
         drop(self.reply.send(result));
@@ -233,6 +186,11 @@ impl PendingBatch {
 
     fn is_empty(&self) -> bool {
         self.submissions.is_empty()
+    }
+
+    /// Returns about how much of the log the records take.
+    fn log_bytes(&self) -> u64 {
+        self.bytes as u64 + self.records.len() as u64 * disk_space::RECORD_BYTES
     }
 
     fn is_followed(&self) -> bool {

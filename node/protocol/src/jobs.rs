@@ -11,6 +11,13 @@ use crate::{
 
 /// The group of a queue.
 pub const QUEUE_GROUP: &str = "workers";
+/// The results of a topic's jobs are in the topic whose name has this prefix.
+pub const RESULTS_PREFIX: &str = "results.";
+/// The headers of a result. They tell it from that of another group, or of an earlier job with the same id.
+pub const HEADER_JOB_GROUP: &str = "job-group";
+pub const HEADER_JOB_OFFSET: &str = "job-offset";
+/// The header of a record that stands for a result which could not be stored. Its value is the cause.
+pub const HEADER_RESULT_ERROR: &str = "result-error";
 /// The default and the maximum number of jobs in a [`JobList`].
 pub const LISTED_JOBS: u64 = 100;
 pub const MAX_LISTED_JOBS: u64 = 1_000;

@@ -300,14 +300,4 @@ impl StreamOp {
             _ => 2,
         }
     }
-
-    /// Returns whether the change may delete something, so that a full disk must accept it.
-    pub fn may_free_space(&self) -> bool {
-        match self {
-            Self::Define { replaces, .. } => *replaces > 0,
-            Self::Consumer(_, op) => *op == ConsumerOp::Delete,
-            Self::Import(_) => false,
-            Self::Tick | Self::Delete | Self::Purge { .. } | Self::DeleteMessage { .. } => true,
-        }
-    }
 }

@@ -39,6 +39,12 @@ pub enum Mutant {
     GrantToLaterPull,
     /// No disk space is reserved for consuming the messages of work queues.
     NoRoomToConsume,
+    /// On a full disk, the leader appends no entry for the rates, retries and deadlines of queues.
+    FullDiskStopsClock,
+    /// A job does not end while a full disk has no room for its result.
+    ResultWaitsForRoom,
+    /// Cleaning does not return the reserve that workers have used up.
+    StarvedQueueIgnored,
     /// A node stays in service although its disk hangs.
     HungDiskUnnoticed,
     /// A leader whose disk hangs goes on sending heartbeats.

@@ -105,11 +105,11 @@ impl LocalMembers {
         !self.posted.lock().is_empty()
     }
 
-    /// Drops the changes that a full disk refuses. Their records time out instead.
-    pub(crate) fn keep_only_leaves(&self) {
+    /// Drops the changes that are not `is_kept`. Their records time out instead.
+    pub(crate) fn retain(&self, is_kept: impl Fn(&Key, &WorkAction) -> bool) {
         let mut posted = self.posted.lock();
         let before = posted.len();
-        posted.retain(|(_, action)| matches!(action, WorkAction::Leave { .. }));
+        posted.retain(|(key, action)| is_kept(key, action));
         self.settled
             .send_modify(|settled| *settled += before - posted.len());
     }

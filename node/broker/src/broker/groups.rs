@@ -29,7 +29,7 @@ use crate::{
     read::{own_writes::OwnWrites, start::StartError},
     refusal::GroupRefusal,
     replica::{Replica, leader::Leader},
-    write::PublishResult,
+    write::{PublishResult, purpose},
 };
 
 /// Maximum number of posted changes in one commit, and the pause after a failed one.
@@ -135,7 +135,7 @@ impl Broker {
                 }
                 refusal => {
                     if refusal == PublishResult::NoRoom {
-                        replica.local_members.keep_only_leaves();
+                        drop_least_urgent(&replica, &posts);
                     }
                     sleep(POST_PAUSE).await;
                 }
@@ -227,6 +227,18 @@ impl Requests<'_> {
     async fn commit_one(&self, record: Record) -> Result<PublishOutcome, GroupRefusal> {
         only_outcome(self.broker.commit(vec![record], Route::Known).await)
     }
+}
+
+/// After a full disk has `refused` some changes as a whole, drops those of the least urgent purpose, so that the others can
+/// pass. Leaves always stay.
+fn drop_least_urgent(replica: &Replica, refused: &[(Key, WorkAction)]) {
+    let state = replica.state.read();
+    let purpose = |key: &Key, action: &WorkAction| purpose::of_work(&state, &key.topic, action);
+    let purposes = refused.iter().map(|(key, action)| purpose(key, action));
+    let least = purposes.min().flatten();
+    replica
+        .local_members
+        .retain(|key, action| matches!(action, WorkAction::Leave { .. }) || purpose(key, action) > least);
 }
 
 fn effect(outcome: PublishOutcome) -> Result<WorkOutcome, GroupRefusal> {

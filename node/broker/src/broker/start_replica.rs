@@ -233,6 +233,7 @@ impl Broker {
             flushed,
         };
         let forwarder = Forwarder {
+            disk_space: disk_space.clone(),
             log_format: log_format.clone(),
             links: self.links.clone(),
             raft: raft.clone(),

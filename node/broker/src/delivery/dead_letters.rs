@@ -10,12 +10,12 @@ use super::letter::{dead_letter, keep_original};
 use crate::{
     read::fetch::FetchError,
     replica::{Replica, leader::Leader},
-    write::{PublishResult, Stamper},
+    write::{PublishResult, Stamper, disk_space::Purpose},
 };
 
 /// One commit has at most this many dead letters, and takes no further one once their bodies have this size.
 const LETTERS_AT_ONCE: usize = 256;
-const BYTES_AT_ONCE: usize = 256 << 10;
+const BYTES_AT_ONCE: u64 = 256 << 10;
 /// A consumer whose dead letters could not be written waits this long. The others go on.
 const PAUSE: Duration = Duration::from_secs(1);
 /// While a dead letter is due later, or this node does not lead, it checks again after this time.
@@ -49,7 +49,8 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
 }
 
 fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(Key, DueLetter)> {
-    let consumers = &replica.state.read().consumers;
+    let (is_full, state) = (replica.disk_space.is_full(), replica.state.read());
+    let consumers = &state.consumers;
     let keys = consumers
         .due_letters()
         .take_while(|(due_ms, _)| *due_ms <= now_ms);
@@ -63,7 +64,8 @@ fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(
             .map(|due_letter| (key.clone(), due_letter))
             .collect::<Vec<_>>()
     };
-    keys.filter(|(_, key)| !paused.contains_key(key))
+    // A full disk would refuse the letters of queues together with those of other groups.
+    keys.filter(|(_, key)| !paused.contains_key(key) && (!is_full || state.deletes_consumed(&key.topic)))
         .flat_map(of_key)
         .take(LETTERS_AT_ONCE)
         .collect()
@@ -77,13 +79,15 @@ async fn write_dead_letters(
     due: Vec<(Key, DueLetter)>,
 ) -> Vec<Key> {
     let (mut records, mut keys, mut failed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
+    // The last letter exceeds the limit, and a full disk accepts all of them or none.
+    let most_bytes = (replica.disk_space.budget(Purpose::Storing) / 2).clamp(1, BYTES_AT_ONCE);
     for (key, due_letter) in due {
-        if bytes >= BYTES_AT_ONCE {
+        if bytes >= most_bytes {
             break;
         }
         match record_for(replica, stamper, &key, &due_letter).await {
             Ok(record) => {
-                bytes += record.size_bytes();
+                bytes += record.size_bytes() as u64;
                 records.push(record);
                 keys.push(key);
             }

@@ -1,8 +1,9 @@
 //! Removes the members that no connection serves, so that their records go to others.
 //!
 //! - The leader removes the members of a node that is lost or does not keep up.
-//! - On a full disk no worker can answer. The leader removes a holder just before its deadline, and returns the attempts.
-//!   Before log format 4, it removes a member that has timed out, before it spends more attempts.
+//! - On a full disk, only the workers of queues can answer, and only while the reserve has room. The leader removes any other
+//!   holder just before its deadline, and returns the attempts. Before log format 4, it removes a member that has timed out,
+//!   before it spends more attempts.
 //! - Each node removes its own members without a connection. These are from before its restart.
 //! - A node that cannot keep up ends its memberships, so that the clients join at another node.
 
@@ -10,6 +11,7 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::work_op::{Parting, WorkAction};
+use wiber_state::{Key, State};
 
 use crate::{
     replica::{Replica, leader::Leader},
@@ -69,6 +71,10 @@ pub(crate) async fn remove_lost(replica: Arc<Replica>, node: String) {
     }
 }
 
+fn answers_on_full_disk(replica: &Replica, state: &State, key: &Key) -> bool {
+    state.deletes_consumed(&key.topic) && !replica.disk_space.is_starved()
+}
+
 fn excuse_holders(replica: &Replica) {
     let Leader::Own { term } = replica.leader() else {
         return;
@@ -78,7 +84,9 @@ fn excuse_holders(replica: &Replica) {
             replica.leader_clock.now_ms(term) + EXCUSE_AHEAD_MS,
             Parting::Excused,
         );
-        for (key, token) in replica.state.read().consumers.holders_due_by(until_ms) {
+        let state = replica.state.read();
+        let due = state.consumers.holders_due_by(until_ms);
+        for (key, token) in due.filter(|(key, _)| !answers_on_full_disk(replica, &state, key)) {
             replica
                 .local_members
                 .post(key, WorkAction::Leave { token, parting });
@@ -86,7 +94,7 @@ fn excuse_holders(replica: &Replica) {
     }
 }
 
-fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wiber_state::Key, u64)> {
+fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key, u64)> {
     let members: Vec<_> = {
         let state = replica.state.read();
         let all = state
@@ -110,7 +118,7 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wib
         .state(|state| state.since_quorum_ack().filter(|_| state.is_leader()));
     let leads = confirmed.is_some_and(|age| age < replica.timings.lease());
     let is_full = leads && replica.disk_space.is_full();
-    let lost = members.into_iter().filter(|(_, token, node, is_silent)| {
+    let lost = members.into_iter().filter(|(key, token, node, is_silent)| {
         let is_gone = if **node == *own {
             !replica.local_members.contains(*token)
         } else {
@@ -119,7 +127,7 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(wib
                     .entry(node.clone())
                     .or_insert_with(|| is_lost(replica, node, before.get(node).copied(), lagging))
         };
-        is_gone || (is_full && *is_silent)
+        is_gone || (is_full && *is_silent && !answers_on_full_disk(replica, &replica.state.read(), key))
     });
     lost.map(|(key, token, ..)| (key, token)).collect()
 }

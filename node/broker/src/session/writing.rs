@@ -82,6 +82,8 @@ pub struct Writer {
     bytes: usize,
     /// The publish time of all records: the time of the first one.
     moment: Option<Moment>,
+    /// Whether disks were full at the first record. A publish must then not take an acknowledgement into its refusal.
+    goes_alone: bool,
 }
 
 impl Message {
@@ -129,6 +131,7 @@ impl Session {
             audited: Vec::new(),
             bytes: 0,
             moment: None,
+            goes_alone: false,
         }
     }
 }
@@ -289,7 +292,7 @@ impl Writer {
 
     /// Returns whether the records should be submitted before more are added.
     pub fn is_full(&self) -> bool {
-        self.records.len() >= SUBMISSION_RECORDS || self.bytes >= SUBMISSION_BYTES
+        self.goes_alone || self.records.len() >= SUBMISSION_RECORDS || self.bytes >= SUBMISSION_BYTES
     }
 
     /// Waits for room in the budget for all clients' input, and queues the records for the leader that this node knows.
@@ -298,7 +301,7 @@ impl Writer {
         let broker = &self.session.broker;
         let bytes = std::mem::take(&mut self.bytes);
         let memory = Some(broker.input.for_publishes(bytes).await?);
-        self.moment = None;
+        (self.moment, self.goes_alone) = (None, false);
         let (records, audited) = (
             std::mem::take(&mut self.records),
             std::mem::take(&mut self.audited),
@@ -396,6 +399,10 @@ impl Writer {
     fn add(&mut self, topic: &str, make: impl FnOnce(&Stamper, &Moment, Arc<str>) -> Record) {
         if *self.topic != *topic {
             self.topic = topic.into();
+        }
+        if self.records.is_empty() {
+            let replica = self.session.broker.serving();
+            self.goes_alone = replica.is_ok_and(|replica| replica.disk_space.may_refuse());
         }
         let (stamper, trace) = (self.session.broker.stamper(), self.session.trace());
         let moment = self.moment.get_or_insert_with(|| stamper.moment());

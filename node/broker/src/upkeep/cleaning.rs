@@ -8,7 +8,10 @@ mod copy;
 mod erasure;
 mod plan;
 
-use std::{sync::Arc, time::Duration};
+use std::{
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
 
 use tokio::time::{Instant, sleep};
 use wiber_protocol::upkeep::Upkeep;
@@ -60,6 +63,8 @@ struct Situation {
     pressure: Pressure,
     /// The dead bytes, in eighths of a segment. Under pressure, the unit is the least that is worth cleaning.
     dead: u64,
+    /// While queues are starved, the size of the growing segment in the same unit.
+    unsealed: Option<u64>,
 }
 
 impl Situation {
@@ -68,7 +73,7 @@ impl Situation {
         let (pressure, unerased) = (members::pressure(replica), replica.unerased());
         let state = replica.state.read();
         let unit = if pressure.is_high {
-            least_gain(replica)
+            replica.disk_space.least_gain()
         } else {
             state.limits.segment_bytes / 8
         };
@@ -78,15 +83,17 @@ impl Situation {
             expired: state.upkeep.ages.expired.map(|age| age.last_index),
             pressure,
             dead: state.usage().dead_bytes.div_ceil(unit.max(1)),
+            unsealed: (pressure.is_starved).then(|| state.index.unsealed_bytes() / unit.max(1)),
         };
         let has_reason = situation.dead > 0 || unerased.is_some() || pressure.is_high;
         (state.is_format_2() && state.is_complete() && has_reason).then_some(situation)
     }
 }
 
-/// Returns the fewest bytes that are worth cleaning on a full disk.
-fn least_gain(replica: &Replica) -> u64 {
-    replica.disk_space.smallest_step() / 4
+/// Returns whether a part of the log is worth cleaning on a disk that is nearly full.
+fn is_last_resort(replica: &Replica, pressure: Pressure, usage: Usage) -> bool {
+    let least_bytes = replica.disk_space.least_gain();
+    plan::is_last_resort(usage, least_bytes) || (pressure.is_starved && usage.dead_bytes >= least_bytes)
 }
 
 /// Cleans the log while this node is the leader. Runs forever.
@@ -103,6 +110,10 @@ pub(crate) async fn run(replica: Arc<Replica>) {
             continue;
         };
         let result = clean(&replica, term).await;
+        let is_blocked = situation.pressure.is_starved && matches!(result, Err(Interrupted::NoRoom(_)));
+        if is_blocked || result.is_ok() {
+            replica.disk_space.cannot_clean.store(is_blocked, Relaxed);
+        }
         let is_awaited = situation.pressure.is_high || situation.unerased.is_some();
         *replica.cleaner.obstacle.lock() = match &result {
             Err(error @ Interrupted::NoRoom(_)) if is_awaited => Some(format!("cleaning is paused: {error}")),
@@ -138,7 +149,8 @@ async fn clean(replica: &Replica, term: u64) -> Result<(), Interrupted> {
         let force = |index: Option<u64>| plan::force(&segments, snapshot_bytes, index?);
         let worth_it = || {
             let files = replica.disk_space.log.segments();
-            plan::last_resort(&segments, &files, purged_bytes(replica), least_gain(replica))
+            let is_worth = |usage| is_last_resort(replica, pressure, usage);
+            plan::last_resort(&segments, &files, purged_bytes(replica), is_worth)
         };
         let wanted = force(unerased)
             .or_else(|| decide(&segments, snapshot_bytes))
@@ -198,7 +210,7 @@ fn purged_bytes(replica: &Replica) -> u64 {
 
 /// Ends the growing index segment if a full disk needs its space. Returns whether it did.
 async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, Interrupted> {
-    let (space, least_bytes) = (&replica.disk_space, least_gain(replica));
+    let (space, least_bytes) = (&replica.disk_space, replica.disk_space.least_gain());
     let (format, usage, unsealed_bytes) = {
         let state = replica.state.read();
         (state.log_format(), state.usage(), state.index.unsealed_bytes())
@@ -207,7 +219,10 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
         dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
         ..usage
     };
-    let is_needed = pressure.cut.is_some() || (pressure.is_high && plan::is_last_resort(gain, least_bytes));
+    // The estimate for the whole log overlooks most of what workers write, because that has no body. A survey does better.
+    let is_needed = pressure.cut.is_some()
+        || (pressure.is_starved && format >= 4)
+        || (pressure.is_high && is_last_resort(replica, pressure, gain));
     if !is_needed || unsealed_bytes.max(space.unsealed_bytes()) < least_bytes {
         return Ok(false);
     }
@@ -252,13 +267,18 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
         let began = Instant::now();
         let turn = replica.cleaner.copy_turn.acquire().await;
         let read = runtime::blocking(move || {
-            let proposal = round.next_chunk()?.map(|chunk| Upkeep::Chunk(chunk).into());
+            let proposal = round
+                .next_chunk()?
+                .map(|chunk| Proposal::from(Upkeep::Chunk(chunk)));
             Ok::<_, Interrupted>((round, proposal))
         });
         let (rest, proposal) = read.await??;
         round = rest;
         match proposal {
-            Some(proposal) => commit(replica, term, proposal).await?,
+            Some(proposal) => {
+                replica.disk_space.spend(proposal.payload.len() as u64);
+                commit(replica, term, proposal).await?;
+            }
             None if has_copied => return Ok(()),
             // The state changed after the survey. The caller waits before it tries again.
             None => return Err(Interrupted::NotCommitted),

@@ -30,6 +30,8 @@ use crate::{
 /// More than the two log entries take that deliver and acknowledge a single message, without the names of its stream and
 /// its consumer.
 const CONSUMING_BYTES: u64 = 384;
+/// The same for a job of a queue. It also leaves a small result or a tombstone, and ids and a key in each copy of the index.
+const JOB_BYTES: u64 = 1_024;
 /// The limit of the extra reserve. A larger work queue relies on cleaning, which has space for its copies long before.
 const MAX_EXTRA_BYTES: u64 = 1 << 30;
 /// About as much larger than its original is the copy of a record.
@@ -55,7 +57,7 @@ fn consuming_bytes(state: &State) -> u64 {
         let messages = state.topics.get(name).map_or(0, Topic::records);
         readers * messages * (CONSUMING_BYTES + 2 * names as u64)
     });
-    of_queues.sum::<u64>() + state.topics.totals().open_jobs * CONSUMING_BYTES
+    of_queues.sum::<u64>() + state.topics.totals().open_jobs * JOB_BYTES
 }
 
 /// Returns the most that a log grows while all of it is copied, one index segment after the other. `segments` has the last

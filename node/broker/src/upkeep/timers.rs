@@ -21,7 +21,10 @@ use wiber_protocol::{
     stream_op::StreamOp,
     work::DelayedRecord,
 };
-use wiber_state::{Due, State, Waiting};
+use wiber_state::{
+    Due, State, Waiting,
+    mutant::{self, Mutant},
+};
 use wiber_storage::is_damage;
 
 use crate::{
@@ -29,7 +32,11 @@ use crate::{
     raft::{Decision, Proposal},
     read::live::LiveReader,
     replica::{Replica, leader::Leader},
-    write::{BATCH_BYTES, Stamper, disk_space::Purpose},
+    write::{
+        BATCH_BYTES, Stamper,
+        disk_space::{Purpose, RECORD_BYTES},
+        purpose,
+    },
 };
 
 /// How often the leader checks its timers. A record expires or is delivered at most about this late.
@@ -39,6 +46,8 @@ const SHORTEST_TICK_MS: u64 = 1_000;
 const LONGEST_TICK_MS: u64 = 60_000;
 /// Maximum number of delayed records in one log entry, for each of the two clocks.
 const RELEASES: usize = 256;
+/// About the size of a delayed record without its body.
+const RELEASE_BYTES: u64 = 256;
 
 /// Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
@@ -76,7 +85,7 @@ async fn pause<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
     let end = Instant::now() + PERIOD;
     while let Leader::Own { term } = replica.leader()
         && replica.state.read().consumers.has_lanes()
-        && !replica.disk_space.is_full()
+        && (!replica.disk_space.is_full() || works_off_queues(replica))
     {
         applied.mark_unchanged();
         let (wake_ms, clock_ms) = (
@@ -101,21 +110,11 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     let cluster_us = moment
         .synchronised
         .then(|| moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us));
-    let (due, needs_tick) = if replica.disk_space.is_full() {
-        // Delayed records wait for space. Expiry may free some.
-        let has_space = replica.disk_space.budget(Purpose::Expiry) > 0;
-        (
-            Vec::new(),
-            has_space && needs_tick(&replica.state.read(), clock_ms, false),
-        )
-    } else {
-        let state = replica.state.read();
-        (
-            due_records(&state, clock_ms, cluster_us),
-            needs_tick(&state, clock_ms, true),
-        )
-    };
-    let has_space = !replica.disk_space.is_full() || replica.disk_space.budget(Purpose::Expiry) > 0;
+    let (due, needs_tick) = (
+        releases(replica, clock_ms, cluster_us),
+        needs_tick(replica, clock_ms),
+    );
+    let has_space = replica.disk_space.budget(Purpose::Expiry) > 0;
     let aging = replica
         .state
         .read()
@@ -145,9 +144,10 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
         payload: Batch { clock_ms, records }.encode(),
         trace: (0, false),
     };
+    replica.disk_space.spend(proposal.payload.len() as u64);
     let is_applied = matches!(replica.raft.commit(proposal, term).await, Decision::Applied(_));
     let state = replica.state.read();
-    let has_more = has_records && !due_records(&state, clock_ms, cluster_us).is_empty();
+    let has_more = has_records && !due_records(&state, clock_ms, cluster_us, u64::MAX).is_empty();
     let mut due_ms = state.due_ms().into_iter().chain(state.consumers.wake_ms());
     Ok(is_applied && (has_more || due_ms.any(|due_ms| due_ms <= clock_ms)))
 }
@@ -173,36 +173,86 @@ async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Re
     Ok(records)
 }
 
-fn needs_tick(state: &State, clock_ms: u64, has_space: bool) -> bool {
+/// Returns whether there is any job for whose workers a full disk has reserved space.
+fn has_jobs(state: &State) -> bool {
+    state.topics.totals().open_jobs > 0 && !mutant::is_broken(Mutant::FullDiskStopsClock)
+}
+
+/// Returns whether the groups get their ticks although the disk is full.
+fn works_off_queues(replica: &Replica) -> bool {
+    replica.disk_space.budget(Purpose::Consuming) >= RECORD_BYTES && has_jobs(&replica.state.read())
+}
+
+fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
+    let space = &replica.disk_space;
+    let (is_full, state) = (space.is_full(), replica.state.read());
+    let is_time = |due_ms: &u64| {
+        let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);
+        clock_ms >= (state.clock_ms + tick_ms).min(*due_ms)
+    };
     // Otherwise the first publish after a quiet time would have to forget all ids at once.
-    if state.is_format_2() && state.ids.window.due_ms().is_some_and(|due_ms| due_ms <= clock_ms) {
-        return true;
-    }
+    let forgets_ids = state.is_format_2() && state.ids.window.due_ms().is_some_and(|ms| ms <= clock_ms);
+    let expires = forgets_ids || state.due_ms().as_ref().is_some_and(is_time);
     let delayed_ms = match state
         .delayed
         .in_order((Due::ClockMs(0), Origin::default()))
         .next()
     {
-        Some((Due::ClockMs(ms), ..)) if has_space => Some(ms),
+        // A tick does not help a record that is due and waits for room.
+        Some((Due::ClockMs(ms), ..)) if is_full => purpose::of_releases(&state)
+            .and(Some(ms))
+            .filter(|ms| *ms > state.clock_ms),
+        Some((Due::ClockMs(ms), ..)) => Some(ms),
         _ => None,
     };
-    state
-        .due_ms()
+    // A node that restarts knows the time only from the log, so a retry needs ticks, too.
+    let of_groups = [
+        state.consumers.wake_ms(),
+        state.consumers.retry_ms(state.clock_ms),
+    ];
+    // On a full disk only the workers of queues can answer, so the deadlines of others cause no entry.
+    let of_groups = of_groups
         .into_iter()
-        .chain(delayed_ms)
-        // On a full disk no worker can acknowledge, so deadlines cause no entry.
-        .chain(state.consumers.wake_ms().filter(|_| has_space))
-        // A node that restarts knows the time only from the log.
-        .chain(state.consumers.retry_ms(state.clock_ms).filter(|_| has_space))
-        .min()
-        .is_some_and(|due_ms| {
-            let tick_ms = (due_ms.saturating_sub(clock_ms) / 100).clamp(SHORTEST_TICK_MS, LONGEST_TICK_MS);
-            clock_ms >= due_ms.min(state.clock_ms + tick_ms)
-        })
+        .flatten()
+        .filter(|_| !is_full || has_jobs(&state));
+    let work_ms = of_groups.chain(delayed_ms).min().filter(is_time);
+    drop(state);
+    let purpose = work_ms.map(|due_ms| {
+        if due_ms <= clock_ms {
+            Purpose::Consuming
+        } else {
+            Purpose::Retrying
+        }
+    });
+    (expires && space.budget(Purpose::Expiry) > 0)
+        || purpose.is_some_and(|purpose| space.admits(purpose, RECORD_BYTES))
 }
 
-/// Returns the delayed records for the next log entry, in the order of delivery.
-pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
+/// Returns those of the [`due_records`] that the disk has room for.
+fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
+    let space = &replica.disk_space;
+    let within = |max_bytes| due_records(&replica.state.read(), clock_ms, cluster_us, max_bytes);
+    let all = within(u64::MAX);
+    if all.is_empty() || !space.is_full() {
+        return all;
+    }
+    let Some(purpose) = purpose::of_releases(&replica.state.read()) else {
+        return Vec::new();
+    };
+    let fitting = within(space.budget(purpose));
+    if fitting.is_empty() {
+        space.note_starved();
+    }
+    fitting
+}
+
+/// Returns the delayed records for the next log entry, in the order of delivery. They take at most about `max_bytes`.
+pub(crate) fn due_records(
+    state: &State,
+    clock_ms: u64,
+    cluster_us: Option<i64>,
+    max_bytes: u64,
+) -> Vec<Origin> {
     let between = |earliest, now| {
         let records = state.delayed.in_order((earliest, Origin::default()));
         records.take(RELEASES).take_while(move |(due, ..)| *due <= now)
@@ -214,7 +264,8 @@ pub(crate) fn due_records(state: &State, clock_ms: u64, cluster_us: Option<i64>)
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {
-            if total - start >= BATCH_BYTES as u64 / 2 || total > 2 * BATCH_BYTES as u64 {
+            let fits = total + bytes + (due.len() as u64 + 1) * RELEASE_BYTES <= max_bytes;
+            if !fits || total - start >= BATCH_BYTES as u64 / 2 || total > 2 * BATCH_BYTES as u64 {
                 break;
             }
             total += bytes;

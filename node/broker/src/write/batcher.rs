@@ -19,8 +19,10 @@ use crate::{
     raft::{BATCHES_IN_FLIGHT, Decision, EngineStopped, Proposal, Proposed, Raft},
     write::{
         advances::Advances,
-        disk_space::{DiskSpace, Purpose},
+        disk_space::{DiskSpace, RECORD_BYTES},
         log_format::{LogFormat, NewTopics},
+        purpose,
+        results::Results,
     },
 };
 
@@ -76,13 +78,26 @@ impl Intake {
 }
 
 impl Batcher {
-    /// Returns whether the submission may use the reserve of a full disk.
-    fn helps_full_disk(&self, submission: &Submission) -> bool {
-        let deletes_consumed = |name: &str| self.log_format.state.read().deletes_consumed(name);
-        submission.may_free_space()
-            || (self.disk_space.budget(Purpose::Expiry) > 0 && submission.only_leaves())
-            || (self.disk_space.budget(Purpose::Consuming) > 0
-                && (submission.only_cancels() || submission.only_consumes(deletes_consumed)))
+    /// Adds the submission to the batch, or refuses it if the disk `is_full` and the reserve is not for its records.
+    fn admit(
+        &self,
+        batch: &mut PendingBatch,
+        mut submission: Submission,
+        is_full: bool,
+        results: &mut Results,
+    ) {
+        let (space, state) = (&*self.disk_space, &self.log_format.state);
+        if is_full || space.was_full_recently() {
+            results.fit(&state.read(), space, &mut submission.records, batch.log_bytes());
+        }
+        if is_full {
+            let purpose = purpose::of_records(&state.read(), &submission.records);
+            let bytes = submission.bytes() as u64 + submission.records.len() as u64 * RECORD_BYTES;
+            if !purpose.is_some_and(|purpose| space.admits(purpose, batch.log_bytes() + bytes)) {
+                return submission.finish(PublishResult::NoRoom);
+            }
+        }
+        batch.add(submission);
     }
 
     pub(super) async fn run(self, own: mpsc::Receiver<Submission>, of_followers: mpsc::Receiver<Submission>) {
@@ -92,7 +107,7 @@ impl Batcher {
             followers_first: false,
         };
         let slots = Arc::new(Semaphore::new(BATCHES_IN_FLIGHT));
-        let mut new_topics = NewTopics::default();
+        let (mut new_topics, mut results) = (NewTopics::default(), Results::default());
         let mut term_with_lease: Option<u64> = None;
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
         let mut held_back: Option<Submission> = None;
@@ -112,31 +127,20 @@ impl Batcher {
             let term = first.term;
             let mut batch = PendingBatch::default();
             let is_disk_full = self.disk_space.is_full();
-            let add = |batch: &mut PendingBatch, submission: Submission| {
-                if is_disk_full && !self.helps_full_disk(&submission) {
-                    submission.finish(PublishResult::NoRoom);
-                } else {
-                    batch.add(submission);
-                }
-            };
-            add(&mut batch, first);
+            self.admit(&mut batch, first, is_disk_full, &mut results);
             while !batch.is_empty() && !batch.is_full() {
                 let Some(next) = intake.waiting() else { break };
                 if next.term != term {
                     held_back = Some(next);
                     break;
                 }
-                add(&mut batch, next);
+                self.admit(&mut batch, next, is_disk_full, &mut results);
             }
             if batch.is_empty() {
                 continue;
             }
             had_company = !batch.is_full()
                 && (batch.submissions.len() > 1 || slots.available_permits() + 1 < BATCHES_IN_FLIGHT);
-            if is_disk_full && batch.bytes as u64 >= self.disk_space.budget(Purpose::TopicChange) {
-                batch.finish(&PublishResult::NoRoom);
-                continue;
-            }
             if let further @ 1.. = batch.slots(BATCHES_IN_FLIGHT) - 1
                 && let Ok(further) = slots.clone().acquire_many_owned(further).await
             {
@@ -150,7 +154,9 @@ impl Batcher {
             let Some(mut batch) = self.fit_format(term, batch, &mut new_topics).await else {
                 continue;
             };
-            if !is_disk_full {
+            if is_disk_full {
+                self.disk_space.spend(batch.log_bytes());
+            } else {
                 self.add_advances(term, &mut batch);
             }
             let (clock_ms, format) = (self.clock.now_ms(term), self.log_format.current());

@@ -9,15 +9,19 @@
 //! Consuming a message can take more space than the message frees, and space returns only in whole segments. So no fixed
 //! reserve lasts for every work queue. Each node reserves extra space for every message that waits in one, and for the
 //! largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
+//!
+//! Workers can also write without end: they fail, extend or reconnect. That stops short of the space for cleaning, and all of it
+//! is dead at once. So when a queue is refused, cleaning returns that space whatever it costs.
 
 use std::{
-    sync::atomic::{AtomicU64, Ordering::Relaxed},
+    sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
     time::Duration,
 };
 
 use parking_lot::Mutex;
 use tokio::{sync::watch, time::Instant};
 use wiber_protocol::{ids::RaftId, rpc::DiskReport};
+use wiber_state::mutant::{self, Mutant};
 use wiber_storage::Log;
 
 use crate::timings::Timings;
@@ -26,11 +30,24 @@ use crate::timings::Timings;
 pub(crate) const PERIOD: Duration = Duration::from_millis(250);
 /// The spare bytes of a disk that is not full.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
+/// About as much of the log takes a record beyond its [`wiber_protocol::record::Record::size_bytes`].
+pub(crate) const RECORD_BYTES: u64 = 48;
+/// Queues count as starved for this long after a refusal. Their workers repeat a request sooner.
+const STARVED_TIME: Duration = Duration::from_secs(10);
+/// A disk that is being worked off has room and is full in turns. It counts as recently full for this long.
+const RECOVERY_TIME: Duration = Duration::from_mins(10);
 
-/// A use of the reserved space. Each purpose leaves space for the more urgent ones below it.
-#[derive(Clone, Copy, Debug)]
+/// A use of the reserved space. Each purpose leaves space for the more urgent ones below it. [`super::purpose`] has the
+/// purpose of each record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// The deliveries and acknowledgements of a work queue.
+    /// A job can end without its result, so a large one leaves the space for ending all other jobs.
+    LargeResult,
+    /// The messages without which a job cannot go on: those of a finish, dead letters, and delayed ones that are due.
+    Storing,
+    /// The work of a queue that brings no job nearer to its end.
+    Retrying,
+    /// Everything that it takes to deliver the jobs of a queue and to end them.
     Consuming,
     Expiry,
     Copies,
@@ -43,7 +60,10 @@ impl Purpose {
     /// Returns how many thirty-seconds of the log's fixed reserve the purpose leaves.
     fn kept_parts(self) -> u64 {
         match self {
-            Self::Consuming => 16,
+            Self::LargeResult | Self::Storing => 16,
+            Self::Retrying => 12,
+            Self::Consuming if mutant::is_broken(Mutant::NoRoomToConsume) => 16,
+            Self::Consuming => 8,
             Self::Expiry => 6,
             Self::Copies => 3,
             Self::TopicChange => 2,
@@ -62,13 +82,21 @@ pub(crate) struct DiskSpace {
     /// The free space and the log's own, at the last measurement. Writing the log does not change the sum.
     pub(crate) usable_bytes: AtomicU64,
     /// While this node leads, the spare bytes that a majority has.
-    pub(crate) of_majority: Mutex<u64>,
+    of_majority: Mutex<u64>,
     /// While this node leads, the last answers of the other members.
     pub(crate) of_members: Mutex<Vec<(RaftId, DiskReport)>>,
     /// The first index and the size of the log's newest file when this node last tried to end it.
     pub(crate) sealed_at: Mutex<(u64, u64)>,
     /// The leader that lets this node spend its reserve, and until when this node relies on that.
     refusing_leader: Mutex<Option<(RaftId, Instant)>>,
+    /// The sum of what this node has spent as a leader of full disks.
+    spent_bytes: AtomicU64,
+    /// When the reserve last had no room for the work of a queue.
+    starved_at: Mutex<Option<Instant>>,
+    /// When this node last knew of full disks.
+    full_at: Mutex<Option<Instant>>,
+    /// Whether cleaning has found no room for a step although the queues were starved.
+    pub(crate) cannot_clean: AtomicBool,
 }
 
 impl DiskSpace {
@@ -82,6 +110,10 @@ impl DiskSpace {
             of_members: Mutex::default(),
             sealed_at: Mutex::default(),
             refusing_leader: Mutex::new(None),
+            spent_bytes: AtomicU64::new(0),
+            starved_at: Mutex::new(None),
+            full_at: Mutex::new(None),
+            cannot_clean: AtomicBool::new(false),
         }
     }
 
@@ -93,15 +125,70 @@ impl DiskSpace {
     /// Returns how many bytes may still be appended for `purpose`.
     pub(crate) fn budget(&self, purpose: Purpose) -> u64 {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(), self.log.reserve_bytes());
+        let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
+        // After a cut within a file, cleaning needs another step before any space returns.
+        let step_bytes = reserved.step_bytes;
+        let lacks_step =
+            spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
-            // Redeliveries must not use up the space for cleaning. If that is missing anyway, only consuming can help.
-            Purpose::Consuming => Some(self.log.reserved().unspent_bytes)
-                .filter(|bytes| spare_bytes >= bytes + reserve_bytes / 4)
-                .unwrap_or(0),
-            Purpose::Copies if self.budget(Purpose::Consuming) > 0 => self.extra_bytes.load(Relaxed),
-            _ => 0,
+            Purpose::LargeResult => step_bytes + extra_bytes,
+            // If the space for cleaning is missing anyway, only consuming can help.
+            Purpose::Consuming if lacks_step => 0,
+            Purpose::Storing | Purpose::Retrying | Purpose::Consuming => step_bytes,
+            Purpose::Copies if self.budget(Purpose::Consuming) > 0 && !self.is_starved() => extra_bytes,
+            Purpose::Expiry | Purpose::Copies | Purpose::TopicChange | Purpose::Replication => 0,
         };
         spare_bytes.saturating_sub(reserve_bytes / 32 * purpose.kept_parts() + further_bytes)
+    }
+
+    /// Returns whether `bytes` may be appended for `purpose`. A refusal of a queue's work makes the queues starved.
+    pub(crate) fn admits(&self, purpose: Purpose, bytes: u64) -> bool {
+        let fits = bytes <= self.budget(purpose);
+        if !fits && purpose <= Purpose::Consuming {
+            self.note_starved();
+        }
+        fits
+    }
+
+    pub(crate) fn note_starved(&self) {
+        *self.starved_at.lock() = Some(Instant::now());
+    }
+
+    /// Returns whether the work of a queue waits for room in the reserve.
+    pub(crate) fn is_starved(&self) -> bool {
+        let starved_at = *self.starved_at.lock();
+        starved_at.is_some_and(|at| at.elapsed() < STARVED_TIME) && self.is_full()
+    }
+
+    /// Takes `bytes` that this leader appends off the space of the majority, which reports only now and then.
+    pub(crate) fn spend(&self, bytes: u64) {
+        let mut of_majority = self.of_majority.lock();
+        self.spent_bytes.fetch_add(bytes, Relaxed);
+        if *of_majority < UNLIMITED {
+            *of_majority = of_majority.saturating_sub(bytes);
+        }
+    }
+
+    pub(crate) fn spent_bytes(&self) -> u64 {
+        self.spent_bytes.load(Relaxed)
+    }
+
+    /// Notes the `spare_bytes` of a majority. The members were asked when [`Self::spent_bytes`] was `spent_before`.
+    pub(crate) fn note_majority(&self, spare_bytes: u64, spent_before: u64) {
+        let mut of_majority = self.of_majority.lock();
+        *of_majority = match spare_bytes {
+            UNLIMITED => UNLIMITED,
+            _ => spare_bytes.saturating_sub(self.spent_bytes() - spent_before),
+        };
+    }
+
+    /// Notes that this node's disk is full, or those of its followers.
+    pub(crate) fn note_full(&self) {
+        *self.full_at.lock() = Some(Instant::now());
+    }
+
+    pub(crate) fn was_full_recently(&self) -> bool {
+        self.full_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 
     /// Returns whether this follower replaces its log with a snapshot of `leader` although its disk is full. It then lacks
@@ -113,6 +200,28 @@ impl DiskSpace {
     /// Returns the size below which the log is not divided further.
     pub(crate) fn smallest_step(&self) -> u64 {
         self.log.reserve_bytes() / 4
+    }
+
+    /// Returns the fewest bytes that are worth cleaning on a full disk.
+    pub(crate) fn least_gain(&self) -> u64 {
+        self.smallest_step() / 4
+    }
+
+    /// Returns the size of the log up to which this node and a majority of the members have room.
+    pub(crate) fn capacity_bytes(&self) -> u64 {
+        let own = self.report().capacity_bytes;
+        let others = self.of_members.lock();
+        let mut all: Vec<_> = others.iter().map(|(_, report)| report.capacity_bytes).collect();
+        all.push(own);
+        all.sort_unstable();
+        own.min(all[(all.len() - 1) / 2])
+    }
+
+    /// Returns whether this node has a sign that the leader refuses records. The leader judges a submission as a whole, so
+    /// records with different purposes must then go apart.
+    pub(crate) fn may_refuse(&self) -> bool {
+        let refusing = *self.refusing_leader.lock();
+        self.is_full() || refusing.is_some_and(|(_, until)| Instant::now() < until)
     }
 
     /// Returns how many bytes of any entries this follower accepts from `leader` on a full disk.

@@ -19,13 +19,14 @@ use crate::{
         links::Links,
     },
     timings::Timings,
-    write::log_format::LogFormat,
+    write::{disk_space::DiskSpace, log_format::LogFormat, purpose},
 };
 
 /// The task that forwards submissions to the leader in order.
 pub(crate) struct Forwarder {
     pub links: Arc<Links>,
     pub raft: Raft,
+    pub disk_space: Arc<DiskSpace>,
     pub log_format: Arc<LogFormat>,
     pub timings: &'static Timings,
 }
@@ -65,8 +66,9 @@ impl Forwarder {
             };
             let mut batch = PendingBatch::default();
             // On a full disk, the leader accepts or refuses a forwarded batch as a whole.
-            let deletes_consumed = |name: &str| self.log_format.state.read().deletes_consumed(name);
-            let kind = |of: &Submission| (of.term, of.may_free_space(), of.only_consumes(deletes_consumed));
+            let may_refuse = self.disk_space.may_refuse();
+            let purpose = |of: &Submission| purpose::of_records(&self.log_format.state.read(), &of.records);
+            let kind = |of: &Submission| (of.term, may_refuse.then(|| purpose(of)));
             let first_kind = kind(&first.submission);
             batch.add(first.submission);
             while !batch.is_full() {

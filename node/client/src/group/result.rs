@@ -9,6 +9,7 @@ mod wait;
 use std::time::Duration;
 
 use bytes::Bytes;
+use wiber_protocol::jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, RESULTS_PREFIX};
 
 pub use self::{error::ResultError, wait::AwaitedResult};
 use crate::{Client, Publish, RecordDetails, RecordLine};
@@ -17,12 +18,9 @@ use crate::{Client, Publish, RecordDetails, RecordLine};
 pub const HEADER_RESULT_TTL: &str = "result-ttl-ms";
 /// How long a result is kept by default: one hour.
 pub const DEFAULT_RESULT_TTL: Duration = Duration::from_hours(1);
-/// The headers of a result. They tell it from that of another group, or of an earlier job with the same id.
-const HEADER_JOB_GROUP: &str = "job-group";
-const HEADER_JOB_OFFSET: &str = "job-offset";
 
 fn results_topic(topic: &str) -> String {
-    format!("results.{topic}")
+    format!("{RESULTS_PREFIX}{topic}")
 }
 
 /// Returns how long the result of `job` is to be kept, or `None` if the job asks for none. A header that is no number from 1 up

@@ -18,6 +18,7 @@ mod faults;
 mod filling;
 mod firewall;
 mod full_disk;
+mod full_queue;
 mod full_work_queue;
 mod fuzz;
 pub mod host;

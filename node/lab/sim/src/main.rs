@@ -36,6 +36,9 @@ struct Args {
     /// Fill the disks with records and delete a part of them, instead of all other faults
     #[arg(long, conflicts_with = "restored")]
     filling: bool,
+    /// Fill the disks with the jobs of a queue and work it off, instead of all other faults
+    #[arg(long, conflicts_with_all = ["restored", "filling"])]
+    full_queue: bool,
     /// Break this guarantee on purpose, to see that a check fails
     #[arg(long, value_enum)]
     broken: Option<Broken>,
@@ -59,9 +62,10 @@ fn main() -> ExitCode {
 impl Args {
     /// Returns the option of the scenario that replaces the usual clients and faults, if there is one.
     fn scenario(&self) -> &'static str {
-        match (self.restored, self.filling) {
-            (true, _) => " --restored",
-            (_, true) => " --filling",
+        match (self.restored, self.filling, self.full_queue) {
+            (true, ..) => " --restored",
+            (_, true, _) => " --filling",
+            (.., true) => " --full-queue",
             _ => "",
         }
     }
@@ -72,6 +76,8 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
         run::restored(plan).0
     } else if args.filling {
         run::filling(plan)
+    } else if args.full_queue {
+        run::full_queue(plan)
     } else {
         run::run(plan)
     }

@@ -47,6 +47,12 @@ pub enum Broken {
     GrantToLaterPull,
     /// No disk space is reserved for consuming the messages of work queues.
     NoRoomToConsume,
+    /// On a full disk, the leader appends no entry for the rates, retries and deadlines of queues. Only `--full-queue` detects this.
+    FullDiskStopsClock,
+    /// A job does not end while a full disk has no room for its result. Only `--full-queue` detects this.
+    ResultWaitsForRoom,
+    /// Cleaning does not return the reserve that workers have used up. Only `--full-queue` detects this.
+    StarvedQueueIgnored,
     /// A node stays in service although its disk hangs.
     HungDiskUnnoticed,
     /// A leader whose disk hangs goes on sending heartbeats.
@@ -241,7 +247,11 @@ impl Broken {
             | Self::LeaderTaskRepeated
             | Self::LongIdsNotInCheckpoint
             | Self::DowntimeNotCounted => (&[Fault::Crash, Fault::PowerLossOfAll], 1_500),
-            Self::HistoriesNotCompared | Self::NoRoomToClean => return None,
+            Self::HistoriesNotCompared
+            | Self::NoRoomToClean
+            | Self::FullDiskStopsClock
+            | Self::ResultWaitsForRoom
+            | Self::StarvedQueueIgnored => return None,
         })
     }
 
@@ -362,6 +372,9 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::HungDiskUnnoticed) => Some(Mutant::HungDiskUnnoticed),
         Some(Broken::HungLeaderStays) => Some(Mutant::HungLeaderStays),
         Some(Broken::NoRoomToConsume) => Some(Mutant::NoRoomToConsume),
+        Some(Broken::FullDiskStopsClock) => Some(Mutant::FullDiskStopsClock),
+        Some(Broken::ResultWaitsForRoom) => Some(Mutant::ResultWaitsForRoom),
+        Some(Broken::StarvedQueueIgnored) => Some(Mutant::StarvedQueueIgnored),
         Some(Broken::AcksNotInCheckpoint) => Some(Mutant::AcksNotInCheckpoint),
         Some(Broken::ForgottenNotInCheckpoint) => Some(Mutant::ForgottenNotInCheckpoint),
         Some(Broken::HistoriesNotCompared) => Some(Mutant::HistoriesNotCompared),

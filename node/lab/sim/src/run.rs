@@ -21,7 +21,7 @@ use crate::{
     count::{Count, Counters},
     dice::Dice,
     faults::Faults,
-    filling, firewall, full_disk, full_work_queue, fuzz, hung_disk,
+    filling, firewall, full_disk, full_queue, full_work_queue, fuzz, hung_disk,
     mutants::{self, Broken},
     network::Noise,
     process, restored, say,
@@ -128,6 +128,18 @@ pub fn filling(plan: Plan) -> Outcome {
             return world.fail("the cluster did not form in time".to_owned());
         }
         filling::run(&cluster).await;
+    })
+}
+
+/// Fills the disks with the jobs of a queue, and works it off.
+pub fn full_queue(plan: Plan) -> Outcome {
+    run_in(plan, async |world| {
+        let cluster = full_queue::cluster(world);
+        cluster.start_unwatched();
+        if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
+            return world.fail("the cluster did not form in time".to_owned());
+        }
+        full_queue::run(&cluster).await;
     })
 }
 

@@ -106,7 +106,8 @@ class JobHandle:
         for result in reversed((await self._client._cluster.ask(command)).records):
             offset = result.headers.get(RESULT_OFFSET)
             is_of_job = offset is None or self._offset is None or offset == str(self._offset)
-            if is_of_job and result.headers.get(RESULT_GROUP, GROUP) == GROUP and not result.ends_key:
+            is_deletion = result.ends_key and RESULT_ERROR not in result.headers
+            if is_of_job and result.headers.get(RESULT_GROUP, GROUP) == GROUP and not is_deletion:
                 return result
         return None
 

@@ -120,7 +120,8 @@ export class JobHandle<Result = unknown> {
     const results = (await this.#cluster.ask(command)).records.map((fields) => new StoredRecord(fields));
     return results.findLast(({ headers, endsKey }) => {
       const isOfJob = !headers[RESULT_OFFSET] || !this.#offset || Number(headers[RESULT_OFFSET]) === this.#offset;
-      return isOfJob && (headers[RESULT_GROUP] ?? GROUP) === GROUP && !endsKey;
+      const isDeletion = endsKey && !headers[RESULT_ERROR];
+      return isOfJob && (headers[RESULT_GROUP] ?? GROUP) === GROUP && !isDeletion;
     });
   }
 

@@ -19,6 +19,8 @@ pub struct Reserved {
     pub wanted_bytes: u64,
     /// The part of `wanted_bytes` that copies may still use.
     pub unspent_bytes: u64,
+    /// The space that the largest step of cleaning needs.
+    pub step_bytes: u64,
     /// The size of the copies for which no file was deleted yet.
     pub copied_bytes: u64,
 }
@@ -85,6 +87,7 @@ impl Log {
             spare_bytes: locked.spare_bytes,
             wanted_bytes: locked.demand.wanted_bytes(self.reserve_bytes()),
             unspent_bytes: locked.demand.unspent_bytes(),
+            step_bytes: locked.demand.for_copies,
             copied_bytes: locked.demand.copied_bytes,
         }
     }

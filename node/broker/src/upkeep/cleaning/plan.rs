@@ -46,14 +46,14 @@ pub(crate) fn is_last_resort(usage: Usage, least_bytes: u64) -> bool {
     usage.dead_bytes >= least_bytes.max(usage.live_bytes / LAST_RESORT_COPIES)
 }
 
-/// Returns the end of the shortest prefix that is worth cleaning on a disk that is nearly full. `files` has the first index
+/// Returns the end of the shortest prefix that `is_worth` cleaning on a disk that is nearly full. `files` has the first index
 /// and the size of each file. `purged_bytes` are cut off already, but still in the first file. A cut within a file leaves
 /// such bytes again, so they count only for a prefix that ends with a file, or for all segments.
 pub(crate) fn last_resort(
     segments: &[(u64, Usage)],
     files: &[(u64, u64)],
     purged_bytes: u64,
-    least_bytes: u64,
+    is_worth: impl Fn(Usage) -> bool,
 ) -> Option<u64> {
     let (newest, _) = segments.last()?;
     let (mut live_bytes, mut dead_bytes) = (0, 0);
@@ -72,7 +72,7 @@ pub(crate) fn last_resort(
             live_bytes,
             dead_bytes: dead_bytes + freed_bytes,
         };
-        is_last_resort(gain, least_bytes)
+        is_worth(gain)
     });
     Some(end?.0)
 }
@@ -130,6 +130,10 @@ mod tests {
         (0..).zip(usage).collect()
     }
 
+    fn at_least(bytes: u64) -> impl Fn(Usage) -> bool {
+        move |usage| is_last_resort(usage, bytes)
+    }
+
     #[test]
     fn a_round_is_as_short_as_the_room_demands() {
         let segments = segments(&[0, 60, 60, 60]);
@@ -144,18 +148,24 @@ mod tests {
         let segments = segments(&[100, 100, 99, 97, 100]);
         assert_eq!(decide(&segments, 0), None);
         let files = [(0, 100), (1, 400)];
-        assert_eq!(last_resort(&segments, &files, 0, 1), Some(3));
-        assert_eq!(last_resort(&segments, &files, 0, 5), None);
-        assert_eq!(last_resort(&segments, &files, 5, 5), Some(0));
+        assert_eq!(last_resort(&segments, &files, 0, at_least(1)), Some(3));
+        assert_eq!(last_resort(&segments, &files, 0, at_least(5)), None);
+        assert_eq!(last_resort(&segments, &files, 5, at_least(5)), Some(0));
     }
 
     #[test]
     fn the_purged_start_of_a_file_must_pay_for_all_copies_up_to_the_end_of_a_file() {
         let segments = segments(&[100; 10]);
-        assert_eq!(last_resort(&segments, &[(0, 1_000)], 5, 1), None);
-        assert_eq!(last_resort(&segments, &[(0, 800), (8, 200)], 5, 1), None);
-        assert_eq!(last_resort(&segments, &[(0, 300), (3, 700)], 5, 1), Some(2));
-        assert_eq!(last_resort(&segments, &[(0, 1_000)], 10, 1), Some(9));
+        assert_eq!(last_resort(&segments, &[(0, 1_000)], 5, at_least(1)), None);
+        assert_eq!(
+            last_resort(&segments, &[(0, 800), (8, 200)], 5, at_least(1)),
+            None
+        );
+        assert_eq!(
+            last_resort(&segments, &[(0, 300), (3, 700)], 5, at_least(1)),
+            Some(2)
+        );
+        assert_eq!(last_resort(&segments, &[(0, 1_000)], 10, at_least(1)), Some(9));
     }
 
     #[test]

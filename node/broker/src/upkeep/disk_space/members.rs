@@ -41,6 +41,8 @@ enum Help {
 pub(crate) struct Pressure {
     /// Whether a disk is nearly full, so that cleaning is worth almost any cost.
     pub is_high: bool,
+    /// Whether a queue waits for room in the reserve, so that cleaning is worth any cost.
+    pub is_starved: bool,
     /// A full member needs a cut at this entry or later.
     pub cut: Option<u64>,
 }
@@ -82,6 +84,7 @@ pub(crate) fn pressure(replica: &Replica) -> Pressure {
     let others = space.of_members.lock().clone();
     let mut pressure = Pressure {
         is_high: space.is_full(),
+        is_starved: space.is_starved() && !mutant::is_broken(Mutant::StarvedQueueIgnored),
         cut: None,
     };
     for report in others.iter().map(|(_, report)| report).chain([&space.report()]) {
@@ -149,6 +152,9 @@ pub(super) async fn watch(replica: &Replica) {
             )
         });
         let is_full = space.is_full();
+        if is_full {
+            space.note_full();
+        }
         if leads {
             let is_stalled = committed < earlier_last;
             let has_full_member = space.of_members.lock().iter().any(|(_, report)| report.is_full());
@@ -161,7 +167,7 @@ pub(super) async fn watch(replica: &Replica) {
                 asked = Some((Instant::now(), last));
             }
         } else {
-            *space.of_majority.lock() = UNLIMITED;
+            space.note_majority(UNLIMITED, space.spent_bytes());
             space.of_members.lock().clear();
             asked = None;
         }
@@ -172,7 +178,7 @@ pub(super) async fn watch(replica: &Replica) {
 async fn ask_all(replica: &Replica, is_stalled: bool) {
     let space = &replica.disk_space;
     let (membership, is_full) = (replica.raft.state(|state| state.membership()), space.is_full());
-    let earlier = space.of_members.lock().clone();
+    let (earlier, spent_before) = (space.of_members.lock().clone(), space.spent_bytes());
     let others = membership.members.iter().filter(|(id, _)| **id != replica.own);
     let asked = others.map(|(id, member)| {
         let known = earlier.iter().find(|(of, _)| of == id);
@@ -196,7 +202,7 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     // As long as entries are committed, a member that does not answer may be the one with space.
     let is_certain = is_full || is_stalled || answers.len() + 1 >= membership.members.len();
     if let Some(spare_bytes) = of_sets.min().flatten().filter(|_| is_certain) {
-        *space.of_majority.lock() = spare_bytes;
+        space.note_majority(spare_bytes, spent_before);
     }
     *space.of_members.lock() = answers;
 }

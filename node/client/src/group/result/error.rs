@@ -28,7 +28,7 @@ pub enum ResultError {
     NoSuchJob,
     /// The job is done, and no result is stored.
     #[error(
-        "the job is done without a result: it has not asked for one, its worker stores none, or the result has expired"
+        "the job is done without a result: it has not asked for one, its worker stores none, or the result has expired or found no room"
     )]
     Missing,
     /// The request is invalid, or the right to read the results is missing.

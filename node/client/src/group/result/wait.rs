@@ -8,11 +8,11 @@ use std::{
 };
 
 use wiber_protocol::{
-    jobs::QUEUE_GROUP,
+    jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, HEADER_RESULT_ERROR, QUEUE_GROUP},
     line::{check_group, check_id},
 };
 
-use super::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, ResultError, results_topic};
+use super::{ResultError, results_topic};
 use crate::{
     Client, Detailed, Read, ReadError, ReadFrom, RecordDetails, Subscribe, SubscribeStart, SubscriptionEvent,
 };
@@ -83,10 +83,14 @@ impl AwaitedResult {
             .and(self.group.get().map_or(Ok(()), |group| check_group(group)))
             .map_err(|error| ResultError::rejected(&error.to_string()))?;
         let waited = tokio::time::timeout(timeout, Box::pin(self.receive())).await;
-        waited.unwrap_or_else(|_| {
+        let result = waited.unwrap_or_else(|_| {
             let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
             Err(ResultError::TimedOut(known.clone()))
-        })
+        })?;
+        if result.headers.contains_key(HEADER_RESULT_ERROR) {
+            return Err(ResultError::Missing);
+        }
+        Ok(result)
     }
 
     fn note(&self, known: String) {
@@ -152,10 +156,11 @@ impl AwaitedResult {
         Ok((None, next_offset))
     }
 
-    /// Returns whether a record under the job's id is its result. A worker need not set the headers.
+    /// Returns whether a record under the job's id is its result, or says why there is none. A worker need not set the headers.
     async fn is_own(&self, result: &RecordDetails) -> bool {
         let offsets = result.headers.get(HEADER_JOB_OFFSET).zip(self.offset);
-        if result.ends_key || offsets.is_some_and(|(named, own)| *named != own.to_string()) {
+        let is_deletion = result.ends_key && !result.headers.contains_key(HEADER_RESULT_ERROR);
+        if is_deletion || offsets.is_some_and(|(named, own)| *named != own.to_string()) {
             return false;
         }
         match result.headers.get(HEADER_JOB_GROUP) {

@@ -84,6 +84,11 @@ impl Clients {
             && self.dice("servers", 0).permille(400)
     }
 
+    /// Returns a new instance of the client library.
+    pub(crate) fn library_client(&self, kind: &str, number: u64) -> Client {
+        self.program(kind, number).client
+    }
+
     fn program(&self, kind: &str, number: u64) -> Program {
         self.program_with(kind, number, ClientOptions::default())
     }

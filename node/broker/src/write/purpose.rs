@@ -1,0 +1,124 @@
+//! The rule for what a full disk accepts: each record has a [`Purpose`] for which it may spend the reserve, or none.
+//!
+//! A record has a purpose if it deletes something, or if it is part of working off a *queue*: a topic that deletes what its
+//! consumers have ended. The matches here name every operation, so the compiler asks for the purpose of a new one.
+
+use wiber_protocol::{
+    group_op::GroupAction,
+    record::Record,
+    schedule::ScheduleAction,
+    stream_op::{ConsumerOp, StreamOp},
+    topic_op::TopicAction,
+    work_op::{Verdict, WorkAction},
+};
+use wiber_state::{Command, State};
+
+use super::{
+    disk_space::Purpose::{self, Consuming, Expiry, LargeResult, Retrying, Storing, TopicChange},
+    results,
+};
+
+/// Returns the least urgent purpose of `records`, or `None` if one of them must wait for free space.
+pub(super) fn of_records(state: &State, records: &[Record]) -> Option<Purpose> {
+    let mut least = TopicChange;
+    for atomic in atomic_batches(records) {
+        for record in atomic {
+            least = least.min(of_record(state, record, &atomic[0])?);
+        }
+    }
+    Some(least)
+}
+
+fn atomic_batches(records: &[Record]) -> impl Iterator<Item = &[Record]> {
+    records.split_inclusive(|record| !record.extras().with_next)
+}
+
+/// `first` is the first record of the atomic batch that contains `record`.
+fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> {
+    let in_queue = |topic: &str, purpose| state.deletes_consumed(topic).then_some(purpose);
+    let topic = &*record.topic;
+    match Command::of(record) {
+        Command::Publish if !results::is_finish(first) => None,
+        Command::Publish if !results::is_result(first, record) => in_queue(&first.topic, Storing),
+        // A small result or a tombstone counts as a part of its job's acknowledgement.
+        Command::Publish if results::is_small(record) => in_queue(&first.topic, Consuming),
+        Command::Publish => in_queue(&first.topic, LargeResult),
+        Command::Revoke(revocation) if revocation.is_urgent => Some(TopicChange),
+        Command::Revoke(_) => Some(Consuming),
+        Command::Release => of_releases(state),
+        Command::DeadLetter { topic, .. } => in_queue(topic, Storing),
+        Command::Work(op) => of_work(state, topic, &op.action),
+        Command::Group(op) => match op.action {
+            GroupAction::Delete => Some(TopicChange),
+            GroupAction::Ack { .. } => in_queue(topic, Consuming),
+            GroupAction::Seek { .. } => in_queue(topic, Retrying),
+            GroupAction::DeadLetter { .. } => unreachable!("a dead letter is a command of its own"),
+            // Only log formats without queues have these.
+            GroupAction::Create { .. }
+            | GroupAction::Configure { .. }
+            | GroupAction::Deliver { .. }
+            | GroupAction::Skip { .. } => None,
+        },
+        Command::Topic(op) => match op {
+            TopicAction::Set(_) | TopicAction::Purge { .. } | TopicAction::Delete => Some(TopicChange),
+            TopicAction::Cancel { .. } => Some(Consuming),
+            TopicAction::Create { .. } => None,
+        },
+        Command::Stream(op) => match op {
+            // An update may lower the stream's limits.
+            StreamOp::Define { replaces: 1.., .. }
+            | StreamOp::Tick
+            | StreamOp::Delete
+            | StreamOp::Purge { .. }
+            | StreamOp::DeleteMessage { .. } => Some(TopicChange),
+            StreamOp::Define { .. } | StreamOp::Import(_) => None,
+            StreamOp::Consumer(_, op) => match op {
+                ConsumerOp::Delete => Some(TopicChange),
+                ConsumerOp::Define { .. }
+                | ConsumerOp::Deliver(_)
+                | ConsumerOp::Acknowledge(_)
+                | ConsumerOp::Terminate { .. } => in_queue(topic, Consuming),
+                ConsumerOp::Reset { .. } => in_queue(topic, Retrying),
+            },
+        },
+        Command::Schedule(op) => match op.action {
+            ScheduleAction::Delete => Some(TopicChange),
+            // A worker sets its schedule before it joins.
+            ScheduleAction::Set { .. } => in_queue(topic, Retrying),
+            ScheduleAction::Run { .. } | ScheduleAction::Move { .. } => None,
+        },
+    }
+}
+
+/// Returns the purpose of delivering delayed messages. The copy replaces its original, so the topic does not matter. Before log
+/// format 4, cleaning could reach the original only by copying the whole log.
+pub(crate) fn of_releases(state: &State) -> Option<Purpose> {
+    (state.log_format() >= 4).then_some(Storing)
+}
+
+/// Returns the purpose of a change to a group of `topic`.
+pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option<Purpose> {
+    let is_queue = state.deletes_consumed(topic);
+    let purpose = match action {
+        // A holder leaves only once, and the members of any group must be able to.
+        WorkAction::Leave { .. } => return Some(Expiry),
+        // A worker declares the queues of its further jobs before it finishes.
+        WorkAction::Declare(_) if !is_queue => return (state.log_format() >= 4).then_some(Storing),
+        WorkAction::Answer { verdict, .. } => match verdict {
+            Verdict::Ack | Verdict::Reject { .. } | Verdict::Extend | Verdict::Unsent => Consuming,
+            Verdict::Nack { .. } | Verdict::Defer { .. } => Retrying,
+        },
+        WorkAction::Settle { redrives: true, .. } | WorkAction::Dismiss { .. } => Retrying,
+        WorkAction::Declare(_)
+        | WorkAction::Define { .. }
+        | WorkAction::SetLane { .. }
+        | WorkAction::Join(_)
+        | WorkAction::Pull { .. }
+        | WorkAction::Drain { .. }
+        | WorkAction::Run { .. }
+        | WorkAction::Cancel { .. }
+        | WorkAction::Abandon { .. }
+        | WorkAction::Settle { redrives: false, .. } => Consuming,
+    };
+    is_queue.then_some(purpose)
+}

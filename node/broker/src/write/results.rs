@@ -1,0 +1,131 @@
+//! Lets a job end although a full disk has no room for its result.
+//!
+//! A result is a message of a finish to `results.<queue>`, and can be larger than its job. If it finds no room, the leader stores
+//! a tombstone under its key instead, with the cause in a header. An empty value would not do, because released clients would
+//! take it for the result.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use wiber_protocol::{
+    jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, HEADER_RESULT_ERROR, RESULTS_PREFIX},
+    record::Record,
+    work_op::Verdict,
+};
+use wiber_state::{
+    Command, State, Topic,
+    mutant::{self, Mutant},
+};
+
+use super::disk_space::{DiskSpace, Purpose, RECORD_BYTES};
+
+/// A result with up to this many bytes of body and headers takes hardly more space than its tombstone.
+const SMALL_BYTES: usize = 256;
+/// Results wait this long for the space that cleaning returns.
+const PATIENCE: Duration = Duration::from_secs(5);
+/// After so long without a result, the next one begins a new wait.
+const LONGEST_PAUSE: Duration = Duration::from_mins(5);
+/// Results that were not stored are logged at most this often.
+const WARNING_PERIOD: Duration = Duration::from_mins(1);
+const CAUSE: &str = "the disk was full";
+
+/// Returns whether `first` is the acknowledgement that begins a finish.
+pub(super) fn is_finish(first: &Record) -> bool {
+    matches!(Command::of(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
+}
+
+/// Returns whether `message` is the result in the finish that begins with `first`.
+pub(super) fn is_result(first: &Record, message: &Record) -> bool {
+    message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*first.topic) && message.extras().key.is_some()
+}
+
+pub(super) fn is_small(result: &Record) -> bool {
+    let headers = result
+        .headers
+        .iter()
+        .map(|(name, value)| name.len() + value.len());
+    result.body.len() + headers.sum::<usize>() <= SMALL_BYTES
+}
+
+fn replace_by_tombstone(result: &mut Record) {
+    let names_job = |name: &str| [HEADER_JOB_GROUP, HEADER_JOB_OFFSET].contains(&name);
+    result.headers.retain(|(name, _)| names_job(name));
+    result
+        .headers
+        .push((HEADER_RESULT_ERROR.to_owned(), CAUSE.to_owned()));
+    result.body = Bytes::new();
+    result.extras.get_or_insert_default().ends_key = true;
+}
+
+/// Returns whether the disk would still be full with this result after `queue` is worked off and cleaning is done.
+fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &Record) -> bool {
+    let (bytes_of, bytes) = (
+        |topic| state.topics.get(topic).map_or(0, Topic::bytes),
+        result.size_bytes() as u64,
+    );
+    // Cleaning would not return so few bytes anyway.
+    if bytes_of(&result.topic) + bytes < space.least_gain() {
+        return false;
+    }
+    let staying = state.usage().live_bytes.saturating_sub(bytes_of(queue)) + bytes;
+    // Cleaning begins only when a part of the log is dead.
+    staying + staying / 50 + 2 * space.least_gain() > space.capacity_bytes()
+}
+
+/// The leader's decisions about large results, while disks are full or have just been.
+#[derive(Default)]
+pub(super) struct Results {
+    /// Since when the reserve has had no room for a result, and when that was last seen.
+    waiting: Option<(Instant, Instant)>,
+    warned_at: Option<Instant>,
+}
+
+impl Results {
+    /// Replaces the results in `records` that find no room. `ahead_bytes` of the reserve are already given to other records.
+    pub(super) fn fit(&mut self, state: &State, space: &DiskSpace, records: &mut [Record], ahead_bytes: u64) {
+        let mut needed_bytes = ahead_bytes;
+        for atomic in records.split_inclusive_mut(|record| !record.extras().with_next) {
+            let Some((first, messages)) = atomic
+                .split_first_mut()
+                .filter(|(first, _)| is_finish(first) && state.deletes_consumed(&first.topic))
+            else {
+                continue;
+            };
+            needed_bytes += first.size_bytes() as u64 + RECORD_BYTES;
+            for message in messages {
+                let bytes = message.size_bytes() as u64 + RECORD_BYTES;
+                if is_result(first, message)
+                    && !is_small(message)
+                    && !mutant::is_broken(Mutant::ResultWaitsForRoom)
+                    && (would_keep_disk_full(state, space, &first.topic, message)
+                        || self
+                            .has_waited_in_vain(space.budget(Purpose::LargeResult) >= needed_bytes + bytes))
+                {
+                    replace_by_tombstone(message);
+                    self.warn(&first.topic);
+                }
+                needed_bytes += message.size_bytes() as u64 + RECORD_BYTES;
+            }
+        }
+    }
+
+    /// Notes whether a result `fits` into the reserve, and returns whether none has for a while.
+    fn has_waited_in_vain(&mut self, fits: bool) -> bool {
+        let now = Instant::now();
+        let earlier = self.waiting.filter(|(_, seen)| now - *seen < LONGEST_PAUSE);
+        let since = earlier.map_or(now, |(since, _)| since);
+        self.waiting = (!fits).then_some((since, now));
+        !fits && now - since >= PATIENCE
+    }
+
+    fn warn(&mut self, queue: &str) {
+        if self.warned_at.is_none_or(|at| at.elapsed() >= WARNING_PERIOD) {
+            self.warned_at = Some(Instant::now());
+            tracing::warn!(
+                target: "publish",
+                "jobs of {queue} are done without their results, because the disk has no room for these: add space, or purge {RESULTS_PREFIX}{queue}"
+            );
+        }
+    }
+}

@@ -1,0 +1,353 @@
+//! Fills the disks of a healthy cluster with the jobs of a queue, and only then lets it run. The seed chooses the queue's
+//! settings, the sizes of jobs and results, the worker, and what else happens meanwhile.
+//!
+//! - An operator can steer the queue on full disks.
+//! - Every job ends, also after workers have failed or reconnected until the reserve was used up.
+//! - Each done job has its result, or a tombstone that says why not.
+//! - Publishing goes on by itself.
+
+mod worker;
+
+use std::{
+    cell::Cell,
+    collections::BTreeSet,
+    sync::{Arc, atomic::Ordering::Relaxed},
+    time::Duration,
+};
+
+use tokio::time::{sleep, timeout};
+use wiber_client::{
+    Client, Group, GroupChanges, JobsToCancel, JobsToRun, LaneChanges, Letters, OnExhausted, Order, Publish,
+    QUEUE_GROUP, QueueChanges, Rate, Read, ReadFrom, Schedule, TopicAction, TopicChange,
+};
+use wiber_protocol::{config::Retention, jobs::HEADER_RESULT_ERROR, upkeep::NEWEST_LOG_FORMAT};
+use wiber_state::WindowLimits;
+
+use self::worker::{Results, Shift};
+use crate::{
+    clients::{Clients, Wire},
+    cluster::Cluster,
+    dice::Dice,
+    host::End,
+    say,
+    world::World,
+};
+
+const QUEUE: &str = "jobs";
+/// The topic of a publisher that takes all the space that the queue frees.
+const NEIGHBOUR: &str = "logs";
+const KEYS: [&str; 5] = ["a.1", "a.2", "b.1", "b.2", "c"];
+/// The timeout of one request with all its repeats, and of the whole backlog.
+const STEP: Duration = Duration::from_mins(1);
+const BACKLOG: Duration = Duration::from_mins(3);
+const ANSWER: Duration = Duration::from_secs(7);
+const PAUSE: Duration = Duration::from_millis(200);
+/// The operator deletes the neighbour's topic after this time, because dead letters and delayed jobs may wait for that.
+const CROWDING: Duration = Duration::from_secs(40);
+/// How long workers write in vain, if they do. That is enough to use up their part of the reserve.
+const WASTE: Duration = Duration::from_secs(6);
+
+/// Creates the cluster of this scenario.
+pub(crate) fn cluster(world: &World) -> Cluster {
+    let dice = Dice::new(world.seed(), "full queue cluster", 0);
+    let size = dice.pick(&[1, 3]);
+    let cluster = Cluster::calm(world.clone(), size, Retention::default(), WindowLimits::DEFAULT);
+    let format = dice.pick(&[4, NEWEST_LOG_FORMAT]);
+    for host in cluster.hosts.iter() {
+        host.first_log_format.store(format, Relaxed);
+        host.has_large_files.store(true, Relaxed);
+    }
+    cluster
+}
+
+pub(crate) async fn run(cluster: &Cluster) {
+    let dice = Dice::new(cluster.world.seed(), "full queue", 0);
+    let client = Clients::idle(cluster, 0).library_client("fullq", 0);
+    let scenario = Scenario {
+        cluster,
+        group: client.group(QUEUE, QUEUE_GROUP),
+        client,
+        job_bytes: dice.pick(&[100, 700, 2_000]),
+        results: dice.pick(&[Results::None, Results::Small, Results::Echo, Results::Large]),
+        has_neighbour: dice.permille(400),
+        delays: dice.permille(400),
+        dice,
+        jobs: Cell::new(0),
+    };
+    if let Err(reason) = Box::pin(scenario.check()).await {
+        for host in cluster.hosts.iter() {
+            let log =
+                (host.replica()).map(|of| (of.log().reserved(), of.state().usage(), of.log().segments()));
+            say!(cluster.world, "DISK", "{} has {log:?}", host.name);
+        }
+        cluster.world.fail(reason);
+    }
+}
+
+struct Scenario<'a> {
+    cluster: &'a Cluster,
+    client: Client,
+    group: Group,
+    dice: Dice,
+    job_bytes: usize,
+    results: Results,
+    has_neighbour: bool,
+    /// Whether some jobs are delayed until the disks are full.
+    delays: bool,
+    /// The number of stored jobs.
+    jobs: Cell<u64>,
+}
+
+/// Repeats a request until it succeeds. Fails if the cluster cannot do `what`.
+async fn insist<T, E>(what: &str, request: impl AsyncFn() -> Result<T, E>) -> Result<T, String> {
+    let repeated = async {
+        loop {
+            if let Ok(answer) = request().await {
+                return answer;
+            }
+            sleep(PAUSE).await;
+        }
+    };
+    (timeout(STEP, Box::pin(repeated)).await).map_err(|_| format!("the cluster does not {what}"))
+}
+
+impl Scenario<'_> {
+    async fn check(&self) -> Result<(), String> {
+        let (world, dice, settings) = (&self.cluster.world, &self.dice, self.settings());
+        say!(
+            world,
+            "RUN",
+            "jobs of {} bytes, results: {:?}, neighbour: {}, delays: {}, {settings:?}",
+            self.job_bytes,
+            self.results,
+            self.has_neighbour,
+            self.delays
+        );
+        let declare = async || self.client.declare_queue(QUEUE, settings.clone()).await;
+        insist("declare a queue", declare).await?;
+        insist("pause a queue", async || self.group.pause().await).await?;
+        let shift = Arc::new(Shift::new(self.cluster, self.results));
+        let (mut work, is_early) = (Box::pin(shift.clone().work()), dice.permille(300));
+        tokio::select! {
+            biased;
+            failure = &mut work, if is_early => return Err(failure),
+            filled = self.fill() => filled?,
+        }
+        say!(world, "RUN", "the disks are full with {} jobs", self.jobs.get());
+        let rest = async {
+            self.steer(settings.group.lanes > Some(0)).await?;
+            if !is_early && dice.permille(500) {
+                drop(timeout(WASTE, shift.waste()).await);
+                say!(world, "RUN", "the workers no longer write in vain");
+            }
+            Ok::<_, String>(())
+        };
+        let crowd = async {
+            if self.has_neighbour {
+                drop(timeout(CROWDING, self.crowd()).await);
+                self.delete_neighbour().await;
+            }
+            std::future::pending().await
+        };
+        tokio::select! {
+            biased;
+            failure = &mut work, if is_early => return Err(failure),
+            result = Box::pin(rest) => result?,
+        }
+        let done = tokio::select! {
+            biased;
+            failure = work => return Err(failure),
+            done = Box::pin(self.await_end(&shift)) => done?,
+            never = Box::pin(crowd) => never,
+        };
+        say!(world, "RUN", "{done} jobs are done");
+        self.check_results(done).await?;
+        if self.has_neighbour {
+            self.delete_neighbour().await;
+        }
+        let message = Publish::new("later", "x").id("later");
+        let publish = async || self.client.send(&message).await;
+        insist("take messages after its backlog is gone", publish)
+            .await
+            .map(drop)
+    }
+
+    fn settings(&self) -> QueueChanges {
+        let (dice, mut changes) = (&self.dice, QueueChanges::default());
+        let most = || Some(dice.pick(&[None, Some(1), Some(3)]));
+        let rate = || {
+            Some(dice.permille(400).then_some(Rate {
+                count: 5,
+                per_ms: 200,
+            }))
+        };
+        changes.keep_done_ms = dice.pick(&[None, None, Some(0), Some(3_000)]);
+        let group = &mut changes.group;
+        // Only its worker's verdict makes a job dead, so that the operator need not look often.
+        (group.ack_timeout_ms, group.max_deliveries) = (Some(2_000), Some(1_000_000));
+        group.backoff_ms = Some(vec![dice.pick(&[0, 300, 1_500])]);
+        if dice.permille(500) {
+            group.order = Some(Order::Key);
+            group.on_exhausted = Some(dice.pick(&[OnExhausted::DeadLetter, OnExhausted::Hold]));
+        }
+        (group.lanes, group.max_running, group.rate) = (Some(dice.pick(&[0, 1, 2])), most(), rate());
+        if group.lanes > Some(0) {
+            (group.lane_max_running, group.lane_rate) = (most(), rate());
+        }
+        changes
+    }
+
+    /// Sends a publish to any node. Returns whether it is stored, or `None` unless the disks are the cause of a failure.
+    async fn send(&self, command: &str) -> Option<bool> {
+        let mut wire = Wire::connect(self.cluster, self.dice.index(self.cluster.hosts.len()))?;
+        wire.send(command).await?;
+        let answer = wire.line(ANSWER).await?;
+        (answer.starts_with("OK") || answer.contains("disk is full")).then(|| answer.starts_with("OK"))
+    }
+
+    async fn fill(&self) -> Result<(), String> {
+        let disk_bytes = self.dice.between(200_000, 250_000);
+        for host in self.cluster.hosts.iter() {
+            host.set_free_bytes(Some(disk_bytes));
+        }
+        // The nodes measure their disks.
+        sleep(Duration::from_secs(11)).await;
+        let fill = async {
+            let mut refusals = 0;
+            while refusals < 10 {
+                let (number, key) = (self.jobs.get() + 1, self.dice.pick(&KEYS));
+                let delay = if self.delays && number.is_multiple_of(4) {
+                    " --delay 15000"
+                } else {
+                    ""
+                };
+                let result = if self.results == Results::None {
+                    ""
+                } else {
+                    " --header result-ttl-ms=3600000"
+                };
+                let (bytes, body) = (self.job_bytes, "j".repeat(self.job_bytes));
+                let command =
+                    format!("PUBLISH {QUEUE} {bytes} --id {number} --key {key}{delay}{result}\n{body}");
+                if self.send(&command).await == Some(true) {
+                    self.jobs.set(number);
+                    refusals = 0;
+                } else {
+                    refusals += 1;
+                    sleep(PAUSE).await;
+                }
+            }
+        };
+        (timeout(BACKLOG, fill).await).map_err(|_| "the disks do not become full".to_owned())
+    }
+
+    /// Publishes whenever there is room. Never returns.
+    async fn crowd(&self) {
+        let message = format!("PUB {NEIGHBOUR} {}", "n".repeat(1_000));
+        loop {
+            if self.send(&message).await != Some(true) {
+                sleep(PAUSE).await;
+            }
+        }
+    }
+
+    async fn delete_neighbour(&self) {
+        let deletion = TopicChange::new(NEIGHBOUR, TopicAction::Delete);
+        // There is no such topic if the neighbour has never found room. Any other failure shows as a disk that stays full.
+        drop(Box::pin(self.client.change_topic(&deletion)).await);
+    }
+
+    /// Uses an operator's verbs, before anything has freed space.
+    async fn steer(&self, has_lanes: bool) -> Result<(), String> {
+        let (group, hosts) = (&self.group, &self.cluster.hosts);
+        if self.dice.permille(400) {
+            hosts[self.dice.index(hosts.len())].order(End::PowerLoss);
+        }
+        let mut changes = QueueChanges::default();
+        changes.group.max_deliveries = Some(999_999);
+        let declare = async || self.client.declare_queue(QUEUE, changes.clone()).await;
+        insist("change a full queue", declare).await?;
+        let schedule = Schedule::every(QUEUE, Duration::from_hours(24));
+        let set = async || self.client.set_schedule(QUEUE, &schedule).await;
+        insist("set the schedule of a full queue", set).await?;
+        if has_lanes {
+            let (mut lane, mut limit) = (LaneChanges::default(), GroupChanges::default());
+            (lane.weight, limit.lane_max_running) = (Some(3), Some(Some(2)));
+            let set = async || group.set_lane("a", lane.clone()).await;
+            insist("change a lane of a full queue", set).await?;
+            let raise = async || group.set(&limit.clone().into()).await;
+            insist("change a limit of a full queue", raise).await?;
+        }
+        let cancel = async || group.cancel(JobsToCancel::Offsets(vec![2])).await;
+        insist("cancel a job of a full queue", cancel).await?;
+        insist("resume a full queue", async || group.resume().await).await
+    }
+
+    /// Settles dead letters and runs deferred jobs until all jobs have ended. Returns the number of done ones.
+    async fn await_end(&self, shift: &Shift) -> Result<u64, String> {
+        let (group, mut last) = (&self.group, None);
+        let end = async {
+            loop {
+                sleep(5 * PAUSE).await;
+                let Ok(Some(queue)) = self.client.find_queue(QUEUE).await else {
+                    continue;
+                };
+                let counts = *last.insert(queue.counts);
+                if counts.waiting + counts.running + counts.retrying + counts.dead + queue.scheduled == 0 {
+                    return counts;
+                }
+                // A failed request is repeated in the next round. Nothing else is written, because an entry moves the clock.
+                if counts.dead > 0 && self.dice.permille(700) {
+                    drop(group.redrive(Letters::All).await);
+                } else if counts.dead > 0 {
+                    drop(group.drop_dead_letters(Letters::All).await);
+                }
+                for offset in shift.deferred() {
+                    drop(group.run(JobsToRun::Offsets(vec![offset])).await);
+                }
+            }
+        };
+        let Ok(counts) = timeout(BACKLOG, Box::pin(end)).await else {
+            return Err(format!("a queue on full disks is not worked off: {last:?}"));
+        };
+        // The last job may be stored although its publish got no answer.
+        let ended = counts.done + counts.cancelled;
+        if counts.lost > 0 || !(self.jobs.get()..=self.jobs.get() + 1).contains(&ended) {
+            return Err(format!("{} jobs have ended as {counts:?}", self.jobs.get()));
+        }
+        Ok(counts.done)
+    }
+
+    async fn check_results(&self, done: u64) -> Result<(), String> {
+        if self.results == Results::None {
+            return Ok(());
+        }
+        let (mut jobs, mut missing, mut next) = (BTreeSet::new(), 0, 1);
+        loop {
+            let read = Read::new(format!("results.{QUEUE}"), ReadFrom::Offset(next));
+            let page = insist("read results", async || {
+                self.client.read_page_detailed(&read).await
+            })
+            .await?;
+            let Some(last) = page.records.last() else { break };
+            next = last.offset + 1;
+            for result in page.records {
+                let says_why = result.headers.contains_key(HEADER_RESULT_ERROR);
+                let is_right = if result.ends_key {
+                    says_why && self.results != Results::Small
+                } else {
+                    !says_why && result.text.len() == self.results.bytes(self.job_bytes)
+                };
+                missing += u64::from(result.ends_key);
+                if !is_right || !jobs.insert(result.key.clone()) {
+                    return Err(format!("this result is wrong or repeated: {result:?}"));
+                }
+            }
+        }
+        say!(self.cluster.world, "RUN", "{missing} results have found no room");
+        if jobs.len() as u64 != done {
+            return Err(format!("{done} done jobs have {} results", jobs.len()));
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! The workers of a queue on full disks. A job's offset decides what happens at its first attempt.
+
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::{sleep, timeout};
+use wiber_client::{Client, DeferScope, GroupOptions, JobError, Publish, QUEUE_GROUP, RecordDetails};
+
+use super::{PAUSE, QUEUE};
+use crate::{clients::Clients, cluster::Cluster, dice::Dice};
+
+/// Only the operator ends this delay.
+const NEVER: Duration = Duration::from_hours(24);
+/// The handler of a slow job needs longer than the queue's deadline.
+const SLOW: Duration = Duration::from_millis(2_500);
+
+/// The size of the jobs' results.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Results {
+    None,
+    Small,
+    /// As large as the job.
+    Echo,
+    /// Much larger than the job, so that they cannot all be stored.
+    Large,
+}
+
+impl Results {
+    pub(super) fn bytes(self, job_bytes: usize) -> usize {
+        match self {
+            Self::None => 0,
+            Self::Small => 4,
+            Self::Echo => job_bytes,
+            Self::Large => 2 * job_bytes + 1_000,
+        }
+    }
+}
+
+#[derive(Clone, Copy)]
+enum Fate {
+    Done,
+    Fails,
+    Rejected,
+    Deferred,
+    /// The worker loop extends the job. A worker that pulls lets it time out.
+    Slow,
+}
+
+pub(super) struct Shift {
+    client: Client,
+    dice: Dice,
+    results: Results,
+    /// The offsets of the jobs that have had an attempt.
+    seen: Mutex<BTreeSet<u64>>,
+    /// Those of them that wait for the operator.
+    deferred: Mutex<BTreeSet<u64>>,
+}
+
+impl Shift {
+    pub(super) fn new(cluster: &Cluster, results: Results) -> Self {
+        Self {
+            client: Clients::idle(cluster, 0).library_client("fullq", 1),
+            dice: Dice::new(cluster.world.seed(), "full queue worker", 0),
+            results,
+            seen: Mutex::default(),
+            deferred: Mutex::default(),
+        }
+    }
+
+    pub(super) fn deferred(&self) -> BTreeSet<u64> {
+        self.deferred.lock().clone()
+    }
+
+    fn fate(&self, job: &RecordDetails) -> Fate {
+        self.deferred.lock().remove(&job.offset);
+        match job.offset % 40 {
+            _ if !self.seen.lock().insert(job.offset) => Fate::Done,
+            1 | 3 | 17 => Fate::Fails,
+            4 | 30 => Fate::Rejected,
+            5 => Fate::Slow,
+            6 => {
+                self.deferred.lock().insert(job.offset);
+                Fate::Deferred
+            }
+            _ => Fate::Done,
+        }
+    }
+
+    fn value(&self, job: &RecordDetails) -> String {
+        "r".repeat(self.results.bytes(job.text.len()))
+    }
+
+    /// Works on the queue. Returns only to say why it cannot.
+    pub(super) async fn work(self: Arc<Self>) -> String {
+        if self.dice.permille(400) {
+            loop {
+                self.pull().await;
+            }
+        }
+        let handler = |job: RecordDetails| {
+            let (fate, value) = (self.fate(&job), self.value(&job));
+            async move {
+                match fate {
+                    Fate::Done => {}
+                    Fate::Slow => sleep(SLOW).await,
+                    Fate::Fails => return Err(JobError::retry("not now")),
+                    Fate::Rejected => return Err(JobError::reject("never")),
+                    Fate::Deferred => return Err(JobError::defer(NEVER)),
+                }
+                Ok(value)
+            }
+        };
+        let worker = self.client.queue(QUEUE).worker().parallel(3).on_event(drop);
+        format!("the worker has ended: {:?}", Box::pin(worker.run(handler)).await)
+    }
+
+    /// Takes some jobs and answers them. A job whose answer fails comes again.
+    async fn pull(&self) {
+        let group = self.client.group(QUEUE, QUEUE_GROUP);
+        let Ok(jobs) = group.pull(3, Duration::from_secs(1)).await else {
+            return sleep(PAUSE).await;
+        };
+        for job in jobs {
+            let receipt = job.receipt.as_deref().unwrap_or_default();
+            let result = Publish::result_of(&job).map(|result| result.body(self.value(&job)));
+            drop(match self.fate(&job) {
+                Fate::Done => group.finish(receipt, result.as_slice()).await.map(drop),
+                Fate::Fails => group.nack(receipt, None, Some("not now")).await,
+                Fate::Rejected => group.reject(receipt, Some("never")).await,
+                Fate::Deferred => group.defer(receipt, NEVER, DeferScope::Job).await,
+                Fate::Slow => Ok(()),
+            });
+        }
+    }
+
+    /// Writes without end, and ends no job: either every attempt fails with a long error, or a member reconnects.
+    pub(super) async fn waste(&self) {
+        const PERIOD: Duration = Duration::from_millis(20);
+        if self.dice.permille(500) {
+            let fail = async |_| {
+                sleep(PERIOD).await;
+                Err::<(), _>(JobError::retry_after(Duration::ZERO, "e".repeat(500)))
+            };
+            let worker = self.client.queue(QUEUE).worker().on_event(drop);
+            drop(Box::pin(worker.run(fail)).await);
+        }
+        loop {
+            let joined = self.client.join(QUEUE, QUEUE_GROUP, GroupOptions::new());
+            let mut member = joined.expect("the names are valid");
+            drop(timeout(PERIOD, async { while member.next().await.is_some() {} }).await);
+        }
+    }
+}
