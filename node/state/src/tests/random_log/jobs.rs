@@ -19,7 +19,7 @@ impl RandomLog {
         let key = Key::group("S", "c");
         let record = match self.below(100) {
             0..16 => Some(self.job()),
-            16..22 => self.settings(&key),
+            16..22 => Some(self.settings(&key)),
             22..42 => self.worker(&key),
             42..68 => self.answer_of_any_holder(&key),
             68..76 => self.dead_letter("S"),
@@ -47,7 +47,7 @@ impl RandomLog {
         record("S", |extras| extras.key = key)
     }
 
-    fn settings(&mut self, key: &Key) -> Option<Record> {
+    fn settings(&mut self, key: &Key) -> Record {
         let mut changes = GroupChanges::default();
         let is_new = self.state.consumers.get(key).is_none();
         match self.below(if self.state.log_format() >= 4 { 12 } else { 5 }) {
@@ -66,11 +66,11 @@ impl RandomLog {
             10 => changes.rate = Some(self.rate()),
             _ => {
                 (changes.lane_max_running, changes.lane_rate) =
-                    (Some(self.sometimes(2, 2)), Some(self.rate()))
+                    (Some(self.sometimes(2, 2)), Some(self.rate()));
             }
         }
         let start = Some(1);
-        Some(work(key, WorkAction::Define { start, changes }))
+        work(key, WorkAction::Define { start, changes })
     }
 
     fn lane_settings(&mut self, key: &Key) -> Option<Record> {
