@@ -72,6 +72,8 @@ pub(crate) struct Index {
     writing: Mutex<Written>,
     /// The disk space that the next snapshot may need, in bytes.
     expected_bytes: watch::Sender<u64>,
+    /// The disk space that is reserved for the next snapshot now.
+    held_bytes: AtomicU64,
     /// The size of the newest checkpoint that was encoded.
     checkpoint_bytes: AtomicU64,
     /// What is known of the snapshot on disk. `None` if there is none.

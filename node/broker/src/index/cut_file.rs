@@ -196,6 +196,7 @@ impl Index {
             self.reset_reservation(written)?;
             return Err(error);
         }
+        self.held_bytes.store(0, Relaxed);
         written.cut = checkpoint.applied.map(|at| at.index);
         *self.known_cut.lock() = Some(KnownCut::new(checkpoint, bytes));
         self.is_cut_lost.store(false, Relaxed);

@@ -74,6 +74,7 @@ pub(crate) fn open(
         is_cut_lost: AtomicBool::new(false),
         repaired: Mutex::default(),
         damage_found: tokio::sync::Notify::new(),
+        held_bytes: 0.into(),
         expected_bytes: tokio::sync::watch::Sender::new(0),
         checkpoint_bytes: 0.into(),
         is_disk_full: AtomicBool::new(false),

@@ -49,8 +49,9 @@ impl Index {
         loan
     }
 
-    /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it.
-    pub(crate) fn expect(&self, state: &State) {
+    /// Asks the [`super::IndexWriter`] for more reserved space if a snapshot of `state` would soon need it. Returns about the size
+    /// of that snapshot.
+    pub(crate) fn expect(&self, state: &State) -> u64 {
         let needed_bytes = self.checkpoint_bytes.load(Relaxed) + state.bytes_after_checkpoint();
         let ahead_bytes = needed_bytes.min(self.log.reserve_bytes());
         self.expected_bytes.send_if_modified(|expected_bytes| {
@@ -60,6 +61,12 @@ impl Index {
             }
             is_short
         });
+        needed_bytes
+    }
+
+    /// Returns how much of a snapshot of `size_bytes` the log would have to lend.
+    pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> u64 {
+        size_bytes.saturating_sub(self.held_bytes.load(Relaxed))
     }
 
     /// Reserves the space that [`Self::expect`] has asked for. Fails on a full disk.
@@ -85,13 +92,17 @@ impl Index {
         let wanted = size_bytes.max(written.reserved_bytes);
         let Err(mut error) = file.reserve(wanted) else {
             written.reserved_bytes = wanted;
+            self.held_bytes.store(wanted, Relaxed);
             return Ok(());
         };
         self.reset_reservation(written)?;
         // The previous snapshot has used the reservation up. A full disk may still have space for a smaller one.
         if size_bytes < wanted && is_full(&error) {
             match file.reserve(size_bytes) {
-                Ok(()) => return Ok(()),
+                Ok(()) => {
+                    self.held_bytes.fetch_max(size_bytes, Relaxed);
+                    return Ok(());
+                }
                 Err(again) => error = again,
             }
         }
@@ -121,7 +132,14 @@ impl Index {
             file.set_len(0)?;
             file.reserve(written.reserved_bytes)
         };
-        match again() {
+        let restored = again();
+        let held_bytes = if restored.is_ok() {
+            written.reserved_bytes
+        } else {
+            0
+        };
+        self.held_bytes.store(held_bytes, Relaxed);
+        match restored {
             Err(error) if error.kind() != io::ErrorKind::NotFound && !is_full(&error) => {
                 Err(at(&path, "cannot release disk space of", &error))
             }

@@ -190,7 +190,10 @@ async fn await_room(
     until: Instant,
 ) -> Result<Plan, Interrupted> {
     loop {
-        match plan::fit(segments, last_index, members::room_for_copies(replica).await) {
+        let room_bytes = members::room_for_copies(replica).await;
+        let fit = |bytes| plan::fit(segments, last_index, bytes);
+        // Workers use the same room meanwhile, so a round takes all of it only if it must.
+        match fit(room_bytes / 2).or_else(|_| fit(room_bytes)) {
             Err(_) if Instant::now() < until => sleep(PERIOD / 50).await,
             fitted => return fitted.map_err(Interrupted::NoRoom),
         }

@@ -164,22 +164,31 @@ async fn measure(replica: &Replica) {
 
 async fn keep_reserves(replica: &Replica) {
     let space = &replica.disk_space;
-    let (mut flushed, mut counted_at) = (space.flushed.clone(), None);
+    let (mut flushed, mut counted_at, mut snapshot_bytes) = (space.flushed.clone(), None, 0);
     loop {
         if counted_at.is_none_or(|at: Instant| at.elapsed() >= PERIOD / 2) {
             counted_at = Some(Instant::now());
+            let present_bytes = replica.index.expect(&replica.state.read());
             if !mutant::is_broken(Mutant::NoRoomToConsume) {
                 let extra_bytes = consuming_bytes(&replica.state.read()).min(MAX_EXTRA_BYTES);
                 space.extra_bytes.store(extra_bytes, Relaxed);
+                // A cut saves an earlier state, which is larger than the present one while a queue is worked off.
+                let earlier_bytes = if space.is_full() { snapshot_bytes } else { 0 };
+                let needed_bytes = if extra_bytes > 0 { present_bytes } else { 0 };
+                snapshot_bytes = earlier_bytes.max(needed_bytes);
                 // A follower with a full disk takes an append only if it fits into its reserve four times.
                 let above_default = replica
                     .agreement()
                     .max_message_bytes()
                     .saturating_sub(MAX_BODY_BYTES);
-                space.log.reserve_extra(extra_bytes + 5 * above_default as u64);
+                space
+                    .log
+                    .reserve_extra(extra_bytes + needed_bytes + 5 * above_default as u64);
             }
-            replica.index.expect(&replica.state.read());
         }
+        space
+            .promised_bytes
+            .store(replica.index.lacking_bytes(snapshot_bytes), Relaxed);
         reserve_for_cleaning(replica);
         let step_bytes = space.step_bytes();
         if let Some(step_bytes) = step_bytes {

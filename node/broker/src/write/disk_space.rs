@@ -79,6 +79,8 @@ pub(crate) struct DiskSpace {
     pub(crate) flushed: watch::Receiver<Option<u64>>,
     /// The space that the log reserves for consuming the work queues.
     pub(crate) extra_bytes: AtomicU64,
+    /// What the log must keep for the snapshot of the next cut. On a full disk, the index loses its own reserve with the first cut.
+    pub(crate) promised_bytes: AtomicU64,
     /// The free space and the log's own, at the last measurement. Writing the log does not change the sum.
     pub(crate) usable_bytes: AtomicU64,
     /// While this node leads, the spare bytes that a majority has.
@@ -105,6 +107,7 @@ impl DiskSpace {
             log,
             flushed,
             extra_bytes: AtomicU64::new(0),
+            promised_bytes: AtomicU64::new(0),
             usable_bytes: AtomicU64::new(UNLIMITED),
             of_majority: Mutex::new(UNLIMITED),
             of_members: Mutex::default(),
@@ -119,12 +122,12 @@ impl DiskSpace {
 
     /// Returns whether this leader must refuse new records.
     pub(crate) fn is_full(&self) -> bool {
-        self.spare_bytes() < UNLIMITED
+        self.spare_bytes(Purpose::Replication) < UNLIMITED
     }
 
     /// Returns how many bytes may still be appended for `purpose`.
     pub(crate) fn budget(&self, purpose: Purpose) -> u64 {
-        let (spare_bytes, reserve_bytes) = (self.spare_bytes(), self.log.reserve_bytes());
+        let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
         // After a cut within a file, cleaning needs another step before any space returns.
         let step_bytes = reserved.step_bytes;
@@ -253,7 +256,7 @@ impl DiskSpace {
     pub(crate) fn report(&self) -> DiskReport {
         let reserved = self.log.reserved();
         let measured = DiskReport {
-            spare_bytes: self.own_spare_bytes(),
+            spare_bytes: self.own_spare_bytes(Purpose::Copies),
             log_bytes: self.log.file_bytes(),
             capacity_bytes: self
                 .usable_bytes
@@ -265,15 +268,22 @@ impl DiskSpace {
         within_quota(measured, self.log.reserve_bytes())
     }
 
-    fn spare_bytes(&self) -> u64 {
-        self.own_spare_bytes().min(*self.of_majority.lock())
+    fn spare_bytes(&self, purpose: Purpose) -> u64 {
+        self.own_spare_bytes(purpose).min(*self.of_majority.lock())
     }
 
-    fn own_spare_bytes(&self) -> u64 {
+    /// Only deletions and their replication may use the space that is promised to the snapshot.
+    fn own_spare_bytes(&self, purpose: Purpose) -> u64 {
         if self.log.has_disk_space() {
             return UNLIMITED;
         }
-        self.log.spare_bytes().saturating_sub(self.log.unflushed_bytes())
+        let all = self.log.spare_bytes().saturating_sub(self.log.unflushed_bytes());
+        if purpose > Purpose::Copies {
+            return all;
+        }
+        let for_deletions = self.log.reserve_bytes() / 32 * Purpose::Copies.kept_parts();
+        all.saturating_sub(self.promised_bytes.load(Relaxed))
+            .max(all.min(for_deletions))
     }
 }
 

@@ -10,7 +10,10 @@ use tokio::time::{sleep, timeout};
 use wiber_protocol::{config::Retention, upkeep::NEWEST_LOG_FORMAT};
 use wiber_state::WindowLimits;
 
-use crate::{clients::Wire, cluster::Cluster, dice::Dice, host::End, say, wait::until, world::World};
+use crate::{
+    clients::Wire, cluster::Cluster, dice::Dice, host::End, say, settings::SMALL_RESERVE_BYTES, wait::until,
+    world::World,
+};
 
 const BODY_BYTES: u64 = 2_000;
 /// The timeout of each step.
@@ -38,7 +41,7 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let format = dice.pick(&[3, 4, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
-        host.has_large_files.store(true, Relaxed);
+        host.reserve_bytes.store(SMALL_RESERVE_BYTES / 2, Relaxed);
     }
     cluster
 }

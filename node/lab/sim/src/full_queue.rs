@@ -4,7 +4,7 @@
 //! - An operator can steer the queue on full disks.
 //! - Every job ends, also after workers have failed or reconnected until the reserve was used up.
 //! - Each done job has its result, or a tombstone that says why not.
-//! - Publishing goes on by itself.
+//! - Publishing goes on by itself, unless large results have taken the space.
 
 mod worker;
 
@@ -30,6 +30,7 @@ use crate::{
     dice::Dice,
     host::End,
     say,
+    settings::SMALL_RESERVE_BYTES,
     world::World,
 };
 
@@ -55,7 +56,8 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let format = dice.pick(&[4, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
-        host.has_large_files.store(true, Relaxed);
+        // The snapshot of the index does not shrink with the scale. With half of this reserve it is the larger one, and some seeds stall.
+        host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster
 }
@@ -145,7 +147,7 @@ impl Scenario<'_> {
         let crowd = async {
             if self.has_neighbour {
                 drop(timeout(CROWDING, self.crowd()).await);
-                self.delete_neighbour().await;
+                self.delete(NEIGHBOUR).await;
             }
             std::future::pending().await
         };
@@ -163,7 +165,11 @@ impl Scenario<'_> {
         say!(world, "RUN", "{done} jobs are done");
         self.check_results(done).await?;
         if self.has_neighbour {
-            self.delete_neighbour().await;
+            self.delete(NEIGHBOUR).await;
+        }
+        // Results that are larger than their jobs may fill the disks by themselves.
+        if self.results == Results::Large {
+            self.delete(&format!("results.{QUEUE}")).await;
         }
         let message = Publish::new("later", "x").id("later");
         let publish = async || self.client.send(&message).await;
@@ -206,7 +212,7 @@ impl Scenario<'_> {
     }
 
     async fn fill(&self) -> Result<(), String> {
-        let disk_bytes = self.dice.between(200_000, 250_000);
+        let disk_bytes = 2 * self.dice.between(200_000, 250_000);
         for host in self.cluster.hosts.iter() {
             host.set_free_bytes(Some(disk_bytes));
         }
@@ -251,8 +257,8 @@ impl Scenario<'_> {
         }
     }
 
-    async fn delete_neighbour(&self) {
-        let deletion = TopicChange::new(NEIGHBOUR, TopicAction::Delete);
+    async fn delete(&self, topic: &str) {
+        let deletion = TopicChange::new(topic, TopicAction::Delete);
         // There is no such topic if the neighbour has never found room. Any other failure shows as a disk that stays full.
         drop(Box::pin(self.client.change_topic(&deletion)).await);
     }

@@ -67,8 +67,8 @@ pub struct Host {
     pub first_log_format: AtomicU32,
     /// Whether this node's file has a shorter retention than the others.
     pub has_stale_file: AtomicBool,
-    /// Whether a file of the log is four times as large as its reserve, as on a real node.
-    pub has_large_files: AtomicBool,
+    /// Unless it is 0, the log's reserve. A file of the log is then four times as large, as on a real node.
+    pub reserve_bytes: AtomicU64,
     pub index: usize,
     pub name: String,
     pub clock: Arc<SimClock>,
@@ -163,7 +163,7 @@ impl Host {
             step_takes_power: AtomicBool::new(false),
             excused: AtomicBool::new(false),
             is_watched: AtomicBool::new(false),
-            has_large_files: AtomicBool::new(false),
+            reserve_bytes: AtomicU64::new(0),
             is_full: AtomicBool::new(false),
             damaged: Mutex::default(),
             damaged_file: Mutex::default(),

@@ -158,9 +158,8 @@ impl Host {
         if self.is_watched.load(Relaxed) && self.world.settings().nats == Some(Nats::FullWorkQueue) {
             options.reserve_bytes = SMALL_RESERVE_BYTES;
         }
-        if self.has_large_files.load(Relaxed) {
-            (options.segment_bytes, options.reserve_bytes) =
-                (2 * SMALL_RESERVE_BYTES, SMALL_RESERVE_BYTES / 2);
+        if let reserve_bytes @ 1.. = self.reserve_bytes.load(Relaxed) {
+            (options.segment_bytes, options.reserve_bytes) = (4 * reserve_bytes, reserve_bytes);
         }
         options
     }
