@@ -133,3 +133,47 @@ fn full_disks_cost_a_running_job_no_attempt() {
     cluster.await_answer(0, "TOPIC big --delete", "OK topic_");
     cluster.await_answer(0, "PULL jobs g", "RECORD");
 }
+
+/// Regression: no worker could join, no job with a result could finish, and rates and retries stood still.
+#[test]
+#[ignore = "needs mount namespaces: cargo test --test node full_disks -- --ignored"]
+fn a_queue_on_full_disks_is_worked_off() {
+    let cluster = start_on_disks(&[50]);
+    cluster.await_answer(0, "QUEUE q --rate 50/1000 --backoff 100", "OK ");
+    cluster.await_answer(0, "PAUSE q workers", "OK ");
+    let (mut conn, mut worker, text) = (cluster.conn(0), cluster.conn(0), "x".repeat(300_000));
+    let mut jobs = 0;
+    while conn.ask(&format!("PUB q {text}")).starts_with("OK ") {
+        jobs += 1;
+    }
+    assert!(worker.ask("WORK q workers --max-in-flight 1").starts_with("OK "));
+    assert!(conn.ask("RESUME q workers").starts_with("OK "));
+    let mut next_job = || {
+        let job: serde_json::Value = serde_json::from_str(&worker.line()["RECORD ".len()..]).unwrap();
+        format!("q workers --receipt {}", job["receipt"].as_str().unwrap())
+    };
+    // The refusal of a publish must not extend to the answer that arrives with it.
+    conn.send(format!("PUB q late\nNACK {}\n", next_job()));
+    assert!(conn.line().contains("disk is full") && conn.line().starts_with("OK "));
+    assert!(conn.ask(&format!("REJECT {}", next_job())).starts_with("OK "));
+    // The results are larger than their jobs, so not all of them find room.
+    let result = text.repeat(3);
+    for number in 1..jobs {
+        let finish = format!(
+            "BATCH 1 --ack {}\nPUBLISH results.q {} --key j{number}\n{result}",
+            next_job(),
+            result.len()
+        );
+        wait_for("the job is done", TIMEOUT, || {
+            assert!(conn.ask(&finish).starts_with("OK "));
+            conn.line().starts_with("OK ").then_some(())
+        });
+    }
+    cluster.await_answer(0, &format!("PUB q {text}"), "OK ");
+    cluster.await_answer(0, "READ dead.q.workers --last 1", "RECORD");
+    let last = conn.ask("READ results.q --last 1");
+    assert!(
+        last.contains(r#""result-error":"the disk was full""#),
+        "{last:.300}"
+    );
+}

@@ -3,7 +3,7 @@
 
 use wiber_sim::{
     mutants::Broken,
-    run::{Outcome, Plan, catch_panics, filling, restored, run},
+    run::{Outcome, Plan, catch_panics, filling, full_queue, restored, run},
 };
 
 const SEEDS: u64 = 100;
@@ -346,6 +346,23 @@ fn a_session_that_outlives_downtime_is_detected() {
 fn a_disk_that_fills_without_room_to_clean_is_detected() {
     let failure = is_detected_by(filling, Broken::NoRoomToClean);
     assert!(failure.contains("after a deletion"), "{failure}");
+}
+
+#[test]
+fn a_clock_that_stands_on_a_full_disk_is_detected() {
+    let failure = is_detected_by(full_queue, Broken::FullDiskStopsClock);
+    assert!(failure.contains("is not worked off"), "{failure}");
+}
+
+#[test]
+fn a_result_that_keeps_its_job_from_ending_is_detected() {
+    is_detected_by(full_queue, Broken::ResultWaitsForRoom);
+}
+
+#[test]
+fn a_reserve_that_workers_use_up_for_good_is_detected() {
+    let failure = is_detected_by(full_queue, Broken::StarvedQueueIgnored);
+    assert!(failure.contains("is not worked off"), "{failure}");
 }
 
 #[test]
