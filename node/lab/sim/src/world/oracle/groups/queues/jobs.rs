@@ -584,6 +584,7 @@ impl Jobs {
         if let Some((offset, fault)) = faults.first() {
             self.fail(step.world, *offset, fault);
         }
+        self.queue_retries();
         if step.state.log_format() >= 4 {
             self.check_counts(step, group);
             self.check_lanes(step, group, records);
@@ -593,6 +594,35 @@ impl Jobs {
                 .values_mut()
                 .filter(|job| !job.is_open() && job.states != [Dead]);
             ended.for_each(|job| job.states = &[]);
+        }
+    }
+
+    /// When the order is turned on, a retrying job may come to wait for its key: behind an older job, or behind a running one.
+    fn queue_retries(&mut self) {
+        let is_behind = |offset: u64, key: &Option<String>| {
+            let mut others = self
+                .all
+                .iter()
+                .filter(|(at, other)| **at != offset && other.key == *key);
+            others.any(|(at, other)| {
+                other.hold.is_some() || (*at < offset && (other.is_open() || other.states == [Dead]))
+            })
+        };
+        let retrying = self
+            .all
+            .iter()
+            .filter(|(_, job)| self.has_had_order && job.key.is_some() && job.states.contains(&Retrying));
+        let queued: Vec<_> = retrying
+            .filter(|(offset, job)| is_behind(**offset, &job.key))
+            .map(|(offset, _)| *offset)
+            .collect();
+        for offset in queued {
+            let job = self.all.entry(offset).or_default();
+            job.states = if job.states.contains(&Running) {
+                OPEN
+            } else {
+                &[Waiting, Retrying]
+            };
         }
     }
 
