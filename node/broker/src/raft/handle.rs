@@ -243,6 +243,18 @@ impl Raft {
         let purged = self.0.trigger().purge_log(at.index).await;
         purged.map(|()| true).map_err(EngineError::new)
     }
+
+    /// Makes the engine look again at a [`Self::purge`] that it has put off. A leader does that while it sends the entries to a
+    /// follower, and forgets the purge if it loses leadership meanwhile.
+    pub(crate) async fn resume_purge(&self, at: LogId) -> Result<(), EngineError> {
+        let snapshot = self.0.metrics().borrow_watched().snapshot.map(|last| last.index);
+        if snapshot != Some(at.index) {
+            return Ok(());
+        }
+        // The engine ignores a repeated index, but lowers a larger one to the end of its snapshot.
+        let purged = self.0.trigger().purge_log(at.index + 1).await;
+        purged.map_err(EngineError::new)
+    }
 }
 
 fn raw(ids: &BTreeSet<RaftId>) -> BTreeSet<u64> {

@@ -14,6 +14,7 @@ use crate::{backups::Backups, history::Histories, raft::Raft};
 /// Log entries that retention has deleted stay on disk at most this long for a backup that is reading them.
 const MAX_BACKUP_WAIT: Duration = Duration::from_mins(10);
 const PAUSE: Duration = Duration::from_millis(50);
+const REMINDER_PERIOD: Duration = Duration::from_secs(1);
 
 /// Deletes this node's log entries up to `cut`, each time that `cut` changes. Waits a while for the `backups` that
 /// need them, unless the disk is full. Runs until the engine stops. Returns an error if the disk fails.
@@ -45,8 +46,25 @@ pub(crate) async fn run(
                 Err(_) => return Ok(()),
             }
         }
-        if cut.changed().await.is_err() {
-            return Ok(());
+        tokio::select! {
+            biased;
+            changed = cut.changed() => if changed.is_err() {
+                return Ok(());
+            },
+            () = keep_purging(&raft, &log, target) => return Ok(()),
+        }
+    }
+}
+
+/// Reminds the engine until the log is deleted up to `target`. Returns only if the engine has stopped.
+async fn keep_purging(raft: &Raft, log: &Log, target: Option<LogId>) {
+    loop {
+        sleep(REMINDER_PERIOD).await;
+        let Some(at) = target.filter(|at| log.purged().is_none_or(|(_, index)| index < at.index)) else {
+            return std::future::pending().await;
+        };
+        if raft.resume_purge(at).await.is_err() {
+            return;
         }
     }
 }

@@ -2,6 +2,7 @@
 
 mod assertions;
 mod costs;
+mod cuts;
 mod determinism;
 mod distance;
 mod filling;
