@@ -165,11 +165,11 @@ impl Session {
     }
 
     /// Returns whether a member keeps the log from this format.
-    pub fn lacks_format(&self, format: u32) -> bool {
-        self.broker
-            .replica
-            .get()
-            .is_some_and(|replica| !replica.can_use_format(format))
+    pub async fn lacks_format(&self, format: u32) -> Result<bool, AccessError> {
+        let replica = self.broker.replica.get();
+        // This node may have missed the switch.
+        Ok(replica.is_some_and(|replica| !replica.can_use_format(format))
+            && !self.strong_replica().await?.can_use_format(format))
     }
 
     /// Returns why the cluster refuses a request that needs a newer log format.

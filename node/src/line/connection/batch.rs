@@ -5,11 +5,14 @@
 //! permit for the whole batch and meanwhile waits only for its client, so connections cannot wait for each other in a
 //! circle.
 
-use wiber_broker::{Finish, Message};
+use wiber_broker::{Finish, Message, Session};
 use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
 
 use super::{
-    super::{refusals::written, responder::Step},
+    super::{
+        refusals::{access, written},
+        responder::Step,
+    },
     Reader,
     commands::answer_line,
 };
@@ -50,6 +53,27 @@ impl OpenBatch {
     fn is_complete(&self) -> bool {
         self.parts.len() == self.count
     }
+
+    /// Refuses the parts that need `format` if the cluster lacks it, and all parts if this node cannot find that out.
+    async fn check_format(&mut self, format: u32, session: &Session) {
+        let (refusal, is_for_all) = match session.lacks_format(format).await {
+            Ok(false) => return,
+            Ok(true) => {
+                let reason = session.format_refusal(format);
+                (written(|out| WorkRefusal::NeedsUpgrade.write(reason, out)), false)
+            }
+            Err(error) => (written(|out| access(error, out)), true),
+        };
+        for part in &mut self.parts {
+            if is_for_all || needed_format(part) == Some(format) {
+                *part = Err(refusal.clone());
+            }
+        }
+    }
+}
+
+fn needed_format(part: &Part) -> Option<u32> {
+    part.as_ref().ok()?.format_in_batch()
 }
 
 impl Reader<'_> {
@@ -74,12 +98,7 @@ impl Reader<'_> {
     /// Adds a `PUBLISH` to the open batch. Outside a batch, publishes or refuses it at once.
     pub(super) async fn take_publish(&mut self, part: Part) -> Option<()> {
         match (&mut self.batch, part) {
-            (Some(batch), mut part) => {
-                let format = part.as_ref().ok().and_then(Message::format_in_batch);
-                if let Some(format) = format.filter(|format| self.session.lacks_format(*format)) {
-                    let reason = self.session.format_refusal(format);
-                    part = Err(written(|out| WorkRefusal::NeedsUpgrade.write(reason, out)));
-                }
+            (Some(batch), part) => {
                 batch.add(part, InputLimits::of(self.session.max_message_bytes()));
                 if batch.is_complete() {
                     self.close_batch().await
@@ -97,11 +116,14 @@ impl Reader<'_> {
 
     /// Publishes the open batch, if there is one. If a part is missing or refused, refuses all parts.
     pub(super) async fn close_batch(&mut self) -> Option<()> {
-        let Some(batch) = &self.batch else {
+        let Some(batch) = &mut self.batch else {
             return Some(());
         };
         // A client that does not read its answers must not keep the permit.
         self.large_input = None;
+        if let Some(format) = batch.parts.iter().filter_map(needed_format).max() {
+            Box::pin(batch.check_format(format, self.session)).await;
+        }
         let is_valid = batch.is_complete() && batch.parts.iter().all(Result::is_ok);
         if !is_valid || matches!(batch.finish, Some(Err(_))) {
             self.announce_batch().await?;
