@@ -6,6 +6,9 @@
 //! clients learn that nothing was changed, and connect again.
 //!
 //! The user with the most names forgets. So a user who revokes without end costs no other user a connection.
+//!
+//! While a cluster turns TLS on, one client logs in at some nodes and not at others. So a name also counts between a user and the
+//! connections without a login, which have all rights anyway.
 
 use std::collections::BTreeMap;
 
@@ -16,6 +19,9 @@ use wiber_protocol::{
 };
 
 use crate::mutant::{self, Mutant};
+
+/// The [`Sender::user`] of a connection without a login.
+const NO_USER: u16 = 0;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Revocations {
@@ -49,10 +55,16 @@ impl OfUser {
 impl Revocations {
     /// Returns whether the records of `sender` must be refused.
     pub(crate) fn covers(&self, sender: Sender) -> bool {
-        let covers = |user: &OfUser| {
-            sender.opened_index < user.forgotten_index || user.names.contains_key(&sender.name)
+        let is_forgotten =
+            (self.users.get(&sender.user)).is_some_and(|user| sender.opened_index < user.forgotten_index);
+        let is_named = match sender.user {
+            NO_USER => self
+                .users
+                .values()
+                .any(|user| user.names.contains_key(&sender.name)),
+            user => self.has(user, sender.name) || self.has(NO_USER, sender.name),
         };
-        self.users.get(&sender.user).is_some_and(covers) && !mutant::is_broken(Mutant::RevokedSenderApplied)
+        (is_forgotten || is_named) && !mutant::is_broken(Mutant::RevokedSenderApplied)
     }
 
     /// Returns whether a revocation of this name is remembered.
@@ -140,6 +152,15 @@ mod tests {
         let mut out = BytesMut::new();
         all.put(&mut out);
         assert_eq!(Revocations::read(&mut Reader::new(out.freeze())), Ok(all));
+    }
+
+    #[test]
+    fn a_client_that_logs_in_at_only_one_of_two_nodes_revokes_its_connection() {
+        for (lost, revoking) in [(NO_USER, 1), (1, NO_USER)] {
+            let mut all = Revocations::default();
+            revoke(&mut all, sender(revoking, 7, 0), 1);
+            assert!(all.covers(sender(lost, 7, 0)) && !all.covers(sender(lost, 8, 0)));
+        }
     }
 
     #[test]

@@ -96,8 +96,11 @@ impl Session {
         self.broker.commit(records, route).await
     }
 
+    /// Only a session without a login has the hash 0.
     fn user_hash(&self) -> u16 {
-        let [low, high, ..] = crc32c::crc32c(self.user().unwrap_or_default().as_bytes()).to_le_bytes();
-        u16::from_le_bytes([low, high])
+        self.user().map_or(0, |user| {
+            let [low, high, ..] = crc32c::crc32c(user.as_bytes()).to_le_bytes();
+            u16::from_le_bytes([low, high]).max(1)
+        })
     }
 }

@@ -109,7 +109,7 @@ impl Forwarder {
             };
             // This node may have missed the switch to the format with senders. The leader encodes the records again.
             let format = if readable >= REVOCATIONS_FORMAT {
-                readable
+                format.max(REVOCATIONS_FORMAT)
             } else {
                 format
             };
