@@ -112,7 +112,7 @@ impl Holding {
     ) -> Vec<WorkAction> {
         let now = Instant::now();
         let Some(oldest) = seen.jobs.keys().next() else {
-            if seen.drained.is_some() {
+            if seen.drained.is_some() && !member.is_responsive() {
                 self.local.dismiss();
             }
             return Vec::new();
