@@ -105,7 +105,7 @@ pub(crate) enum Transition<'a> {
     /// The same, because its record is deleted. The error goes with the record.
     Deleted(Fate),
     /// The time of a job with a fate is over, so no answer counts any more.
-    Revoked,
+    Lapsed,
 
     // A job ends.
     /// Its dead letter is stored at the offset `letter`. A job that `parks` stays pending, and keeps its key locked.
@@ -146,7 +146,7 @@ impl Transition<'_> {
                 | Self::Sorted(_)
                 | Self::Doomed(_)
                 | Self::Deleted(_)
-                | Self::Revoked
+                | Self::Lapsed
         )
     }
 
@@ -220,7 +220,7 @@ impl Transition<'_> {
 
             Self::Doomed(fate) => job.fate = Some(fate),
             Self::Deleted(fate) => (job.fate, job.error) = (Some(fate), None),
-            Self::Revoked => job.delivery = 0,
+            Self::Lapsed => job.delivery = 0,
 
             Self::Dead { letter, parks: true } => (job.place, job.copy) = (Place::Parked, Some(letter)),
             Self::Acknowledged

@@ -63,15 +63,15 @@ impl Consumer {
         let pulled_until_ms = self.pulled_until_ms(now_ms);
         let has_other_worker = pulled_until_ms.is_some() || self.members().any(Holder::is_responsive);
 
-        let draining = self.hand_out_isolated(has_other_worker, context);
-        let awaited = draining.and_then(|_| self.pending().first_due(Wait::Alone, now_ms));
+        let emptying = self.hand_out_isolated(has_other_worker, context);
+        let awaited = emptying.and_then(|_| self.pending().first_due(Wait::Alone, now_ms));
         self.reserve_lane_of(awaited, true);
-        let ready = Takers::of_ready(&self.holders, draining);
+        let ready = Takers::of_ready(&self.holders, emptying);
         let mut again_ms = self
             .hand_out(ready, Takes::Any, u64::MAX, context)
             .then_some(now_ms);
 
-        let silent = self.silent_takers(draining, has_other_worker, now_ms);
+        let silent = self.silent_takers(emptying, has_other_worker, now_ms);
         if !silent.is_empty() {
             let paused_ms = self.redelivery_paused_until_ms(now_ms);
             let takes = if has_other_worker || paused_ms.is_some() {
@@ -97,11 +97,11 @@ impl Consumer {
             .filter(|until_ms| self.active_ms > 0 && *until_ms > now_ms)
     }
 
-    fn silent_takers(&self, draining: Option<u64>, has_other_worker: bool, now_ms: u64) -> Takers {
+    fn silent_takers(&self, emptying: Option<u64>, has_other_worker: bool, now_ms: u64) -> Takers {
         let members = self
             .holders
             .silent()
-            .filter(|(number, member)| Some(*number) != draining && !member.extends);
+            .filter(|(number, member)| Some(*number) != emptying && !member.extends);
         let batch_ms = BATCH_TIMEOUTS * self.timeout_ms(1, 0);
         Takers::of(members.map(|(number, member)| {
             let is_probed = (member.silent_since_ms)
@@ -117,7 +117,7 @@ impl Consumer {
     }
 
     /// If all members hang, returns when they get their next redelivery. They must get some, because ignoring a record is
-    /// also a way to fail it.
+    /// also a way to fail it. Without `max_deliveries` there are no attempts to save, so there is no pause.
     fn redelivery_paused_until_ms(&self, now_ms: u64) -> Option<u64> {
         let since_ms = self
             .members()
@@ -159,20 +159,20 @@ impl Consumer {
             takes: Takes::Isolated,
             ..Wanted::records(u64::MAX, 0)
         };
-        let mut draining = None;
+        let mut emptying = None;
         self.choose(wanted, context, |group, offset, lane, context| {
             let is_fit = |(_, of): &(u64, &Holder)| of.remaining > 0 && !(has_other_worker && of.is_silent());
             // A member that has an isolated job is the next to become idle, so the others can go on.
             let fit = group.holders.members().filter(is_fit);
             let best = fit.min_by_key(|(_, member)| (member.held.len(), !member.is_alone));
             let Some((number, true)) = best.map(|(number, member)| (number, member.held.is_empty())) else {
-                draining = best.map(|(number, _)| number);
+                emptying = best.map(|(number, _)| number);
                 return false;
             };
             group.deliver(offset, lane, Receiver::Holder(number), context);
             true
         });
-        draining
+        emptying
     }
 
     /// Gives jobs to the `free` holders in turn. Returns whether they could get more at once. A member reads its jobs page by page, so only a

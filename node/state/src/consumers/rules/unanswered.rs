@@ -10,9 +10,10 @@
 //! 4. The job keeps its key locked. Only one that ran out of turn queues for the lock (`consumer/life.rs`).
 //! 5. After its last attempt, the job waits for its dead letter (`letters.rs`). If it was cancelled or deleted meanwhile, it ends.
 //!    Otherwise it is due again, preferably at another holder: at once, or from the attempt `backoff_crashes_from` on after the backoff.
-//! 6. A timeout is no crash, so the job is no longer isolated. Only a job that pulls have often let time out has its last attempt
-//!    alone. If an isolated job times out at a member that does not extend, no waiting job stays isolated.
-//! 7. The holder keeps its other jobs. It is *silent* until its next answer, even a refused one, and gets fewer new jobs
+//! 6. The worker has survived the job, so the job is no longer isolated. A pull cannot show a crash, so a job that times out at one
+//!    may have its last attempt alone. If an isolated job times out at a member that does not extend, the jobs that wait for an idle
+//!    holder stop being isolated, too.
+//! 7. The holder keeps the jobs whose deadlines are later. It is *silent* until its next answer, and gets fewer new jobs
 //!    (`dispatch.rs`). A silent member that normally extends gets none, and is removed with its last job.
 //!
 //! A running job can also have no holder: every message of a NATS consumer, and an *orphan*, whose member the cluster has
@@ -35,8 +36,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// A record whose pulls have timed out this often has its last attempt alone. A pull cannot be lost like a member.
-const PULL_TIMEOUTS_TO_ISOLATE: u64 = 3;
+/// A job that times out at a pull after at least this many attempts has its last attempt alone. A pull cannot be lost like a member.
+const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
     /// Ends the attempts whose deadlines have passed.
@@ -51,7 +52,7 @@ impl Consumer {
             let timed_out = Transition::TimedOut {
                 due_ms: context.now_ms + self.crash_delay_ms(offset),
                 is_isolated: is_pull
-                    && attempts >= PULL_TIMEOUTS_TO_ISOLATE
+                    && attempts >= PULL_ATTEMPTS_TO_ISOLATE
                     && Some(attempts + 1) == self.definition.max_deliveries(),
             };
             self.pass(offset, timed_out, context);
@@ -94,7 +95,7 @@ impl Consumer {
         let mut offsets: Vec<_> = self.pending().due(Wait::End, context.now_ms).collect();
         offsets.sort_unstable();
         for offset in &offsets {
-            self.pass(*offset, Transition::Revoked, context);
+            self.pass(*offset, Transition::Lapsed, context);
         }
         self.lose(&offsets, context);
         self.schedule_dispatch(context.now_ms);
