@@ -23,7 +23,11 @@ fn a_second_process_of_a_node_takes_its_place_until_it_ends() {
     let mut home = Home::without_gateway(3);
     home.use_real_nodes();
     home.start_gateway();
-    assert_eq!(home.post("/cluster/start", "").json()["status"], "ok");
+    home.start_cluster();
+    // Until the others have the log's first entry, they cannot elect a leader without the founder.
+    wait_for("all nodes follow the leader", TIMEOUT, || {
+        home.cluster.leader_among(&[0, 1, 2])
+    });
     for id in ["n1", "n2", "n3"] {
         wait_for_standing(&home, id, "voter");
     }

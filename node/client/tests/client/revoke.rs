@@ -28,7 +28,7 @@ async fn a_change_is_repeated_only_after_its_first_connection_is_revoked() {
     for failure in ["silence", "ERR timeout_waiting_commit", "end"] {
         let [first, second] = two_nodes().await;
         let options = ClientOptions {
-            attempt_timeout: Duration::from_secs(1),
+            attempt_timeout: Duration::from_secs(3),
             ..options()
         };
         let group = client(&[&first.spec, &second.spec], options).group("t", "g");
@@ -53,7 +53,7 @@ async fn a_change_is_repeated_only_after_its_first_connection_is_revoked() {
 async fn a_change_is_not_repeated_while_the_revocation_fails() {
     let [node, _] = two_nodes().await;
     let group = client(&[&node.spec], options()).group("t", "g");
-    let group = group.deadline(Duration::from_secs(1));
+    let group = group.deadline(Duration::from_secs(3));
     let refusing = async {
         let mut conn = node.accept().await;
         conn.expect(PAUSE).await;

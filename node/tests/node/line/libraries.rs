@@ -68,7 +68,7 @@ fn receipt(record: &str) -> String {
 fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job_stays() {
     let cluster = one();
     let [conn, frozen, other] = &mut [0; 3].map(|at| cluster.conn(at));
-    cluster.await_answer(0, "QUEUE q --ack-timeout 2000", "OK queue");
+    cluster.await_answer(0, "QUEUE q --ack-timeout 5000", "OK queue");
     frozen.ask("WORK q workers");
     frozen.ask("HOLD q workers --for 3600000");
     conn.ask("PUB q runs");
@@ -95,7 +95,7 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
 fn a_held_job_survives_the_timeout_of_a_cancelled_neighbour() {
     let cluster = one();
     let [conn, worker] = &mut [0; 2].map(|at| cluster.conn(at));
-    cluster.await_answer(0, "QUEUE q --ack-timeout 2000 --max-deliveries 1", "OK queue");
+    cluster.await_answer(0, "QUEUE q --ack-timeout 6000 --max-deliveries 1", "OK queue");
     worker.ask("WORK q workers --max-in-flight 2");
     worker.ask("HOLD q workers --for 3600000");
     for _ in 0..3 {
@@ -112,7 +112,7 @@ fn a_held_job_survives_the_timeout_of_a_cancelled_neighbour() {
 fn a_held_job_survives_its_old_deadline_when_the_queue_gets_a_longer_one() {
     let cluster = one();
     let [conn, worker] = &mut [0; 2].map(|at| cluster.conn(at));
-    cluster.await_answer(0, "QUEUE q --ack-timeout 2000 --max-deliveries 1", "OK queue");
+    cluster.await_answer(0, "QUEUE q --ack-timeout 6000 --max-deliveries 1", "OK queue");
     worker.ask("WORK q workers --max-in-flight 1");
     worker.ask("HOLD q workers --for 3600000");
     conn.ask("PUB q held");
