@@ -99,7 +99,7 @@ pub(crate) struct Index {
 struct Written {
     /// The last log index that the snapshot on disk covers. `None` if there is no snapshot.
     cut: Option<u64>,
-    /// The disk space reserved for the next snapshot, in bytes. This value never falls.
+    /// The disk space reserved for the next snapshot, in bytes. It falls only with a cut on a full disk.
     reserved_bytes: u64,
     packer: Packer,
 }

@@ -10,6 +10,8 @@ pub(crate) struct Demand {
     pub(crate) is_scarce: bool,
     /// The size of the copies for which no file was deleted yet.
     pub(crate) copied_bytes: u64,
+    /// The purged part of the oldest file. `for_copies` no longer includes the copies of its entries.
+    pub(crate) purged_bytes: u64,
     /// The number of [`crate::Loan`]s. While there is one, the reservation does not grow.
     pub(crate) loans: u32,
 }
@@ -17,7 +19,8 @@ pub(crate) struct Demand {
 impl Demand {
     /// Returns the space for copies that is not used yet.
     pub(crate) fn unspent_bytes(self) -> u64 {
-        self.for_copies.saturating_sub(self.copied_bytes)
+        self.for_copies
+            .saturating_sub(self.copied_bytes.saturating_sub(self.purged_bytes))
     }
 
     pub(crate) fn wanted_bytes(self, reserve_bytes: u64) -> u64 {

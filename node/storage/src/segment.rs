@@ -98,6 +98,15 @@ impl Segment {
         }
     }
 
+    /// Estimates the position of the entry at `index`, which the segment must have. Between two frames of the sparse index, all
+    /// entries count as equally large.
+    pub(crate) fn estimate_position(&self, index: u64) -> u64 {
+        let (first, start) = self.nearest(index);
+        let next = self.points().find(|(at, _)| *at > index);
+        let (next, end) = next.unwrap_or((self.end_index, self.len_bytes));
+        start + end.saturating_sub(start).min(SPARSE_INDEX_SPACING_BYTES) * (index - first) / (next - first)
+    }
+
     /// Returns the first known position behind the entries below `end_index`.
     pub(crate) fn end_of_stretch(&self, end_index: u64) -> u64 {
         let after = self

@@ -30,6 +30,7 @@ pub(super) const PART_BYTES: usize = 1 << 20;
 /// What a node knows of its snapshot without reading it.
 pub(super) struct KnownCut {
     checkpoint: Checkpoint,
+    size_bytes: u64,
     /// The checksum at the end of the file.
     pub checksum: u32,
     /// `None` if the spare copy is a file.
@@ -40,6 +41,7 @@ impl KnownCut {
     fn new(checkpoint: Checkpoint, bytes: Bytes) -> Self {
         Self {
             checkpoint,
+            size_bytes: bytes.len() as u64,
             checksum: bytes.last_chunk().map_or(0, |last| u32::from_le_bytes(*last)),
             spare: Some(bytes),
         }
@@ -181,6 +183,11 @@ impl Index {
 
     fn spare_in_memory(&self) -> Option<Bytes> {
         self.known_cut.lock().as_ref()?.spare.clone()
+    }
+
+    /// Returns the size of the snapshot on disk.
+    pub(super) fn cut_bytes(&self) -> u64 {
+        self.known_cut.lock().as_ref().map_or(0, |known| known.size_bytes)
     }
 
     pub(crate) fn cut_checkpoint(&self) -> Option<Checkpoint> {

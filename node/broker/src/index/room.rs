@@ -64,9 +64,13 @@ impl Index {
         needed_bytes
     }
 
-    /// Returns how much of a snapshot of `size_bytes` the log would have to lend.
-    pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> u64 {
-        size_bytes.saturating_sub(self.held_bytes.load(Relaxed))
+    /// Returns what the log would have to give if snapshots grow to `size_bytes`: for the next one, and in addition for those
+    /// after it. Each is written beside the one before, so the disk must have room for two.
+    pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> (u64, u64) {
+        let lacking = |bytes: u64| bytes.saturating_sub(self.held_bytes.load(Relaxed));
+        let for_next = lacking(size_bytes);
+        let for_all = lacking(size_bytes + size_bytes.saturating_sub(self.cut_bytes()));
+        (for_next, for_all.saturating_sub(for_next))
     }
 
     /// Reserves the space that [`Self::expect`] has asked for. Fails on a full disk.
@@ -119,6 +123,10 @@ impl Index {
 
     /// Reserves space again after a snapshot has used it up. On a full disk, the [`super::IndexWriter`] keeps trying.
     pub(super) fn renew_reservation(&self, written: &mut Written) -> io::Result<()> {
+        // Any more would be missing in the log's reserve.
+        if !self.log.has_disk_space() {
+            written.reserved_bytes = self.cut_bytes();
+        }
         self.expected_bytes.send_modify(|_| {});
         self.reserve_if_possible(written, 0)
     }

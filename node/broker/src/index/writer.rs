@@ -119,6 +119,8 @@ impl IndexWriter {
     async fn write(&self, job: Job) -> io::Result<()> {
         let index = self.index.clone();
         let write = move || match &job {
+            // The space that cleaning frees must return to the log's reserve.
+            Job::Save(_) if !index.log().has_disk_space() => Err(io::ErrorKind::StorageFull.into()),
             Job::Save(segment) => index.save(segment),
             Job::Cut {
                 at,
@@ -135,14 +137,14 @@ async fn keep_reserved(index: Arc<Index>) -> io::Result<()> {
     let mut expected_bytes = index.expected_bytes.subscribe();
     expected_bytes.mark_changed();
     while expected_bytes.changed().await.is_ok() {
+        // The log's reserve comes first. Also, a failed attempt gives up the earlier reservation for a moment.
+        while !index.log().has_disk_space() {
+            tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
+        }
         let reserving = index.clone();
         match runtime::blocking(move || reserving.reserve_expected()).await? {
             Err(error) if is_full(&error) => {
                 tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
-                // A failed attempt gives up the earlier reservation for a moment, so none is made in vain.
-                while !index.log().has_disk_space() {
-                    tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
-                }
                 expected_bytes.mark_changed();
             }
             reserved => reserved?,

@@ -281,8 +281,10 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
+        // A follower learns only from an append that its disk is full, so several must fit into its reserve.
+        let max_bytes = APPEND_BYTES.min(usize::try_from(self.log.reserve_bytes() / 8).unwrap_or(usize::MAX));
         // Without entries, the engine sends a heartbeat and asks again.
-        Ok(self.try_read(start, end, APPEND_BYTES).await?.unwrap_or_default())
+        Ok(self.try_read(start, end, max_bytes).await?.unwrap_or_default())
     }
 
     /// Names the entries that are to be applied, without their content. The engine collects the whole stream and reads

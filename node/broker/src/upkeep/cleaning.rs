@@ -202,10 +202,8 @@ async fn await_room(
 
 /// Returns the part of the oldest file that is cut off. Only from format 4 on does further cleaning end with a whole file.
 fn purged_bytes(replica: &Replica) -> u64 {
-    let log = replica.log.log();
-    let first_index = log.purged().map_or(0, |(_, index)| index + 1);
     if replica.log_format.current() >= 4 {
-        log.bytes_before(first_index)
+        replica.log.log().purged_bytes()
     } else {
         0
     }

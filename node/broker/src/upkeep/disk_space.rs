@@ -96,6 +96,28 @@ fn reserve_for_cleaning(replica: &Replica) {
     }
 }
 
+/// Reserves the space for working off the queues. Returns the size of the snapshot for which their workers must leave room.
+fn reserve_for_work(replica: &Replica) -> u64 {
+    let (space, log) = (&replica.disk_space, &replica.disk_space.log);
+    let consuming_bytes = space.extra_bytes.load(Relaxed);
+    let (snapshot_bytes, has_work) = {
+        let state = replica.state.read();
+        // A queue without jobs counts, because it may be too late to reserve when they arrive. Older formats have no queues.
+        let has_work = !state.consumers.is_empty() || state.delayed.count() > 0;
+        (replica.index.expect(&state), has_work && state.log_format() >= 4)
+    };
+    // A follower with a full disk takes an append only if it fits into its reserve four times.
+    let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;
+    if !has_work || mutant::is_broken(Mutant::NoRoomToConsume) {
+        log.reserve_extra(for_appends + consuming_bytes);
+        return 0;
+    }
+    let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
+    let for_snapshot = snapshot_bytes.max(for_next + for_later);
+    log.reserve_extra(for_appends + consuming_bytes + for_snapshot);
+    snapshot_bytes
+}
+
 impl DiskSpace {
     /// Returns whether the log is divided into small steps if a member has only so much room: less than 1 GiB.
     fn is_scarce(&self, room_bytes: u64) -> bool {
@@ -147,18 +169,27 @@ async fn end_step(replica: &Replica, step_bytes: u64) {
 
 /// Adjusts the reserves of the log and the index, and keeps track of the followers' space while this node leads. Runs forever.
 pub(crate) async fn run(replica: Arc<Replica>) {
-    tokio::join!(biased; measure(&replica), keep_reserves(&replica), members::watch(&replica));
+    let reserves = async {
+        // A small disk can be full before the first period ends.
+        measure(&replica).await;
+        tokio::join!(biased; keep_measuring(&replica), keep_reserves(&replica));
+    };
+    tokio::join!(biased; reserves, members::watch(&replica));
 }
 
 async fn measure(replica: &Replica) {
+    let log = replica.disk_space.log.clone();
+    let usable = move || Ok(log.disk_size()?.free_bytes + log.file_bytes() + log.spare_bytes());
+    match runtime::blocking(usable).await.flatten() {
+        Ok(bytes) => replica.disk_space.usable_bytes.store(bytes, Relaxed),
+        Err(error) => tracing::debug!(target: "storage", "cannot measure the free space: {error}"),
+    }
+}
+
+async fn keep_measuring(replica: &Replica) {
     loop {
-        let log = replica.disk_space.log.clone();
-        let usable = move || Ok(log.disk_size()?.free_bytes + log.file_bytes() + log.spare_bytes());
-        match runtime::blocking(usable).await.flatten() {
-            Ok(bytes) => replica.disk_space.usable_bytes.store(bytes, Relaxed),
-            Err(error) => tracing::debug!(target: "storage", "cannot measure the free space: {error}"),
-        }
         replica.await_period(MEASURING_PERIOD).await;
+        measure(replica).await;
     }
 }
 
@@ -166,30 +197,19 @@ async fn keep_reserves(replica: &Replica) {
     let space = &replica.disk_space;
     let (mut flushed, mut counted_at, mut snapshot_bytes) = (space.flushed.clone(), None, 0);
     loop {
-        if counted_at.is_none_or(|at: Instant| at.elapsed() >= PERIOD / 2) {
+        let is_due = counted_at.is_none_or(|at: Instant| at.elapsed() >= PERIOD / 2);
+        if is_due && !mutant::is_broken(Mutant::NoRoomToConsume) {
             counted_at = Some(Instant::now());
-            let present_bytes = replica.index.expect(&replica.state.read());
-            if !mutant::is_broken(Mutant::NoRoomToConsume) {
-                let extra_bytes = consuming_bytes(&replica.state.read()).min(MAX_EXTRA_BYTES);
-                space.extra_bytes.store(extra_bytes, Relaxed);
-                // A cut saves an earlier state, which is larger than the present one while a queue is worked off.
-                let earlier_bytes = if space.is_full() { snapshot_bytes } else { 0 };
-                let needed_bytes = if extra_bytes > 0 { present_bytes } else { 0 };
-                snapshot_bytes = earlier_bytes.max(needed_bytes);
-                // A follower with a full disk takes an append only if it fits into its reserve four times.
-                let above_default = replica
-                    .agreement()
-                    .max_message_bytes()
-                    .saturating_sub(MAX_BODY_BYTES);
-                space
-                    .log
-                    .reserve_extra(extra_bytes + needed_bytes + 5 * above_default as u64);
-            }
+            let extra_bytes = consuming_bytes(&replica.state.read()).min(MAX_EXTRA_BYTES);
+            space.extra_bytes.store(extra_bytes, Relaxed);
         }
-        space
-            .promised_bytes
-            .store(replica.index.lacking_bytes(snapshot_bytes), Relaxed);
         reserve_for_cleaning(replica);
+        let present_bytes = reserve_for_work(replica);
+        // A cut saves an earlier state, which is larger than the present one while a queue is worked off.
+        snapshot_bytes = present_bytes.max(if space.is_full() { snapshot_bytes } else { 0 });
+        let (for_next, for_later) = replica.index.lacking_bytes(snapshot_bytes);
+        space.promised_bytes.store(for_next, Relaxed);
+        space.growth_bytes.store(for_later, Relaxed);
         let step_bytes = space.step_bytes();
         if let Some(step_bytes) = step_bytes {
             end_step(replica, step_bytes).await;

@@ -232,14 +232,17 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
 fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
     let space = &replica.disk_space;
     let within = |max_bytes| due_records(&replica.state.read(), clock_ms, cluster_us, max_bytes);
-    let all = within(u64::MAX);
+    // Cleaning cannot divide an entry, so only a single record may be larger than a part of its smallest step.
+    let mut all = within(u64::MAX);
+    all.truncate(within(space.smallest_step() / 2).len().max(1));
     if all.is_empty() || !space.is_full() {
         return all;
     }
     let Some(purpose) = purpose::of_releases(&replica.state.read()) else {
         return Vec::new();
     };
-    let fitting = within(space.budget(purpose));
+    let mut fitting = within(space.budget(purpose));
+    fitting.truncate(all.len());
     if fitting.is_empty() {
         space.note_starved();
     }

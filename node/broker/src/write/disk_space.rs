@@ -81,6 +81,8 @@ pub(crate) struct DiskSpace {
     pub(crate) extra_bytes: AtomicU64,
     /// What the log must keep for the snapshot of the next cut. On a full disk, the index loses its own reserve with the first cut.
     pub(crate) promised_bytes: AtomicU64,
+    /// What later snapshots need in addition. Copies may use it, because their space returns with the cut.
+    pub(crate) growth_bytes: AtomicU64,
     /// The free space and the log's own, at the last measurement. Writing the log does not change the sum.
     pub(crate) usable_bytes: AtomicU64,
     /// While this node leads, the spare bytes that a majority has.
@@ -108,6 +110,7 @@ impl DiskSpace {
             flushed,
             extra_bytes: AtomicU64::new(0),
             promised_bytes: AtomicU64::new(0),
+            growth_bytes: AtomicU64::new(0),
             usable_bytes: AtomicU64::new(UNLIMITED),
             of_majority: Mutex::new(UNLIMITED),
             of_members: Mutex::default(),
@@ -130,7 +133,7 @@ impl DiskSpace {
         let (spare_bytes, reserve_bytes) = (self.spare_bytes(purpose), self.log.reserve_bytes());
         let (reserved, extra_bytes) = (self.log.reserved(), self.extra_bytes.load(Relaxed));
         // After a cut within a file, cleaning needs another step before any space returns.
-        let step_bytes = reserved.step_bytes;
+        let step_bytes = reserved.step_bytes + self.growth_bytes.load(Relaxed);
         let lacks_step =
             spare_bytes < reserved.unspent_bytes + reserve_bytes / 8 || self.cannot_clean.load(Relaxed);
         let further_bytes = match purpose {
@@ -194,10 +197,10 @@ impl DiskSpace {
         self.full_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 
-    /// Returns whether this follower replaces its log with a snapshot of `leader` although its disk is full. It then lacks
+    /// Returns whether this follower spends its reserve to replace its log with a snapshot of `leader`. It then lacks
     /// its records for a while, which only a log of some size is worth.
     pub(crate) fn gives_up_log_for(&self, leader: RaftId) -> bool {
-        self.is_refusing(leader) && self.log.file_bytes() >= self.smallest_step()
+        !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.smallest_step()
     }
 
     /// Returns the size below which the log is not divided further.

@@ -37,6 +37,12 @@ use crate::{
 const QUEUE: &str = "jobs";
 /// The topic of a publisher that takes all the space that the queue frees.
 const NEIGHBOUR: &str = "logs";
+/// A topic that stays, and is so large that the usual rules of cleaning would never copy it for what the workers write.
+const ARCHIVE: &str = "archive";
+const ARCHIVE_RECORDS: usize = 2_000;
+const ARCHIVE_RECORD_BYTES: usize = 4_000;
+/// Every so many seeds have that topic. They take longer.
+const SEEDS_PER_ARCHIVE: u64 = 20;
 const KEYS: [&str; 5] = ["a.1", "a.2", "b.1", "b.2", "c"];
 /// The timeout of one request with all its repeats, and of the whole backlog.
 const STEP: Duration = Duration::from_mins(1);
@@ -56,7 +62,7 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     let format = dice.pick(&[4, NEWEST_LOG_FORMAT]);
     for host in cluster.hosts.iter() {
         host.first_log_format.store(format, Relaxed);
-        // The snapshot of the index does not shrink with the scale. With half of this reserve it is the larger one, and some seeds stall.
+        // A group's history does not shrink with the scale, and must fit into the reserve as on a real node.
         host.reserve_bytes.store(SMALL_RESERVE_BYTES, Relaxed);
     }
     cluster
@@ -73,6 +79,7 @@ pub(crate) async fn run(cluster: &Cluster) {
         results: dice.pick(&[Results::None, Results::Small, Results::Echo, Results::Large]),
         has_neighbour: dice.permille(400),
         delays: dice.permille(400),
+        has_archive: cluster.world.seed().is_multiple_of(SEEDS_PER_ARCHIVE),
         dice,
         jobs: Cell::new(0),
     };
@@ -94,6 +101,7 @@ struct Scenario<'a> {
     job_bytes: usize,
     results: Results,
     has_neighbour: bool,
+    has_archive: bool,
     /// Whether some jobs are delayed until the disks are full.
     delays: bool,
     /// The number of stored jobs.
@@ -129,7 +137,8 @@ impl Scenario<'_> {
         insist("declare a queue", declare).await?;
         insist("pause a queue", async || self.group.pause().await).await?;
         let shift = Arc::new(Shift::new(self.cluster, self.results));
-        let (mut work, is_early) = (Box::pin(shift.clone().work()), dice.permille(300));
+        let mut work = Box::pin(shift.clone().work());
+        let is_early = dice.permille(300) && !self.has_archive;
         tokio::select! {
             biased;
             failure = &mut work, if is_early => return Err(failure),
@@ -138,7 +147,7 @@ impl Scenario<'_> {
         say!(world, "RUN", "the disks are full with {} jobs", self.jobs.get());
         let rest = async {
             self.steer(settings.group.lanes > Some(0)).await?;
-            if !is_early && dice.permille(500) {
+            if !is_early && (dice.permille(500) || self.has_archive) {
                 drop(timeout(WASTE, shift.waste()).await);
                 say!(world, "RUN", "the workers no longer write in vain");
             }
@@ -166,6 +175,9 @@ impl Scenario<'_> {
         self.check_results(done).await?;
         if self.has_neighbour {
             self.delete(NEIGHBOUR).await;
+        }
+        if self.has_archive {
+            self.delete(ARCHIVE).await;
         }
         // Results that are larger than their jobs may fill the disks by themselves.
         if self.results == Results::Large {
@@ -212,7 +224,14 @@ impl Scenario<'_> {
     }
 
     async fn fill(&self) -> Result<(), String> {
-        let disk_bytes = 2 * self.dice.between(200_000, 250_000);
+        let mut disk_bytes = 2 * self.dice.between(200_000, 250_000);
+        if self.has_archive {
+            let record = Publish::new(ARCHIVE, "a".repeat(ARCHIVE_RECORD_BYTES));
+            for _ in 0..ARCHIVE_RECORDS {
+                insist("take a message", async || self.client.send(&record).await).await?;
+            }
+            disk_bytes /= 6;
+        }
         for host in self.cluster.hosts.iter() {
             host.set_free_bytes(Some(disk_bytes));
         }

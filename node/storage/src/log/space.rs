@@ -55,7 +55,9 @@ impl Log {
     /// Also keeps `bytes` reserved for entries that are announced with [`Self::note_copy`]. If space `is_scarce`, the log
     /// reserves hardly more than it needs.
     pub fn reserve_for_copies(&self, bytes: u64, is_scarce: bool) {
+        let purged_bytes = self.purged_bytes();
         let mut locked = self.inner.shared.lock();
+        locked.demand.purged_bytes = purged_bytes;
         (locked.demand.for_copies, locked.demand.is_scarce) = (bytes, is_scarce);
         let is_short = locked.spare_bytes < locked.demand.wanted_bytes(self.reserve_bytes());
         if is_short && locked.has_disk_space && locked.phase == Phase::Open && !locked.has_work() {
@@ -102,7 +104,12 @@ impl Log {
         self.bytes_before(u64::MAX)
     }
 
-    /// Returns how many bytes of the files come before the entry at `index`. The result may be 64 KiB and one entry too low.
+    /// Returns about how many bytes of the files have entries that are purged.
+    pub fn purged_bytes(&self) -> u64 {
+        self.bytes_before(self.purged().map_or(0, |(_, index)| index + 1))
+    }
+
+    /// Returns how many bytes of the files come before the entry at `index`. The result may be off by 64 KiB.
     pub fn bytes_before(&self, index: u64) -> u64 {
         let locked = self.inner.shared.lock();
         let segments = &locked.state.segments;
@@ -112,7 +119,7 @@ impl Log {
         let within = if index >= segments[at].end_index {
             segments[at].len_bytes
         } else {
-            segments[at].nearest(index).1
+            segments[at].estimate_position(index)
         };
         within
             + segments[..at]

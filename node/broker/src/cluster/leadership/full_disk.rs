@@ -1,18 +1,19 @@
-//! Hands leadership over when the leader's disk is full, because another node may still have space for messages.
+//! Hands leadership over when the leader's disk is full, and another node still has space for messages.
 
 use std::{sync::Arc, time::Duration};
 
 use tokio::sync::watch;
 
 use crate::{
-    cluster::leadership::hand_over,
+    cluster::leadership::transfer::hand_over_among,
     replica::{Replica, leader::Leader},
     rpc::names::Names,
+    upkeep::disk_space::members,
 };
 
 /// The pause between two attempts to hand leadership over.
 const PAUSE: Duration = Duration::from_secs(5);
-/// If leadership comes back to this node, the disks of all nodes may be full. Each change of the leader interrupts reads
+/// If leadership comes back to this node, the other disks may be nearly full. Each change of the leader interrupts reads
 /// for a moment. So the pause doubles with each transfer, up to this time.
 const MAX_PAUSE: Duration = Duration::from_mins(1);
 
@@ -23,7 +24,8 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, mut disk_space
     while disk_space.wait_for(|has_space| !has_space).await.is_ok() {
         let mut pause = PAUSE;
         if leads() {
-            let transfer = hand_over(&replica, &names);
+            let with_space = members::with_space(&replica).await;
+            let transfer = hand_over_among(&replica, &names, |id| with_space.contains(&id));
             if tokio::time::timeout(replica.timings.handover, transfer)
                 .await
                 .is_err()

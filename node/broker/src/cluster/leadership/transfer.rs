@@ -8,10 +8,17 @@ use crate::{replica::Replica, rpc::names::Names};
 /// nothing if this node does not lead, or if no available voter has all committed entries. Without them, a node cannot
 /// be elected.
 pub(crate) async fn hand_over(replica: &Replica, names: &Names) {
+    hand_over_among(replica, names, |_| true).await;
+}
+
+/// Like [`hand_over`], but only to a voter that `is_fit`.
+pub(super) async fn hand_over_among(replica: &Replica, names: &Names, is_fit: impl Fn(RaftId) -> bool) {
     let recent = replica.timings.election_timeout_min;
     let next = replica.raft.state(|state| {
         let is_available = |id: &RaftId| state.since_ack(*id).is_some_and(|age| age <= recent);
-        let others = state.voters().filter(|id| *id != replica.own && is_available(id));
+        let others = state
+            .voters()
+            .filter(|id| *id != replica.own && is_available(id) && is_fit(*id));
         let next = others.max_by_key(|id| state.match_index(*id));
         next.filter(|id| state.is_leader() && state.match_index(*id) >= state.commit_index())
     });

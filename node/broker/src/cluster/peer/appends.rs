@@ -12,7 +12,7 @@ use wiber_protocol::{
     event::RpcKind,
     rpc::{AppendReply, AppendRequest, Header, Response},
 };
-use wiber_storage::UNFLUSHED_BYTES;
+use wiber_storage::{Log, UNFLUSHED_BYTES};
 
 use super::{full_disk, server::Answers};
 use crate::{
@@ -48,6 +48,8 @@ async fn run_stream(
     let (feed, input) = mpsc::channel(APPEND_WINDOW);
     let mut replies = std::pin::pin!(replica.raft.append_stream(ReceiverStream::new(input)));
     let mut waiting: VecDeque<Header> = VecDeque::new();
+    // The sizes of the `waiting` appends.
+    let mut sizes: VecDeque<u64> = VecDeque::new();
     let mut next = Some(first);
     loop {
         if let Some((header, mut append)) = next.take() {
@@ -69,6 +71,7 @@ async fn run_stream(
                 return Some(());
             }
             append.entries.truncate(accepted);
+            sizes.push_back(size_bytes(&append));
             match DecodedAppend::decode(append) {
                 Ok(request) => {
                     feed.send(request).await.ok()?;
@@ -84,9 +87,7 @@ async fn run_stream(
         let reply = tokio::select! {
             biased;
             reply = replies.next(), if !waiting.is_empty() => reply,
-            // Too many unflushed bytes: wait for a reply before taking the next append.
-            more = queue.recv(), if waiting.len() < APPEND_WINDOW
-                && (waiting.is_empty() || replica.log.log().unflushed_bytes() <= UNFLUSHED_BYTES) => {
+            more = queue.recv(), if takes_another(replica.log.log(), &sizes) => {
                 next = Some(more?);
                 continue;
             }
@@ -94,6 +95,7 @@ async fn run_stream(
         let ended = match reply {
             Some(Ok(stored @ AppendReply::Stored(_))) => {
                 replica.heard_from_leader();
+                sizes.pop_front();
                 answer(&mut waiting, answers, stored).await?;
                 continue;
             }
@@ -107,11 +109,23 @@ async fn run_stream(
     }
 }
 
+/// Returns whether another append may follow those of these `sizes`, which are not answered yet. They may not have reached the
+/// log, so its spare space does not show them. On a full disk, each one therefore waits for the one before it.
+fn takes_another(log: &Log, sizes: &VecDeque<u64>) -> bool {
+    sizes.is_empty()
+        || (sizes.len() < APPEND_WINDOW
+            && sizes.iter().sum::<u64>() <= UNFLUSHED_BYTES.min(log.reserve_bytes() / 4)
+            && log.has_disk_space())
+}
+
+fn size_bytes(append: &AppendRequest) -> u64 {
+    append.entries.iter().map(|entry| entry.len() as u64).sum()
+}
+
 /// Returns how many entries of `append` this node accepts, counted from the first one.
 fn accepted_entries(replica: &Replica, append: &AppendRequest) -> usize {
     let log = replica.log.log();
-    let bytes = || append.entries.iter().map(|entry| entry.len() as u64).sum::<u64>();
-    if log.has_disk_space() || bytes() <= replica.disk_space.budget_of(append.vote.voted_for) {
+    if log.has_disk_space() || size_bytes(append) <= replica.disk_space.budget_of(append.vote.voted_for) {
         return append.entries.len();
     }
     full_disk::accepted_entries(append, log.spare_bytes(), |id| {

@@ -5,7 +5,7 @@
 //! missing entries, it lets the member spend it. Otherwise it cleans beyond the end of the member's log, so that a
 //! snapshot replaces that log.
 
-use std::time::Duration;
+use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use futures_util::future::join_all;
 use tokio::time::Instant;
@@ -63,8 +63,11 @@ fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
     let lag_bytes = log
         .file_bytes()
         .saturating_sub(log.bytes_before(member.end_index));
-    Some(if cut.is_some_and(|cut| cut.index >= member.end_index) {
+    Some(if gets_snapshot(replica, member) {
         Help::Permission
+    } else if cut.is_some_and(|cut| cut.index >= member.end_index) {
+        // Until this node has deleted the entries, it would send those instead of the snapshot.
+        Help::Cleaning
     } else if lag_bytes > member.spare_bytes.saturating_sub(step).max(step / 4) {
         Help::Cut(member.end_index)
     } else if cut_entry >= Some(member.end_index) {
@@ -72,6 +75,25 @@ fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
     } else {
         Help::Cleaning
     })
+}
+
+fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
+    let purged = replica.disk_space.log.purged();
+    purged.is_some_and(|(_, index)| index >= member.end_index)
+}
+
+/// Returns whether the committed entries that a member lacks would use up its reserve, which it then needs for a snapshot.
+fn is_too_far_behind(replica: &Replica, member: &DiskReport) -> bool {
+    let (space, log) = (&replica.disk_space, &replica.disk_space.log);
+    let lag_bytes =
+        (log.bytes_before(replica.applied_index() + 1)).saturating_sub(log.bytes_before(member.end_index));
+    let spare_bytes = if member.is_full() {
+        member.spare_bytes + space.promised_bytes.load(Relaxed)
+    } else {
+        member.room_bytes().saturating_add(log.reserve_bytes())
+    };
+    // An older version does not report the end of its log.
+    member.end_index > 0 && !gets_snapshot(replica, member) && lag_bytes > spare_bytes
 }
 
 /// Judges by the members' last answers.
@@ -133,6 +155,14 @@ pub(crate) async fn full(replica: &Replica) -> Vec<String> {
     names
 }
 
+/// Returns the other members that answer that their disks are not full.
+pub(crate) async fn with_space(replica: &Replica) -> Vec<RaftId> {
+    ask_all(replica, false).await;
+    let reports = replica.disk_space.of_members.lock();
+    let with_space = reports.iter().filter(|(_, report)| !report.is_full());
+    with_space.map(|(id, _)| *id).collect()
+}
+
 /// Keeps the members' answers up to date while this node leads. Runs forever.
 pub(super) async fn watch(replica: &Replica) {
     let space = &replica.disk_space;
@@ -182,8 +212,10 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     let others = membership.members.iter().filter(|(id, _)| **id != replica.own);
     let asked = others.map(|(id, member)| {
         let known = earlier.iter().find(|(of, _)| of == id);
-        let spends_reserve =
-            is_full || known.and_then(|(_, report)| help_for(replica, report)) == Some(Help::Permission);
+        let spends_reserve = known.is_some_and(|(_, report)| {
+            (is_full && !is_too_far_behind(replica, report))
+                || help_for(replica, report) == Some(Help::Permission)
+        });
         async move { Some((*id, ask(replica, *id, member, spends_reserve).await?)) }
     });
     let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();

@@ -375,6 +375,12 @@ fn a_result_that_keeps_its_job_from_ending_is_detected() {
 }
 
 #[test]
+fn a_reserve_that_workers_use_up_for_good_is_detected() {
+    let failure = is_detected_by(full_queue, Broken::StarvedQueueIgnored);
+    assert!(failure.contains("is not worked off"), "{failure}");
+}
+
+#[test]
 fn an_erasure_that_leaves_records_on_a_disk_is_detected() {
     is_detected_as(Broken::EraseKeepsFile, "erasure");
 }

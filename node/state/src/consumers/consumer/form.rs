@@ -91,9 +91,9 @@ impl Consumer {
 
     /// Returns about the size of the encoding. Long keys make it larger.
     pub(crate) fn encoded_bytes(&self) -> u64 {
-        let seen = self.observers.events.0.len() + self.observers.history.len();
         (128 + self.definition.config.len()
-            + 64 * (self.pending.len() + self.holders.iter().len() + seen)
+            + 64 * (self.pending.len() + self.holders.iter().len() + self.observers.events.0.len())
+            + self.observers.history.encoded_bytes()
             + self.ledger.as_ref().map_or(0, |ledger| ledger.encoded_bytes())
             + self.backlog.encoded_bytes()
             + 8 * (self.marks.ranges().len() + self.nats.kept().len())) as u64

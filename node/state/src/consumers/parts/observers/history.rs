@@ -11,6 +11,7 @@ use wiber_protocol::{
     codec::Compact,
     jobs::JobState,
     life::{LifeStep, LifeStepKind as Kind},
+    put,
 };
 
 use crate::{
@@ -41,14 +42,29 @@ pub(crate) struct History {
     plain: VecDeque<Step>,
     failed: VecDeque<Step>,
     forgotten_until_ms: Option<u64>,
+    /// The sum of [`Step::error_bytes`].
+    error_bytes: usize,
 }
 
 wiber_protocol::wire! { Compact:
-    struct History { plain, failed, forgotten_until_ms }
     struct Step { log_index, at_ms, offset, attempt, number, kind, text }
 }
 
+wiber_protocol::wire_with! { Compact, History,
+    |history, out| put!(out, history.plain, history.failed, history.forgotten_until_ms),
+    |reader, what| {
+        let (plain, failed): (_, VecDeque<Step>) = (reader.get(what)?, reader.get(what)?);
+        let error_bytes = failed.iter().map(Step::error_bytes).sum();
+        Ok(Self { plain, failed, forgotten_until_ms: reader.get(what)?, error_bytes })
+    }
+}
+
 impl Step {
+    fn error_bytes(&self) -> usize {
+        let error = self.text.as_deref().filter(|_| self.has_error());
+        error.map_or(0, str::len)
+    }
+
     fn has_error(&self) -> bool {
         self.text.is_some() && matches!(self.kind, Kind::Nacked | Kind::Rejected)
     }
@@ -63,13 +79,20 @@ impl History {
         self.plain.len() + self.failed.len()
     }
 
+    /// Returns about the size of the encoding.
+    pub(crate) fn encoded_bytes(&self) -> usize {
+        48 * self.len() + self.error_bytes
+    }
+
     /// Forgets the oldest steps. The cluster has this number of `consumers`.
     pub(crate) fn trim(&mut self, consumers: usize) {
         let most = (ALL_STEPS / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
         for steps in [&mut self.plain, &mut self.failed] {
             if steps.len() > most {
-                let newest_ms = steps.drain(..steps.len() - most).map(|step| step.at_ms).max();
-                self.forgotten_until_ms = self.forgotten_until_ms.max(newest_ms);
+                for step in steps.drain(..steps.len() - most) {
+                    self.forgotten_until_ms = self.forgotten_until_ms.max(Some(step.at_ms));
+                    self.error_bytes -= step.error_bytes();
+                }
                 steps.shrink_to(2 * most);
             }
         }
@@ -78,6 +101,7 @@ impl History {
     /// Removes the errors of the steps that [`Self::outdated_errors`] has returned.
     pub(crate) fn forget_errors(&mut self, steps: &BTreeSet<(u64, u64)>) {
         for step in self.failed.iter_mut().filter(|step| step.is_among(steps)) {
+            self.error_bytes -= step.error_bytes();
             step.text = None;
         }
     }
@@ -164,7 +188,9 @@ impl History {
                 Some(excess) if keeps_end => ["…", &error[error.ceil_char_boundary(excess)..]],
                 Some(_) => [&error[..error.floor_char_boundary(MAX_ERROR_BYTES)], "…"],
             };
+            self.error_bytes -= step.error_bytes();
             step.text = Some(parts.concat().into());
+            self.error_bytes += step.error_bytes();
         }
     }
 
