@@ -112,11 +112,16 @@ impl Index {
             return Ok(());
         }
         // Reserve space for retention's next snapshot first, because this segment may fill the disk.
+        self.reserve_if_possible(&mut written, self.note_size(segment))?;
+        self.write(segment, &mut written.packer)
+    }
+
+    /// Notes the size of a segment's checkpoint, and returns that of a snapshot at its end.
+    fn note_size(&self, segment: &SealedSegment) -> u64 {
         let snapshot_bytes = segment.snapshot_bytes();
         self.checkpoint_bytes
             .store(snapshot_bytes - segment.bytes_after_checkpoint, Relaxed);
-        self.reserve_if_possible(&mut written, snapshot_bytes)?;
-        self.write(segment, &mut written.packer)
+        snapshot_bytes
     }
 
     fn write(&self, segment: &SealedSegment, packer: &mut Packer) -> io::Result<()> {

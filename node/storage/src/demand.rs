@@ -10,20 +10,48 @@ pub(crate) struct Demand {
     pub(crate) is_scarce: bool,
     /// The size of the copies for which no file was deleted yet.
     pub(crate) copied_bytes: u64,
-    /// The purged part of the oldest file. `for_copies` no longer includes the copies of its entries.
-    pub(crate) purged_bytes: u64,
+    /// The purged part of the oldest file.
+    purged_bytes: u64,
+    /// The part of `copied_bytes` whose originals are purged. `for_copies` no longer includes it.
+    settled_bytes: u64,
     /// The number of [`crate::Loan`]s. While there is one, the reservation does not grow.
     pub(crate) loans: u32,
 }
 
 impl Demand {
+    /// Notes that so many bytes of the oldest file are purged.
+    pub(crate) fn note_purged(&mut self, bytes: u64) {
+        if bytes != self.purged_bytes {
+            (self.purged_bytes, self.settled_bytes) = (bytes, bytes.min(self.copied_bytes));
+        }
+    }
+
     /// Returns the space for copies that is not used yet.
     pub(crate) fn unspent_bytes(self) -> u64 {
         self.for_copies
-            .saturating_sub(self.copied_bytes.saturating_sub(self.purged_bytes))
+            .saturating_sub(self.copied_bytes.saturating_sub(self.settled_bytes))
     }
 
     pub(crate) fn wanted_bytes(self, reserve_bytes: u64) -> u64 {
         reserve_bytes + self.extra_bytes + self.unspent_bytes()
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_cut_within_a_file_leaves_the_space_for_the_rest_of_its_step() {
+        let mut demand = Demand {
+            for_copies: 40,
+            copied_bytes: 50,
+            ..Demand::default()
+        };
+        demand.note_purged(60);
+        assert_eq!(demand.unspent_bytes(), 40);
+        demand.copied_bytes += 10;
+        demand.note_purged(60);
+        assert_eq!(demand.unspent_bytes(), 30);
     }
 }

@@ -176,7 +176,7 @@ impl Writer {
             self.unlink_segment(&path)?;
             let demand = &mut self.shared.lock().demand;
             demand.copied_bytes = demand.copied_bytes.saturating_sub(len_bytes);
-            demand.purged_bytes = 0;
+            demand.note_purged(0);
         }
         Ok(())
     }

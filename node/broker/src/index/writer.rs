@@ -120,7 +120,10 @@ impl IndexWriter {
         let index = self.index.clone();
         let write = move || match &job {
             // The space that cleaning frees must return to the log's reserve.
-            Job::Save(_) if !index.log().has_disk_space() => Err(io::ErrorKind::StorageFull.into()),
+            Job::Save(segment) if !index.log().has_disk_space() => {
+                index.note_size(segment);
+                Err(io::ErrorKind::StorageFull.into())
+            }
             Job::Save(segment) => index.save(segment),
             Job::Cut {
                 at,

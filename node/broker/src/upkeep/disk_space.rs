@@ -104,7 +104,10 @@ fn reserve_for_work(replica: &Replica) -> u64 {
         let state = replica.state.read();
         // A queue without jobs counts, because it may be too late to reserve when they arrive. Older formats have no queues.
         let has_work = !state.consumers.is_empty() || state.delayed.count() > 0;
-        (replica.index.expect(&state), has_work && state.log_format() >= 4)
+        (
+            replica.index.expect(&state),
+            consuming_bytes > 0 || (has_work && state.log_format() >= 4),
+        )
     };
     // A follower with a full disk takes an append only if it fits into its reserve four times.
     let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;

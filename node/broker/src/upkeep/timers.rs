@@ -231,18 +231,21 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
 /// Returns those of the [`due_records`] that the disk has room for.
 fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Origin> {
     let space = &replica.disk_space;
-    let within = |max_bytes| due_records(&replica.state.read(), clock_ms, cluster_us, max_bytes);
-    // Cleaning cannot divide an entry, so only a single record may be larger than a part of its smallest step.
-    let mut all = within(u64::MAX);
-    all.truncate(within(space.smallest_step() / 2).len().max(1));
+    let within = |max_bytes: u64| {
+        let due = |bytes| due_records(&replica.state.read(), clock_ms, cluster_us, bytes);
+        // Cleaning cannot divide an entry, so only a single record may be larger than a part of its smallest step.
+        let (mut all, small) = (due(max_bytes), due(max_bytes.min(space.smallest_step() / 2)));
+        all.truncate(1);
+        if all.first() == small.first() { small } else { all }
+    };
+    let all = within(u64::MAX);
     if all.is_empty() || !space.is_full() {
         return all;
     }
     let Some(purpose) = purpose::of_releases(&replica.state.read()) else {
         return Vec::new();
     };
-    let mut fitting = within(space.budget(purpose));
-    fitting.truncate(all.len());
+    let fitting = within(space.budget(purpose));
     if fitting.is_empty() {
         space.note_starved();
     }

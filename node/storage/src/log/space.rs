@@ -57,7 +57,7 @@ impl Log {
     pub fn reserve_for_copies(&self, bytes: u64, is_scarce: bool) {
         let purged_bytes = self.purged_bytes();
         let mut locked = self.inner.shared.lock();
-        locked.demand.purged_bytes = purged_bytes;
+        locked.demand.note_purged(purged_bytes);
         (locked.demand.for_copies, locked.demand.is_scarce) = (bytes, is_scarce);
         let is_short = locked.spare_bytes < locked.demand.wanted_bytes(self.reserve_bytes());
         if is_short && locked.has_disk_space && locked.phase == Phase::Open && !locked.has_work() {

@@ -1,4 +1,4 @@
-//! Hands leadership over when the leader's disk is full, and another node still has space for messages.
+//! Hands leadership over when the leader's disk is full, and another node has more space.
 
 use std::{sync::Arc, time::Duration};
 
@@ -24,8 +24,8 @@ pub(crate) async fn run(replica: Arc<Replica>, names: Arc<Names>, mut disk_space
     while disk_space.wait_for(|has_space| !has_space).await.is_ok() {
         let mut pause = PAUSE;
         if leads() {
-            let with_space = members::with_space(&replica).await;
-            let transfer = hand_over_among(&replica, &names, |id| with_space.contains(&id));
+            let better = members::with_more_space(&replica).await;
+            let transfer = hand_over_among(&replica, &names, |id| better.contains(&id));
             if tokio::time::timeout(replica.timings.handover, transfer)
                 .await
                 .is_err()

@@ -247,7 +247,9 @@ async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Resu
         }
     };
     let reserved = reserve().await;
-    if reserved.is_ok() || !may_borrow {
+    // A loan that cannot suffice would only leave an intact reserve to other programs.
+    let log = replica.log.log();
+    if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;
     }
     let _loan = replica.index.borrow_room(Some(size_bytes)).await;

@@ -77,6 +77,11 @@ fn help_for(replica: &Replica, member: &DiskReport) -> Option<Help> {
     })
 }
 
+fn committed_bytes_from(replica: &Replica, index: u64) -> u64 {
+    let log = &replica.disk_space.log;
+    (log.bytes_before(replica.applied_index() + 1)).saturating_sub(log.bytes_before(index))
+}
+
 fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
     let purged = replica.disk_space.log.purged();
     purged.is_some_and(|(_, index)| index >= member.end_index)
@@ -85,8 +90,7 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
 /// Returns whether the committed entries that a member lacks would use up its reserve, which it then needs for a snapshot.
 fn is_too_far_behind(replica: &Replica, member: &DiskReport) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
-    let lag_bytes =
-        (log.bytes_before(replica.applied_index() + 1)).saturating_sub(log.bytes_before(member.end_index));
+    let lag_bytes = committed_bytes_from(replica, member.end_index);
     let spare_bytes = if member.is_full() {
         member.spare_bytes + space.promised_bytes.load(Relaxed)
     } else {
@@ -155,12 +159,20 @@ pub(crate) async fn full(replica: &Replica) -> Vec<String> {
     names
 }
 
-/// Returns the other members that answer that their disks are not full.
-pub(crate) async fn with_space(replica: &Replica) -> Vec<RaftId> {
+/// Returns the members that would lead better than this full one: those with room, or else those with clearly more reserve.
+pub(crate) async fn with_more_space(replica: &Replica) -> Vec<RaftId> {
     ask_all(replica, false).await;
-    let reports = replica.disk_space.of_members.lock();
-    let with_space = reports.iter().filter(|(_, report)| !report.is_full());
-    with_space.map(|(id, _)| *id).collect()
+    let space = &replica.disk_space;
+    let (own, reports) = (space.report(), space.of_members.lock());
+    let least_bytes = if reports.iter().all(|(_, report)| report.is_full()) {
+        own.spare_bytes.saturating_add(space.smallest_step())
+    } else {
+        UNLIMITED
+    };
+    let better = reports
+        .iter()
+        .filter(|(_, report)| report.spare_bytes >= least_bytes);
+    better.map(|(id, _)| *id).collect()
 }
 
 /// Keeps the members' answers up to date while this node leads. Runs forever.
@@ -210,12 +222,21 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     let (membership, is_full) = (replica.raft.state(|state| state.membership()), space.is_full());
     let (earlier, spent_before) = (space.of_members.lock().clone(), space.spent_bytes());
     let others = membership.members.iter().filter(|(id, _)| **id != replica.own);
+    // The majority may then need one that is far behind.
+    let lacks_member = is_stalled && earlier.len() + 1 < membership.members.len();
     let asked = others.map(|(id, member)| {
         let known = earlier.iter().find(|(of, _)| of == id);
-        let spends_reserve = known.is_some_and(|(_, report)| {
-            (is_full && !is_too_far_behind(replica, report))
-                || help_for(replica, report) == Some(Help::Permission)
-        });
+        let spends_reserve = match known {
+            Some((_, report)) if help_for(replica, report) == Some(Help::Permission) => true,
+            Some((_, report)) => is_full && (lacks_member || !is_too_far_behind(replica, report)),
+            None => {
+                let end_index = replica
+                    .raft
+                    .state(|state| state.match_index(*id))
+                    .map_or(0, |index| index + 1);
+                is_full && committed_bytes_from(replica, end_index) <= space.smallest_step()
+            }
+        };
         async move { Some((*id, ask(replica, *id, member, spends_reserve).await?)) }
     });
     let answers: Vec<_> = join_all(asked).await.into_iter().flatten().collect();

@@ -16,11 +16,12 @@ fn a_leader_that_is_deposed_during_a_cut_deletes_its_log() {
         let cut = || replica.state().upkeep.cut.map(|cut| cut.index);
         let purged = || replica.log().purged().map(|(_, index)| index);
 
-        cluster.network.block(silent, old);
         let mut wire = Wire::connect(cluster, old).expect("a node that listens");
-        wire.send("PUB t x").await;
+        // An erasure needs a newer log format, to which a queue switches.
+        wire.send("QUEUE q").await;
         let answer = wire.line(Duration::from_secs(1)).await.expect("an answer");
         assert!(answer.starts_with("OK "), "{answer}");
+        cluster.network.block(silent, old);
         replica.erase().await.expect("an erasure");
         while cut().is_none() {
             sleep(Duration::from_millis(10)).await;
