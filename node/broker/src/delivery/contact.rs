@@ -88,6 +88,11 @@ impl Contact {
         signs.hear(now);
     }
 
+    /// Notes that the member has no job. Otherwise its last answer would be noticed only with the next job, and seem new.
+    pub(super) fn note_idle(&self, ended: Ends, now: Instant) {
+        self.signs.lock().follow_answers(ended, now);
+    }
+
     /// Notes that the deliveries up to the number `last` are being sent.
     pub(super) fn note_sent(&self, last: u64, ended: Ends, ack_timeout_ms: u64, now: Instant) {
         let mut signs = self.signs.lock();

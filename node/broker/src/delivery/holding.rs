@@ -112,6 +112,7 @@ impl Holding {
     ) -> Vec<WorkAction> {
         let now = Instant::now();
         let Some(oldest) = seen.jobs.keys().next() else {
+            self.contact.note_idle(member.ends(), now);
             if seen.drained.is_some() && !member.is_responsive() {
                 self.local.dismiss();
             }

@@ -91,6 +91,26 @@ fn a_job_that_has_not_reached_its_worker_goes_to_another_one_and_the_running_job
     assert_eq!(conn.ask(&ack), "OK acked q workers 1");
 }
 
+/// Regression: the answer to its last job counted as a sign of life when the next job was sent.
+#[test]
+fn a_released_worker_that_freezes_after_a_job_does_not_hold_the_next_one() {
+    let cluster = one();
+    let [conn, frozen, other] = &mut [0; 3].map(|at| cluster.conn(at));
+    cluster.await_answer(0, "QUEUE q --ack-timeout 3000", "OK queue");
+    frozen.ask("WORK q workers");
+    frozen.ask("HOLD q workers --for 3600000");
+    // The delays space the pings as the libraries of 0.2.0 do.
+    for id in 0..6 {
+        conn.ask(&format!("PUBLISH q 1 --id {id} --delay 400\nx"));
+        conn.ask(&format!("ACK q workers --receipt {}", receipt(&frozen.line())));
+        assert_eq!(frozen.ask("PING"), "PONG");
+    }
+    conn.ask("PUBLISH q 1 --id unseen --delay 6000\nx");
+    assert_eq!(offset_and_attempt(&frozen.line()), (7, 1));
+    other.ask("WORK q workers");
+    assert_eq!(offset_and_attempt(&other.line()), (7, 1));
+}
+
 #[test]
 fn a_held_job_survives_the_timeout_of_a_cancelled_neighbour() {
     let cluster = one();
