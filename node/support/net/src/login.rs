@@ -63,7 +63,8 @@ pub enum LoginError {
     Credentials(#[from] CredentialsError),
     #[error("cannot read the password in {path}: {error}")]
     Password { path: PathBuf, error: io::Error },
-    #[error("the user {0} needs a password; set WIBER_PASSWORD_FILE or WIBER_PASSWORD")]
+    // As with curl, somebody may have written the password behind a colon.
+    #[error("the user {} needs a password; set WIBER_PASSWORD_FILE or WIBER_PASSWORD", .0.split(':').next().unwrap_or_default())]
     NoPassword(String),
     #[error("there is a password but no user; set WIBER_USER")]
     NoUser,

@@ -58,6 +58,7 @@ fn every_command_works_with_a_password_and_says_why_it_fails_without() {
         cluster.fails(&format!("{line} --user shop"), 1, "forbidden: the user shop");
     }
     cluster.fails("topics --user nobody", 2, "needs a password");
+    cluster.fails("topics --user shop:secret", 2, "the user shop needs a password");
     cluster.fails("topics --tls-ca lines", 2, "expected a certificate");
 }
 
