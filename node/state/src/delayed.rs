@@ -58,6 +58,13 @@ impl Delayed {
         self.per_topic.get(topic).map_or(0, |count| *count as u64)
     }
 
+    /// Returns each topic that has delayed records, with their number.
+    pub fn counts(&self) -> impl Iterator<Item = (&str, u64)> {
+        self.per_topic
+            .iter()
+            .map(|(topic, count)| (&**topic, *count as u64))
+    }
+
     pub fn get(&self, topic: &Arc<str>, id: &str) -> Option<&Waiting> {
         self.by_name.get(&(topic.clone(), id.into()))
     }

@@ -32,6 +32,8 @@ use crate::{
 const CONSUMING_BYTES: u64 = 384;
 /// The same for a job of a queue. It also leaves a small result or a tombstone, and ids and a key in each copy of the index.
 const JOB_BYTES: u64 = 1_024;
+/// Only so many topics are searched for delayed jobs. Those of further topics get their space when they are due.
+const DELAYING_TOPICS: usize = 1_024;
 /// The limit of the extra reserve. A larger work queue relies on cleaning, which has space for its copies long before.
 const MAX_EXTRA_BYTES: u64 = 1 << 30;
 /// About as much larger than its original is the copy of a record.
@@ -57,7 +59,10 @@ fn consuming_bytes(state: &State) -> u64 {
         let messages = state.topics.get(name).map_or(0, Topic::records);
         readers * messages * (CONSUMING_BYTES + 2 * names as u64)
     });
-    of_queues.sum::<u64>() + state.topics.totals().open_jobs * JOB_BYTES
+    let delayed = state.delayed.counts().take(DELAYING_TOPICS);
+    let delayed = delayed.filter(|(name, _)| state.topics.get(name).is_some_and(Topic::deletes_done));
+    let jobs = state.topics.totals().open_jobs + delayed.map(|(_, count)| count).sum::<u64>();
+    of_queues.sum::<u64>() + jobs * JOB_BYTES
 }
 
 /// Returns the most that a log grows while all of it is copied, one index segment after the other. `segments` has the last
@@ -100,15 +105,16 @@ fn reserve_for_cleaning(replica: &Replica) {
 fn reserve_for_work(replica: &Replica) -> u64 {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let consuming_bytes = space.extra_bytes.load(Relaxed);
-    let (snapshot_bytes, has_work) = {
+    let (snapshot_bytes, may_get_work) = {
         let state = replica.state.read();
-        // A queue without jobs counts, because it may be too late to reserve when they arrive. Older formats have no queues.
-        let has_work = !state.consumers.is_empty() || state.delayed.count() > 0;
+        let may_get_work = !state.consumers.is_empty() || state.delayed.count() > 0;
         (
             replica.index.expect(&state),
-            consuming_bytes > 0 || (has_work && state.log_format() >= 4),
+            may_get_work && state.log_format() >= 4,
         )
     };
+    // When the first job arrives, it may be too late to reserve. The fixed reserve makes up only for a small snapshot.
+    let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
     // A follower with a full disk takes an append only if it fits into its reserve four times.
     let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;
     if !has_work || mutant::is_broken(Mutant::NoRoomToConsume) {
