@@ -69,8 +69,8 @@ fn would_keep_disk_full(state: &State, space: &DiskSpace, queue: &str, result: &
         return false;
     }
     let staying = state.usage().live_bytes.saturating_sub(bytes_of(queue)) + bytes;
-    // Cleaning begins only when a part of the log is dead.
-    staying + staying / 50 + 2 * space.least_gain() > space.capacity_bytes()
+    // Cleaning begins only when a part of the log is dead, and its steps may later need more of the disk than now.
+    staying + staying / 50 + space.smallest_step() + 2 * space.least_gain() > space.capacity_bytes()
 }
 
 /// The leader's decisions about large results, while disks are full or have just been.
