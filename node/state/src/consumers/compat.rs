@@ -97,6 +97,12 @@ impl Era {
         self >= Self::Format5
     }
 
+    /// Whether a consumer with limits and without lanes finds its later jobs when the next ones are deleted. Before log format 5,
+    /// these waited for another change of the topic.
+    pub(crate) fn sorts_after_review(self) -> bool {
+        self >= Self::Format5
+    }
+
     /// Whether a member that joins again under its token takes jobs again after a drain.
     pub(crate) fn resumes_members(self) -> bool {
         self >= Self::Format5

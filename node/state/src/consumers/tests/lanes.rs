@@ -459,3 +459,21 @@ fn a_lane_that_is_left_from_other_parts_has_the_same_settings_after_a_restart() 
         (Some(3), Ok(()))
     );
 }
+
+#[test]
+fn the_jobs_behind_a_deleted_backlog_run_under_a_limit() {
+    for (format, taken) in [(4, ""), (5, "c")] {
+        for erases in [false, true] {
+            let mut case = Case::in_format_4("ab", |group| group.max_running = Some(Some(1)));
+            case.change(&Change::Upkeep(Upkeep::Format(format, ClusterLimits::default())));
+            case.fill("c");
+            case.purge(3);
+            if erases {
+                case.change(&Change::Upkeep(Upkeep::Erase));
+            }
+            case.wait(if erases { 1 } else { 2_000 });
+            case.wait(1);
+            assert_eq!(case.take_keys(1), taken, "format {format}, erases: {erases}");
+        }
+    }
+}

@@ -426,7 +426,10 @@ impl Backlog {
             self.first_free_key(id, steps, source);
             *steps = steps.saturating_sub(4);
         }
+        let has_later_records = self.era.sorts_after_review() && next <= source.topic.high_watermark;
         let lanes = self.lanes_mut();
+        // The sorting waits behind the backlog of a sole lane. If that is deleted, no delivery makes it go on.
+        lanes.sorting.is_behind |= has_later_records && lanes.parts == 0 && lanes.backlog == 0;
         let low = lanes.lowest().unwrap_or(next);
         lanes.sorting.earlier.retain(|split| split.end > low);
         lanes.sorting.low = low;
