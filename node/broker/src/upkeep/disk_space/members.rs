@@ -88,10 +88,13 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
 }
 
 /// Returns whether the committed entries that a member lacks would use up its reserve, which it then needs for a snapshot.
-fn is_too_far_behind(replica: &Replica, member: &DiskReport) -> bool {
+/// A member that `is_needed` for the majority may use all that it has left out of its report for that snapshot.
+fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);
-    let spare_bytes = if member.is_full() {
+    let spare_bytes = if member.is_full() && is_needed {
+        member.spare_bytes + replica.index.expect(&replica.state.read())
+    } else if member.is_full() {
         member.spare_bytes + space.promised_bytes.load(Relaxed)
     } else {
         member.room_bytes().saturating_add(log.reserve_bytes())
@@ -222,13 +225,12 @@ async fn ask_all(replica: &Replica, is_stalled: bool) {
     let (membership, is_full) = (replica.raft.state(|state| state.membership()), space.is_full());
     let (earlier, spent_before) = (space.of_members.lock().clone(), space.spent_bytes());
     let others = membership.members.iter().filter(|(id, _)| **id != replica.own);
-    // The majority may then need one that is far behind.
     let lacks_member = is_stalled && earlier.len() + 1 < membership.members.len();
     let asked = others.map(|(id, member)| {
         let known = earlier.iter().find(|(of, _)| of == id);
         let spends_reserve = match known {
             Some((_, report)) if help_for(replica, report) == Some(Help::Permission) => true,
-            Some((_, report)) => is_full && (lacks_member || !is_too_far_behind(replica, report)),
+            Some((_, report)) => is_full && !is_too_far_behind(replica, report, lacks_member),
             None => {
                 let end_index = replica
                     .raft
