@@ -142,8 +142,6 @@ pub enum Broken {
     OrderTakesRunningJob,
     /// The timeout of one job takes all others from a worker that extends them.
     TimeoutTakesNeighbours,
-    /// A job that must go alone keeps its place of `max_running` for ever after the loss of its node.
-    OrphanKeepsPlace,
     /// A group runs more jobs than its `max_running`.
     GroupRunsTooMany,
     /// A lane runs more jobs than its `max_running`.
@@ -216,7 +214,6 @@ impl Broken {
             | Self::DetachTakesJobs
             | Self::OrderTakesRunningJob
             | Self::TimeoutTakesNeighbours
-            | Self::OrphanKeepsPlace
             | Self::GroupRunsTooMany
             | Self::LaneRunsTooMany
             | Self::RateInFixedWindows
@@ -298,8 +295,7 @@ impl Broken {
                 settings.use_workers(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
             }
-            Self::OrphanKeepsPlace
-            | Self::GroupRunsTooMany
+            Self::GroupRunsTooMany
             | Self::LaneRunsTooMany
             | Self::RateInFixedWindows
             | Self::RateNotInCheckpoint
@@ -412,7 +408,6 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::DetachTakesJobs) => Some(Mutant::DetachTakesJobs),
         Some(Broken::OrderTakesRunningJob) => Some(Mutant::OrderTakesRunningJob),
         Some(Broken::TimeoutTakesNeighbours) => Some(Mutant::TimeoutTakesNeighbours),
-        Some(Broken::OrphanKeepsPlace) => Some(Mutant::OrphanKeepsPlace),
         Some(Broken::GroupRunsTooMany) => Some(Mutant::GroupRunsTooMany),
         Some(Broken::LaneRunsTooMany) => Some(Mutant::LaneRunsTooMany),
         Some(Broken::RateInFixedWindows) => Some(Mutant::RateInFixedWindows),

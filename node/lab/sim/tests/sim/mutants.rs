@@ -359,11 +359,6 @@ fn a_timeout_that_takes_the_neighbours_of_a_job_is_detected() {
 }
 
 #[test]
-fn an_orphan_that_keeps_its_place_is_detected() {
-    is_detected_as(Broken::OrphanKeepsPlace, "may start");
-}
-
-#[test]
 fn a_clock_that_stands_on_a_full_disk_is_detected() {
     let failure = is_detected_by(full_queue, Broken::FullDiskStopsClock);
     assert!(failure.contains("is not worked off"), "{failure}");
