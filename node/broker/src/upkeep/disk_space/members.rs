@@ -88,7 +88,7 @@ fn gets_snapshot(replica: &Replica, member: &DiskReport) -> bool {
 }
 
 /// Returns whether the committed entries that a member lacks would use up its reserve, which it then needs for a snapshot.
-/// A member that `is_needed` for the majority may use all that it has left out of its report for that snapshot.
+/// A member's report omits the space for its next snapshot. If the member `is_needed` for a majority, all of that space counts, too.
 fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) -> bool {
     let (space, log) = (&replica.disk_space, &replica.disk_space.log);
     let lag_bytes = committed_bytes_from(replica, member.end_index);

@@ -36,7 +36,7 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// A job that times out at a pull after at least this many attempts has its last attempt alone. A pull cannot be lost like a member.
+/// The crash of a worker that pulls shows only as a timeout. So after this many attempts, a timeout isolates the job for its last attempt.
 const PULL_ATTEMPTS_TO_ISOLATE: u64 = 3;
 
 impl Consumer {
