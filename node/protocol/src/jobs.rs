@@ -257,6 +257,9 @@ pub struct Queue {
     /// Present while a `defer` holds back the whole queue: until when, in milliseconds since the Unix epoch.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub deferred_until_ms: Option<i64>,
+    /// Present while ended jobs go early, because of a limit or a full disk: how long they really stay, in milliseconds.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub kept_ms: Option<u64>,
 }
 
 impl Queue {

@@ -16,6 +16,8 @@ pub mod group_events;
 pub mod group_op;
 pub mod group_report;
 pub mod ids;
+pub mod job;
+pub mod job_op;
 pub mod jobs;
 pub mod lanes;
 pub mod life;

@@ -32,7 +32,10 @@ pub use command::{
     SubscribeStart, TopicCommand, WorkCommand, WorkRequest, check_group, check_headers, check_id, check_key,
     check_message, check_pattern, check_setting, check_topic, decode_header, parse_seconds,
 };
-pub use command::{ConnectionCommand, GroupName, JobsCommand};
+pub use command::{
+    ConnectionCommand, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand,
+    check_name,
+};
 pub use command::{ScheduleCommand, ScheduleReply, check_schedule_name};
 pub use group_details::GroupDetails;
 pub use http::looks_like_http;

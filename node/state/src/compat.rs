@@ -61,6 +61,11 @@ impl State {
         }
     }
 
+    /// Returns how many ended jobs and released results the cluster keeps at most.
+    pub fn max_ended_jobs(&self) -> u64 {
+        5_000_000
+    }
+
     /// Returns the maximum number of groups.
     pub fn max_groups(&self) -> usize {
         if self.format.at_least(3) {

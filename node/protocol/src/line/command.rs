@@ -35,7 +35,10 @@ pub use self::{
     subscribe::{Membership, SubscribeCommand, SubscribeStart},
     topic::TopicCommand,
     words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},
-    work::{GroupName, JobsCommand, WorkCommand, WorkRequest},
+    work::{
+        DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand, WorkCommand,
+        WorkRequest, check_name,
+    },
 };
 use self::{
     listing::{parse_delayed, parse_groups, parse_topics, write_delayed, write_groups, write_topics},

@@ -3,7 +3,7 @@
 //! ```text
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
-//!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation]
+//!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation] · [job_op]
 //! ```
 
 use bytes::{Bytes, BytesMut};
@@ -16,6 +16,10 @@ use crate::{
     stream_op::{StreamMessage, StreamOp, Timing},
     topic_op::TopicAction,
     work_op::WorkOp,
+};
+use crate::{
+    job::JOBS_FORMAT,
+    job_op::{JobOp, Terms},
 };
 
 /// Maximum length of a record's key, in bytes.
@@ -36,6 +40,7 @@ const WORK_OP: u64 = 1 << 11;
 const ORIGINAL: u64 = 1 << 12;
 const SCHEDULE_OP: u64 = 1 << 13;
 const REVOCATION: u64 = 1 << 14;
+const JOB_OP: u64 = 1 << 15;
 
 /// When a delayed record is added to its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -84,6 +89,8 @@ pub struct Extras {
     pub original: Option<Bytes>,
     /// If set, the record is no message and has no topic, but revokes connections. It needs log format 5.
     pub revocation: Option<Box<Revocation>>,
+    /// What the record says about single jobs. It needs log format 5.
+    pub job_op: Option<Box<JobOp>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -105,6 +112,7 @@ impl Extras {
         schedule_op: None,
         original: None,
         revocation: None,
+        job_op: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -115,6 +123,20 @@ impl Extras {
     /// Returns whether the record can be deleted from the middle of its topic, so that nodes must track it in memory.
     pub fn is_tracked(&self) -> bool {
         self.key.is_some() || self.ttl_ms.is_some()
+    }
+
+    /// Returns the terms of a message that was enqueued as a job.
+    pub fn terms(&self) -> Option<&Terms> {
+        match self.job_op.as_deref()? {
+            JobOp::Enqueue(terms) => Some(terms),
+            _ => None,
+        }
+    }
+
+    /// Returns whether the record may be stored without an offset: for its delay, or until its unique name is free.
+    pub fn may_wait(&self) -> bool {
+        self.delay.is_some()
+            || (self.releases.is_none() && self.terms().is_some_and(|terms| terms.unique.is_some()))
     }
 
     pub fn timing(&self) -> Option<&Timing> {
@@ -131,6 +153,7 @@ impl Extras {
             || self.stream_op.is_some()
             || self.work_op.is_some()
             || self.revocation.is_some()
+            || matches!(self.job_op.as_deref(), Some(JobOp::Steer { .. }))
             || self.schedule_op.as_ref().is_some_and(|op| !op.is_run())
     }
 
@@ -143,7 +166,13 @@ impl Extras {
             .stream_message
             .as_ref()
             .map_or(0, |message| message.header_block.as_ref().map_or(0, Bytes::len));
-        self.key.as_ref().map_or(0, String::len) + of_stream + self.original.as_ref().map_or(0, Bytes::len)
+        self.key.as_ref().map_or(0, String::len)
+            + of_stream
+            + self.original.as_ref().map_or(0, Bytes::len)
+            + self
+                .terms()
+                .and_then(|terms| terms.unique.as_ref())
+                .map_or(0, |unique| unique.name.len())
     }
 
     /// Returns the oldest log format that can store these fields.
@@ -162,6 +191,7 @@ impl Extras {
             .max(self.work_op.as_deref().map_or(0, WorkOp::log_format))
             .max(self.schedule_op.as_ref().map_or(0, |_| SCHEDULES_FORMAT))
             .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
+            .max(self.job_op.as_ref().map_or(0, |_| JOBS_FORMAT))
     }
 
     /// Encodes the fields in their oldest log format, so the bytes are the same before and after a switch.
@@ -188,6 +218,7 @@ impl Extras {
             (SCHEDULE_OP, self.schedule_op.is_some()),
             (ORIGINAL, self.original.is_some()),
             (REVOCATION, self.revocation.is_some()),
+            (JOB_OP, self.job_op.is_some()),
         ];
 
         put_varint(
@@ -228,12 +259,15 @@ impl Extras {
         if let Some(revocation) = &self.revocation {
             revocation.put(out);
         }
+        if let Some(op) = &self.job_op {
+            op.put(out);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= REVOCATION << 1 || (has(DELAY) && has(AT)) {
+        if flags >= JOB_OP << 1 || (has(DELAY) && has(AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(KEY).then(|| reader.string("record key")).transpose()?;
@@ -266,6 +300,9 @@ impl Extras {
             original: has(ORIGINAL).then(|| reader.bytes("original")).transpose()?,
             revocation: has(REVOCATION)
                 .then(|| Revocation::read(reader).map(Box::new))
+                .transpose()?,
+            job_op: has(JOB_OP)
+                .then(|| reader.get("job action").map(Box::new))
                 .transpose()?,
         })
     }

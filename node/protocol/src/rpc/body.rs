@@ -209,6 +209,7 @@ pub enum PublishOutcome {
     SenderRevoked,
     /// The revocation is in effect.
     Revoked,
+    Job(crate::job_op::JobOutcome),
 }
 
 /// Published records that a follower forwards to the leader of `term`. A later leader rejects them, so that they are

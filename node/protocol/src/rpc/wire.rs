@@ -134,6 +134,7 @@ wire! { Compact:
         28 => Schedule(outcome),
         29 => SenderRevoked,
         30 => Revoked,
+        31 => Job(outcome),
     }
 }
 

@@ -168,6 +168,7 @@ impl Responder<'_> {
             | PublishOutcome::Sweeping { .. }
             | PublishOutcome::Schedule(_)
             | PublishOutcome::Revoked
+            | PublishOutcome::Job(_)
             | PublishOutcome::TooManyGroups
             | PublishOutcome::Work(_) => Reply::TimeoutWaitingCommit,
         };

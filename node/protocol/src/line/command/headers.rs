@@ -38,7 +38,7 @@ pub(super) fn push_encoded_option(out: &mut Vec<u8>, name: &str, value: &str) {
     push_encoded(out, value);
 }
 
-fn push_encoded(out: &mut Vec<u8>, value: &str) {
+pub(super) fn push_encoded(out: &mut Vec<u8>, value: &str) {
     for byte in value.bytes() {
         if byte.is_ascii_graphic() && byte != b'%' {
             out.push(byte);

@@ -36,24 +36,18 @@ pub struct PublishError {
 impl<'a> PublishCommand<'a> {
     /// Parses the arguments after the verb.
     pub(super) fn parse(rest: &'a str) -> Result<Self, PublishError> {
-        let unknown_size = |error| PublishError {
-            error,
-            body_bytes: None,
-        };
-        let (topic, rest) = take_word(rest, USAGE_PUBLISH).map_err(unknown_size)?;
-        let (bytes, rest) = take_word(rest, USAGE_PUBLISH).map_err(unknown_size)?;
-        // `number` returns `u64::MAX` for numbers that are too large.
-        let body_bytes = number(bytes)
-            .ok()
-            .filter(|count| *count < u64::MAX)
-            .ok_or_else(|| unknown_size(USAGE_PUBLISH))?;
-        Self::parse_options(topic, body_bytes, rest).map_err(|error| PublishError {
-            error,
-            body_bytes: Some(body_bytes),
+        with_body(rest, USAGE_PUBLISH, |topic, body_bytes, rest| {
+            Self::parse_options(topic, body_bytes, rest, PublishOptions::take)
         })
     }
 
-    fn parse_options(topic: &'a str, body_bytes: u64, mut rest: &'a str) -> Result<Self, LineError> {
+    /// `take` parses an option that is not a field of this type, like [`PublishOptions::take`].
+    pub(super) fn parse_options(
+        topic: &'a str,
+        body_bytes: u64,
+        mut rest: &'a str,
+        mut take: impl FnMut(&mut PublishOptions, &str, &'a str) -> Result<&'a str, LineError>,
+    ) -> Result<Self, LineError> {
         check_topic(topic)?;
         let (mut id, mut expect, mut headers) = (None, None, Vec::new());
         let mut options = PublishOptions::default();
@@ -70,7 +64,7 @@ impl<'a> PublishCommand<'a> {
                     after
                 }
                 "--expect" => take_number(after, &mut expect, USAGE_PUBLISH)?,
-                option => options.take(option, after)?,
+                option => take(&mut options, option, after)?,
             };
         }
         options.check(expect)?;
@@ -85,6 +79,10 @@ impl<'a> PublishCommand<'a> {
     }
 
     pub(super) fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+        self.write_as("PUBLISH", out)
+    }
+
+    pub(super) fn write_as(&self, verb: &str, out: &mut Vec<u8>) -> Result<(), LineError> {
         check_topic(self.topic)?;
         self.id.map_or(Ok(()), check_id)?;
         check_headers(&self.headers)?;
@@ -92,7 +90,7 @@ impl<'a> PublishCommand<'a> {
         if self.body_bytes == u64::MAX {
             return Err(USAGE_PUBLISH);
         }
-        push_words(out, &["PUBLISH", self.topic, &self.body_bytes.to_string()]);
+        push_words(out, &[verb, self.topic, &self.body_bytes.to_string()]);
         if let Some(id) = self.id {
             push_option(out, "id", id);
         }
@@ -105,6 +103,29 @@ impl<'a> PublishCommand<'a> {
         self.options.write(out);
         Ok(())
     }
+}
+
+/// Parses the arguments of a command that a body follows: a topic, the body's size, and then the rest by `parse`.
+pub(super) fn with_body<'a, T>(
+    rest: &'a str,
+    usage: LineError,
+    parse: impl FnOnce(&'a str, u64, &'a str) -> Result<T, LineError>,
+) -> Result<T, PublishError> {
+    let unknown_size = |error| PublishError {
+        error,
+        body_bytes: None,
+    };
+    let (topic, rest) = take_word(rest, usage).map_err(unknown_size)?;
+    let (bytes, rest) = take_word(rest, usage).map_err(unknown_size)?;
+    // `number` returns `u64::MAX` for numbers that are too large.
+    let body_bytes = number(bytes)
+        .ok()
+        .filter(|count| *count < u64::MAX)
+        .ok_or_else(|| unknown_size(usage))?;
+    parse(topic, body_bytes, rest).map_err(|error| PublishError {
+        error,
+        body_bytes: Some(body_bytes),
+    })
 }
 
 pub(super) fn parse_batch(rest: &str) -> Result<Command<'_>, LineError> {

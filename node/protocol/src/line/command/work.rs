@@ -1,10 +1,16 @@
 //! The commands of workers: they set up a group, take its records, answer by receipt, and redrive dead letters.
 
+mod job_requests;
+mod job_writes;
 mod jobs;
 
 use std::ops::Range;
 
-pub use self::jobs::{GroupName, JobsCommand};
+pub use self::{
+    job_requests::{JobReply, JobRequest},
+    job_writes::{DoneCommand, FailCommand, JobWrite, check_name},
+    jobs::{GroupName, JobsCommand},
+};
 use super::{
     LineError, SubscribeStart,
     headers::{decode_bytes, push_encoded_option},
@@ -105,7 +111,9 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(mut rest: &'a str, usage: LineError) -> Result<Self, LineError> {
-        const FLAGS: [&str; 4] = ["--set", "--start", "--all", "--nats"];
+        const FLAGS: [&str; 8] = [
+            "--set", "--start", "--all", "--nats", "--retry", "--cancel", "--ahead", "--reject",
+        ];
         const MOST: usize = 10 + GroupPolicy::FIELDS.len();
         let mut given = Vec::new();
         while let (name, after) = next_word(rest)

@@ -50,7 +50,7 @@ const ONE_TOPIC: LineError = LineError::Usage("the name of a queue is a single t
 const NO_QUEUES: LineError = LineError::Usage("--limit is a number of queues from 1 up");
 const BAD_OFFSETS: LineError = LineError::Usage("name 1 to 10000 offsets of jobs");
 const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 0 to 1000 jobs");
-const BAD_FIND: LineError = LineError::Usage("the text to find has 1 to 256 bytes");
+pub(super) const BAD_FIND: LineError = LineError::Usage("the text to find has 1 to 256 bytes");
 const BAD_LETTER: LineError =
     LineError::Usage("a list by dead letters takes no other start, no offset and no state but dead");
 const BAD_HARM: LineError = LineError::Usage(
@@ -411,7 +411,7 @@ fn check_lane(lane: &str) -> Result<(), LineError> {
     check_key(lane).map_err(|_| BAD_LANE)
 }
 
-fn push_given(out: &mut Vec<u8>, name: &str, value: Option<impl std::fmt::Display>) {
+pub(super) fn push_given(out: &mut Vec<u8>, name: &str, value: Option<impl std::fmt::Display>) {
     if let Some(value) = value {
         push_option(out, name, value);
     }

@@ -1,0 +1,331 @@
+//! The documents about single jobs of a queue, from log format 5 on (`docs/jobs.md`).
+//!
+//! An id can be used again, and then names its newest job. A *serial* is a number that names one job of a queue for good.
+
+use serde::{Deserialize, Serialize};
+
+use crate::jobs::JobState;
+
+/// The first log format in which nodes keep the records of jobs.
+pub const JOBS_FORMAT: u32 = 5;
+
+/// The header with a job's name.
+pub const HEADER_JOB_NAME: &str = "job-name";
+/// The header that tells a worker of a job's own limit of attempts.
+pub const HEADER_MAX_DELIVERIES: &str = "job-max-deliveries";
+/// The header of a job that asks for its result. Its value says how long to keep the result, in milliseconds.
+pub const HEADER_RESULT_TTL: &str = "result-ttl-ms";
+pub const DEFAULT_KEEP_RESULT_MS: u64 = 3_600_000;
+
+/// Maximum length of the name of a job or a worker, of a unique name, a version and the kind of an error, in bytes.
+pub const MAX_NAME_BYTES: usize = 256;
+/// A longer error loses its middle.
+pub const MAX_JOB_ERROR_BYTES: usize = 16 << 10;
+/// Priorities reach from the negative of this number up to it.
+pub const MAX_PRIORITY: i8 = 2;
+/// Maximum number of waits of one connection. A further one is refused.
+pub const MAX_WAITS: usize = 65_536;
+/// Maximum number of schedules that one worker declares.
+pub const MAX_WORKER_SCHEDULES: usize = 64;
+
+/// What an enqueue does if its unique name belongs to a job that has not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum OnDuplicate {
+    /// Nothing is stored, and the answer names the other job.
+    #[default]
+    Keep,
+    /// The other job is cancelled. If it has started, it goes on, and the new job waits for its end.
+    Replace,
+}
+
+/// What a job can have beyond the options of a message.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobOptions {
+    pub name: Option<String>,
+    /// From -2 to 2. Within a lane, higher priorities start first.
+    pub priority: i8,
+    /// Replaces the queue's limit of attempts.
+    pub max_deliveries: Option<u64>,
+    pub unique: Option<String>,
+    pub on_duplicate: OnDuplicate,
+    /// A replacement is due at most this long after the first job of its series was enqueued.
+    pub max_delay_ms: Option<u64>,
+    /// The default is the job's header `result-ttl-ms`, or else an hour. With 0, the job does not ask for its result.
+    pub keep_result_ms: Option<u64>,
+}
+
+/// The answer to an enqueue.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Enqueued {
+    /// For a duplicate, this is the id of the job that was kept.
+    pub id: String,
+    /// Whether nothing was stored, because the id or the unique name belongs to another job.
+    pub duplicate: bool,
+    /// Tells the job from others with the same id. It is absent if the cluster has no record of the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<u64>,
+}
+
+/// Names one job of a queue.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobRef {
+    pub id: String,
+    /// Without it, the id names its newest job.
+    pub serial: Option<u64>,
+}
+
+/// The state of a job in its record. Unlike [`JobState`], it includes delayed jobs.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum JobStatus {
+    /// It waits for its time, or for the end of the job that has its unique name.
+    Delayed,
+    #[default]
+    Waiting,
+    Running,
+    Retrying,
+    Dead,
+    Done,
+    Cancelled,
+    Lost,
+}
+
+impl JobStatus {
+    pub const ALL: &[Self] = &[
+        Self::Delayed,
+        Self::Waiting,
+        Self::Running,
+        Self::Retrying,
+        Self::Dead,
+        Self::Done,
+        Self::Cancelled,
+        Self::Lost,
+    ];
+
+    pub fn word(self) -> &'static str {
+        self.state().map_or("delayed", JobState::word)
+    }
+
+    pub fn named(word: &str) -> Option<Self> {
+        Self::ALL.iter().copied().find(|status| status.word() == word)
+    }
+
+    /// Returns `None` for a delayed job.
+    pub fn state(self) -> Option<JobState> {
+        JobState::ALL.into_iter().find(|state| Self::from(*state) == self)
+    }
+
+    /// Returns whether the job is dead, done, cancelled or lost.
+    pub fn has_ended(self) -> bool {
+        self >= Self::Dead
+    }
+}
+
+impl From<JobState> for JobStatus {
+    fn from(state: JobState) -> Self {
+        Self::ALL[state as usize + 1]
+    }
+}
+
+/// How an attempt has ended.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum AttemptOutcome {
+    Done,
+    Failed,
+    /// The worker has refused the job for good.
+    Rejected,
+    /// The worker has put the job off, so the attempt does not count.
+    Deferred,
+    TimedOut,
+    /// The worker's connection has ended, or its node was lost.
+    WorkerLost,
+    /// The job was cancelled or deleted while it ran.
+    Stopped,
+}
+
+crate::wire! { crate::codec::Compact: enum AttemptOutcome [Done, Failed, Rejected, Deferred, TimedOut, WorkerLost, Stopped] }
+
+/// One run of a job. Times are milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Attempt {
+    /// The number that the worker saw, from 1. It repeats after a deferral, and begins again when a dead job is retried.
+    pub attempt: u64,
+    /// The worker's name, or else its address, or `pull`.
+    pub worker: String,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub worker_version: Option<String>,
+    pub started_ms: i64,
+    /// `null` while the attempt runs, like `outcome`.
+    pub ended_ms: Option<i64>,
+    pub outcome: Option<AttemptOutcome>,
+    pub error: Option<String>,
+    /// The kind of the error, if the worker has named it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_kind: Option<String>,
+}
+
+/// All that the cluster knows of a job. Times are milliseconds since the Unix epoch.
+///
+/// In a list, `text`, `result` and `error` are cut to 200 characters, binary values are left out, and the attempts lack their errors.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct JobRecord {
+    pub id: String,
+    /// Tells the job from others with the same id.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub serial: Option<u64>,
+    pub name: Option<String>,
+    /// `null` once the job's data has gone, like `text`.
+    pub key: Option<String>,
+    /// The job's data, if it is text.
+    pub text: Option<String>,
+    /// The job's data, if it is binary.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    pub state: JobStatus,
+    /// The first attempt and the last ten, oldest first.
+    pub attempts: Vec<Attempt>,
+    /// The result of a done job, if it has one and that is text.
+    pub result: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_base64: Option<String>,
+    /// The content type of the result.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_type: Option<String>,
+    /// Why a done job lacks its result. If this is absent, too, the handler has returned nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_missing: Option<String>,
+    /// The last error of a job that is not done.
+    pub error: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_kind: Option<String>,
+    /// The id of the job that has replaced this one.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub successor: Option<String>,
+    /// The offset in the queue's topic. A delayed job has none yet.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub offset: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub priority: Option<i8>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_deliveries: Option<u64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unique: Option<String>,
+    /// The user who has enqueued the job.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub user: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub enqueued_ms: Option<i64>,
+    /// When a delayed or retrying job is due. It is absent while a job waits for the one that has its unique name.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub due_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_ms: Option<i64>,
+}
+
+/// Selects jobs of a queue. A job must meet all conditions.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct JobFilter {
+    pub state: Option<JobStatus>,
+    pub name: Option<String>,
+    pub key: Option<String>,
+    /// The job's id, name, key, data, result or an error contains this text, in any case of ASCII letters.
+    pub find: Option<String>,
+    /// The job was enqueued at this time or later, in milliseconds since the Unix epoch.
+    pub since_ms: Option<u64>,
+    /// The `next` of the previous answer.
+    pub next: Option<String>,
+}
+
+/// Some jobs of a queue, newest first.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct JobPage {
+    pub jobs: Vec<JobRecord>,
+    /// Continues the search. It is `null` only if the search has reached the oldest job, so a page can be empty and have a `next`.
+    pub next: Option<String>,
+}
+
+/// What a person can do with jobs.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Steering {
+    /// Runs a delayed or retrying job now, and a dead one again.
+    Retry,
+    Cancel,
+}
+
+/// The answer to a request that retries or cancels jobs.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Steered {
+    /// The number of jobs that were retried or cancelled.
+    pub count: u64,
+    /// The number of dead jobs that were not retried, because other jobs have their unique names.
+    pub skipped: u64,
+    /// For a request that names one job: its state afterwards.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub state: Option<JobStatus>,
+    /// For a request with a filter: continues the work, if that is not complete.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub next: Option<String>,
+}
+
+/// What a worker says about itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct WorkerInfo {
+    pub name: String,
+    pub version: Option<String>,
+    /// The names of the queue's schedules that the worker declares.
+    pub schedules: Vec<String>,
+}
+
+/// Returns as much of an error as a job's record keeps: its start and its end, with a mark at the cut.
+pub fn kept_error(error: &str) -> String {
+    const MARK_BYTES: usize = 64;
+    const HALF_BYTES: usize = (MAX_JOB_ERROR_BYTES - MARK_BYTES) / 2;
+    if error.len() <= MAX_JOB_ERROR_BYTES {
+        return error.to_owned();
+    }
+    let (cut, rest) = (
+        error.floor_char_boundary(HALF_BYTES),
+        error.ceil_char_boundary(error.len() - HALF_BYTES),
+    );
+    format!(
+        "{}\n[… {} bytes left out …]\n{}",
+        &error[..cut],
+        rest - cut,
+        &error[rest..]
+    )
+}
+
+/// Returns how long a job with these headers wants its result kept, or `None` if it asks for none.
+pub fn keep_result_ms(headers: &[(String, String)]) -> Option<u64> {
+    let (_, value) = headers.iter().find(|(name, _)| name == HEADER_RESULT_TTL)?;
+    Some(
+        value
+            .parse()
+            .ok()
+            .filter(|ms| *ms > 0)
+            .unwrap_or(DEFAULT_KEEP_RESULT_MS),
+    )
+}

@@ -1,0 +1,101 @@
+//! What the records of the log say about single jobs, from log format 5 on.
+
+use std::sync::Arc;
+
+use crate::{
+    codec::Compact,
+    job::{Steering, WorkerInfo},
+    wire, wire_with,
+    work_op::Receipt,
+};
+
+/// The hidden topic with the *notes* of all jobs: their results and errors. No client can name it, because of the space.
+pub const NOTES_TOPIC: &str = "job notes";
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum JobOp {
+    /// The message is a job with these terms.
+    Enqueue(Terms),
+    /// The message is the result or the error of the answer that precedes it. It is stored only if that answer has taken effect.
+    Note { queue: Arc<str>, receipt: Receipt },
+    /// The record also joins a queue's group or pulls from it, for this worker.
+    Worker(Arc<WorkerInfo>),
+    /// The record is no message, but retries or cancels the jobs with these serials.
+    Steer { steering: Steering, serials: Vec<u64> },
+}
+
+/// The options of a job that `apply` acts on. The others are headers.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Terms {
+    pub priority: i8,
+    pub max_deliveries: Option<u64>,
+    pub unique: Option<Unique>,
+    /// `None` in a cluster without users.
+    pub user: Option<Arc<str>>,
+    /// Whether the user may replace the jobs of other users.
+    pub may_manage: bool,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Unique {
+    pub name: String,
+    pub replaces: bool,
+    pub max_delay_ms: Option<u64>,
+}
+
+/// What `apply` has decided about a [`JobOp`], if no outcome of a message says it.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobOutcome {
+    Delayed {
+        serial: u64,
+    },
+    /// Nothing was stored, because this job has the same id. `serial` is 0 if the job's record has gone.
+    Repeated {
+        serial: u64,
+    },
+    /// Nothing was stored, because this job has the same unique name.
+    Kept {
+        serial: u64,
+    },
+    /// The job would replace that of another user.
+    NotOwner,
+    /// The job has a priority, and its queue has `order: key`.
+    PriorityInOrder,
+    /// The result or the error was not stored.
+    NoteDropped,
+    /// If `is_full`, the queue had no room to retry or cancel the remaining jobs.
+    Steered {
+        count: u32,
+        skipped: u32,
+        is_full: bool,
+    },
+}
+
+/// Returns the serial of a job that was stored at `offset` without a delay. Delayed jobs have odd serials.
+pub fn serial_at(offset: u64) -> u64 {
+    offset.wrapping_mul(2)
+}
+
+wire_with!(
+    Compact,
+    i8,
+    |number, out| crate::put!(out, number.cast_unsigned()),
+    |reader, what| reader.u8(what).map(u8::cast_signed)
+);
+
+wire! { Compact:
+    enum JobOp { 0 => Enqueue(terms), 1 => Note { queue, receipt }, 2 => Worker(worker), 3 => Steer { steering, serials } }
+    struct Terms { priority, max_deliveries, unique, user, may_manage }
+    struct Unique { name, replaces, max_delay_ms }
+    struct WorkerInfo { name, version, schedules }
+    enum Steering [Retry, Cancel]
+    enum JobOutcome {
+        0 => Delayed { serial },
+        1 => Repeated { serial },
+        2 => Kept { serial },
+        3 => NotOwner,
+        4 => PriorityInOrder,
+        5 => NoteDropped,
+        6 => Steered { count, skipped, is_full },
+    }
+}

@@ -1,0 +1,365 @@
+//! The commands that read, await, retry and cancel the jobs of a queue by their ids, and the answers to all commands about single jobs.
+
+use serde::{Deserialize, Serialize};
+
+use super::{
+    super::{
+        headers::{push_encoded, push_encoded_option},
+        words::{
+            check, check_id, check_key, check_topic, decoded, next_word, number, push_option, push_words,
+            take_topic, take_word,
+        },
+    },
+    LineError, Options,
+    job_writes::{check_name, push_text},
+    jobs::{BAD_FIND, push_given},
+};
+use crate::{
+    job::{
+        Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES, Steered, Steering,
+        WorkerInfo,
+    },
+    jobs::{LISTED_JOBS, MAX_FIND_BYTES, MAX_LISTED_JOBS},
+    line::push_fmt,
+};
+
+const USAGE_FORMAT: LineError = LineError::Usage("FORMAT");
+const USAGE_WORKER: LineError =
+    LineError::Usage("WORKER <name> [--version <version>] [--schedule <name>]..., with up to 64 schedules");
+const USAGE_JOB: LineError = LineError::Usage("JOB <queue> <id> [--serial <n>] [--retry | --cancel]");
+const USAGE_SEARCH: LineError = LineError::Usage(
+    "SEARCH <queue> [--state <state>] [--name <name>] [--key <key>] [--find <text>] [--since-ms <ms>] [--next <next>] [--limit <n> | --retry | --cancel]",
+);
+const USAGE_WAIT: LineError = LineError::Usage("WAIT <queue> <id> --tag <n> [--serial <n>] [--ahead]");
+const USAGE_UNWAIT: LineError = LineError::Usage("UNWAIT <tag>");
+const BAD_STATE: LineError = LineError::Usage(
+    "the state of a job is delayed, waiting, running, retrying, dead, done, cancelled or lost",
+);
+const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 1 to 1000 jobs");
+const BAD_NEXT: LineError =
+    LineError::Usage("next is the value that the previous answer had under this name");
+
+/// A request about the jobs of a queue. All but the first two need log format 5.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobRequest {
+    /// Asks for the cluster's log format.
+    Format,
+    /// Describes the worker of this connection's later memberships and pulls.
+    Worker(WorkerInfo),
+    Get {
+        queue: String,
+        job: JobRef,
+    },
+    Steer {
+        queue: String,
+        job: JobRef,
+        steering: Steering,
+    },
+    Search {
+        queue: String,
+        filter: JobFilter,
+        limit: u64,
+    },
+    /// Does one step of retrying or cancelling the jobs that a filter selects.
+    SteerAll {
+        queue: String,
+        filter: JobFilter,
+        steering: Steering,
+    },
+    /// Makes the node send [`JobReply::Ended`] with this `tag` when the job has ended. If `is_ahead`, the job need not be stored yet.
+    Wait {
+        queue: String,
+        job: JobRef,
+        tag: u64,
+        is_ahead: bool,
+    },
+    Unwait {
+        tag: u64,
+    },
+}
+
+impl Options<'_> {
+    fn steering(&mut self) -> Option<Steering> {
+        let retry = self.take("--retry").map(|_| Steering::Retry);
+        retry.or_else(|| self.take("--cancel").map(|_| Steering::Cancel))
+    }
+}
+
+impl JobFilter {
+    fn read(options: &mut Options<'_>) -> Result<Self, LineError> {
+        Ok(Self {
+            state: options.read("--state", |word| JobStatus::named(word).ok_or(BAD_STATE))?,
+            name: options.read("--name", decoded)?,
+            key: options.read("--key", decoded)?,
+            find: options.read("--find", decoded)?,
+            since_ms: options.millis("--since-ms")?,
+            next: options.take("--next").map(str::to_owned),
+        })
+    }
+
+    /// Returns where the search goes on: below an offset, and below the number of a delayed job.
+    #[doc(hidden)]
+    pub fn position(&self) -> Result<[u64; 2], LineError> {
+        let Some(next) = &self.next else {
+            return Ok([u64::MAX; 2]);
+        };
+        let (offset, delayed) = next.split_once('-').ok_or(BAD_NEXT)?;
+        number(offset)
+            .and_then(|offset| Ok([offset, number(delayed)?]))
+            .map_err(|_| BAD_NEXT)
+    }
+
+    /// Checks the lengths, and the form of `next`.
+    pub fn check(&self) -> Result<(), LineError> {
+        self.name.as_deref().map_or(Ok(()), check_name)?;
+        self.key.as_deref().map_or(Ok(()), check_key)?;
+        check(
+            self.find
+                .as_ref()
+                .is_none_or(|text| (1..=MAX_FIND_BYTES).contains(&text.len())),
+            BAD_FIND,
+        )?;
+        self.position().map(drop)
+    }
+
+    fn write(&self, queue: &str, out: &mut Vec<u8>) {
+        push_words(out, &["SEARCH", queue]);
+        push_given(out, "state", self.state.map(JobStatus::word));
+        push_text(out, "name", self.name.as_deref());
+        push_text(out, "key", self.key.as_deref());
+        push_text(out, "find", self.find.as_deref());
+        push_given(out, "since-ms", self.since_ms);
+        push_given(out, "next", self.next.as_ref());
+    }
+}
+
+impl JobRequest {
+    /// Parses a line without its end. Returns `None` for another verb.
+    pub fn parse(line: &[u8]) -> Option<Result<Self, LineError>> {
+        let (verb, rest) = next_word(str::from_utf8(line).ok()?);
+        let parsed = match verb {
+            "FORMAT" => Self::read(rest, USAGE_FORMAT, |_| Ok(Self::Format)),
+            "WORKER" => Self::worker(rest),
+            "JOB" => Self::of_job(rest, USAGE_JOB, |queue, job, options| {
+                Ok(match options.steering() {
+                    Some(steering) => Self::Steer { queue, job, steering },
+                    None => Self::Get { queue, job },
+                })
+            }),
+            "SEARCH" => take_topic(rest, USAGE_SEARCH).and_then(|(queue, rest)| {
+                Self::read(rest, USAGE_SEARCH, |options| {
+                    let (queue, filter) = (queue.to_owned(), JobFilter::read(options)?);
+                    Ok(match options.steering() {
+                        Some(steering) => Self::SteerAll {
+                            queue,
+                            filter,
+                            steering,
+                        },
+                        None => Self::Search {
+                            queue,
+                            filter,
+                            limit: options.number("--limit")?.unwrap_or(LISTED_JOBS),
+                        },
+                    })
+                })
+            }),
+            "WAIT" => Self::of_job(rest, USAGE_WAIT, |queue, job, options| {
+                let (tag, is_ahead) = (
+                    options.number("--tag")?.ok_or(USAGE_WAIT)?,
+                    options.take("--ahead").is_some(),
+                );
+                Ok(Self::Wait {
+                    queue,
+                    job,
+                    tag,
+                    is_ahead,
+                })
+            }),
+            "UNWAIT" => number(rest.trim())
+                .map(|tag| Self::Unwait { tag })
+                .map_err(|_| USAGE_UNWAIT),
+            _ => return None,
+        };
+        Some(parsed.and_then(|request| request.check().map(|()| request)))
+    }
+
+    fn worker(rest: &str) -> Result<Self, LineError> {
+        let mut words = rest.split_whitespace();
+        let mut worker = WorkerInfo {
+            name: decoded(words.next().ok_or(USAGE_WORKER)?)?,
+            ..WorkerInfo::default()
+        };
+        while let Some(option) = words.next() {
+            let value = decoded(words.next().ok_or(USAGE_WORKER)?)?;
+            match option {
+                "--version" if worker.version.is_none() => worker.version = Some(value),
+                "--schedule" if worker.schedules.len() < MAX_WORKER_SCHEDULES => worker.schedules.push(value),
+                _ => return Err(USAGE_WORKER),
+            }
+        }
+        Ok(Self::Worker(worker))
+    }
+
+    fn of_job(
+        rest: &str,
+        usage: LineError,
+        request: impl FnOnce(String, JobRef, &mut Options<'_>) -> Result<Self, LineError>,
+    ) -> Result<Self, LineError> {
+        let (queue, rest) = take_word(rest, usage)?;
+        let (id, rest) = take_word(rest, usage)?;
+        Self::read(rest, usage, |options| {
+            let job = JobRef {
+                id: id.to_owned(),
+                serial: options.number("--serial")?,
+            };
+            request(queue.to_owned(), job, options)
+        })
+    }
+
+    fn read(
+        rest: &str,
+        usage: LineError,
+        request: impl FnOnce(&mut Options<'_>) -> Result<Self, LineError>,
+    ) -> Result<Self, LineError> {
+        let mut options = Options::parse(rest, usage)?;
+        let request = request(&mut options)?;
+        check(options.given.is_empty(), usage).map(|()| request)
+    }
+
+    /// Checks the names and the ranges.
+    pub fn check(&self) -> Result<(), LineError> {
+        match self {
+            Self::Format | Self::Unwait { .. } => Ok(()),
+            Self::Worker(worker) => {
+                check(worker.schedules.len() <= MAX_WORKER_SCHEDULES, USAGE_WORKER)?;
+                let mut texts = worker
+                    .schedules
+                    .iter()
+                    .chain(&worker.version)
+                    .chain([&worker.name]);
+                texts.try_for_each(|text| check_name(text))
+            }
+            Self::Get { queue, job } | Self::Steer { queue, job, .. } | Self::Wait { queue, job, .. } => {
+                check_topic(queue).and(check_id(&job.id))
+            }
+            Self::Search { queue, filter, limit } => {
+                check((1..=MAX_LISTED_JOBS).contains(limit), BAD_LIMIT)?;
+                check_topic(queue).and(filter.check())
+            }
+            Self::SteerAll { queue, filter, .. } => check_topic(queue).and(filter.check()),
+        }
+    }
+
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+        self.check()?;
+        match self {
+            Self::Format => push_words(out, &["FORMAT"]),
+            Self::Worker(worker) => {
+                push_words(out, &["WORKER "]);
+                push_encoded(out, &worker.name);
+                push_text(out, "version", worker.version.as_deref());
+                for schedule in &worker.schedules {
+                    push_encoded_option(out, "schedule", schedule);
+                }
+            }
+            Self::Get { queue, job } | Self::Steer { queue, job, .. } => {
+                push_words(out, &["JOB", queue, &job.id]);
+                push_given(out, "serial", job.serial);
+            }
+            Self::Search { queue, filter, limit } => {
+                filter.write(queue, out);
+                push_option(out, "limit", limit);
+            }
+            Self::SteerAll { queue, filter, .. } => filter.write(queue, out),
+            Self::Wait {
+                queue,
+                job,
+                tag,
+                is_ahead,
+            } => {
+                push_words(out, &["WAIT", queue, &job.id]);
+                push_option(out, "tag", tag);
+                push_given(out, "serial", job.serial);
+                if *is_ahead {
+                    push_words(out, &["", "--ahead"]);
+                }
+            }
+            Self::Unwait { tag } => push_fmt(out, format_args!("UNWAIT {tag}")),
+        }
+        if let Self::Steer { steering, .. } | Self::SteerAll { steering, .. } = self {
+            push_words(
+                out,
+                &[
+                    "",
+                    if *steering == Steering::Retry {
+                        "--retry"
+                    } else {
+                        "--cancel"
+                    },
+                ],
+            );
+        }
+        out.push(b'\n');
+        Ok(())
+    }
+}
+
+/// A line `OK <word> <JSON>`, whose word is the name of the variant, or else `ENDED <tag> <JSON>`.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum JobReply {
+    Format(u32),
+    /// The worker's name.
+    Worker(String),
+    Enqueued(Enqueued),
+    /// `None` if the cluster does not know the job, or no longer.
+    Job(Option<Box<JobRecord>>),
+    Page(JobPage),
+    /// For a single job that the cluster does not know, it has no `state`.
+    Steered(Steered),
+    /// The tag of the wait.
+    Waiting(u64),
+    Unwaited(u64),
+    /// The end of the wait with this tag. The line is no answer to a command, and can come between any two.
+    /// The record lacks the job's data, key and attempts. `None` stands for a job that the cluster does not know, or no longer.
+    #[serde(skip)]
+    Ended(u64, Option<Box<JobRecord>>),
+}
+
+impl JobReply {
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) {
+        fn line(out: &mut Vec<u8>, start: impl std::fmt::Display, document: &impl Serialize) {
+            push_fmt(out, format_args!("{start} "));
+            serde_json::to_writer(&mut *out, document).expect("the documents have only texts as keys");
+            out.push(b'\n');
+        }
+        match self {
+            Self::Format(format) => line(out, "OK format", format),
+            Self::Worker(name) => line(out, "OK worker", name),
+            Self::Enqueued(job) => line(out, "OK enqueued", job),
+            Self::Job(job) => line(out, "OK job", job),
+            Self::Page(page) => line(out, "OK page", page),
+            Self::Steered(steered) => line(out, "OK steered", steered),
+            Self::Waiting(tag) => line(out, "OK waiting", tag),
+            Self::Unwaited(tag) => line(out, "OK unwaited", tag),
+            Self::Ended(tag, job) => line(out, format_args!("ENDED {tag}"), job),
+        }
+    }
+
+    /// Returns `None` for any other line.
+    pub fn parse(line: &str) -> Option<Self> {
+        if let Some(rest) = line.strip_prefix("ENDED ") {
+            let (tag, document) = rest.split_once(' ')?;
+            return Some(Self::Ended(
+                tag.parse().ok()?,
+                serde_json::from_str(document).ok()?,
+            ));
+        }
+        let (word, document) = line.strip_prefix("OK ")?.split_once(' ')?;
+        serde_json::from_str(&format!(r#"{{"{word}":{document}}}"#)).ok()
+    }
+}

@@ -1,0 +1,312 @@
+//! The commands that add a job to a queue, and that end an attempt with its result or its error. They need log format 5.
+
+use super::{
+    super::{
+        PublishCommand, PublishError, USAGE_PUBLISH,
+        headers::{decode_bytes, push_encoded_option},
+        publish::{check_batch, with_body},
+        words::{check, check_topic, decoded, next_word, push_option, push_words, take_topic, take_word},
+    },
+    BAD_ERROR, LineError, Options,
+    jobs::push_given,
+};
+use crate::{
+    job::{JobOptions, MAX_NAME_BYTES, MAX_PRIORITY, OnDuplicate, kept_error},
+    settings::GroupChanges,
+    work::{MAX_DELAY_MS, stored_error},
+    work_op::Verdict,
+};
+
+const USAGE_ENQUEUE: LineError = LineError::Usage(
+    "ENQUEUE <queue> <bytes> [<options of PUBLISH>] [--name <name>] [--priority <n>] [--max-deliveries <n>] [--keep-result <ms>] [--unique <name> [--on-duplicate keep|replace] [--max-delay <ms>]]",
+);
+const USAGE_DONE: LineError = LineError::Usage(
+    "DONE <queue> <bytes> --receipt <receipt> [--type <content type> | --missing <cause>] [--with <count>]",
+);
+const USAGE_FAIL: LineError = LineError::Usage(
+    "FAIL <queue> --receipt <receipt> --error <text> [--kind <kind>] [--delay <ms> | --reject]",
+);
+const BAD_NAME: LineError = LineError::Usage(
+    "a name, a version, a kind and a content type have 1 to 256 bytes and no control characters",
+);
+const BAD_UNIQUE: LineError = LineError::Usage("a unique name has 1 to 256 bytes");
+const BAD_PRIORITY: LineError = LineError::Usage("a priority is a whole number from -2 to 2");
+const BAD_ON_DUPLICATE: LineError = LineError::Usage("on_duplicate is keep or replace");
+const NEEDS_UNIQUE: LineError = LineError::Usage("on_duplicate needs a unique name");
+const NEEDS_REPLACE: LineError =
+    LineError::Usage("max_delay needs a unique name, and on_duplicate set to replace");
+const UNIQUE_EXPECTATION: LineError =
+    LineError::Usage("a unique job cannot have an expectation, because it may have to wait");
+const BAD_DELAY: LineError = LineError::Usage("the delay of a retry is at most 30 days");
+
+/// A line that writes to a queue.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum JobWrite<'a> {
+    /// `ENQUEUE`. Its data follows like the message of a `PUBLISH`, and it can be a part of a batch.
+    Enqueue(PublishCommand<'a>, JobOptions),
+    Done(DoneCommand),
+    Fail(FailCommand),
+}
+
+/// `DONE` acknowledges a job. Its result follows like the message of a `PUBLISH`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct DoneCommand {
+    pub queue: String,
+    pub receipt: String,
+    /// No bytes and no content type say that the handler has returned nothing.
+    pub result_bytes: u64,
+    pub content_type: Option<String>,
+    /// Why the worker cannot send the result, such as a value that is no JSON.
+    pub missing: Option<String>,
+    /// So many messages follow the result. The command is then a finish, and is answered like `BATCH --ack`.
+    pub with: Option<usize>,
+}
+
+/// `FAIL` ends an attempt with an error. It is answered like `NACK` or `REJECT`.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct FailCommand {
+    pub queue: String,
+    pub receipt: String,
+    pub error: String,
+    pub kind: Option<String>,
+    /// Replaces the queue's backoff.
+    pub delay_ms: Option<u64>,
+    /// Whether the job is dead without further attempts.
+    pub rejects: bool,
+}
+
+/// Checks the name of a job or a worker, a version, the kind of an error, or a content type.
+pub fn check_name(name: &str) -> Result<(), LineError> {
+    check(
+        (1..=MAX_NAME_BYTES).contains(&name.len()) && !name.contains(char::is_control),
+        BAD_NAME,
+    )
+}
+
+pub(super) fn push_text(out: &mut Vec<u8>, name: &str, text: Option<&str>) {
+    if let Some(text) = text {
+        push_encoded_option(out, name, text);
+    }
+}
+
+impl JobOptions {
+    const WORDS: [&str; 7] = [
+        "--name",
+        "--priority",
+        "--max-deliveries",
+        "--unique",
+        "--on-duplicate",
+        "--max-delay",
+        "--keep-result",
+    ];
+
+    fn read(options: &mut Options<'_>) -> Result<Self, LineError> {
+        let on_duplicate = |word: &str| match word {
+            "keep" => Ok(OnDuplicate::Keep),
+            "replace" => Ok(OnDuplicate::Replace),
+            _ => Err(BAD_ON_DUPLICATE),
+        };
+        Ok(Self {
+            name: options.read("--name", decoded)?,
+            priority: options
+                .read("--priority", |word| word.parse().map_err(|_| BAD_PRIORITY))?
+                .unwrap_or(0),
+            max_deliveries: options.number("--max-deliveries")?,
+            unique: options.read("--unique", decoded)?,
+            on_duplicate: options.read("--on-duplicate", on_duplicate)?.unwrap_or_default(),
+            max_delay_ms: options.millis("--max-delay")?,
+            keep_result_ms: options.millis("--keep-result")?,
+        })
+    }
+
+    /// Checks the values and their combination.
+    pub fn check(&self) -> Result<(), LineError> {
+        self.name.as_deref().map_or(Ok(()), check_name)?;
+        check(
+            (-MAX_PRIORITY..=MAX_PRIORITY).contains(&self.priority),
+            BAD_PRIORITY,
+        )?;
+        if self.max_deliveries.is_some() {
+            GroupChanges {
+                max_deliveries: self.max_deliveries,
+                ..GroupChanges::default()
+            }
+            .check()?;
+        }
+        let replaces = self.on_duplicate == OnDuplicate::Replace;
+        match &self.unique {
+            Some(name) => check((1..=MAX_NAME_BYTES).contains(&name.len()), BAD_UNIQUE)?,
+            None => check(!replaces, NEEDS_UNIQUE)?,
+        }
+        check(replaces || self.max_delay_ms.is_none(), NEEDS_REPLACE)
+    }
+
+    fn write(&self, out: &mut Vec<u8>) {
+        push_text(out, "name", self.name.as_deref());
+        push_given(
+            out,
+            "priority",
+            Some(self.priority).filter(|priority| *priority != 0),
+        );
+        push_given(out, "max-deliveries", self.max_deliveries);
+        push_text(out, "unique", self.unique.as_deref());
+        if self.on_duplicate == OnDuplicate::Replace {
+            push_option(out, "on-duplicate", "replace");
+        }
+        push_given(out, "max-delay", self.max_delay_ms);
+        push_given(out, "keep-result", self.keep_result_ms);
+    }
+}
+
+impl FailCommand {
+    /// Returns the answer for the group, whose lists and dead letters have only the end of the error.
+    pub fn verdict(&self) -> Verdict {
+        let error = Some(stored_error(&self.error).to_owned());
+        if self.rejects {
+            Verdict::Reject { error }
+        } else {
+            Verdict::Nack {
+                delay_ms: self.delay_ms,
+                error,
+            }
+        }
+    }
+}
+
+impl<'a> JobWrite<'a> {
+    /// Parses a line without its end. Returns `None` for another verb. The error of a `FAIL` has no `body_bytes` and no body.
+    pub fn parse(line: &'a [u8]) -> Option<Result<Self, PublishError>> {
+        let chunk = line.utf8_chunks().next()?;
+        // The body of a line that is no text must still be skipped.
+        let is_text = chunk.invalid().is_empty();
+        Some(match next_word(chunk.valid()) {
+            ("ENQUEUE", rest) => with_body(rest, USAGE_ENQUEUE, |queue, bytes, rest| {
+                check(is_text, USAGE_ENQUEUE).and_then(|()| Self::enqueue(queue, bytes, rest))
+            }),
+            ("DONE", rest) => with_body(rest, USAGE_DONE, |queue, bytes, rest| {
+                check(is_text, USAGE_DONE).and_then(|()| Self::done(queue, bytes, rest))
+            }),
+            ("FAIL", rest) if is_text => Self::fail(rest).map_err(|error| PublishError {
+                error,
+                body_bytes: None,
+            }),
+            _ => return None,
+        })
+    }
+
+    fn enqueue(queue: &'a str, bytes: u64, rest: &'a str) -> Result<Self, LineError> {
+        let mut own = Options::parse("", USAGE_ENQUEUE)?;
+        let message = PublishCommand::parse_options(queue, bytes, rest, |of_message, option, rest| {
+            let Some(name) = JobOptions::WORDS.into_iter().find(|name| *name == option) else {
+                return of_message.take(option, rest);
+            };
+            let (value, rest) = take_word(rest, USAGE_ENQUEUE)?;
+            own.given.push((name, value));
+            check(own.given.len() <= JobOptions::WORDS.len(), USAGE_ENQUEUE).map(|()| rest)
+        });
+        let message = message.map_err(|error| {
+            if error == USAGE_PUBLISH {
+                USAGE_ENQUEUE
+            } else {
+                error
+            }
+        })?;
+        Self::Enqueue(message, JobOptions::read(&mut own)?).complete(&own)
+    }
+
+    fn done(queue: &str, result_bytes: u64, rest: &str) -> Result<Self, LineError> {
+        let mut options = Options::parse(rest, USAGE_DONE)?;
+        let command = DoneCommand {
+            queue: queue.to_owned(),
+            receipt: options.receipt()?,
+            result_bytes,
+            content_type: options.read("--type", decoded)?,
+            missing: options.read("--missing", lossy)?,
+            with: options.read("--with", |word| word.parse().map_err(|_| USAGE_DONE))?,
+        };
+        Self::Done(command).complete(&options)
+    }
+
+    fn fail(rest: &str) -> Result<Self, LineError> {
+        let (queue, rest) = take_topic(rest, USAGE_FAIL)?;
+        let mut options = Options::parse(rest, USAGE_FAIL)?;
+        let command = FailCommand {
+            queue: queue.to_owned(),
+            receipt: options.receipt()?,
+            error: options.read("--error", lossy)?.ok_or(USAGE_FAIL)?,
+            kind: options.read("--kind", decoded)?,
+            delay_ms: options.millis("--delay")?,
+            rejects: options.take("--reject").is_some(),
+        };
+        Self::Fail(command).complete(&options)
+    }
+
+    fn complete(self, options: &Options<'_>) -> Result<Self, LineError> {
+        check(options.given.is_empty(), options.usage)?;
+        self.check().map(|()| self)
+    }
+
+    fn check(&self) -> Result<(), LineError> {
+        match self {
+            Self::Enqueue(message, options) => {
+                let expects = message.expect.or(message.options.expect_key).is_some();
+                options
+                    .check()
+                    .and(check(!expects || options.unique.is_none(), UNIQUE_EXPECTATION))
+            }
+            Self::Done(done) => {
+                check_topic(&done.queue)?;
+                check(
+                    !done.receipt.is_empty() && done.missing.as_deref() != Some(""),
+                    USAGE_DONE,
+                )?;
+                done.content_type.as_deref().map_or(Ok(()), check_name)?;
+                done.with.map_or(Ok(()), check_batch)
+            }
+            Self::Fail(fail) => {
+                check_topic(&fail.queue)?;
+                check(!fail.receipt.is_empty() && !fail.error.is_empty(), USAGE_FAIL)?;
+                check(!fail.rejects || fail.delay_ms.is_none(), USAGE_FAIL)?;
+                check(fail.delay_ms <= Some(MAX_DELAY_MS), BAD_DELAY)?;
+                fail.kind.as_deref().map_or(Ok(()), check_name)
+            }
+        }
+    }
+
+    /// Appends the line, with its line end.
+    pub fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
+        self.check()?;
+        match self {
+            Self::Enqueue(message, options) => {
+                message.write_as("ENQUEUE", out)?;
+                options.write(out);
+            }
+            Self::Done(done) => {
+                push_words(out, &["DONE", &done.queue, &done.result_bytes.to_string()]);
+                push_encoded_option(out, "receipt", &done.receipt);
+                push_text(out, "type", done.content_type.as_deref());
+                push_text(out, "missing", done.missing.as_deref().map(kept_error).as_deref());
+                push_given(out, "with", done.with);
+            }
+            Self::Fail(fail) => {
+                push_words(out, &["FAIL", &fail.queue]);
+                push_encoded_option(out, "receipt", &fail.receipt);
+                push_encoded_option(out, "error", &kept_error(&fail.error));
+                push_text(out, "kind", fail.kind.as_deref());
+                push_given(out, "delay", fail.delay_ms);
+                if fail.rejects {
+                    push_words(out, &["", "--reject"]);
+                }
+            }
+        }
+        out.push(b'\n');
+        Ok(())
+    }
+}
+
+/// Decodes an error. A worker may have cut it inside a character.
+fn lossy(word: &str) -> Result<String, LineError> {
+    let bytes = decode_bytes(word).ok_or(BAD_ERROR)?;
+    Ok(kept_error(&String::from_utf8_lossy(&bytes)))
+}
