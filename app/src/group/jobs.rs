@@ -129,10 +129,10 @@ fn row(group: &GroupReport, job: &ListedJob, now_ms: i64, [may_publish, may_oper
         (JobState::Retrying, None, _) | (_, None, None) => String::new(),
         (_, None, Some(at_ms)) => format!("{} ago", span(now_ms - at_ms)),
     };
-    let most = group.summary.max_deliveries;
+    let most = job.max_deliveries.unwrap_or(group.summary.max_deliveries.into());
     let attempt = text_if(
         job.attempt > 0,
-        grouped(job.attempt) + &text_if(most > 0, format!(" of {}", grouped(most.into()))),
+        grouped(job.attempt) + &text_if(most > 0, format!(" of {}", grouped(most))),
     );
     let offered = verbs(job.state)
         .iter()

@@ -192,6 +192,9 @@ pub struct ListedJob {
     /// When the record was published, or has become a dead letter, in milliseconds since the Unix epoch.
     #[serde(default)]
     pub at_ms: Option<i64>,
+    /// The job's own limit of attempts, if it has one in place of the queue's.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub max_deliveries: Option<u64>,
 }
 
 /// The retrying jobs to make due now.

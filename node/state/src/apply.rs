@@ -342,6 +342,7 @@ impl State {
         };
         self.streams.republish(record, &self.topics);
         self.consumers.wake_idle_groups(record, now.with(&self.topics));
+        self.consumers.expect_priority(record, now.with(&self.topics));
         let tracked = self.topics.totals().tracked_records;
         let (is_row, is_first, offset, scope) = self.topics.open(&record.topic, now, |topic| {
             (

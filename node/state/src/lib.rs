@@ -94,7 +94,7 @@ pub use streams::{
     StreamCopy, Streams,
 };
 pub use sweeps::Sweeps;
-pub use table::{Row, Table, Versions};
+pub use table::{DeliveryTerms, Row, Table, Versions};
 pub use topic::{SegmentRange, Topic};
 pub use topics::{DELETED_TOPIC_MS, Topics, Totals};
 pub use upkeep::UpkeepState;

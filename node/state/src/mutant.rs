@@ -149,6 +149,8 @@ pub enum Mutant {
     NewLaneWaitsRounds,
     /// After a change of its lanes, a group forgets which jobs the earlier ones have delivered.
     NewLanesRepeatJobs,
+    /// A queue starts the oldest job of a lane, whatever its priority.
+    PriorityIgnored,
     /// A job that must go alone keeps its place of `max_running` for ever after the loss of its node.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.

@@ -6,8 +6,10 @@ mod keys;
 mod lanes;
 mod list;
 mod page;
+mod priorities;
 mod row;
 mod slots;
+mod terms;
 mod versions;
 
 use std::{collections::BTreeSet, ops::Range};
@@ -19,7 +21,11 @@ use self::{
     list::List,
     row::{Numbers, key_id},
 };
-pub use self::{keys::Versions, row::Row};
+pub use self::{keys::Versions, row::Row, terms::DeliveryTerms};
+pub(crate) use self::{
+    priorities::Subset,
+    terms::{PRIORITIES, rank_of},
+};
 use crate::{Invariant, mutant};
 
 /// Up to this many rows are copied into a new table, if that spares deleting all others one by one.
@@ -33,6 +39,10 @@ pub struct Table {
     rows: List<7, false>,
     keys: Keys,
     lanes: Vec<lanes::LaneIndex>,
+    /// Whether a row has had terms. This only spares look-ups, and can differ between nodes.
+    has_terms: bool,
+    /// `None` until a row has a priority.
+    priorities: Option<Box<priorities::PriorityIndex>>,
     /// The time at which each record with a time to live expires, and its offset.
     expiries: BTreeSet<(u64, u64)>,
     light_rows: u64,
@@ -76,6 +86,12 @@ impl Table {
 
     pub fn get(&self, offset: u64) -> Option<Row<'_>> {
         Some(self.row(self.rows.get(offset)?))
+    }
+
+    /// Returns the terms of a row, if it has any.
+    pub(crate) fn terms_of(&self, offset: u64) -> Option<DeliveryTerms> {
+        let row = self.has_terms.then(|| self.get(offset))??;
+        (row.terms != DeliveryTerms::NONE).then_some(row.terms)
     }
 
     pub(crate) fn has(&self, offset: u64) -> bool {
@@ -159,6 +175,10 @@ impl Table {
         self.bytes += u64::from(row.bytes);
         self.key_bytes += row.own_key_bytes();
         self.lasting_rows += u64::from(row.life == Life::Lasting);
+        self.has_terms |= row.terms != DeliveryTerms::NONE;
+        if row.terms.priority != 0 {
+            self.priorities.get_or_insert_default().add(row);
+        }
         // A row with a corrected date is read twice.
         self.lasting_below = self.lasting_below.min(row.offset);
         self.rows.push(numbers);
@@ -280,6 +300,9 @@ impl Table {
         if let Some(expiry) = row.expiry().filter(|_| !mutant::breaks(Invariant::Table)) {
             self.expiries.remove(&expiry);
         }
+        if let Some(index) = &mut self.priorities {
+            index.remove(row);
+        }
         for index in &mut self.lanes {
             index.remove(row);
         }
@@ -307,6 +330,6 @@ impl Table {
             ];
             (keys.collect::<Vec<_>>(), sums, &table.expiries, table.all_lanes())
         });
-        own == other
+        own == other && self.all_priorities() == rebuilt.all_priorities()
     }
 }

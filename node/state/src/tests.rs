@@ -2,6 +2,7 @@
 
 mod check;
 mod liveness;
+mod priorities;
 mod random_log;
 mod released;
 mod saved;

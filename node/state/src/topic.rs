@@ -9,6 +9,7 @@ mod ends;
 mod expiry;
 mod form;
 mod lookup;
+mod priorities;
 mod purge;
 mod walk;
 

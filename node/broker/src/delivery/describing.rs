@@ -30,10 +30,12 @@ fn preview(body: &[u8]) -> String {
 }
 
 /// Adds the facts of its record to a job. Returns whether the job has the text to `find`.
-fn describe(job: &mut ListedJob, record: Option<&Record>, find: Option<&str>) -> bool {
+fn describe(job: &mut ListedJob, key: &Key, record: Option<&Record>, find: Option<&str>) -> bool {
     if let Some(record) = record {
         (job.key, job.id) = (record.extras().key.clone(), Some(record.id.clone()));
         job.preview = Some(preview(&record.body));
+        let terms = record.extras().terms().filter(|_| key.is_queue());
+        job.max_deliveries = terms.and_then(|terms| terms.max_deliveries);
         job.at_ms.get_or_insert(record.corrected_us / 1_000);
     }
     find.is_none_or(|text| {
@@ -104,7 +106,7 @@ impl Replica {
                     record = describe_letter(&mut job, dead, key).or(record);
                 }
                 bytes += record.as_ref().map_or(0, Record::size_bytes);
-                if describe(&mut job, record.as_ref(), find.as_deref()) {
+                if describe(&mut job, key, record.as_ref(), find.as_deref()) {
                     list.jobs.push(job);
                 }
             }
@@ -154,7 +156,7 @@ impl Replica {
             (job.offset, job.state, job.dead_offset) =
                 (found.letter.offset, JobState::Dead, Some(dead.offset));
             let record = describe_letter(&mut job, dead, key);
-            if describe(&mut job, record.as_ref(), query.find.as_deref())
+            if describe(&mut job, key, record.as_ref(), query.find.as_deref())
                 && query
                     .lane
                     .as_ref()

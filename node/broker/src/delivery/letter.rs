@@ -5,10 +5,11 @@ use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
     ids::LogId,
+    job_op::{JobOp, Terms},
     record::{Batch, Extras, Record},
     stream_op::StreamMessage,
 };
-use wiber_state::{Committed, DueLetter, Failure, Key};
+use wiber_state::{Committed, DeliveryTerms, DueLetter, Failure, Key};
 
 use crate::write::Stamper;
 
@@ -59,6 +60,7 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
     let extras = Extras {
         key: original.extras().key.clone(),
         ends_key: original.extras().ends_key,
+        job_op: kept_terms(key, original).map(|terms| JobOp::Enqueue(terms).into()),
         ..Extras::default()
     };
     let action = GroupAction::DeadLetter {
@@ -75,6 +77,16 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
         }),
         ..stamped
     }
+}
+
+/// Returns the terms that a queue needs to redrive a job of which only the dead letter is left.
+fn kept_terms(key: &Key, original: &Record) -> Option<Terms> {
+    let terms = original.extras().terms()?;
+    (key.is_queue() && DeliveryTerms::of(original) != DeliveryTerms::NONE).then(|| Terms {
+        priority: terms.priority,
+        max_deliveries: terms.max_deliveries,
+        ..Terms::default()
+    })
 }
 
 /// Gives a dead letter all that [`restored`] needs to return exactly the original. That needs log format 4.

@@ -259,7 +259,7 @@ impl Feed {
         }
         loop {
             let (skip, next) = self.look(|group, next| {
-                let is_last = |grant: &Grant| Some(grant.attempt) >= group.definition.max_deliveries();
+                let is_last = |grant: &Grant| Some(grant.attempt) >= group.max_attempts(grant.offset);
                 (
                     group.skips(self.skips).next(),
                     next.first().map(|_| next.iter().any(is_last)),

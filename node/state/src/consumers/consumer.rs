@@ -116,6 +116,7 @@ impl Consumer {
         let dead = self.pending.has_copies().then(|| topics.get(&key.dead_topic()));
         Source {
             name: &key.topic,
+            is_queue: key.is_queue(),
             topic: topics.get(&key.topic).unwrap_or(&UNKNOWN),
             dead: dead.flatten().filter(|dead| self.marks.belong_to(dead)),
         }
@@ -142,6 +143,11 @@ impl Consumer {
     /// Returns how often the message at `offset` was delivered, or 0 if it is not pending.
     pub fn attempts(&self, offset: u64) -> u64 {
         self.pending.get(&offset).map_or(0, |pending| pending.attempts)
+    }
+
+    /// Returns the limit of attempts of the pending job at `offset`: its own, or else the consumer's.
+    pub fn max_attempts(&self, offset: u64) -> Option<u64> {
+        self.pending.max_attempts_of(self.pending.get(&offset)?)
     }
 
     /// Returns the offset of the dead letter that stands for a redriven record.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use wiber_protocol::jobs::JobState;
 
 use super::{job::Fate, room::Room};
-use crate::{Topic, Topics, now::Now};
+use crate::{DeliveryTerms, Topic, Topics, now::Now};
 
 /// What the consumers need of the rest of the state.
 #[derive(Clone, Copy)]
@@ -40,6 +40,8 @@ pub(crate) struct Source<'a> {
     pub topic: &'a Topic,
     /// The dead-letter topic, if pending records have copies there.
     pub dead: Option<&'a Topic>,
+    /// Whether the consumer follows the terms of single jobs.
+    pub is_queue: bool,
 }
 
 impl<'a> Source<'a> {
@@ -59,6 +61,13 @@ impl<'a> Source<'a> {
         } else {
             Fate::Purged
         }
+    }
+
+    pub(crate) fn terms_of(self, offset: u64, copy: Option<u64>) -> DeliveryTerms {
+        let terms = |topic: &Topic, offset| topic.table().filter(|_| self.is_queue)?.terms_of(offset);
+        terms(self.topic, offset)
+            .or_else(|| terms(self.dead?, copy?))
+            .unwrap_or_default()
     }
 
     pub(crate) fn key_of(self, offset: u64, copy: Option<u64>) -> Option<&'a Arc<str>> {

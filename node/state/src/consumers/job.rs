@@ -10,6 +10,8 @@ use std::{
 
 use wiber_protocol::jobs::JobState;
 
+use crate::DeliveryTerms;
+
 /// A job whose member was lost this often goes alone.
 pub(crate) const LOSSES_TO_ISOLATE: u8 = 2;
 
@@ -110,12 +112,14 @@ pub(crate) struct Rare {
     pub error: Option<Arc<str>>,
     /// The offset of the dead letter of a redriven or parked record.
     pub copy: Option<u64>,
+    pub terms: DeliveryTerms,
 }
 
 const NONE: &Rare = &Rare {
     key: None,
     error: None,
     copy: None,
+    terms: DeliveryTerms::NONE,
 };
 
 impl Rare {

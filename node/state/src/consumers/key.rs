@@ -5,6 +5,7 @@ use std::sync::Arc;
 use wiber_protocol::{
     codec::Compact,
     group_op::{MAX_GROUP_BYTES, nats_consumer, nats_group},
+    jobs::QUEUE_GROUP,
     record::MAX_TOPIC_BYTES,
     wire,
 };
@@ -62,6 +63,11 @@ impl Key {
             Kind::Group => self.name.to_string(),
             Kind::Nats => nats_group(&self.name),
         }
+    }
+
+    /// Returns whether this is the group of a queue.
+    pub fn is_queue(&self) -> bool {
+        self.kind == Kind::Group && &*self.name == QUEUE_GROUP
     }
 
     pub fn dead_topic(&self) -> String {

@@ -3,12 +3,12 @@
 //! ```text
 //! table = sweep_offset option · count · { removed offset }* · count · { row }*
 //! row = offset · log_index · clock_ms      each as the difference to the previous row
-//!     · ttl_ms · bytes · 8 × is_light + 2 × life + ends_key · key
+//!     · ttl_ms · bytes · 256 × terms + 8 × is_light + 2 × life + ends_key · key
 //!     | 0 · bytes · key                    a light row with the next offset, and otherwise like the previous one
 //! key = 0 | 1 · text | 2 + n               none, a text, or the text number n of this table
 //! ```
 //!
-//! Only log format 3 has light rows, and only they use the short forms.
+//! Only log format 3 has light rows, and only they use the short forms. Only log format 5 has terms.
 
 use std::collections::HashMap;
 
@@ -16,7 +16,7 @@ use bytes::BytesMut;
 use wiber_protocol::codec::{DecodeError, Reader, put_option, put_optional_text, put_varint, put_varints};
 
 use super::{
-    Table,
+    DeliveryTerms, Table,
     row::{Numbers, key_id, key_number},
 };
 use crate::mutant::{self, Mutant};
@@ -43,7 +43,7 @@ impl Table {
                 put_varints(out, &[0, row.bytes.into()]);
             } else {
                 put_varints(out, &[0, 1, 2].map(|at| numbers[at].wrapping_sub(previous[at])));
-                put_varints(out, &[row.ttl_ms, row.bytes.into(), row.kind().into()]);
+                put_varints(out, &[row.ttl_ms, row.bytes.into(), row.kind()]);
             }
             let repeated = key_id(numbers).filter(|id| row.is_light && self.keys.versions(*id).count() > 1);
             if let Some(number) = repeated
@@ -84,7 +84,7 @@ impl Table {
             if step > 0 {
                 kind = reader.varint("row kind")?;
             }
-            if kind >= 16 {
+            if kind % 256 >= 16 || DeliveryTerms::from_number(kind >> 8).is_none() {
                 return Err(DecodeError::unknown("row kind", kind));
             }
             let key = match reader.varint_u32("row key")? {
@@ -131,6 +131,7 @@ mod tests {
                     ends_key: offset == 700,
                     life: Life::Plain,
                     is_light: offset >= light_from,
+                    terms: DeliveryTerms::NONE,
                 });
             }
             table.put(&mut saved, true);
@@ -158,6 +159,7 @@ mod tests {
                 ends_key: false,
                 life,
                 is_light: false,
+                terms: DeliveryTerms::NONE,
             });
         }
         table.put(&mut saved, false);

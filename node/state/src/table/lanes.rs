@@ -5,7 +5,7 @@ use std::{hash::BuildHasher as _, sync::Arc};
 use hashbrown::{DefaultHashBuilder, HashTable};
 use wiber_protocol::lanes::lane_of;
 
-use super::{Row, Table, Versions};
+use super::{Row, Table, Versions, priorities::ByPriority};
 
 /// There are several hash tables, so that growing one takes only a moment.
 const TABLES: usize = 32;
@@ -18,6 +18,7 @@ pub(super) struct LaneIndex {
     end: u64,
     hasher: DefaultHashBuilder,
     tables: [HashTable<(Arc<str>, Versions)>; TABLES],
+    pub priorities: ByPriority,
 }
 
 impl LaneIndex {
@@ -35,14 +36,13 @@ impl LaneIndex {
     fn add(&mut self, row: Row<'_>) {
         let lane = lane_of(row.key(), self.parts);
         let (hash, at) = self.place(lane);
+        if row.terms.priority != 0 {
+            self.priorities.add(lane, row);
+        }
         if let Some((_, offsets)) = self.tables[at].find_mut(hash, |(name, _)| **name == *lane) {
             return offsets.push(row.offset);
         }
-        let name = row
-            .key
-            .filter(|key| ***key == *lane)
-            .map_or_else(|| lane.into(), Arc::clone);
-        let new = (name, Versions::of(row.offset));
+        let new = (row.share(lane), Versions::of(row.offset));
         self.tables[at].insert_unique(hash, new, |(name, _)| self.hasher.hash_one(&**name));
     }
 
@@ -52,6 +52,7 @@ impl LaneIndex {
         }
         let lane = lane_of(row.key(), self.parts);
         let (hash, at) = self.place(lane);
+        self.priorities.remove(lane, row);
         let table = &mut self.tables[at];
         if let Ok(mut entry) = table.find_entry(hash, |(name, _)| **name == *lane)
             && !entry.get_mut().1.remove(row.offset)
@@ -67,7 +68,11 @@ impl LaneIndex {
 impl Table {
     /// Returns the rows of a lane, as far as [`Self::index_lanes`] has come.
     pub(crate) fn of_lane(&self, parts: u64, lane: &str) -> Option<&Versions> {
-        self.lanes.iter().find(|index| index.parts == parts)?.get(lane)
+        self.lane_index(parts)?.get(lane)
+    }
+
+    pub(super) fn lane_index(&self, parts: u64) -> Option<&LaneIndex> {
+        self.lanes.iter().find(|index| index.parts == parts)
     }
 
     /// Makes the index for lanes of so many `parts` reach the offset `end`. No later row may get a lower offset.
@@ -80,6 +85,7 @@ impl Table {
                 end: 0,
                 hasher: DefaultHashBuilder::default(),
                 tables: Default::default(),
+                priorities: ByPriority::default(),
             }),
         };
         for row in self.starting_at(index.end).take_while(|row| row.offset < end) {

@@ -4,9 +4,12 @@ use std::sync::Arc;
 
 use wiber_protocol::stream_op::Life;
 
-use super::keys::{KeyId, Keys};
+use super::{
+    DeliveryTerms,
+    keys::{KeyId, Keys},
+};
 
-/// A tracked record: a stored record that has a key or a time to live.
+/// A tracked record: a stored record that has a key, a time to live or [`DeliveryTerms`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Row<'a> {
     pub offset: u64,
@@ -24,6 +27,7 @@ pub struct Row<'a> {
     /// Whether it is a stream's message with a subject and no time to live, from log format 3 on, or a record of a topic with
     /// `retention: done` without one. The limit of tracked records counts only the keys of such rows.
     pub is_light: bool,
+    pub terms: DeliveryTerms,
 }
 
 /// The offset, the log index, the clock, the time to live, the size, [`Row::kind`], and the key's id plus 1 or else 0.
@@ -44,8 +48,16 @@ impl<'a> Row<'a> {
             .map_or(0, |key| key.len() as u64)
     }
 
-    pub(super) fn kind(&self) -> u8 {
-        u8::from(self.is_light) << 3 | (self.life as u8) << 1 | u8::from(self.ends_key)
+    /// Returns `name` without a copy if it is the row's key.
+    pub(super) fn share(&self, name: &str) -> Arc<str> {
+        self.key
+            .filter(|key| ***key == *name)
+            .map_or_else(|| name.into(), Arc::clone)
+    }
+
+    pub(super) fn kind(&self) -> u64 {
+        let flags = u8::from(self.is_light) << 3 | (self.life as u8) << 1 | u8::from(self.ends_key);
+        self.terms.number() << 8 | u64::from(flags)
     }
 
     pub(super) fn numbers(&self, key: Option<KeyId>) -> Numbers {
@@ -55,7 +67,7 @@ impl<'a> Row<'a> {
             self.clock_ms,
             self.ttl_ms,
             self.bytes.into(),
-            self.kind().into(),
+            self.kind(),
             key_number(key),
         ]
     }
@@ -72,7 +84,8 @@ impl<'a> Row<'a> {
             key: key_id(numbers).map(|id| keys.name(id)),
             ends_key: kind & 1 == 1,
             life: Life::ALL[(kind >> 1 & 3) as usize],
-            is_light: kind >> 3 == 1,
+            is_light: kind >> 3 & 1 == 1,
+            terms: DeliveryTerms::from_number(kind >> 8).unwrap_or_default(),
         }
     }
 }

@@ -9,6 +9,8 @@ const ENTRIES: u64 = 1_200;
 fn run(seed: u64) -> Result<(), Violation> {
     let mut log = if seed.is_multiple_of(2) {
         RandomLog::new(seed)
+    } else if seed % 4 == 3 {
+        RandomLog::of_queue(seed)
     } else {
         RandomLog::of_jobs(seed)
     };

@@ -31,20 +31,17 @@ const MOST_ENTRIES: u64 = 20_000;
 /// The token, the delivery and the deadline of each job that a member holds, by offset.
 type Held = BTreeMap<u64, (u64, u64, u64)>;
 
-fn group_key() -> Key {
-    Key::group("S", "c")
-}
-
 /// It changes when the group is deleted, which a sweep can do some entries after the request.
-fn group_id(state: &State) -> Option<u64> {
-    state.consumers.get(&group_key()).map(|group| group.id)
+fn group_id(log: &RandomLog) -> Option<u64> {
+    log.state.consumers.get(&log.group).map(|group| group.id)
 }
 
-fn held(state: &State) -> Held {
-    let Some(group) = state.consumers.get(&group_key()) else {
+fn held(log: &RandomLog) -> Held {
+    let state = &log.state;
+    let Some(group) = state.consumers.get(&log.group) else {
         return Held::new();
     };
-    let pending = group.report(&group_key(), &state.topics, state.clock_ms).pending;
+    let pending = group.report(&log.group, &state.topics, state.clock_ms).pending;
     let deadline = |offset| {
         let range = pending.iter().find(|range| range.offsets.contains(offset));
         state.clock_ms + range.unwrap().remaining_ms
@@ -80,11 +77,11 @@ fn make_faults(log: &mut RandomLog, entries: u64) -> Result<(), String> {
     for _ in 0..SWITCH {
         log.step();
     }
-    let mut before = held(&log.state);
+    let mut before = held(log);
     for _ in 0..entries {
-        let (id, change) = (group_id(&log.state), log.next_change());
+        let (id, change) = (group_id(log), log.next_change());
         log.apply(&change);
-        let after = held(&log.state);
+        let after = held(log);
         let records = if let Change::Records(batch) = &change {
             &batch.records[..]
         } else {
@@ -95,7 +92,7 @@ fn make_faults(log: &mut RandomLog, entries: u64) -> Result<(), String> {
                 .get(&offset)
                 .is_some_and(|now| (now.0, now.1) == (token, delivery));
             let has_cause = due_ms <= log.state.clock_ms
-                || group_id(&log.state) != id
+                || group_id(log) != id
                 || records.iter().any(|record| may_take(record, offset, token));
             if !is_kept && !has_cause {
                 return Err(format!("offset {offset} is taken from its worker by {records:?}"));
@@ -333,14 +330,18 @@ impl Calm {
 }
 
 fn run(seed: u64) -> Result<(), String> {
-    let mut log = RandomLog::of_jobs(seed);
+    let mut log = if seed % 3 == 2 {
+        RandomLog::of_queue(seed)
+    } else {
+        RandomLog::of_jobs(seed)
+    };
     let entries = log.below(600);
     make_faults(&mut log, entries)?;
     let has_acks = |of: &Consumer| of.definition.ack_policy != AckPolicy::None;
     let (worker, key) = match seed % 4 {
         0 if log.state.consumers.nats("S", "c").is_some_and(has_acks) => (Worker::Nats, Key::nats("S", "c")),
-        1 => (Worker::Pulling, group_key()),
-        _ => (Worker::Member, group_key()),
+        1 => (Worker::Pulling, log.group.clone()),
+        _ => (Worker::Member, log.group.clone()),
     };
     let now_ms = log.state.clock_ms;
     Calm {

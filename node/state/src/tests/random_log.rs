@@ -5,6 +5,8 @@ mod jobs;
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp, GroupSettings},
     ids::LogId,
+    job_op::{JobOp, Terms},
+    jobs::QUEUE_GROUP,
     jobs::{DeferScope, QueueChanges},
     pattern::Pattern,
     record::{Batch, Delay, Extras, Record},
@@ -34,6 +36,8 @@ pub(super) struct RandomLog {
     newest_format: u32,
     /// The number of lanes in a log that is mostly about jobs. 0 in any other.
     lanes: u64,
+    /// The group that such a log is about.
+    pub group: Key,
 }
 
 pub(super) fn record(topic: &str, set: impl FnOnce(&mut Extras)) -> Record {
@@ -45,6 +49,16 @@ pub(super) fn record(topic: &str, set: impl FnOnce(&mut Extras)) -> Record {
         extras: extras.boxed(),
         ..Record::default()
     }
+}
+
+/// Returns the `job_op` of a job with these options, if it needs one.
+pub(super) fn terms(priority: i8, max_deliveries: Option<u64>) -> Option<Box<JobOp>> {
+    let terms = Terms {
+        priority,
+        max_deliveries,
+        ..Terms::default()
+    };
+    (terms != Terms::default()).then(|| JobOp::Enqueue(terms).into())
 }
 
 pub(super) fn work(key: &Key, action: WorkAction) -> Record {
@@ -76,6 +90,7 @@ impl RandomLog {
             downtime_ms: 0,
             newest_format: u32::MAX,
             lanes: 0,
+            group: Key::group("S", "c"),
         }
     }
 
@@ -84,6 +99,19 @@ impl RandomLog {
         let mut log = Self::new(seed);
         log.lanes = log.pick([1, 3, 20]).unwrap();
         log
+    }
+
+    /// Like [`Self::of_jobs`], for a queue. From log format 5 on, its jobs have priorities and their own limits of attempts.
+    pub(super) fn of_queue(seed: u64) -> Self {
+        Self {
+            group: Key::group("S", QUEUE_GROUP),
+            ..Self::of_jobs(seed)
+        }
+    }
+
+    /// Returns the group with one of [`NAMES`]. The first name stands for that of [`Self::group`].
+    fn group_named(&self, topic: &str, name: &str) -> Key {
+        Key::group(topic, if name == NAMES[0] { &self.group.name } else { name })
     }
 
     /// Keeps the log from switching beyond this format, which is 4 or later.
@@ -142,7 +170,7 @@ impl RandomLog {
         self.one_in(count).then(|| 1 + self.below(most))
     }
 
-    fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
+    pub(super) fn pick<T>(&mut self, items: impl IntoIterator<Item = T>) -> Option<T> {
         let mut items: Vec<_> = items.into_iter().collect();
         let at = usize::try_from(self.below(items.len() as u64)).unwrap();
         (at < items.len()).then(|| items.swap_remove(at))
@@ -251,7 +279,7 @@ impl RandomLog {
     /// Returns a request that log format 4 has added.
     fn steering(&mut self, topic: &str) -> Option<Record> {
         let name = self.pick(NAMES)?;
-        let key = self.pick([Key::group(topic, name), Key::nats(topic, name)])?;
+        let key = self.pick([self.group_named(topic, name), Key::nats(topic, name)])?;
         let offsets = vec![self.offset(topic), self.offset(topic)];
         let action = match self.below(13) {
             11 => WorkAction::Dismiss {
@@ -599,8 +627,8 @@ impl RandomLog {
     fn dead_letter(&mut self, topic: &str) -> Option<Record> {
         let name = self.pick(NAMES)?;
         let key = self.pick([
-            Key::group(topic, name),
-            Key::group(topic, name),
+            self.group_named(topic, name),
+            self.group_named(topic, name),
             Key::nats(topic, name),
         ])?;
         let consumer = self
@@ -644,6 +672,11 @@ impl RandomLog {
             }),
             ..record(&key.dead_topic(), |extras| {
                 extras.key = row.and_then(|row| row.key()).map(Into::into);
+                let own = row
+                    .filter(|_| key.is_queue())
+                    .map(|row| row.terms)
+                    .unwrap_or_default();
+                extras.job_op = terms(own.priority, own.max_attempts.map(|max| max.get().into()));
             })
         })
     }

@@ -3,7 +3,7 @@
 use wiber_protocol::{record::Record, settings::TopicPolicy, topic_op::Discard};
 
 use super::{DEFAULT_SETTINGS, Span, Topic, Work, push_tightly};
-use crate::{Invariant, Row, Table, extent::Run, mutant};
+use crate::{DeliveryTerms, Invariant, Row, Table, extent::Run, mutant};
 
 /// A span covers at most this fraction of a bound. So a bound is exact to a thousandth, and needs about a thousand
 /// spans however large the topic is.
@@ -132,6 +132,7 @@ impl Topic {
             bytes,
             key: extras.key.as_deref().map(Into::into).as_ref(),
             is_light: arrival.is_light,
+            terms: DeliveryTerms::of(record),
             ends_key: extras.ends_key,
             life: extras.timing().map(|timing| timing.life).unwrap_or_default(),
         });

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use wiber_protocol::{record::Record, stream_op::Life};
 
 use super::Topic;
-use crate::{Row, Table};
+use crate::{DeliveryTerms, Row, Table};
 
 impl Topic {
     /// Returns whether the records also age while the cluster has no leader.
@@ -41,6 +41,7 @@ impl Topic {
     pub(crate) fn tracks(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
             || self.deletes_done()
+            || DeliveryTerms::of(record) != DeliveryTerms::NONE
             || (is_unsure && self.ages_by_cluster_time())
             || self.table().is_some_and(Table::has_lasting)
     }

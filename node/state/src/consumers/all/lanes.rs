@@ -5,10 +5,12 @@ use std::{
     sync::Arc,
 };
 
+use wiber_protocol::{jobs::QUEUE_GROUP, record::Record};
+
 use super::{Consumers, summary::WITH_LANES};
 use crate::{
-    Topics,
-    consumers::{consumer::Consumer, key::Key, parts::backlog::plan_steps},
+    DeliveryTerms, Topics,
+    consumers::{consumer::Consumer, context::Env, key::Key, parts::backlog::plan_steps},
     now::Now,
 };
 
@@ -24,6 +26,20 @@ impl Consumers {
         let later = self.summary.sets[WITH_LANES].range(Key::group(topic.clone(), "")..);
         let keys = later.take_while(move |key| key.topic == *topic);
         keys.filter_map(|key| Some((key, self.get(key)?)))
+    }
+
+    /// Prepares a queue for its first priority. Call it before `record` is stored.
+    pub(crate) fn expect_priority(&mut self, record: &Record, env: Env<'_>) {
+        if DeliveryTerms::of(record).priority == 0 {
+            return;
+        }
+        let key = Key::group(record.topic.clone(), QUEUE_GROUP);
+        if self
+            .get(&key)
+            .is_some_and(|queue| !queue.backlog.has_priorities())
+        {
+            self.edit_and_dispatch(&key, env, |queue, context| queue.begin_priorities(context.source));
+        }
     }
 
     /// Builds the topics' indexes of lanes, which are not saved.

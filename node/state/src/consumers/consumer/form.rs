@@ -6,11 +6,12 @@
 //! base    = definition · id · revision · created_us · newest_below · next · delivered (2) · ack_floor (2)
 //!         · redeliveries · exhausted · active_ms · count · { node bytes · missed turns }*
 //!         · delivered_us option · acknowledged_us option · count · { offset · attempts · sequence · due_ms }*
-//! rest    = { place · failure + 8 × fate · delivery · holder · losses · key option · error option · copy option } for each pending
+//! rest    = { place · failure + 8 × fate + 32 × has_terms · delivery · holder · losses · key option · error option · copy option
+//!           · [terms] } for each pending
 //!         · locks
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
 //!         · wake_ms option · has_capacity + is_idle + 4 × has_more + 8 × is_format_5 · count · { skip (3) }* · events · resets · count · { kept offset }*
-//!         · history · [more] · [jobs that run out of turn   (log format 5)]
+//!         · history · [more] · [jobs that run out of turn · starts of the locks   (log format 5)]
 //! more    = inherited dead letters · counts of the ledger · cancelled jobs · letters · deferral · missed jobs
 //!         · settings of lanes · dismissal · counts of the locks · lanes   (log format 4)
 //! ```
@@ -164,6 +165,7 @@ impl Consumer {
         }
         if is_format_5 {
             self.backlog.put_out_of_turn(out);
+            self.backlog.put_starts(out);
         }
     }
 
@@ -187,6 +189,7 @@ impl Consumer {
         if flags >= IS_FORMAT_5 {
             self.set_era(Era::Format5);
             self.backlog.read_out_of_turn(reader)?;
+            self.backlog.read_starts(reader)?;
         }
         Ok(())
     }

@@ -13,16 +13,19 @@ use wiber_protocol::{
 };
 
 use super::Consumer;
-use crate::consumers::{
-    compat::Era,
-    context::{Context, Source},
-    job::{LaneId, Pending, Place, Rare},
-    parts::{
-        holders::Held,
-        observers::{Seen, history::Step},
-        pending::Wait,
+use crate::{
+    DeliveryTerms,
+    consumers::{
+        compat::Era,
+        context::{Context, Source},
+        job::{LaneId, Pending, Place, Rare},
+        parts::{
+            holders::Held,
+            observers::{Seen, history::Step},
+            pending::Wait,
+        },
+        transition::Transition,
     },
-    transition::Transition,
 };
 
 /// A counted delivery of one message.
@@ -87,7 +90,13 @@ impl Consumer {
         };
         let transition = self.next_delivery(offset, holder, context.now_ms);
         self.tell_observers(offset, transition, context);
-        let grant = self.begin_attempt(offset, lane, transition, (context.now_ms, context.log_index));
+        let terms = context.source.terms_of(offset, None);
+        let grant = self.begin_attempt(
+            offset,
+            (lane, terms),
+            transition,
+            (context.now_ms, context.log_index),
+        );
         if (self.pending.get(&offset)).is_some_and(|job| job.key.is_none() && job.copy.is_none())
             && let Some(key) = self.backlog.lock_delivered(offset, context.source)
         {
@@ -111,11 +120,16 @@ impl Consumer {
 
     /// Like [`Self::deliver`], for a consumer that lives outside the log. It has no locks and no history.
     pub fn grant(&mut self, offset: u64, now_ms: u64) -> Grant {
-        self.begin_attempt(offset, 0, self.next_delivery(offset, 0, now_ms), (now_ms, 0))
+        let delivered = self.next_delivery(offset, 0, now_ms);
+        self.begin_attempt(offset, (0, DeliveryTerms::NONE), delivered, (now_ms, 0))
     }
 
     /// Makes a job pending from attempt 1, because it is redriven. Its dead letter `copy` stands in if its record is deleted.
     pub(crate) fn requeue(&mut self, offset: u64, copy: Option<u64>, context: &Context<'_>) {
+        let terms = context.source.terms_of(offset, copy);
+        if terms.priority != 0 && !self.backlog.has_priorities() {
+            self.begin_priorities(context.source);
+        }
         // A parked job has kept its lock.
         let key = self.take(offset).and_then(|parked| parked.rare?.key);
         let own = key.as_ref().or_else(|| context.source.key_of(offset, copy));
@@ -126,6 +140,7 @@ impl Consumer {
                 key,
                 error: None,
                 copy,
+                terms,
             }
             .boxed(),
             ..Pending::default()
@@ -255,7 +270,7 @@ impl Consumer {
     fn begin_attempt(
         &mut self,
         offset: u64,
-        lane: LaneId,
+        (lane, terms): (LaneId, DeliveryTerms),
         delivered: Transition<'_>,
         (now_ms, log_index): (u64, u64),
     ) -> Grant {
@@ -263,6 +278,11 @@ impl Consumer {
         let mut job = self.take(offset).unwrap_or_else(|| Pending {
             sequence,
             lane,
+            rare: Rare {
+                terms,
+                ..Rare::default()
+            }
+            .boxed(),
             ..Pending::default()
         });
         delivered.change(&mut job);
@@ -405,6 +425,10 @@ impl Consumer {
     pub(crate) fn configure_lanes(&mut self, has_new_filter: bool, source: Source<'_>) {
         self.backlog
             .configure_lanes(has_new_filter, &self.pending, source);
+    }
+
+    pub(crate) fn begin_priorities(&mut self, source: Source<'_>) {
+        self.backlog.begin_priorities(&self.pending, source);
     }
 
     /// After a change of the lanes, moves the pending jobs into the new ones, as far as `steps` allow.

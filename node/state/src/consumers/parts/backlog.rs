@@ -4,12 +4,13 @@
 //! *search* stands, and those that the search has passed for one of two reasons:
 //!
 //! - Their key is locked. The lock notes where the key's records begin (`order.rs`).
-//! - The consumer has lanes or limits. Each lane notes where its records begin (`sorting.rs`).
+//! - The consumer has lanes, limits or priorities. Each lane notes where its records begin (`sorting.rs`).
 //!
 //! `plan.rs` finds the next jobs without lanes, and `picking.rs` with them.
 
 mod ahead;
 mod counting;
+mod cursors;
 mod form;
 mod lane;
 mod lanes;
@@ -18,6 +19,7 @@ mod locks;
 mod order;
 mod picking;
 mod plan;
+mod priorities;
 mod rotation;
 mod skips;
 mod sorting;
@@ -39,6 +41,7 @@ pub(crate) use self::{listing::Standing, picking::Pick};
 use crate::{
     consumers::{compat::Era, context::Source, key::Kind, selector::Selector},
     mutant::{self, Mutant},
+    table::rank_of,
 };
 
 /// One search visits at most this many records, so that it holds the lock of the state only briefly.
@@ -64,7 +67,7 @@ pub(crate) struct Backlog {
     /// The jobs that run beside others of their keys, because they began before the order was turned on. They are listed in the
     /// queues of their keys. Such a key's lock has no owner until the last of them stops.
     out_of_turn: BTreeSet<u64>,
-    /// `None` without lanes and limits.
+    /// `None` without lanes, limits and priorities.
     lanes: Option<Box<Lanes>>,
     /// They stay while the consumer has no lanes.
     special_lanes: Special,
@@ -206,7 +209,11 @@ impl Backlog {
 
     /// Returns whether the search, its lane or the lock of its key has yet to come to a stored record, cancelled or not.
     pub(crate) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
-        let passed_from = || self.locks.passed_from(source.key_of(offset, None)?);
+        let passed_from = || {
+            let lock = self.locks.get(source.key_of(offset, None)?)?;
+            lock.has_passed
+                .then(|| lock.starts()[rank_of(self.priority_of(offset, source))])
+        };
         offset >= self.position(source)
             || (self.locks.passed_count() > 0 && passed_from().is_some_and(|from| offset >= from))
             || self.waits_in_lane(offset, source)

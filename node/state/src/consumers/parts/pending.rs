@@ -13,7 +13,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Invariant,
+    DeliveryTerms, Invariant,
     consumers::{
         compat::Era,
         job::{Failure, Fate, Pending, Place, Rare},
@@ -154,9 +154,17 @@ impl PendingJobs {
         self.all.get(&offset)?.copy
     }
 
+    pub(crate) fn max_attempts_of(&self, job: &Pending) -> Option<u64> {
+        job.terms
+            .max_attempts
+            .map(|own| own.get().into())
+            .or(self.max_attempts)
+    }
+
     /// Returns whether a job must have no further attempt.
     pub(crate) fn is_exhausted(&self, job: &Pending) -> bool {
-        job.failure == Some(Failure::Rejected) || self.max_attempts.is_some_and(|max| job.attempts >= max)
+        job.failure == Some(Failure::Rejected)
+            || self.max_attempts_of(job).is_some_and(|max| job.attempts >= max)
     }
 
     /// Returns the jobs that are exhausted by only one of the present and a `new` maximum of attempts.
@@ -164,6 +172,7 @@ impl PendingJobs {
         let [new, old] = [new, self.max_attempts].map(|max| max.unwrap_or(u64::MAX));
         let all = self.all.iter().take(if new == old { 0 } else { usize::MAX });
         all.filter(move |(_, job)| (new.min(old)..new.max(old)).contains(&job.attempts))
+            .filter(|(_, job)| job.terms.max_attempts.is_none())
             .map(|(offset, _)| *offset)
     }
 
@@ -271,6 +280,8 @@ const FAILURES: [Option<Failure>; 6] = [
     Some(Failure::Deferred),
 ];
 const FATES: [Option<Fate>; 4] = [None, Some(Fate::Cancelled), Some(Fate::Purged), Some(Fate::Lost)];
+/// Added to the failure and the fate of a job whose terms follow.
+const HAS_TERMS: u8 = 32;
 
 /// The encoding. Log format 2 has only the *base* of each job.
 impl PendingJobs {
@@ -283,10 +294,15 @@ impl PendingJobs {
 
     pub(crate) fn put_rest(&self, out: &mut BytesMut) {
         for job in self.all.values() {
+            let has_terms = job.terms != DeliveryTerms::NONE;
             let failure = job.failure.map_or(0, |failure| failure as u64 + 1)
-                + 8 * job.fate.map_or(0, |fate| fate as u64 + 1);
+                + 8 * job.fate.map_or(0, |fate| fate as u64 + 1)
+                + u64::from(HAS_TERMS * u8::from(has_terms));
             put!(out, job.place, failure, job.delivery, job.holder);
             put!(out, job.losses, job.key, job.error, job.copy);
+            if has_terms {
+                put!(out, job.terms.number());
+            }
         }
     }
 
@@ -311,7 +327,7 @@ impl PendingJobs {
             let (place, both) = (reader.get("place")?, reader.u8("failure")?);
             let known = FAILURES
                 .get(usize::from(both % 8))
-                .zip(FATES.get(usize::from(both / 8)));
+                .zip(FATES.get(usize::from((both & !HAS_TERMS) / 8)));
             let (&failure, &fate) = known.ok_or(DecodeError::unknown("failure", both))?;
             let mut job = Pending {
                 place,
@@ -324,6 +340,12 @@ impl PendingJobs {
                     key: reader.get("locked key")?,
                     error: reader.get("worker's error")?,
                     copy: reader.option("dead letter")?,
+                    terms: if both & HAS_TERMS == 0 {
+                        DeliveryTerms::NONE
+                    } else {
+                        let number = reader.varint("terms")?;
+                        DeliveryTerms::from_number(number).ok_or(DecodeError::unknown("terms", number))?
+                    },
                 }
                 .boxed(),
                 ..base

@@ -2,7 +2,7 @@
 //!
 //! A job comes by one of three ways, and a pause or a deferral stops them all:
 //!
-//! - Without lanes and limits, one [`Plan`] has all jobs: the due retries, and then those of the backlog.
+//! - Without lanes, limits and priorities, one [`Plan`] has all jobs: the due retries, and then those of the backlog.
 //! - With them, the lanes pick one job at a time, because each delivery changes whose turn it is.
 //! - A job that has crashed its workers is *isolated*. It goes only to a holder that asks for such a job, and keeps to the limits.
 

@@ -11,7 +11,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    GroupState, Offsets, Topics,
+    GroupState, Offsets, Table, Topics,
     consumers::{
         compat::Era,
         consumer::Consumer,
@@ -86,6 +86,10 @@ impl Consumer {
             self.marks = Marks::inheriting(dead);
         }
         self.open_ledger(key, topics);
+        if key.is_queue() && topics.table(&key.topic).is_some_and(Table::has_priorities) {
+            self.begin_priorities(self.source(key, topics));
+            self.backlog.flush_lanes();
+        }
     }
 
     /// Converts a group of log format 1 or 2. Its delivered records are treated as after the loss of their node.

@@ -53,7 +53,7 @@ impl Consumer {
                 due_ms: context.now_ms + self.crash_delay_ms(offset),
                 is_isolated: is_pull
                     && attempts >= PULL_ATTEMPTS_TO_ISOLATE
-                    && Some(attempts + 1) == self.definition.max_deliveries(),
+                    && Some(attempts + 1) == self.max_attempts(offset),
             };
             self.pass(offset, timed_out, context);
             if extends && !self.era.spares_neighbours() {

@@ -11,12 +11,12 @@ use wiber_protocol::{
     work_op::{Joiner, Parting, Receipt, Verdict, WorkAction},
 };
 
-use super::{RandomLog, record, stream, work};
+use super::{RandomLog, record, stream, terms, work};
 use crate::Key;
 
 impl RandomLog {
     pub(super) fn records_of_jobs(&mut self) -> Vec<Record> {
-        let key = Key::group("S", "c");
+        let key = self.group.clone();
         let record = match self.below(100) {
             0..16 => Some(self.job()),
             16..22 => Some(self.settings(&key)),
@@ -44,7 +44,12 @@ impl RandomLog {
 
     fn job(&mut self) -> Record {
         let key = (!self.one_in(8)).then(|| self.job_key());
-        record("S", |extras| extras.key = key)
+        record("S", |extras| {
+            extras.key = key;
+            if self.group.is_queue() && self.state.log_format() >= 5 {
+                extras.job_op = terms(self.pick([-2, -1, 0, 0, 1, 2]).unwrap(), self.sometimes(4, 6));
+            }
+        })
     }
 
     fn settings(&mut self, key: &Key) -> Record {
@@ -161,7 +166,7 @@ impl RandomLog {
     }
 
     fn seek(&mut self) -> Option<Record> {
-        let (group, next_offset) = ("c".into(), self.offset("S"));
+        let (group, next_offset) = (self.group.listed_name(), self.offset("S"));
         let action = self.pick([
             GroupAction::Seek { next_offset },
             GroupAction::Ack {

@@ -1,9 +1,10 @@
 //! Counts the jobs that wait in lanes. A deletion tells no lane, so the topic's index says what is left of a backlog.
 
-use std::iter::successors;
-
-use super::{Backlog, lane::Lane};
-use crate::consumers::{context::Source, job::LaneId};
+use super::{Backlog, cursors::Cursor, lane::Lane};
+use crate::{
+    consumers::{context::Source, job::LaneId},
+    table::Subset,
+};
 
 /// With more lanes, a deleted job counts as waiting until the next review.
 const MOST_COUNTED_LANES: usize = 8_192;
@@ -16,8 +17,9 @@ impl Backlog {
     pub(super) fn is_in_backlog<'a>(&self, offset: u64, source: Source<'a>) -> (bool, Option<&'a str>) {
         let row = source.topic.table().and_then(|table| table.get(offset));
         let (key, size) = self.selector(source.name).visit(source.topic, offset, row);
+        let priority = self.priority_of(offset, source);
         (
-            size.is_some() && offset >= self.lanes().sorting.reached_earlier(key),
+            size.is_some() && offset >= self.lanes().sorting.reached_earlier(key, priority),
             key,
         )
     }
@@ -35,31 +37,39 @@ impl Backlog {
 
     /// Counts the backlog of a lane without the deleted records.
     pub(super) fn stored_backlog(&self, lane: &Lane, visits: &mut u64, source: Source<'_>) -> u64 {
-        if lane.backlog == 0 {
+        let waiting = lane.backlog.waiting();
+        waiting
+            .map(|(priority, _)| self.stored_jobs(lane, priority, visits, source))
+            .sum()
+    }
+
+    fn stored_jobs(&self, lane: &Lane, priority: i8, visits: &mut u64, source: Source<'_>) -> u64 {
+        let Cursor { from, jobs } = lane.backlog.get(priority);
+        if jobs == 0 {
             return 0;
         }
-        let (parts, end) = (self.lanes().parts, self.lanes().sorted_to(self.next));
-        let mut stored = source.topic.count_in_lane(parts, &lane.name, lane.from..end);
+        let (subset, end) = (
+            Subset::Lane(self.lanes().parts, &lane.name),
+            self.lanes().sorted_to(self.next),
+        );
+        let mut stored = self.count_of(subset, priority, from..end, source);
         if !self.has_plain_backlogs() && stored <= *visits {
             *visits -= stored;
-            let next = |from| source.topic.next_in_lane(parts, &lane.name, from..end);
-            let records = successors(next(lane.from), |offset| next(offset + 1));
-            stored = records
+            stored = self
+                .records_of(subset, priority, from..end, source)
                 .filter(|offset| self.is_in_backlog(*offset, source).0)
                 .count() as u64;
         }
-        stored.min(lane.backlog)
+        stored.min(jobs)
     }
 
-    /// Takes the deleted records out of a lane's backlog, and tells the members.
-    pub(super) fn recount(&mut self, id: LaneId, visits: &mut u64, source: Source<'_>) {
+    /// Takes the deleted records of one priority out of a lane's backlog, and tells the members.
+    pub(super) fn recount(&mut self, id: LaneId, priority: i8, visits: &mut u64, source: Source<'_>) {
         let lane = self.lanes().get(id);
-        let (deleted, from) = (
-            lane.backlog - self.stored_backlog(lane, visits, source),
-            lane.from,
-        );
+        let Cursor { from, jobs } = lane.backlog.get(priority);
+        let deleted = jobs - self.stored_jobs(lane, priority, visits, source);
         if deleted > 0 {
-            self.lanes_mut().shorten(id, deleted, from);
+            self.lanes_mut().shorten(id, priority, deleted, from);
             self.tell_skip(from, source);
         }
     }

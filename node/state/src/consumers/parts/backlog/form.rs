@@ -3,19 +3,30 @@
 //! ```text
 //! locks  = count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
 //! counts = count · { key bytes · passed }*
-//! lanes  = parts · sorting · time · count of turns · window · count · { id · lane }* · { id } for each pending record
+//! lanes  = 0 | 1 + has_priorities · parts · sorting · time · count of turns · window
+//!        · count · { id · lane · [further cursors] }* · { id } for each pending record
+//! starts = [count · { key bytes · offset (5) }*]
 //! ```
+//!
+//! Only a queue with priorities has the pieces in brackets.
 
 use std::sync::Arc;
 
 use bytes::BytesMut;
 use wiber_protocol::{
-    codec::{DecodeError, Reader},
+    codec::{DecodeError, Reader, put_varints},
     put,
     stream_op::ConsumerDefinition,
 };
 
-use super::{Backlog, lane::Lane, lanes::Lanes, locks::Lock, window::Window};
+use super::{
+    Backlog,
+    cursors::Cursors,
+    lane::Lane,
+    lanes::Lanes,
+    locks::{Lock, Starts},
+    window::Window,
+};
 use crate::{
     consumers::{
         compat::Era,
@@ -33,7 +44,8 @@ impl Backlog {
             let earlier = lanes.sorting.earlier.iter().map(|split| split.from.len());
             1 + lanes.len() + earlier.sum::<usize>()
         });
-        64 * (self.lock_count() + lanes)
+        let item_bytes = if self.has_priorities() { 96 } else { 64 };
+        item_bytes * (self.lock_count() + lanes)
             + 8 * (self.cancelled.len() + self.out_of_turn.len())
             + 32 * self.special_lanes.len()
     }
@@ -58,9 +70,38 @@ impl Backlog {
                 is_taken: reader.get("lock")?,
                 has_passed: reader.get("lock")?,
                 passed_count: 0,
+                starts: None,
                 queued: reader.get("lock")?,
             };
             self.locks.put(key, lock);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn put_starts(&self, out: &mut BytesMut) {
+        if self.has_priorities() {
+            let locks = || self.locks.iter().filter(|(_, lock)| lock.starts.is_some());
+            put!(out, locks().count() as u64);
+            for (key, lock) in locks() {
+                put!(out, *key);
+                put_varints(out, &lock.starts());
+            }
+        }
+    }
+
+    /// Call it when the locks and the lanes are read.
+    pub(crate) fn read_starts(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        if self.has_priorities() {
+            for _ in 0..reader.count("starts of locks")? {
+                let (key, mut starts) = (reader.get("locked key")?, Starts::default());
+                for start in &mut starts {
+                    *start = reader.get("start of a lock")?;
+                }
+                if let Some(mut lock) = self.locks.take(&key) {
+                    lock.starts = Some(Box::new(starts));
+                    self.locks.put(key, lock);
+                }
+            }
         }
         Ok(())
     }
@@ -110,7 +151,7 @@ impl Backlog {
     }
 
     pub(crate) fn put_lanes(&self, jobs: &PendingJobs, out: &mut BytesMut) {
-        put!(out, self.lanes.is_some());
+        put!(out, u8::from(self.has_lanes()) + u8::from(self.has_priorities()));
         let Some(lanes) = &self.lanes else { return };
         put!(
             out,
@@ -130,8 +171,7 @@ impl Backlog {
                 out,
                 id,
                 lane.name,
-                lane.from,
-                lane.backlog,
+                lane.backlog.usual,
                 lane.has_rest,
                 lane.free_keys
             );
@@ -144,6 +184,9 @@ impl Backlog {
                 lane.is_above_share
             );
             put!(out, lane.starves_since, lane.last_turn, lane.earlier_turns);
+            if lanes.has_priorities {
+                lane.backlog.put_others(out);
+            }
         }
         for pending in jobs.values() {
             put!(out, pending.lane);
@@ -156,10 +199,16 @@ impl Backlog {
         jobs: &mut PendingJobs,
         reader: &mut Reader,
     ) -> Result<(), DecodeError> {
-        if !reader.flag("has lanes")? {
-            return Ok(());
-        }
-        let mut lanes = Lanes::default();
+        let has_priorities = match reader.u8("has lanes")? {
+            0 => return Ok(()),
+            1 => false,
+            2 => true,
+            other => return Err(DecodeError::unknown("has lanes", other)),
+        };
+        let mut lanes = Lanes {
+            has_priorities,
+            ..Lanes::default()
+        };
         (lanes.parts, lanes.sorting) = reader.get("lanes")?;
         (lanes.turns.time, lanes.turns.count) = reader.get("turns")?;
         lanes.window = reader.get("rate")?;
@@ -169,10 +218,12 @@ impl Backlog {
                 return Err(DecodeError::unknown(what, id));
             }
             lanes.all.resize_with(id as usize, || None);
-            lanes.all.push(Some(Lane {
+            let mut lane = Lane {
                 name: reader.get(what)?,
-                from: reader.get(what)?,
-                backlog: reader.get(what)?,
+                backlog: Cursors {
+                    usual: reader.get(what)?,
+                    others: None,
+                },
                 has_rest: reader.get(what)?,
                 free_keys: reader.get(what)?,
                 window: reader.get(what)?,
@@ -184,7 +235,11 @@ impl Backlog {
                 last_turn: reader.get(what)?,
                 earlier_turns: reader.get(what)?,
                 ..Lane::default()
-            }));
+            };
+            if has_priorities {
+                lane.backlog.read_others(reader)?;
+            }
+            lanes.all.push(Some(lane));
         }
         for offset in jobs.keys().copied().collect::<Vec<_>>() {
             let id: LaneId = reader.get("lane of a job")?;
@@ -217,7 +272,7 @@ impl Backlog {
                 continue;
             };
             lanes.ids.insert(lane.name.clone(), id);
-            lanes.backlog += lane.backlog;
+            lanes.backlog += lane.backlog.jobs();
             lanes.turns.index(id, lane);
         }
         lanes.changed = Vec::new();

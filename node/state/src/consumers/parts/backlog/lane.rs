@@ -1,13 +1,14 @@
 //! One lane: where its backlog begins, what it runs, and what its limits allow.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeSet, VecDeque},
     sync::Arc,
 };
 
 use wiber_protocol::settings::LanePolicy;
 
-use super::{ahead::Ahead, window::Window};
+use super::{ahead::Ahead, cursors::Cursors, window::Window};
 use crate::mutant::{self, Mutant};
 
 /// A round of the virtual clock. All weights up to 16 divide it.
@@ -16,10 +17,7 @@ pub(super) const ROUND: u64 = 720_720;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lane {
     pub name: Arc<str>,
-    /// The lane's jobs from this offset up to the search have had no delivery. It means nothing without a backlog.
-    pub from: u64,
-    /// Their number. After a deletion it is too high for a while, but never too low.
-    pub backlog: u64,
+    pub backlog: Cursors,
     /// Whether this is the lane for the rest, and the search stands at a job for which no lane is free.
     pub has_rest: bool,
     /// The next offsets of the free keys that have passed records. Some may be outdated.
@@ -38,8 +36,8 @@ pub(super) struct Lane {
 
     // The rest follows from the fields above, the pending records and the settings.
     pub settings: Arc<LanePolicy>,
-    /// The pending records whose time has come.
-    pub due: BTreeSet<u64>,
+    /// The pending records whose time has come, each behind its priority.
+    pub due: BTreeSet<(Reverse<i8>, u64)>,
     /// The numbers of all pending records, and of those that are waiting, at a worker, with a holder and retrying.
     pub pending: u32,
     pub waiting: u32,
@@ -52,12 +50,26 @@ pub(super) struct Lane {
 
 impl Lane {
     pub(super) fn has_new_job(&self) -> bool {
-        self.backlog > 0 || self.has_rest || !self.free_keys.is_empty()
+        self.backlog.jobs() > 0 || self.has_rest || !self.free_keys.is_empty()
     }
 
     /// Returns whether a job may start unless a limit forbids it. Only a search can tell for certain.
     pub(super) fn has_job(&self) -> bool {
         self.has_new_job() || !self.due.is_empty()
+    }
+
+    /// Returns the oldest due job with one of these priorities.
+    pub(super) fn first_due(&self, priorities: &[i8]) -> Option<u64> {
+        let first = |priority: &i8| {
+            self.due
+                .range((Reverse(*priority), 0)..=(Reverse(*priority), u64::MAX))
+                .next()
+        };
+        priorities
+            .iter()
+            .filter_map(first)
+            .map(|(_, offset)| *offset)
+            .min()
     }
 
     pub(super) fn is_empty(&self) -> bool {

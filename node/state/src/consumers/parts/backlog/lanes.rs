@@ -1,9 +1,10 @@
-//! The lanes of a consumer, and their settings. A consumer with only `max_running` or a rate is one lane, and one without any
-//! of these settings has none.
+//! The lanes of a consumer, and their settings. A consumer with only `max_running`, a rate or priorities is one lane, and one
+//! without any of these has none.
 //!
 //! A lane exists while it has jobs or remembers a delivery for its rate, so keys that come and go leave nothing behind.
 
 use std::{
+    cmp::Reverse,
     collections::{BTreeMap, BTreeSet},
     sync::Arc,
 };
@@ -33,6 +34,8 @@ fn most_lanes() -> usize {
 pub(super) struct Lanes {
     /// The number of a key's parts that name its lane.
     pub parts: u64,
+    /// See `priorities.rs`.
+    pub has_priorities: bool,
     pub all: Vec<Option<Lane>>,
     pub sorting: Sorting,
     pub turns: Turns,
@@ -45,7 +48,7 @@ pub(super) struct Lanes {
     /// The settings in effect for most lanes, and for the others.
     pub usual: Arc<LanePolicy>,
     pub special: BTreeMap<Arc<str>, Arc<LanePolicy>>,
-    /// The sum of [`Lane::backlog`].
+    /// The number of jobs in all backlogs.
     pub backlog: u64,
     /// The lanes that the current change has touched. [`Self::flush`] moves them to their spots.
     pub changed: Vec<LaneId>,
@@ -193,9 +196,10 @@ impl Lanes {
                 *sum - u32::from(counts)
             };
         }
+        let due = (Reverse(pending.terms.priority), offset);
         match (pending.place, adds) {
-            (Place::Due, true) => _ = lane.due.insert(offset),
-            (Place::Due, false) => _ = lane.due.remove(&offset),
+            (Place::Due, true) => _ = lane.due.insert(due),
+            (Place::Due, false) => _ = lane.due.remove(&due),
             _ => {}
         }
     }

@@ -5,7 +5,11 @@ use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
 use crate::{
     Topic, Versions, mutant,
     paged::{Paged, PagedSet, Sought},
+    table::PRIORITIES,
 };
+
+/// An offset for each of [`PRIORITIES`].
+pub(super) type Starts = [u64; PRIORITIES.len()];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lock {
@@ -19,6 +23,15 @@ pub(super) struct Lock {
     pub passed_count: u32,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
+    /// With priorities, some records behind `from` may have had their deliveries. See [`Self::starts`].
+    pub starts: Option<Box<Starts>>,
+}
+
+impl Lock {
+    /// Returns where the undelivered records of each priority begin, if the search has passed any.
+    pub(super) fn starts(&self) -> Starts {
+        self.starts.as_deref().copied().unwrap_or([self.from; _])
+    }
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

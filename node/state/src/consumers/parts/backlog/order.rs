@@ -6,10 +6,14 @@
 
 use std::{
     collections::{BTreeMap, BTreeSet},
+    ops::Range,
     sync::Arc,
 };
 
-use super::{Backlog, locks::Lock};
+use super::{
+    Backlog,
+    locks::{Lock, Starts},
+};
 use crate::{
     Invariant,
     consumers::{
@@ -18,46 +22,94 @@ use crate::{
     },
     mutant::{self, Mutant},
     paged::Paged,
+    table::{PRIORITIES, Subset, rank_of},
 };
 
 /// With more keys that have passed records, a deleted one of these counts as waiting until its key goes on.
 const MOST_COUNTED_KEYS: usize = 8_192;
 
 impl Backlog {
-    /// Returns the first record of `key` from the offset `from` on that the search has passed, and that is not cancelled.
+    /// Returns [`Lock::starts`] of a key whose lock has this `from`.
+    fn starts_of(&self, key: &str, from: u64) -> Starts {
+        let lock = self.has_priorities().then(|| self.locks.get(key)).flatten();
+        lock.map_or([from; _], Lock::starts)
+    }
+
+    /// Returns each priority with the offsets among which the search has passed the records of `key`.
+    fn passed_ranges(
+        &self,
+        key: &str,
+        starts: Starts,
+        source: Source<'_>,
+    ) -> impl Iterator<Item = (i8, Range<u64>)> {
+        let range = move |&priority: &i8| {
+            (
+                priority,
+                starts[rank_of(priority)]..self.reach(Some(key), priority),
+            )
+        };
+        let ranges = self.priorities().iter().map(range);
+        ranges.filter(move |(_, offsets)| !offsets.is_empty() && self.selector(source.name).matches(key))
+    }
+
+    /// Returns the first record of `key` that the search has passed, and that is not cancelled. Moves each of the `starts` to the
+    /// first such record of its priority.
+    fn advance_starts(&self, key: &str, starts: &mut Starts, source: Source<'_>) -> Option<u64> {
+        let firsts = self
+            .passed_ranges(key, *starts, source)
+            .filter_map(|(priority, offsets)| {
+                let passed = self.records_of(Subset::Key(key), priority, offsets.clone(), source);
+                let mut passed = passed.filter(|offset| !self.is_cancelled_ahead(*offset));
+                let first = if mutant::is_broken(Mutant::KeyOvertaken) {
+                    passed.last()
+                } else {
+                    passed.next()
+                };
+                starts[rank_of(priority)] = first.unwrap_or(offsets.end);
+                first
+            });
+        firsts.min()
+    }
+
+    /// Returns the first record of `key` that the search has passed, and that is not cancelled. The key's lock has this `from`.
     pub(super) fn first_passed(&self, key: &str, from: u64, source: Source<'_>) -> Option<u64> {
-        let end = self.reach(Some(key));
-        let table = source
-            .topic
-            .table()
-            .filter(|_| from < end && self.selector(source.name).matches(key))?;
-        let passed = table.versions_in(key, from..end);
-        let mut passed = passed.filter(|offset| !self.is_cancelled_ahead(*offset));
-        if mutant::is_broken(Mutant::KeyOvertaken) {
-            passed.next_back()
-        } else {
-            passed.next()
-        }
+        self.advance_starts(key, &mut self.starts_of(key, from), source)
+    }
+
+    /// Returns a lock that nobody has, for the passed records of `key` from the `starts` on. Returns `None` if there are none.
+    fn lock_of_passed(&self, key: &str, mut starts: Starts, source: Source<'_>) -> Option<Lock> {
+        Some(Lock {
+            from: self.advance_starts(key, &mut starts, source)?,
+            has_passed: true,
+            starts: self.has_priorities().then(|| starts.into()),
+            ..Lock::default()
+        })
     }
 
     /// Notes that the search has passed the record of a locked key at `offset`. A key without a lock gets it from a delivery
     /// of the same plan.
-    pub(super) fn note_passed(&mut self, key: &Arc<str>, offset: u64) {
-        let taken = Lock {
+    pub(super) fn note_passed(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
+        // The cursor of another priority can have passed a later record first.
+        if self
+            .locks
+            .passed_from(key)
+            .is_some_and(|from| from <= offset || !self.has_priorities())
+        {
+            return;
+        }
+        let mut lock = self.locks.take(key).unwrap_or(Lock {
             is_taken: true,
             ..Lock::default()
-        };
-        if self.locks.passed_from(key).is_none() {
-            let lock = self.locks.take(key).unwrap_or(taken);
-            self.locks.put(
-                key.clone(),
-                Lock {
-                    from: offset,
-                    has_passed: true,
-                    ..lock
-                },
-            );
+        });
+        if self.has_priorities() && !lock.has_passed {
+            let mut starts = PRIORITIES.map(|priority| self.reach(Some(key), priority));
+            starts[rank_of(priority)] = offset;
+            lock.starts = Some(starts.into());
+        } else if self.has_priorities() && !lock.is_taken {
+            self.lanes_mut().add_free_key(key, offset);
         }
+        (lock.from, lock.has_passed) = (offset, true);
+        self.locks.put(key.clone(), lock);
     }
 
     /// Removes a lock. Tells the members if retention has deleted records that waited behind it.
@@ -72,6 +124,9 @@ impl Backlog {
     /// Returns whether a stored record still waits behind the lock of its key, or in its lane.
     pub(crate) fn is_passed(&self, offset: u64, source: Source<'_>) -> bool {
         let lock = source.key_of(offset, None).and_then(|key| self.locks.get(key));
+        if lock.is_some() && self.has_priorities() {
+            return self.is_ahead(offset, source);
+        }
         lock.is_some_and(|lock| offset >= lock.from) || self.waits_in_lane(offset, source)
     }
 
@@ -86,21 +141,20 @@ impl Backlog {
             .key_of(offset, None)
             .filter(|key| by_key || self.locks.contains(key))?;
         let old = self.take_lock(key, source).unwrap_or_default();
+        let mut starts = old.starts();
+        starts[rank_of(self.priority_of(offset, source))] = offset + 1;
         let next = old
             .has_passed
-            .then(|| self.first_passed(key, offset + 1, source))
+            .then(|| self.lock_of_passed(key, starts, source))
             .flatten();
-        self.locks.put(
-            key.clone(),
-            Lock {
-                from: next.unwrap_or(offset + 1),
-                has_passed: next.is_some(),
-                is_taken: true,
-                passed_count: 0,
-                ..old
-            },
-        );
-        if next.is_some() {
+        let has_passed = next.is_some();
+        let mut lock = next.unwrap_or(Lock {
+            from: offset + 1,
+            ..Lock::default()
+        });
+        (lock.is_taken, lock.queued) = (true, old.queued);
+        self.locks.put(key.clone(), lock);
+        if has_passed {
             self.count_passed(key, source);
         }
         Some(key.clone())
@@ -109,7 +163,7 @@ impl Backlog {
     /// Gives the lock of `key` to a pending job that the search has not chosen. Returns false if the job must wait for it.
     pub(crate) fn lock_or_queue(&mut self, key: &Arc<str>, offset: u64) -> bool {
         let mut lock = self.locks.take(key).unwrap_or_else(|| Lock {
-            from: self.reach(Some(key)),
+            from: self.reach(Some(key), 0),
             ..Lock::default()
         });
         let was_taken = std::mem::replace(&mut lock.is_taken, true);
@@ -161,19 +215,13 @@ impl Backlog {
 
     /// Makes a key without a pending record ready, or forgets it if none of its records was passed.
     pub(crate) fn release_key(&mut self, key: &Arc<str>, source: Source<'_>) {
-        if let Some(from) = self
+        if let Some(lock) = self
             .take_lock(key, source)
             .filter(|lock| lock.has_passed)
-            .and_then(|lock| self.first_passed(key, lock.from, source))
+            .and_then(|lock| self.lock_of_passed(key, lock.starts(), source))
         {
-            self.locks.put(
-                key.clone(),
-                Lock {
-                    from,
-                    has_passed: true,
-                    ..Lock::default()
-                },
-            );
+            let from = lock.from;
+            self.locks.put(key.clone(), lock);
             self.count_passed(key, source);
             if let Some(lanes) = &mut self.lanes {
                 lanes.add_free_key(key, from);
@@ -184,23 +232,28 @@ impl Backlog {
     /// Counts the records that wait for the lock of `key`.
     pub(crate) fn waiting_for(&self, key: &str, source: Source<'_>) -> u64 {
         let count = |lock: &Lock| {
-            let first = self
-                .first_passed(key, lock.from, source)
-                .filter(|_| lock.has_passed)
-                .unwrap_or_else(|| self.reach(Some(key)));
-            Some(source.topic.table()?.of_key(key)?.count_from(first) + lock.queued.len() as u64)
+            source.topic.table()?.of_key(key)?;
+            let mut starts = lock.starts();
+            if !lock.has_passed || self.advance_starts(key, &mut starts, source).is_none() {
+                starts = PRIORITIES.map(|priority| self.reach(Some(key), priority));
+            }
+            let stored = |&priority: &i8| {
+                self.count_of(
+                    Subset::Key(key),
+                    priority,
+                    starts[rank_of(priority)]..u64::MAX,
+                    source,
+                )
+            };
+            Some(self.priorities().iter().map(stored).sum::<u64>() + lock.queued.len() as u64)
         };
         self.locks.get(key).and_then(count).unwrap_or(0)
     }
 
     pub(super) fn passed_of(&self, key: &str, from: u64, source: Source<'_>) -> u64 {
-        let end = self.reach(Some(key));
-        let table = source
-            .topic
-            .table()
-            .filter(|_| from < end && self.selector(source.name).matches(key));
-        let versions = table.and_then(|table| table.of_key(key));
-        versions.map_or(0, |versions| versions.count_from(from) - versions.count_from(end))
+        self.passed_ranges(key, self.starts_of(key, from), source)
+            .map(|(priority, offsets)| self.count_of(Subset::Key(key), priority, offsets, source))
+            .sum()
     }
 
     /// Brings [`Lock::passed_count`] up to date.
@@ -238,15 +291,16 @@ impl Backlog {
         (count, lowest)
     }
 
-    /// Returns the offset from which the records of `key` have had no delivery.
+    /// Returns an offset below which no record of `key` waits for its first delivery.
     pub(crate) fn first_of_key(&self, key: &str, source: Source<'_>) -> u64 {
-        self.locks.passed_from(key).unwrap_or_else(|| {
-            if self.lanes.is_some() {
-                self.reach(Some(key))
-            } else {
-                self.position(source)
-            }
-        })
+        let reached = self
+            .priorities()
+            .iter()
+            .filter(|_| self.has_lanes())
+            .map(|priority| self.reach(Some(key), *priority));
+        reached
+            .chain(self.locks.passed_from(key))
+            .fold(self.position(source), u64::min)
     }
 
     /// Returns the keys of which the search has passed records, each behind the first of them, and their number.

@@ -7,7 +7,7 @@ use std::{
     sync::Arc,
 };
 
-use super::{Backlog, lane::Lane, locks::Passed, plan::Plan};
+use super::{Backlog, cursors::Cursor, lane::Lane, locks::Passed, plan::Plan};
 use crate::{
     consumers::{
         context::Source,
@@ -16,6 +16,7 @@ use crate::{
         room::LaneRoom,
     },
     mutant::{self, Mutant},
+    table::Subset,
 };
 
 /// A lane that waits because of its many retries looks again after this time.
@@ -156,8 +157,8 @@ impl Backlog {
         !sorting.holds_jobs
     }
 
-    /// Picks the oldest job of the lane whose turn it is. `takes_due` says whether that may be a redelivery. If the caller
-    /// delivers the job, it calls [`Self::pass_turn`] first.
+    /// Picks the oldest job of the highest priority in the lane whose turn it is. `takes_due` says whether that may be a
+    /// redelivery. If the caller delivers the job, it calls [`Self::pass_turn`] first.
     pub(crate) fn pick(
         &mut self,
         takes_due: bool,
@@ -169,14 +170,20 @@ impl Backlog {
         let Some(id) = self.lanes_mut().choose(takes_due, room.takes_new) else {
             return Pick::Nothing;
         };
-        let lane = self.lanes().get(id);
-        let due = lane.due.first().copied().filter(|_| takes_due);
-        let is_crowded = self.has_most_retries(lane, room);
-        let new = (room.takes_new && !is_crowded).then(|| self.first_new(id, due, steps, source));
-        match (new.flatten(), due) {
+        let is_crowded = self.has_most_retries(self.lanes().get(id), room);
+        let takes_new = room.takes_new && !is_crowded;
+        let found = self.tiers().find_map(|tier| {
+            let due = self.lanes().get(id).first_due(tier).filter(|_| takes_due);
+            let new = takes_new
+                .then(|| self.first_new(id, tier, due, steps, source))
+                .flatten();
+            new.or(due).map(|_| (new, due))
+        });
+        let mut of_rest = || takes_new.then(|| self.first_of_rest(id, steps, source)).flatten();
+        match found.unwrap_or_else(|| (of_rest(), None)) {
             _ if *steps == 0 => Pick::Unfinished,
             (Some(offset), _) => {
-                self.take_new(id, offset);
+                self.take_new(id, self.priority_of(offset, source), offset);
                 Pick::New(offset, id)
             }
             (None, Some(offset)) => Pick::Due(offset, id),
@@ -192,20 +199,36 @@ impl Backlog {
         self.lanes_mut().pass_turn(id);
     }
 
-    /// Returns the oldest job of a lane that can have its first delivery, if it is older than the job `before`.
+    /// Returns the oldest job of a lane and a tier that can have its first delivery, if it is older than the job `before`. A job
+    /// that has waited for its key counts as one of the priority 0.
     fn first_new(
         &mut self,
         id: LaneId,
+        tier: &[i8],
         before: Option<u64>,
         steps: &mut usize,
         source: Source<'_>,
     ) -> Option<u64> {
-        let of_key = self.first_free_key(id, steps, source);
-        let end = of_key.into_iter().chain(before).min().unwrap_or(u64::MAX);
-        let oldest = self.first_of_backlog(id, end, steps, source).or(of_key);
-        let oldest = oldest.filter(|offset| before.is_none_or(|before| *offset < before));
-        if oldest.or(before).is_some() || !self.lanes().get(id).has_rest {
-            return oldest;
+        let of_key = tier
+            .contains(&0)
+            .then(|| self.first_free_key(id, steps, source))
+            .flatten();
+        let mut oldest = of_key;
+        for &priority in tier {
+            let end = oldest.into_iter().chain(before).min().unwrap_or(u64::MAX);
+            oldest = self.first_of_backlog(id, priority, end, steps, source).or(oldest);
+        }
+        if of_key.is_some() && self.has_priorities() {
+            // A cursor may just have passed an older record of a free key.
+            oldest = oldest.min(self.first_free_key(id, steps, source));
+        }
+        oldest.filter(|offset| before.is_none_or(|before| *offset < before))
+    }
+
+    /// Returns the job at which the search stands for lack of lanes, if this is the lane for the rest.
+    fn first_of_rest(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) -> Option<u64> {
+        if !self.lanes().get(id).has_rest {
+            return None;
         }
         self.sort(steps, source);
         let lanes = self.lanes();
@@ -237,30 +260,37 @@ impl Backlog {
         None
     }
 
-    /// Moves the start of a lane's backlog to its first job below `end` that may start, and returns that.
+    /// Moves a lane's cursor of one priority to its first job below `end` that may start, and returns that.
     fn first_of_backlog(
         &mut self,
         id: LaneId,
+        priority: i8,
         end: u64,
         steps: &mut usize,
         source: Source<'_>,
     ) -> Option<u64> {
         let (topic, mut passed, mut locked) = (source.topic, Passed::default(), BTreeMap::new());
-        if self.lanes().get(id).from < topic.log_start_offset {
-            self.recount(id, &mut 0, source);
+        if self.lanes().get(id).backlog.get(priority).from < topic.log_start_offset {
+            self.recount(id, priority, &mut 0, source);
         }
         let found = loop {
-            if self.lanes().parts == 0 && self.lanes().backlog == 0 {
+            if self.lanes().sorts_lazily() && self.lanes().backlog == 0 {
                 self.sort(steps, source);
             }
             let (lanes, lane) = (self.lanes(), self.lanes().get(id));
-            let (from, sorted_to) = (lane.from, lanes.sorted_to(self.next));
-            if lane.backlog == 0 || from >= end || *steps == 0 {
+            let (Cursor { from, jobs }, sorted_to) = (lane.backlog.get(priority), lanes.sorted_to(self.next));
+            if jobs == 0 || from >= end || *steps == 0 {
                 break None;
             }
-            let (parts, Lane { name, ahead, .. }) = (lanes.parts, self.lanes_mut().edit(id));
-            let Some(offset) = ahead.next(topic, parts, name, from..sorted_to) else {
-                self.lanes_mut().shorten(id, u64::MAX, sorted_to);
+            let parts = lanes.parts;
+            let next = if lanes.has_priorities {
+                self.next_of(Subset::Lane(parts, &lane.name), priority, from..sorted_to, source)
+            } else {
+                let Lane { name, ahead, .. } = self.lanes_mut().edit(id);
+                ahead.next(topic, parts, name, from..sorted_to)
+            };
+            let Some(offset) = next else {
+                self.lanes_mut().shorten(id, priority, u64::MAX, sorted_to);
                 continue;
             };
             let needs_key =
@@ -273,44 +303,46 @@ impl Backlog {
             let (mut jobs, mut next) = (u64::from(is_job), offset + 1);
             if let Some(key) = key.filter(|key| is_job && self.locks.contains(key)) {
                 locked.entry(key).or_insert(offset);
-                let count = |offsets| topic.count_in_lane(parts, &self.lanes().get(id).name, offsets);
+                let lane = Subset::Lane(parts, &self.lanes().get(id).name);
+                let count = |offsets| topic.count_of(lane, None, offsets);
                 if self.has_plain_backlogs()
                     && let Some(behind) = passed.leap(topic, key, next..sorted_to, count, &mut 0)
                 {
-                    (jobs, next) = (jobs + count(next..behind), behind);
+                    (jobs, next) = (jobs + self.count_of(lane, priority, next..behind, source), behind);
                 }
             } else if is_job && !self.is_cancelled_ahead(offset) {
-                self.lanes_mut().shorten(id, 0, offset);
+                self.lanes_mut().shorten(id, priority, 0, offset);
                 break Some(offset).filter(|offset| *offset < end);
             }
             *steps -= 1;
-            self.lanes_mut().shorten(id, jobs, next);
+            self.lanes_mut().shorten(id, priority, jobs, next);
         };
         for (key, offset) in locked {
             let key = Arc::from(key);
-            self.note_passed(&key, offset);
+            self.note_passed(&key, priority, offset);
             self.count_passed(&key, source);
         }
         found
     }
 
     /// Takes the job that [`Self::first_new`] has returned out of its lane.
-    fn take_new(&mut self, id: LaneId, offset: u64) {
+    fn take_new(&mut self, id: LaneId, priority: i8, offset: u64) {
         let lanes = self.lanes_mut();
         let lane = lanes.edit(id);
         if lane.free_keys.remove(&offset) {
             return;
         }
-        if lane.backlog == 0 || lane.from != offset {
+        let cursor = lane.backlog.get(priority);
+        if cursor.jobs == 0 || cursor.from != offset {
             self.pass_record(offset, true);
         } else {
-            lanes.shorten(id, 1, offset + 1);
+            lanes.shorten(id, priority, 1, offset + 1);
         }
     }
 
     /// Goes on sorting after a delivery, where that has waited for it.
     pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) {
-        if self.lanes().parts == 0 || self.lanes().get(id).has_rest {
+        if self.lanes().sorts_lazily() || self.lanes().get(id).has_rest {
             self.sort(steps, source);
         }
     }
@@ -323,12 +355,14 @@ impl Backlog {
         source: Source<'_>,
     ) -> impl Iterator<Item = u64> {
         let (parts, sorted_to) = (self.lanes().parts, self.lanes().sorted_to(self.next));
-        let next = move |from| source.topic.next_in_lane(parts, &lane.name, from..sorted_to);
-        let backlog = std::iter::successors(next(lane.from), move |offset| next(offset + 1));
-        let backlog = backlog.take(if lane.backlog > 0 {
-            count.saturating_add(FORESEEN_RECORDS)
-        } else {
-            0
+        let backlog = lane.backlog.waiting().flat_map(move |(priority, cursor)| {
+            self.records_of(
+                Subset::Lane(parts, &lane.name),
+                priority,
+                cursor.from..sorted_to,
+                source,
+            )
+            .take(count.saturating_add(FORESEEN_RECORDS))
         });
         let backlog = backlog.filter(move |offset| {
             let (is_job, key) = self.is_in_backlog(*offset, source);
@@ -366,7 +400,7 @@ impl Backlog {
             let jobs = lane
                 .due
                 .iter()
-                .copied()
+                .map(|(_, offset)| *offset)
                 .chain(new.take(if takes_new { usize::MAX } else { 0 }));
             jobs.take(usize::try_from(most).unwrap_or(usize::MAX))
         };

@@ -144,7 +144,7 @@ impl Backlog {
         self.next = plan.next;
         self.found += plan.selected.cast_signed();
         for (key, offset) in &plan.passed {
-            self.note_passed(key, *offset);
+            self.note_passed(key, 0, *offset);
             self.count_passed(key, source);
         }
     }

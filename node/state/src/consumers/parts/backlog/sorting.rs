@@ -37,19 +37,37 @@ impl Lanes {
         self.sorting.again_from.unwrap_or(next)
     }
 
-    /// Takes jobs out of a lane's backlog, which then begins at `from`.
-    pub(super) fn shorten(&mut self, id: LaneId, jobs: u64, from: u64) {
-        let lane = self.edit(id);
-        let jobs = jobs.min(lane.backlog);
-        (lane.backlog, lane.from) = (lane.backlog - jobs, from);
+    /// Returns whether the sorting waits behind the backlog, because no later job can go first.
+    pub(super) fn sorts_lazily(&self) -> bool {
+        self.parts == 0 && !self.has_priorities
+    }
+
+    /// Adds jobs to a lane's backlog of one priority. The oldest of them is at the offset `first`.
+    pub(super) fn lengthen(&mut self, id: LaneId, priority: i8, jobs: u64, first: u64) {
+        if self.low().is_none() {
+            self.sorting.low = first;
+        }
+        let cursor = self.edit(id).backlog.edit(priority);
+        if cursor.jobs == 0 {
+            cursor.from = first;
+        }
+        cursor.jobs += jobs;
+        self.backlog += jobs;
+    }
+
+    /// Takes jobs out of a lane's backlog of one priority, which then begins at `from`.
+    pub(super) fn shorten(&mut self, id: LaneId, priority: i8, jobs: u64, from: u64) {
+        let cursor = self.edit(id).backlog.edit(priority);
+        let jobs = jobs.min(cursor.jobs);
+        (cursor.jobs, cursor.from) = (cursor.jobs - jobs, from);
         self.backlog -= jobs;
     }
 
     pub(super) fn lowest(&self) -> Option<u64> {
         let firsts = self
             .iter()
-            .filter(|(_, lane)| lane.backlog > 0)
-            .map(|(_, lane)| lane.from);
+            .flat_map(|(_, lane)| lane.backlog.waiting())
+            .map(|(_, cursor)| cursor.from);
         firsts.chain(self.sorting.again_from).min()
     }
 
@@ -66,7 +84,10 @@ impl Lanes {
 
     /// Forgets all backlogs, because the search is moved. The rates go on.
     pub(super) fn restart(&mut self, topic: &Topic, has_filter: bool) {
-        self.edit_all(|lane| (lane.backlog, lane.has_rest, lane.free_keys, lane.ahead) = Default::default());
+        self.edit_all(|lane| {
+            lane.backlog.clear();
+            (lane.has_rest, lane.free_keys, lane.ahead) = Default::default();
+        });
         self.backlog = 0;
         self.sorting = Sorting {
             is_behind: true,
@@ -82,12 +103,20 @@ impl Lanes {
     fn split(&mut self, parts: u64, next: u64, waiting: u64) {
         let again_from = self.lowest();
         if again_from.is_some() {
-            let lanes = self.iter().filter(|(_, lane)| lane.backlog > 0);
-            let from = lanes.map(|(_, lane)| (hash_of(&lane.name), lane.from)).collect();
+            let from = self
+                .iter()
+                .flat_map(|(_, lane)| {
+                    let cursors = lane.backlog.waiting();
+                    cursors.map(|(priority, cursor)| (hash_of(&lane.name, priority), cursor.from))
+                })
+                .collect();
             let (parts, end) = (self.parts, self.sorted_to(next));
             self.sorting.remember(Earlier { parts, from, end });
         }
-        self.edit_all(|lane| (lane.backlog, lane.has_rest) = (0, false));
+        self.edit_all(|lane| {
+            lane.backlog.clear();
+            lane.has_rest = false;
+        });
         let sorting = &mut self.sorting;
         (sorting.again_from, sorting.low) = (again_from, again_from.unwrap_or(next));
         (sorting.unsorted, sorting.is_behind, self.backlog) = (waiting.cast_signed(), true, 0);
@@ -127,26 +156,29 @@ impl Backlog {
 
     /// Returns whether a change of the topic, which ends before the offset `end`, gives the lanes something to do.
     pub(crate) fn lanes_have_news(&self, end: u64) -> bool {
-        self.needs_review() || (self.next < end && (self.lanes().parts > 0 || self.lanes().backlog == 0))
+        self.needs_review()
+            || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
-    /// Returns the offset from which no record of a key was delivered or passed.
-    pub(super) fn reach(&self, key: Option<&str>) -> u64 {
+    /// Returns the offset from which no record of a key and a priority was delivered or passed.
+    pub(super) fn reach(&self, key: Option<&str>, priority: i8) -> u64 {
         let Some(lanes) = self.lanes.as_ref().filter(|lanes| lanes.low().is_some()) else {
             return self.next;
         };
         let lane = lanes.find(lane_of(key, lanes.parts)).map(|id| lanes.get(id));
         let own = lane
-            .filter(|lane| lane.backlog > 0)
-            .map_or(lanes.sorted_to(self.next), |lane| lane.from);
-        own.max(lanes.sorting.reached_earlier(key))
+            .map(|lane| lane.backlog.get(priority))
+            .filter(|cursor| cursor.jobs > 0)
+            .map_or(lanes.sorted_to(self.next), |cursor| cursor.from);
+        own.max(lanes.sorting.reached_earlier(key, priority))
     }
 
     /// Returns whether the search has passed a stored record, and its lane has yet to come to it.
     pub(super) fn waits_in_lane(&self, offset: u64, source: Source<'_>) -> bool {
         let low = self.lanes.as_ref().and_then(|lanes| lanes.low());
+        let key = || source.key_of(offset, None).map(AsRef::as_ref);
         low.is_some_and(|low| (low..self.next).contains(&offset))
-            && offset >= self.reach(source.key_of(offset, None).map(AsRef::as_ref))
+            && offset >= self.reach(key(), self.priority_of(offset, source))
             && source.topic.size_of(offset).is_some()
     }
 
@@ -157,11 +189,15 @@ impl Backlog {
         pending: &PendingJobs,
         source: Source<'_>,
     ) {
+        if self.era.counts_jobs() && (self.lanes.is_some() || Lanes::are_needed(&self.definition.settings)) {
+            self.set_up_lanes(has_new_filter, pending, source);
+        }
+    }
+
+    /// Like [`Self::configure_lanes`], also if no setting needs lanes.
+    pub(super) fn set_up_lanes(&mut self, has_new_filter: bool, pending: &PendingJobs, source: Source<'_>) {
         let waiting = self.waiting_in_lanes(source).0;
         let (settings, tally) = (&self.definition.settings, pending.tally());
-        if !self.era.counts_jobs() || (self.lanes.is_none() && !Lanes::are_needed(settings)) {
-            return;
-        }
         let is_new = self.lanes.is_none();
         let lanes = self.lanes.get_or_insert_default();
         lanes.resolve(settings, &self.special_lanes);
@@ -231,7 +267,7 @@ impl Backlog {
     /// Returns whether the consumer no longer has settings that need lanes, and their backlogs are worked off.
     pub(crate) fn can_drop_lanes(&self) -> bool {
         self.lanes.as_ref().is_some_and(|lanes| {
-            !(Lanes::are_needed(&self.definition.settings) || lanes.sorting.is_behind)
+            !(Lanes::are_needed(&self.definition.settings) || lanes.has_priorities || lanes.sorting.is_behind)
                 && lanes.low().is_none()
                 && lanes.get(0).due.is_empty()
         })
@@ -262,14 +298,16 @@ impl Backlog {
         let is_done = self.lanes().sorting.pending_from.is_none()
             && self.sort_free_keys(steps)
             && self.sort_records(steps, source);
-        let is_far = self.next + (plan_steps() as u64) < source.topic.high_watermark;
+        // With priorities, any record that is left may have to go first.
+        let must_wait =
+            self.has_priorities() || self.next + (plan_steps() as u64) < source.topic.high_watermark;
         let sorting = &mut self.lanes_mut().sorting;
         let is_again = sorting
             .pending_from
             .or(sorting.keys_from)
             .or(sorting.again_from)
             .is_some();
-        (sorting.is_behind, sorting.holds_jobs) = (!is_done, !is_done && (is_again || is_far));
+        (sorting.is_behind, sorting.holds_jobs) = (!is_done, !is_done && (is_again || must_wait));
     }
 
     /// After a change of the lanes, returns the next pending job and its new lane. The caller moves the job there.
@@ -326,12 +364,16 @@ impl Backlog {
             let (lanes, end) = (self.lanes(), topic.high_watermark + 1);
             let (from, is_again) = (lanes.sorted_to(self.next), lanes.sorting.again_from.is_some());
             // No other lane can hide behind the backlog of a sole one.
-            let is_sole = lanes.parts == 0 && !is_again;
+            let is_sole = lanes.sorts_lazily() && !is_again;
             if is_sole && (lanes.backlog > 0 || !Lanes::are_needed(&definition.settings)) {
                 return true;
             }
             if !is_again {
                 self.tell_skip(from, source);
+                if self.has_priorities() && self.lanes().parts == 0 && self.selects_all() {
+                    self.sort_by_counting(source);
+                    return true;
+                }
             }
             let known = if self.lanes().parts == 0 {
                 end
@@ -347,11 +389,12 @@ impl Backlog {
                     return is_sole && self.lanes().backlog > 0;
                 }
                 *steps = steps.saturating_sub(cost);
-                let is_job =
-                    size.is_some() && (!is_again || offset >= self.lanes().sorting.reached_earlier(key));
+                let priority = self.priority_of(offset, source);
+                let is_job = size.is_some()
+                    && (!is_again || offset >= self.lanes().sorting.reached_earlier(key, priority));
                 if !is_job {
                     self.pass_record(offset, false);
-                } else if !self.sort_job(offset, key, source) {
+                } else if !self.sort_job(offset, key, priority, source) {
                     return true;
                 }
             }
@@ -369,21 +412,13 @@ impl Backlog {
     }
 
     /// Adds a job to its lane. Returns false if no lane is free, so that the search must stay at the job.
-    fn sort_job(&mut self, offset: u64, key: Option<&str>, source: Source<'_>) -> bool {
+    fn sort_job(&mut self, offset: u64, key: Option<&str>, priority: i8, source: Source<'_>) -> bool {
         let lanes = self.lanes_mut();
         if let Some(id) = lanes.open(key) {
-            if lanes.low().is_none() {
-                lanes.sorting.low = offset;
-            }
-            let lane = lanes.edit(id);
-            if lane.backlog == 0 {
-                lane.from = offset;
-            }
-            lane.backlog += 1;
-            lanes.backlog += 1;
+            lanes.lengthen(id, priority, 1, offset);
         } else if let Some(key) = key.filter(|key| self.locks.contains(key)).map(Arc::from) {
             self.pass_record(offset, true);
-            self.note_passed(&key, offset);
+            self.note_passed(&key, priority, offset);
             self.count_passed(&key, source);
             return true;
         } else if !self.is_cancelled_ahead(offset) {
@@ -422,7 +457,9 @@ impl Backlog {
             if self.lanes().all.get(id as usize).is_none_or(Option::is_none) {
                 continue;
             }
-            self.recount(id, &mut visits, source);
+            for &priority in self.priorities() {
+                self.recount(id, priority, &mut visits, source);
+            }
             self.first_free_key(id, steps, source);
             *steps = steps.saturating_sub(4);
         }

@@ -1,7 +1,7 @@
 //! How far the backlog is sorted into lanes.
 //!
-//! Within a key, and so within a lane, jobs are reached in their order. So one offset for each lane says which ones wait. When
-//! the lanes change, these offsets stay as an [`Earlier`] split, and the backlog is sorted again.
+//! Within a key, and so within a lane, the jobs of a priority are reached in their order. So one offset for each lane and priority
+//! says which ones wait. When the lanes change, these offsets stay as an [`Earlier`] split, and the backlog is sorted again.
 
 use std::collections::BTreeMap;
 
@@ -44,16 +44,19 @@ pub(super) struct Sorting {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Earlier {
     pub parts: u64,
-    /// By the hash of the name, so that no erased key stays here.
+    /// By the hash of the name and the priority, so that no erased key stays here.
     pub from: BTreeMap<(u64, u64), u64>,
     /// The same for all other lanes.
     pub end: u64,
 }
 
-pub(super) fn hash_of(lane: &str) -> (u64, u64) {
+pub(super) fn hash_of(lane: &str, priority: i8) -> (u64, u64) {
     let hash = blake3::hash(lane.as_bytes());
     let (words, _) = hash.as_bytes().as_chunks();
-    (u64::from_le_bytes(words[0]), u64::from_le_bytes(words[1]))
+    (
+        u64::from_le_bytes(words[0]),
+        u64::from_le_bytes(words[1]).wrapping_add_signed(priority.into()),
+    )
 }
 
 impl Earlier {
@@ -63,14 +66,14 @@ impl Earlier {
 }
 
 impl Sorting {
-    /// Returns the offset below which earlier lanes have reached all records of a key.
-    pub(super) fn reached_earlier(&self, key: Option<&str>) -> u64 {
+    /// Returns the offset below which earlier lanes have reached all records of a key and a priority.
+    pub(super) fn reached_earlier(&self, key: Option<&str>, priority: i8) -> u64 {
         let splits = self
             .earlier
             .iter()
             .filter(|_| !mutant::is_broken(Mutant::NewLanesRepeatJobs));
         splits
-            .map(|split| split.reach(hash_of(lane_of(key, split.parts))))
+            .map(|split| split.reach(hash_of(lane_of(key, split.parts), priority)))
             .max()
             .unwrap_or(0)
     }

@@ -1,0 +1,97 @@
+//! The priorities of a queue's jobs.
+//!
+//! Within a lane, the jobs of one priority are reached in their order. So whatever notes how far a lane or a key has come does
+//! so for each priority: a lane's cursors, an earlier split, and a lock. A queue gets a lane with its first priority, and keeps
+//! it. Until then, and in all other consumers, every record counts as one of the priority 0.
+
+use std::{iter::from_fn, ops::Range};
+
+use super::Backlog;
+use crate::{
+    consumers::{context::Source, parts::pending::PendingJobs},
+    mutant::{self, Mutant},
+    table::{PRIORITIES, Subset},
+};
+
+impl Backlog {
+    pub(crate) fn has_priorities(&self) -> bool {
+        self.lanes.as_ref().is_some_and(|lanes| lanes.has_priorities)
+    }
+
+    /// Begins to tell priorities apart. The search must not have passed a record that has one.
+    pub(crate) fn begin_priorities(&mut self, pending: &PendingJobs, source: Source<'_>) {
+        self.set_up_lanes(false, pending, source);
+        self.lanes_mut().has_priorities = true;
+    }
+
+    /// Returns the priorities that the consumer tells apart, the highest first.
+    pub(super) fn priorities(&self) -> &'static [i8] {
+        if self.has_priorities() { &PRIORITIES } else { &[0] }
+    }
+
+    /// Returns the *tiers*: the sets of priorities within which the oldest job goes first. The highest tier is first.
+    pub(super) fn tiers(&self) -> impl Iterator<Item = &'static [i8]> + use<> {
+        let are_ignored = self.definition.by_key() || mutant::is_broken(Mutant::PriorityIgnored);
+        self.priorities()
+            .chunks(if are_ignored { PRIORITIES.len() } else { 1 })
+    }
+
+    pub(super) fn priority_of(&self, offset: u64, source: Source<'_>) -> i8 {
+        if self.has_priorities() {
+            source.topic.priority_of(offset)
+        } else {
+            0
+        }
+    }
+
+    /// Returns the first stored record of a subset and a priority among `offsets`.
+    pub(super) fn next_of(
+        &self,
+        subset: Subset<'_>,
+        priority: i8,
+        offsets: Range<u64>,
+        source: Source<'_>,
+    ) -> Option<u64> {
+        (source.topic).next_of(subset, self.has_priorities().then_some(priority), offsets)
+    }
+
+    pub(super) fn records_of(
+        &self,
+        subset: Subset<'_>,
+        priority: i8,
+        offsets: Range<u64>,
+        source: Source<'_>,
+    ) -> impl Iterator<Item = u64> {
+        let mut from = offsets.start;
+        from_fn(move || {
+            let next = self.next_of(subset, priority, from..offsets.end, source)?;
+            from = next + 1;
+            Some(next)
+        })
+    }
+
+    pub(super) fn count_of(
+        &self,
+        subset: Subset<'_>,
+        priority: i8,
+        offsets: Range<u64>,
+        source: Source<'_>,
+    ) -> u64 {
+        (source.topic).count_of(subset, self.has_priorities().then_some(priority), offsets)
+    }
+
+    /// Sorts all new records into the sole lane of a queue without a filter. It counts them and visits none.
+    pub(super) fn sort_by_counting(&mut self, source: Source<'_>) {
+        let (all, end) = (Subset::Lane(0, ""), source.topic.high_watermark + 1);
+        for priority in PRIORITIES {
+            if let Some(first) = self.next_of(all, priority, self.next..end, source) {
+                let jobs = self.count_of(all, priority, first..end, source);
+                let lanes = self.lanes_mut();
+                lanes.lengthen(0, priority, jobs, first);
+                lanes.sorting.low = lanes.sorting.low.min(first);
+                self.found += jobs.cast_signed();
+            }
+        }
+        self.advance_to(end);
+    }
+}

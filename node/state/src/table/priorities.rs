@@ -1,0 +1,95 @@
+//! Finds the rows of a priority other than 0: all of them, or those of a key or a lane. These indexes are not saved.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use super::{PRIORITIES, Row, Table, Versions, rank_of};
+
+/// Some records of a topic.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum Subset<'a> {
+    /// The number of parts, and the name. With 0 parts, it is the whole topic.
+    Lane(u64, &'a str),
+    Key(&'a str),
+}
+
+/// The offsets of rows, by their priority and the name of their key or lane.
+#[derive(Clone, Debug, Default)]
+pub(super) struct ByPriority([BTreeMap<Arc<str>, Versions>; PRIORITIES.len()]);
+
+impl ByPriority {
+    fn get(&self, name: &str, priority: i8) -> Option<&Versions> {
+        self.0[rank_of(priority)].get(name)
+    }
+
+    pub(super) fn add(&mut self, name: &str, row: Row<'_>) {
+        let named = &mut self.0[rank_of(row.terms.priority)];
+        if let Some(offsets) = named.get_mut(name) {
+            offsets.push(row.offset);
+        } else {
+            named.insert(row.share(name), Versions::of(row.offset));
+        }
+    }
+
+    pub(super) fn remove(&mut self, name: &str, row: Row<'_>) {
+        let named = &mut self.0[rank_of(row.terms.priority)];
+        if named
+            .get_mut(name)
+            .is_some_and(|offsets| !offsets.remove(row.offset))
+        {
+            named.remove(name);
+        }
+    }
+}
+
+#[derive(Clone, Debug, Default)]
+pub(super) struct PriorityIndex {
+    /// Its only name is the empty one.
+    all: ByPriority,
+    keys: ByPriority,
+}
+
+impl PriorityIndex {
+    pub(super) fn add(&mut self, row: Row<'_>) {
+        self.all.add("", row);
+        if let Some(key) = row.key {
+            self.keys.add(key, row);
+        }
+    }
+
+    pub(super) fn remove(&mut self, row: Row<'_>) {
+        self.all.remove("", row);
+        if let Some(key) = row.key {
+            self.keys.remove(key, row);
+        }
+    }
+}
+
+impl Table {
+    /// Returns whether a row has a priority other than 0.
+    pub(crate) fn has_priorities(&self) -> bool {
+        (self.priorities.iter().flat_map(|index| &index.all.0)).any(|named| !named.is_empty())
+    }
+
+    /// Returns the rows of a subset that have this priority, and `None` for the priority 0.
+    pub(crate) fn of_priority(&self, subset: Subset<'_>, priority: i8) -> Option<&Versions> {
+        let index = self.priorities.as_ref()?;
+        match subset {
+            Subset::Lane(0, _) => index.all.get("", priority),
+            Subset::Lane(parts, lane) => self.lane_index(parts)?.priorities.get(lane, priority),
+            Subset::Key(key) => index.keys.get(key, priority),
+        }
+    }
+
+    /// Returns all that the indexes have, in a fixed order.
+    pub(super) fn all_priorities(&self) -> Vec<(i8, &str, Vec<u64>)> {
+        let own = self.priorities.iter().flat_map(|index| [&index.all, &index.keys]);
+        let indexes = own.chain(self.lanes.iter().map(|index| &index.priorities));
+        let mut all = Vec::new();
+        for (priority, named) in indexes.flat_map(|index| PRIORITIES.into_iter().zip(&index.0)) {
+            for (name, offsets) in named {
+                all.push((priority, &**name, offsets.within(0..u64::MAX).collect()));
+            }
+        }
+        all
+    }
+}

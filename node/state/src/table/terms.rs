@@ -1,0 +1,52 @@
+//! The options of a single job that the delivery engine acts on.
+
+use std::num::NonZeroU32;
+
+use wiber_protocol::{job::MAX_PRIORITY, record::Record};
+
+/// All priorities, the highest first.
+pub(crate) const PRIORITIES: [i8; 5] = [2, 1, 0, -1, -2];
+const _: () = assert!(PRIORITIES[0] == MAX_PRIORITY);
+
+/// Returns the place of a priority in [`PRIORITIES`].
+pub(crate) fn rank_of(priority: i8) -> usize {
+    MAX_PRIORITY.abs_diff(priority).into()
+}
+
+/// The priority of a job, and its own limit of attempts. Only the group of a queue follows them.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct DeliveryTerms {
+    pub priority: i8,
+    pub max_attempts: Option<NonZeroU32>,
+}
+
+impl DeliveryTerms {
+    /// The terms of most jobs, and of all before log format 5.
+    pub const NONE: Self = Self {
+        priority: 0,
+        max_attempts: None,
+    };
+
+    pub fn of(record: &Record) -> Self {
+        record.extras().terms().map_or(Self::NONE, |terms| Self {
+            priority: terms.priority.clamp(-MAX_PRIORITY, MAX_PRIORITY),
+            max_attempts: (terms.max_deliveries)
+                .and_then(|max| NonZeroU32::new(max.try_into().unwrap_or(u32::MAX))),
+        })
+    }
+
+    /// Returns 8 × the limit of attempts + the priority modulo 5. That is 0 for [`Self::NONE`].
+    pub(crate) fn number(self) -> u64 {
+        u64::from(self.max_attempts.map_or(0, NonZeroU32::get)) << 3
+            | u64::from(self.priority.rem_euclid(5).cast_unsigned())
+    }
+
+    /// The inverse of [`Self::number`].
+    #[inline]
+    pub(crate) fn from_number(number: u64) -> Option<Self> {
+        Some(Self {
+            priority: *[0, 1, 2, -2, -1].get((number & 7) as usize)?,
+            max_attempts: NonZeroU32::new((number >> 3).try_into().ok()?),
+        })
+    }
+}

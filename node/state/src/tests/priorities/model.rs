@@ -1,0 +1,283 @@
+//! Compares a queue with a plain list of its jobs, under random requests and changes of its lanes and its order.
+
+use std::{cmp::Reverse, collections::BTreeMap};
+
+use wiber_protocol::{jobs::JobState, lanes::lane_of, settings::Order};
+
+use super::*;
+use crate::{
+    mutant::{self, Mutant},
+    tests::random_log::RandomLog,
+};
+
+const KEYS: [&str; 6] = ["a.1", "a.1", "a.1", "a.2", "b.1", "b.2"];
+
+#[derive(Clone, Copy, Debug)]
+struct Job {
+    key: Option<&'static str>,
+    priority: i8,
+    state: JobState,
+    due_ms: u64,
+    /// Whether its key may still be locked, although the order is turned off.
+    may_be_locked: bool,
+}
+
+impl Job {
+    fn is_open(&self) -> bool {
+        self.state < JobState::Dead
+    }
+}
+
+struct Model {
+    queue: Queue,
+    dice: RandomLog,
+    jobs: BTreeMap<u64, Job>,
+}
+
+impl Model {
+    fn by_key(&self) -> bool {
+        self.queue.group().definition.by_key()
+    }
+
+    fn key(&mut self) -> &'static str {
+        self.dice.pick(KEYS).unwrap()
+    }
+
+    fn any(&mut self, state: JobState) -> Option<u64> {
+        let jobs = self.jobs.iter().filter(|(_, job)| job.state == state);
+        self.dice.pick(jobs.map(|(offset, _)| *offset))
+    }
+
+    fn note(&mut self, offset: u64, state: JobState) -> &mut Job {
+        let job = self.jobs.get_mut(&offset).unwrap();
+        job.state = state;
+        job
+    }
+
+    fn enqueue(&mut self, has_priorities: bool) {
+        let key = (!self.dice.one_in(6)).then(|| self.key());
+        let priority = self
+            .dice
+            .pick(-2..=2)
+            .filter(|_| has_priorities && !self.by_key())
+            .unwrap_or(0);
+        let may_be_locked = self
+            .jobs
+            .values()
+            .any(|job| job.key == key && job.is_open() && job.may_be_locked);
+        self.queue.fill(key, &[priority]);
+        let job = Job {
+            key,
+            priority,
+            state: JobState::Waiting,
+            due_ms: 0,
+            may_be_locked,
+        };
+        self.jobs.insert(self.queue.state.topics.high_watermark("t"), job);
+    }
+
+    /// Returns the jobs that can certainly start.
+    fn ready(&self) -> impl Iterator<Item = (&u64, &Job)> {
+        self.jobs.iter().filter(|(offset, job)| {
+            let is_rival = |(at, other): (&u64, &Job)| {
+                at != *offset
+                    && other.key == job.key
+                    && other.is_open()
+                    && (at < *offset || other.state != JobState::Waiting)
+            };
+            let is_locked = if self.by_key() {
+                job.key.is_some() && self.jobs.iter().any(is_rival)
+            } else {
+                job.may_be_locked
+            };
+            job.is_open() && job.state != JobState::Running && job.due_ms <= self.queue.clock_ms && !is_locked
+        })
+    }
+
+    fn start(&mut self) -> Result<(), String> {
+        // A pull can use up its steps before it finds a job.
+        let pulls = if self.ready().next().is_some() { 100 } else { 1 };
+        let Some(offset) = (0..pulls).find_map(|_| self.queue.pull(1).pop()) else {
+            return self
+                .ready()
+                .next()
+                .map_or(Ok(()), |job| Err(format!("{job:?} does not start")));
+        };
+        let (job, parts) = (self.jobs[&offset], self.queue.group().definition.settings.lanes);
+        if !job.is_open() || job.state == JobState::Running || job.due_ms > self.queue.clock_ms {
+            return Err(format!("offset {offset} starts, but is {job:?}"));
+        }
+        // Without lanes and priorities, retries go by their times. So only first attempts must go by age.
+        let is_new = job.state == JobState::Waiting;
+        let rank = |offset, job: &Job| {
+            (
+                Reverse(job.priority * i8::from(!self.by_key())),
+                is_new.then_some(offset),
+            )
+        };
+        let is_in_lane = |(_, other): &(&u64, &Job)| lane_of(other.key, parts) == lane_of(job.key, parts);
+        let overtaken = self
+            .ready()
+            .filter(is_in_lane)
+            .find(|(at, other)| rank(**at, other) < rank(offset, &job));
+        if let Some(other) = overtaken.filter(|_| self.by_key() || !job.may_be_locked) {
+            return Err(format!("offset {offset}, {job:?}, starts before {other:?}"));
+        }
+        self.note(offset, JobState::Running);
+        Ok(())
+    }
+
+    fn answer(&mut self) {
+        let Some(offset) = self.any(JobState::Running) else {
+            return;
+        };
+        if self.dice.one_in(3) {
+            let (delay_ms, error) = (self.dice.below(200), None);
+            self.queue.answer(
+                offset,
+                Verdict::Nack {
+                    delay_ms: Some(delay_ms),
+                    error,
+                },
+            );
+            self.note(offset, JobState::Retrying).due_ms = self.queue.clock_ms + delay_ms;
+        } else {
+            self.queue.answer(offset, Verdict::Ack);
+            self.note(offset, JobState::Done);
+        }
+    }
+
+    fn switch_order(&mut self) {
+        let had_order = self.by_key();
+        self.queue
+            .set(|group| group.order = Some(if had_order { Order::None } else { Order::Key }));
+        for job in self.jobs.values_mut() {
+            job.may_be_locked = had_order && job.key.is_some();
+        }
+    }
+
+    fn purge(&mut self) {
+        while self.any(JobState::Running).is_some() {
+            self.answer();
+        }
+        let (before, key) = (
+            self.any(JobState::Waiting),
+            self.dice.one_in(2).then(|| self.key()),
+        );
+        self.queue.purge(before, key.map(Into::into));
+        self.jobs.retain(|offset, job| {
+            before.is_some_and(|before| *offset >= before) || (key.is_some() && job.key != key)
+        });
+    }
+
+    /// Moves the queue behind the cancelled jobs, because it forgets those that it has come to.
+    fn seek(&mut self) {
+        let cancelled = self
+            .jobs
+            .iter()
+            .rfind(|(_, job)| job.state == JobState::Cancelled);
+        let first = cancelled.map_or(0, |(offset, _)| offset + 1);
+        let Some(next_offset) = self
+            .dice
+            .pick(self.jobs.range(first..).map(|(offset, _)| *offset))
+        else {
+            return;
+        };
+        self.queue
+            .act_with(GroupAction::Seek { next_offset }, record("t", |_| ()));
+        self.jobs = self.jobs.split_off(&next_offset);
+        for job in self.jobs.values_mut() {
+            (job.state, job.due_ms, job.may_be_locked) = (JobState::Waiting, 0, false);
+        }
+    }
+
+    fn check_lists(&self) -> Result<(), String> {
+        let (Queue { state, key, clock_ms }, group, mut listed) =
+            (&self.queue, self.queue.group(), Vec::new());
+        group.list_jobs(
+            key,
+            &state.topics,
+            *clock_ms,
+            (None, 1..=u64::MAX - 1, usize::MAX),
+            &mut listed,
+        );
+        let listed: Vec<_> = listed
+            .iter()
+            .filter(|job| job.state < JobState::Dead)
+            .map(|job| job.offset)
+            .collect();
+        let open: Vec<_> = self
+            .jobs
+            .iter()
+            .filter(|(_, job)| job.is_open())
+            .map(|(offset, _)| *offset)
+            .collect();
+        let of_key: Vec<_> = open
+            .iter()
+            .copied()
+            .filter(|offset| self.jobs[offset].key == Some(KEYS[0]))
+            .collect();
+        let counts = group.counts(key, &state.topics, *clock_ms, None);
+        let found = (
+            counts.waiting + counts.running + counts.retrying,
+            counts.lost,
+            listed,
+            group.open_of_key(key, &state.topics, KEYS[0]),
+        );
+        let expected = (open.len() as u64, 0, open, Some(of_key));
+        if found == expected {
+            Ok(())
+        } else {
+            Err(format!("the queue has {found:?} instead of {expected:?}"))
+        }
+    }
+}
+
+fn run(seed: u64) -> Result<(), String> {
+    let mut model = Model {
+        queue: Queue::new(|group| group.max_deliveries = Some(1_000)),
+        dice: RandomLog::new(seed),
+        jobs: BTreeMap::new(),
+    };
+    let first_priority = model.dice.below(100);
+    for step in 0..400 {
+        model.queue.clock_ms += 1 + model.dice.below(30);
+        match model.dice.below(100) {
+            0..30 => model.enqueue(step >= first_priority),
+            30..58 => model.start()?,
+            58..62 => {
+                let parts = model.dice.below(3);
+                model.queue.set(|group| group.lanes = Some(parts));
+            }
+            62..67 if seed % 2 == 1 => model.switch_order(),
+            67..70 if let Some(offset) = model.any(JobState::Waiting) => {
+                model.queue.act(WorkAction::Cancel {
+                    offsets: vec![offset],
+                });
+                model.note(offset, JobState::Cancelled);
+            }
+            70 if model.dice.one_in(2) => model.purge(),
+            71 if model.dice.one_in(2) => model.seek(),
+            72..76 => model.queue.restart(),
+            _ => model.answer(),
+        }
+        model.check_lists()?;
+    }
+    Ok(())
+}
+
+/// `WIBER_CHECK_SEEDS=10000` searches longer.
+#[test]
+fn within_a_lane_no_job_starts_before_a_higher_one_that_may_start() {
+    let seeds = std::env::var("WIBER_CHECK_SEEDS").map_or(40, |seeds| seeds.parse().unwrap());
+    let failures: Vec<_> = (0..seeds)
+        .filter_map(|seed| Some(format!("seed {seed}: {}", run(seed).err()?)))
+        .collect();
+    assert!(failures.is_empty(), "{}", failures.join("\n"));
+}
+
+#[test]
+fn the_model_notices_an_ignored_priority() {
+    mutant::break_promise(Some(Mutant::PriorityIgnored));
+    assert!(run(0).is_err_and(|failure| failure.contains("starts before")));
+}

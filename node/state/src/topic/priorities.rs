@@ -1,0 +1,81 @@
+//! Finds and counts the records of one priority.
+//!
+//! The priority 0 has no index, so that the first urgent job need not wait for one of the whole backlog. Its records are those
+//! that the other priorities leave.
+
+use std::{iter::successors, ops::Range};
+
+use super::Topic;
+use crate::{
+    Versions,
+    table::{PRIORITIES, Subset},
+};
+
+/// A search for the priority 0 visits this many records before it begins to count.
+const VISITS: usize = if cfg!(test) { 1 } else { 8 };
+
+impl Topic {
+    pub(crate) fn priority_of(&self, offset: u64) -> i8 {
+        let row = self.table().and_then(|table| table.get(offset));
+        row.map_or(0, |row| row.terms.priority)
+    }
+
+    /// Returns the first stored record of a subset among `offsets`. With a `priority`, only its records count.
+    pub(crate) fn next_of(
+        &self,
+        subset: Subset<'_>,
+        priority: Option<i8>,
+        offsets: Range<u64>,
+    ) -> Option<u64> {
+        match (priority, subset) {
+            _ if offsets.is_empty() => None,
+            (None, Subset::Lane(parts, lane)) => self.next_in_lane(parts, lane, offsets),
+            (None, Subset::Key(key)) => self.table()?.versions_in(key, offsets).next(),
+            (Some(0), _) => self.next_without_priority(subset, offsets),
+            (Some(priority), _) => self
+                .table()?
+                .of_priority(subset, priority)?
+                .within(offsets)
+                .next(),
+        }
+    }
+
+    /// Counts the records that [`Self::next_of`] finds.
+    pub(crate) fn count_of(&self, subset: Subset<'_>, priority: Option<i8>, offsets: Range<u64>) -> u64 {
+        let count = |rows: &Versions| rows.count_from(offsets.start) - rows.count_from(offsets.end);
+        let indexed = |priority| self.table()?.of_priority(subset, priority).map(count);
+        match (priority, subset) {
+            _ if offsets.is_empty() => 0,
+            (None, Subset::Lane(parts, lane)) => self.count_in_lane(parts, lane, offsets),
+            (None, Subset::Key(key)) => self.table().and_then(|table| table.of_key(key)).map_or(0, count),
+            (Some(0), _) => {
+                let others: u64 = PRIORITIES.into_iter().filter_map(indexed).sum();
+                self.count_of(subset, None, offsets) - others
+            }
+            (Some(priority), _) => indexed(priority).unwrap_or(0),
+        }
+    }
+
+    fn next_without_priority(&self, subset: Subset<'_>, offsets: Range<u64>) -> Option<u64> {
+        let (mut from, end) = (offsets.start, offsets.end.min(self.high_watermark + 1));
+        for _ in 0..VISITS {
+            let next = self.next_of(subset, None, from..end)?;
+            if self.priority_of(next) == 0 {
+                return Some(next);
+            }
+            from = next + 1;
+        }
+        // An exponential search, and then a binary one.
+        let has_one =
+            |from: u64, length: u64| self.count_of(subset, Some(0), from..end.min(from + length)) > 0;
+        let mut lengths = successors(Some(1), |length| (from + length < end).then(|| length * 2));
+        let mut length = lengths.find(|length| has_one(from, *length))?;
+        while length > 1 {
+            length /= 2;
+            if !has_one(from, length) {
+                from += length;
+            }
+        }
+        Some(from)
+    }
+}
