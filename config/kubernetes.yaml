@@ -4,6 +4,7 @@ kind: ConfigMap
 metadata: { name: wiber }
 data:
   cluster.yaml: |
+    limits: { max_ended_jobs: 2000000 }
     nodes:
       - { id: wiber-0, host: wiber-0.wiber-nodes, listen: 0.0.0.0, port: 9101, nats: 4222 }
       - { id: wiber-1, host: wiber-1.wiber-nodes, listen: 0.0.0.0, port: 9101, nats: 4222 }
@@ -70,7 +71,7 @@ spec:
             readOnlyRootFilesystem: true
             allowPrivilegeEscalation: false
             capabilities: { drop: [ALL] }
-          # A node at all default limits. docs/kubernetes.md#memory has smaller sizes.
+          # A node at all its limits. docs/kubernetes.md#memory has smaller sizes.
           resources: { requests: { cpu: 250m, memory: 5Gi } }
           # A node answers this at once, also while it reads its log or has no majority.
           livenessProbe: { httpGet: { path: /healthz, port: 9201 }, timeoutSeconds: 5, failureThreshold: 6 }

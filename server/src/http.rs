@@ -30,6 +30,7 @@ mod overview;
 mod page;
 mod page_data;
 mod prefix;
+mod queue_schedules;
 mod queues;
 mod records;
 mod rest;
@@ -87,6 +88,7 @@ pub(crate) fn router(
         .merge(clients::routes())
         .merge(sample::routes())
         .merge(schedules::routes())
+        .merge(queue_schedules::routes())
         .merge(listing::routes())
         .merge(groups::routes())
         .merge(jobs::routes())

@@ -50,6 +50,7 @@ fn row(of: &ScheduleDetails, now_ms: i64, date: &dyn Fn(i64) -> String) -> Row {
         (None, ms) => format!("every {}", exact_span(ms.unwrap_or(0))),
     };
     let next = match u64::try_from(of.next_run_ms - now_ms) {
+        _ if of.paused => Markup::of(&"paused"),
         Ok(ms) => markup!("in {} <em>{}</em>", roughly(ms), date(of.next_run_ms)),
         Err(_) => Markup::of(&"due"),
     };

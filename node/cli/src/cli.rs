@@ -75,7 +75,7 @@ pub(crate) enum Command {
     Queues(QueuesOptions),
     /// List consumer groups; create, change, move or delete one; list, pause, run, cancel or redrive its jobs
     Groups(GroupsOptions),
-    /// List the schedules, which publish a message at regular times; declare or delete one
+    /// List the schedules, which publish a message at regular times; declare, pause, run or delete one
     Schedules(SchedulesOptions),
     /// List the members of the cluster, or add, remove or replace one
     Members(MembersOptions),

@@ -1,9 +1,12 @@
-//! `wiber schedules`: lists the schedules, or declares or deletes one.
+//! `wiber schedules`: lists the schedules, or declares, steers or deletes one.
 
 use clap::{ArgGroup, Args, Subcommand};
 use serde_json::json;
-use wiber_client::{Client, Overlap, RunOutcome, Schedule, ScheduleDetails, ScheduleError, Times};
-use wiber_protocol::line::{LineError, check_headers, check_schedule_name};
+use wiber_client::{
+    Client, Overlap, QueueSchedules, RunOutcome, Schedule, ScheduleDetails, ScheduleError, ScheduleRun, Times,
+};
+use wiber_protocol::job::JobStatus;
+use wiber_protocol::line::{LineError, check_headers, check_listed_schedule_name, check_name};
 
 use crate::{
     exit::usage,
@@ -23,13 +26,18 @@ use crate::{
     after_help = concat!(
         "Examples:\n  wiber schedules\n  \
          wiber schedules set nightly reports sales --cron '30 2 * * *' --zone Europe/Berlin\n  \
+         wiber schedules set digest --queue mails --cron @daily --job-name send_digest\n  \
+         wiber schedules runs digest --queue mails\n  \
          wiber schedules set sync imports --every 5m --overlap skip\n  wiber schedules delete nightly\n\n",
         exit_codes!("if the schedules were listed or changed", "if not")
     )
 )]
 pub(crate) struct SchedulesOptions {
     #[command(subcommand)]
-    change: Option<Change>,
+    action: Option<Action>,
+    /// Use the schedules of this queue, whose names hold only within it
+    #[arg(long, global = true, value_parser = topic::topic_name)]
+    queue: Option<String>,
     /// Print JSON
     #[arg(long, global = true)]
     json: bool,
@@ -38,17 +46,38 @@ pub(crate) struct SchedulesOptions {
 }
 
 #[derive(Clone, Debug, Subcommand)]
+enum Action {
+    /// List the last ten runs of a schedule, with the states of their jobs
+    #[command(after_help = exit_codes!("if the runs were listed", "if not"))]
+    Runs(Named),
+    #[command(flatten)]
+    Change(Change),
+}
+
+#[derive(Clone, Debug, Subcommand)]
 enum Change {
     /// Create or replace a schedule. Its next run moves only if its times change
     #[command(after_help = exit_codes!("if the schedule is declared", "if not"))]
-    Set(Declaration),
+    Set(Box<Declaration>),
     /// End a schedule. Its stored runs stay
     #[command(after_help = exit_codes!("if the schedule was deleted", "if not"))]
-    Delete {
-        /// The name of the schedule
-        #[arg(value_parser = name)]
-        name: String,
-    },
+    Delete(Named),
+    /// Leave out the runs of a schedule until it is resumed
+    #[command(after_help = exit_codes!("if the schedule is paused", "if not"))]
+    Pause(Named),
+    /// End the pause of a schedule. Its next run comes at the usual time
+    #[command(after_help = exit_codes!("if the schedule is no longer paused", "if not"))]
+    Resume(Named),
+    /// Enqueue one extra run now, also during a pause or an open run
+    #[command(after_help = exit_codes!("if the run was stored", "if not"))]
+    Run(Named),
+}
+
+#[derive(Clone, Debug, Args)]
+struct Named {
+    /// The name of the schedule
+    #[arg(value_parser = name)]
+    name: String,
 }
 
 #[derive(Clone, Debug, Args)]
@@ -57,9 +86,8 @@ struct Declaration {
     /// The name of the schedule
     #[arg(value_parser = name)]
     name: String,
-    /// The topic or queue that gets each run
-    #[arg(value_parser = topic::topic_name)]
-    topic: String,
+    /// The topic that gets each run. With --queue, leave it out
+    topic: Option<String>,
     /// The message of each run [default: empty]
     text: Option<String>,
     /// Minute, hour, day of the month, month and day of the week, such as '0 9 * * mon-fri'. With six fields, the second comes first
@@ -71,6 +99,9 @@ struct Declaration {
     /// Run at this interval, such as `30s` or `1h`
     #[arg(long, value_name = "TIME", group = "times", value_parser = when::span_ms)]
     every: Option<u64>,
+    /// The name of each run's job
+    #[arg(long, value_name = "NAME")]
+    job_name: Option<String>,
     /// The key of each run
     #[arg(long, value_parser = topic::key, allow_negative_numbers = true)]
     key: Option<String>,
@@ -83,7 +114,7 @@ struct Declaration {
 }
 
 fn name(text: &str) -> Result<String, String> {
-    check_schedule_name(text).map_err(topic::in_words)?;
+    check_listed_schedule_name(text).map_err(topic::in_words)?;
     Ok(text.to_owned())
 }
 
@@ -93,15 +124,23 @@ fn overlap(text: &str) -> Result<Overlap, &'static str> {
 }
 
 impl Declaration {
-    fn schedule(&self) -> Result<Schedule, LineError> {
+    fn schedule(&self, queue: Option<&str>) -> Result<Schedule, LineError> {
+        let words = (queue, self.topic.as_deref(), self.text.as_deref());
+        let ((Some(topic), text, None) | (None, Some(topic), text)) = words else {
+            return Err(LineError::Usage("name either a topic or --queue"));
+        };
+        self.job_name.as_deref().map_or(Ok(()), check_name)?;
         check_headers(&self.headers)?;
         let times = Times::of(self.cron.clone(), self.zone.clone(), self.every)?;
-        let mut schedule = Schedule::new(&self.topic, times)
-            .text(self.text.as_deref().unwrap_or_default())
+        let mut schedule = Schedule::new(topic, times)
+            .text(text.unwrap_or_default())
             .overlap(self.overlap);
         schedule.key.clone_from(&self.key);
         schedule.headers.extend(self.headers.iter().cloned());
-        Ok(schedule)
+        if let Some(name) = &self.job_name {
+            schedule = schedule.job_name(name);
+        }
+        schedule.check().map(|()| schedule)
     }
 }
 
@@ -129,54 +168,174 @@ fn row(schedule: &ScheduleDetails) -> Vec<Cell> {
     let outcome = match (&schedule.last_error, schedule.last_outcome) {
         (Some(error), _) => format!(" refused: {error}"),
         (_, Some(RunOutcome::Skipped)) => " skipped".to_owned(),
+        _ if let Some(state) = schedule.runs.first().and_then(|run| run.state) => {
+            format!(" {}", state.word())
+        }
         _ => String::new(),
     };
+    let next = if schedule.paused {
+        "paused".to_owned()
+    } else {
+        zoned_time(schedule.next_run_ms)
+    };
+    let abandoned = schedule.abandoned.then_some("no connected worker declares it");
+    let warnings: Vec<_> = abandoned.into_iter().chain(schedule.warning.as_deref()).collect();
     vec![
         Cell::words(&schedule.name),
         Cell::words(&schedule.topic),
         Cell::words(&times),
-        Cell::new(zoned_time(schedule.next_run_ms)),
+        Cell::new(next),
         Cell::new(schedule.stored.to_string()),
         Cell::new(schedule.skipped.to_string()),
         Cell::new(schedule.refused.to_string()),
         Cell::known(schedule.last_run_ms, |ms| zoned_time(ms) + &outcome),
-        Cell::words(schedule.warning.as_deref().unwrap_or_default()),
+        Cell::words(&warnings.join("; ")),
+    ]
+}
+
+const RUNS: Listing<ScheduleRun> = Listing {
+    noun: "run",
+    columns: &[Column::text("time"), Column::text("job"), Column::text("state")],
+    row: run_row,
+};
+
+fn run_row(run: &ScheduleRun) -> Vec<Cell> {
+    let state = match run.outcome {
+        RunOutcome::Stored => run.state.map_or("stored", JobStatus::word).to_owned(),
+        RunOutcome::Skipped => "skipped".to_owned(),
+        RunOutcome::Refused => format!("refused: {}", run.error.as_deref().unwrap_or_default()),
+    };
+    vec![
+        Cell::new(zoned_time(run.at_ms)),
+        Cell::words(run.job_id.as_deref().unwrap_or_default()),
+        Cell::words(&state),
     ]
 }
 
 pub(crate) fn run(options: &SchedulesOptions) -> anyhow::Result<()> {
+    let queue = options.queue.as_deref();
+    if let Some(Action::Change(Change::Set(declared))) = &options.action {
+        drop(
+            declared
+                .schedule(queue)
+                .map_err(|error| usage(topic::in_words(error)))?,
+        );
+    }
     let nodes = options.nodes.resolve()?;
     runtime::block_on(async {
         let client = topic::client(topic::leader_first(nodes).await);
-        let Some(change) = &options.change else {
-            let schedules = client.schedules().await?;
-            return SCHEDULES.print_with_rare_column(&schedules, options.json, |of| of.warning.is_some());
-        };
-        match apply(change, &client, options.json).await {
-            Ok(report) => print(&(escaped(&report) + "\n")).map(drop),
-            Err(ScheduleError::Invalid(cause)) => Err(usage(cause).into()),
-            Err(error) => Err(error.into()),
+        match &options.action {
+            None => {
+                let schedules = match queue {
+                    Some(queue) => client.queue_schedules(queue).list().await?,
+                    None => client.schedules().await?,
+                };
+                SCHEDULES.print_with_rare_column(&schedules, options.json, |of| {
+                    of.warning.is_some() || of.abandoned
+                })
+            }
+            Some(Action::Runs(named)) => {
+                let (schedules, name) = named.locate(&client, queue).await?;
+                let found = schedules.get(name).await?.ok_or(ScheduleError::NoSuchSchedule)?;
+                RUNS.print(&found.runs, options.json)
+            }
+            Some(Action::Change(change)) => match apply(change, &client, queue, options.json).await {
+                Ok(report) => print(&(escaped(&report) + "\n")).map(drop),
+                Err(ScheduleError::Invalid(cause)) => Err(usage(cause).into()),
+                Err(error) => Err(error.into()),
+            },
         }
     })
 }
 
+impl Named {
+    /// Returns the schedules of the schedule's queue, and its name among them. Without `queue`, the name is that in the list of all.
+    async fn locate(
+        &self,
+        client: &Client,
+        queue: Option<&str>,
+    ) -> Result<(QueueSchedules, &str), ScheduleError> {
+        if let Some(queue) = queue {
+            return Ok((client.queue_schedules(queue), &self.name));
+        }
+        let Some(found) = client.schedule(&self.name).await? else {
+            return Err(self.not_found(client).await?);
+        };
+        let schedules = client.queue_schedules(&found.topic);
+        let name = match self.name.strip_prefix(&format!("{}/", found.topic)) {
+            Some(short) if schedules.list().await?.iter().all(|of| of.name != self.name) => short,
+            _ => &self.name,
+        };
+        Ok((schedules, name))
+    }
+
+    /// Returns why the list of all schedules lacks this name.
+    async fn not_found(&self, client: &Client) -> Result<ScheduleError, ScheduleError> {
+        let (name, all) = (&self.name, client.schedules().await?);
+        let shared = all.iter().find(|of| of.name == format!("{}/{name}", of.topic));
+        Ok(shared.map_or(
+            ScheduleError::NoSuchSchedule,
+            |ScheduleDetails { topic, .. }| {
+                ScheduleError::Invalid(format!(
+                    "several queues have a schedule {name}; choose one, as in --queue {topic}"
+                ))
+            },
+        ))
+    }
+}
+
 /// Makes the change, and returns the line that reports it.
-async fn apply(change: &Change, client: &Client, is_json: bool) -> Result<String, ScheduleError> {
+async fn apply(
+    change: &Change,
+    client: &Client,
+    queue: Option<&str>,
+    is_json: bool,
+) -> Result<String, ScheduleError> {
+    let report = |verb: &str, of: ScheduleDetails| {
+        let next = if of.paused {
+            "no runs until it is resumed".to_owned()
+        } else {
+            format!("next run at {}", zoned_time(of.next_run_ms))
+        };
+        (format!("{verb} {}: {next}", of.name), json!(of))
+    };
     let (text, document) = match change {
         Change::Set(declared) => {
-            let set = client.set_schedule(&declared.name, &declared.schedule()?).await?;
+            let (name, schedule) = (&declared.name, declared.schedule(queue)?);
+            let set = match queue {
+                Some(queue) => client.queue_schedules(queue).set(name, &schedule).await?,
+                None => client.set_schedule(name, &schedule).await?,
+            };
             if let Some(warning) = &set.warning {
                 warn(&format!("warning: the schedule {}: {warning}", set.name));
             }
-            let next = zoned_time(set.next_run_ms);
-            (format!("set {}: next run at {next}", set.name), json!(set))
+            report("set", set)
         }
-        Change::Delete { name } => {
-            client.delete_schedule(name).await?;
+        Change::Delete(named @ Named { name }) => {
+            match queue {
+                Some(queue) => client.queue_schedules(queue).delete(name).await?,
+                None => match client.delete_schedule(name).await {
+                    Err(ScheduleError::NoSuchSchedule) => return Err(named.not_found(client).await?),
+                    result => result?,
+                },
+            }
             (
                 format!("deleted {name}"),
                 json!({"name": name, "action": "deleted"}),
             )
+        }
+        Change::Pause(named) => {
+            let (schedules, name) = named.locate(client, queue).await?;
+            report("paused", schedules.pause(name).await?)
+        }
+        Change::Resume(named) => {
+            let (schedules, name) = named.locate(client, queue).await?;
+            report("resumed", schedules.resume(name).await?)
+        }
+        Change::Run(named) => {
+            let (schedules, name) = named.locate(client, queue).await?;
+            let job = schedules.run_now(name).await?;
+            (format!("enqueued {}", job.id), json!(job))
         }
     };
     Ok(if is_json { document.to_string() } else { text })

@@ -60,6 +60,7 @@ mod ordered;
 mod origin;
 mod outside;
 mod publish;
+mod queue_schedules;
 mod read;
 mod read_all;
 mod reasons;
@@ -97,7 +98,7 @@ pub use wiber_protocol::{
     },
     progress::Harm,
     record::Delay,
-    schedule::{Overlap, RunOutcome, Schedule, ScheduleDetails, SchedulePage, Times},
+    schedule::{Overlap, RunOutcome, Schedule, ScheduleDetails, SchedulePage, ScheduleRun, Times},
     settings::{GroupPolicy, LaneChanges, LaneConfig, LanePolicy, Rate, TopicChanges, TopicPolicy},
     topic_op::{Discard, Setting, TopicAction, TopicOp, TopicSettings},
     work::{DelayedRecord, GroupChanges, GroupConfig, Letters, OnExhausted, Order, Settled},
@@ -122,6 +123,7 @@ pub use crate::{
     origin::Restart,
     outside::{Connecting, ConnectingReader, Incoming, Outgoing, Outside},
     publish::{DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published},
+    queue_schedules::QueueSchedules,
     read::{Read, ReadError, ReadFrom, ReadPage},
     read_all::ReadAll,
     refusal::Refusal,

@@ -9,6 +9,9 @@ use crate::{
     link::Answer,
 };
 
+const NO_QUEUE_SCHEDULES: &str =
+    "the schedules of a queue need log format 5: upgrade all nodes, and run `wiber switch-format`";
+
 /// Why a request about schedules failed. Only after [`Self::Unknown`] can it have had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
@@ -16,6 +19,12 @@ pub enum ScheduleError {
     /// No schedule has this name.
     #[error("there is no such schedule")]
     NoSuchSchedule,
+    /// No queue has this name.
+    #[error("there is no such queue; declare it first")]
+    NoSuchQueue,
+    /// The queue did not take a run that was requested. The text says why.
+    #[error("{0}")]
+    RunRefused(String),
     /// The request is invalid. The text says why.
     #[error("{0}")]
     Invalid(String),
@@ -49,6 +58,10 @@ impl ScheduleError {
             (Some(ScheduleReply::NoSchedule(_)), _) => Self::NoSuchSchedule,
             (Some(ScheduleReply::BadSchedule(cause)), _) => Self::Invalid(cause),
             (Some(ScheduleReply::TooMany(cause)), _) => Self::TooMany(cause),
+            (Some(ScheduleReply::RunRefused(cause)), _) => Self::RunRefused(cause),
+            _ if matches!(Reply::parse(line), Some(Reply::NoSuchGroup { .. })) => Self::NoSuchQueue,
+            // The client checks each command, so only a node that does not know `--queue` explains the verb.
+            _ if line.starts_with("ERR usage: SCHEDULE") => Self::NeedsUpgrade(NO_QUEUE_SCHEDULES.to_owned()),
             (_, Some((WorkRefusal::NeedsUpgrade, cause))) => Self::NeedsUpgrade(cause.to_owned()),
             _ if line == "ERR unknown" => Self::NeedsUpgrade(Refusal::Unsupported.to_string()),
             _ if let Some(max) = line.strip_prefix("ERR too_large ") => {
@@ -79,10 +92,17 @@ impl Client {
         schedule: &Schedule,
     ) -> Result<ScheduleDetails, ScheduleError> {
         let command = ScheduleCommand::Set(name.to_owned(), schedule.clone());
-        self.ask_schedules(&command, |reply, _| match reply {
+        self.change_schedule(&command).await
+    }
+
+    pub(crate) async fn change_schedule(
+        &self,
+        command: &ScheduleCommand,
+    ) -> Result<ScheduleDetails, ScheduleError> {
+        self.ask_schedules(command, |reply, _| match reply {
             ScheduleReply::Set(details) => {
                 if let Some(warning) = &details.warning {
-                    tracing::warn!("the schedule {name}: {warning}");
+                    tracing::warn!("the schedule {}: {warning}", details.name);
                 }
                 Some(*details)
             }
@@ -93,8 +113,11 @@ impl Client {
 
     /// Ends a schedule. Its stored runs stay.
     pub async fn delete_schedule(&self, name: &str) -> Result<(), ScheduleError> {
-        let command = ScheduleCommand::Delete(name.to_owned());
-        self.ask_schedules(&command, |reply, may_be_done| match reply {
+        self.end_schedule(&ScheduleCommand::Delete(name.to_owned())).await
+    }
+
+    pub(crate) async fn end_schedule(&self, command: &ScheduleCommand) -> Result<(), ScheduleError> {
+        self.ask_schedules(command, |reply, may_be_done| match reply {
             ScheduleReply::Deleted(_) => Some(()),
             ScheduleReply::NoSchedule(_) if may_be_done => Some(()),
             _ => None,
@@ -110,7 +133,7 @@ impl Client {
         Ok(page.schedules.pop())
     }
 
-    /// Returns all schedules, sorted by name.
+    /// Returns all schedules, sorted by name. A queue's schedule that shares its name is called `<queue>/<name>`.
     pub async fn schedules(&self) -> Result<Vec<ScheduleDetails>, ScheduleError> {
         let mut all = self.schedules_page(None, MAX_LISTED).await?;
         while let Some(after) = all.next_after {
@@ -131,7 +154,10 @@ impl Client {
         self.read_schedules(&ScheduleCommand::List { after, limit }).await
     }
 
-    async fn read_schedules(&self, command: &ScheduleCommand) -> Result<SchedulePage, ScheduleError> {
+    pub(crate) async fn read_schedules(
+        &self,
+        command: &ScheduleCommand,
+    ) -> Result<SchedulePage, ScheduleError> {
         let page = self.ask_schedules(command, |reply, _| match reply {
             ScheduleReply::Page(page) => Some(page),
             _ => None,
@@ -144,7 +170,7 @@ impl Client {
 
     /// Sends a command with retries. `result` returns `None` for a reply that is no success. Its second argument is true if an
     /// earlier attempt may have taken effect.
-    async fn ask_schedules<T>(
+    pub(crate) async fn ask_schedules<T>(
         &self,
         command: &ScheduleCommand,
         result: impl Fn(ScheduleReply, bool) -> Option<T>,

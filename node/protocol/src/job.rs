@@ -98,6 +98,8 @@ pub enum JobStatus {
     Lost,
 }
 
+crate::wire! { crate::codec::Compact: enum JobStatus [Delayed, Waiting, Running, Retrying, Dead, Done, Cancelled, Lost] }
+
 impl JobStatus {
     pub const ALL: &[Self] = &[
         Self::Delayed,

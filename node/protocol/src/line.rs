@@ -36,7 +36,9 @@ pub use command::{
     ConnectionCommand, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand,
     check_name,
 };
-pub use command::{ScheduleCommand, ScheduleReply, check_schedule_name};
+pub use command::{
+    QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,
+};
 pub use group_details::GroupDetails;
 pub use http::looks_like_http;
 pub use input_limits::InputLimits;

@@ -7,7 +7,10 @@ use std::{collections::BTreeMap, ops::RangeInclusive, sync::Arc, time::Duration}
 
 use serde::{Deserialize, Serialize};
 
-use crate::codec::Compact;
+use crate::{
+    codec::Compact,
+    job::{DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_RESULT_TTL, JOBS_FORMAT, JobStatus},
+};
 
 /// The first log format with schedules.
 pub const SCHEDULES_FORMAT: u32 = 4;
@@ -21,6 +24,8 @@ pub const MAX_SCHEDULES_BYTES: usize = 16 << 20;
 pub const MAX_NAME_BYTES: usize = 128;
 /// Maximum size of a schedule's message, in bytes.
 pub const MAX_TEXT_BYTES: usize = 64 << 10;
+/// A schedule remembers this many runs, and forgets older ones.
+pub const KEPT_RUNS: usize = 10;
 /// The shortest and the longest interval.
 pub const EVERY_MS: RangeInclusive<u64> = 100..=366 * 86_400_000;
 /// The zone of a cron expression that names none.
@@ -84,7 +89,7 @@ pub struct ScheduleDetails {
     pub key: Option<String>,
     pub headers: BTreeMap<String, String>,
     pub overlap: Overlap,
-    /// When the next run is due, in milliseconds since the Unix epoch.
+    /// When the next run is due, in milliseconds since the Unix epoch. For a paused schedule, when it would be due.
     pub next_run_ms: i64,
     /// When the last run was due.
     pub last_run_ms: Option<i64>,
@@ -102,6 +107,65 @@ pub struct ScheduleDetails {
     /// Present if `cron` cannot mean what it gets. It says what the expression does, and how to write it instead.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub warning: Option<String>,
+    /// The name of the jobs. It is hidden like `text`.
+    pub job_name: Option<String>,
+    #[serde(default)]
+    pub paused: bool,
+    /// Whether the last declaration came from a worker.
+    #[serde(default)]
+    pub declared: bool,
+    /// Whether a worker has declared the schedule, and no connected worker declares it any more. It still runs.
+    #[serde(default)]
+    pub abandoned: bool,
+    /// The last ten runs since the switch to log format 5, newest first.
+    #[serde(default)]
+    pub runs: Vec<ScheduleRun>,
+}
+
+/// One run of a schedule.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ScheduleRun {
+    /// When the run was due or was requested, in milliseconds since the Unix epoch.
+    pub at_ms: i64,
+    pub outcome: RunOutcome,
+    /// The id of a stored run.
+    pub job_id: Option<String>,
+    /// Tells the job from others with the same id.
+    pub serial: Option<u64>,
+    /// The state of the job, also after its record has gone. `null` if the topic is no queue.
+    pub state: Option<JobStatus>,
+    /// Why the run was refused.
+    pub error: Option<String>,
+}
+
+impl ScheduleRun {
+    /// Creates a run without a job.
+    pub fn new(at_ms: i64, outcome: RunOutcome) -> Self {
+        Self {
+            at_ms,
+            outcome,
+            job_id: None,
+            serial: None,
+            state: None,
+            error: None,
+        }
+    }
+}
+
+/// Returns the id of a run's message. A run that was requested has a `token`.
+pub fn run_id(name: &str, due_ms: i64, token: Option<u64>) -> String {
+    match token {
+        Some(token) => format!("{name}@run{token}"),
+        None => format!("{name}@{due_ms}"),
+    }
+}
+
+/// Returns each way to read `text` as `<queue>/<name>`. Both parts can contain slashes.
+pub fn qualified_names(text: &str) -> impl Iterator<Item = (&str, &str)> {
+    text.match_indices('/')
+        .map(|(at, _)| (&text[..at], &text[at + 1..]))
 }
 
 /// A part of the list of schedules.
@@ -158,6 +222,11 @@ impl Schedule {
         self
     }
 
+    /// Sets the name of each run's job.
+    pub fn job_name(self, name: impl Into<String>) -> Self {
+        self.header(HEADER_JOB_NAME, name)
+    }
+
     /// Sets what happens to a run while a group has not ended the previous one.
     pub fn overlap(mut self, overlap: Overlap) -> Self {
         self.overlap = overlap;
@@ -167,6 +236,15 @@ impl Schedule {
     /// Returns the headers in the form of a record.
     pub fn header_list(&self) -> Vec<(String, String)> {
         self.headers.clone().into_iter().collect()
+    }
+
+    /// Returns the headers of a run that asks for its result.
+    pub fn job_headers(&self) -> Vec<(String, String)> {
+        let mut headers = self.header_list();
+        if !self.headers.contains_key(HEADER_RESULT_TTL) {
+            headers.push((HEADER_RESULT_TTL.to_owned(), DEFAULT_KEEP_RESULT_MS.to_string()));
+        }
+        headers
     }
 
     /// Returns the size that counts for [`MAX_SCHEDULES_BYTES`]. It is at least the encoded size with a name and counters.
@@ -218,6 +296,22 @@ pub enum ScheduleAction {
         revision: u64,
         plan: Plan,
     },
+    /// Like `Set`, but the schedule belongs to its queue, so those of other topics stay.
+    SetInQueue {
+        schedule: Arc<Schedule>,
+        plan: Plan,
+        by_worker: bool,
+    },
+    Pause,
+    /// Like `Move`, and ends a pause.
+    Resume {
+        revision: u64,
+        plan: Plan,
+    },
+    /// The record is the message of an extra run. The plan stays.
+    RunNow {
+        token: u64,
+    },
 }
 
 /// The next run of a schedule.
@@ -243,7 +337,19 @@ pub enum ScheduleOutcome {
 impl ScheduleOp {
     /// Returns whether the record is a message.
     pub fn is_run(&self) -> bool {
-        matches!(self.action, ScheduleAction::Run { .. })
+        matches!(
+            self.action,
+            ScheduleAction::Run { .. } | ScheduleAction::RunNow { .. }
+        )
+    }
+
+    /// Returns the oldest log format that has this change.
+    pub fn log_format(&self) -> u32 {
+        use ScheduleAction::{Delete, Move, Pause, Resume, Run, RunNow, Set, SetInQueue};
+        match self.action {
+            Set { .. } | Delete | Run { .. } | Move { .. } => SCHEDULES_FORMAT,
+            SetInQueue { .. } | Pause | Resume { .. } | RunNow { .. } => JOBS_FORMAT,
+        }
     }
 }
 
@@ -257,6 +363,10 @@ crate::wire! { Compact:
         1 => Delete,
         2 => Run { revision, plan },
         3 => Move { revision, plan },
+        4 => SetInQueue { schedule, plan, by_worker },
+        5 => Pause,
+        6 => Resume { revision, plan },
+        7 => RunNow { token },
     }
     struct Plan { after_ms, next_ms }
     enum ScheduleOutcome [Changed, Skipped, Outdated, TooMany]

@@ -210,6 +210,10 @@ pub struct NodeStatus {
     pub cleaning: Option<CleaningStatus>,
     #[cfg(not(target_arch = "wasm32"))]
     pub limits: Option<LimitsStatus>,
+    /// The ended jobs that the cluster keeps, from log format 5 on. Unlike those in `limits`, this limit refuses nothing.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub ended_jobs: Option<LimitUse>,
     /// Absent until the node has opened its log, and for nodes of older versions.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -7,6 +7,7 @@
 //!                          topics: varint · tracked_records: varint · delayed_records: varint
 //!          later format    format: u8 · limits
 //!          policy          max_age_ms: option · max_bytes: option · max_message_bytes: varint
+//!          max ended jobs  count: varint
 //!          expire, cut     last_index: varint
 //!          erase, seal, cancel erase
 //!                          nothing
@@ -37,6 +38,10 @@ const POLICY: u8 = 12;
 const SEAL: u8 = 16;
 const CANCEL_ERASE: u8 = 17;
 const FREE_DONE: u8 = 18;
+const MAX_ENDED_JOBS: u8 = 19;
+
+/// The default of `limits.max_ended_jobs`.
+pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
 
 /// The log format of new clusters.
 pub const NEWEST_LOG_FORMAT: u32 = 5;
@@ -90,6 +95,8 @@ pub enum Upkeep {
     Format(u32, ClusterLimits),
     /// Sets the policy. Needs format 4.
     Policy(Policy),
+    /// Sets `limits.max_ended_jobs`. Needs format 5.
+    MaxEndedJobs(u64),
     /// Deletes the records of topics without settings that were first written up to this log entry, which is the end of
     /// an index segment.
     Expire {
@@ -172,6 +179,7 @@ impl Upkeep {
             Self::Format(later, limits) => put!(&mut out, LATER_FORMAT, later, limits),
             Self::Policy(policy) => put!(&mut out, POLICY, policy),
             Self::Expire { last_index } => put!(&mut out, EXPIRE, last_index),
+            Self::MaxEndedJobs(count) => put!(&mut out, MAX_ENDED_JOBS, count),
             Self::Erase => out.put_u8(ERASE),
             Self::CancelErase => out.put_u8(CANCEL_ERASE),
             Self::FreeDone => out.put_u8(FREE_DONE),
@@ -196,6 +204,7 @@ impl Upkeep {
                 last_index: reader.varint("expiry index")?,
             },
             CHUNK => return Chunk::read(reader).map(Self::Chunk),
+            MAX_ENDED_JOBS => Self::MaxEndedJobs(reader.varint("limit of ended jobs")?),
             ERASE => Self::Erase,
             CANCEL_ERASE => Self::CancelErase,
             SEAL => Self::Seal,
@@ -213,6 +222,7 @@ impl Upkeep {
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
             [LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
+            [MAX_ENDED_JOBS, ..] => 5,
             [POLICY | SEAL | CANCEL_ERASE, ..] => 4,
             [FORMAT_3 | ERASE, ..] => 3,
             _ => 2,

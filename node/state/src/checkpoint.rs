@@ -23,7 +23,7 @@ const VERSION_WITH_STREAMS: u8 = 6;
 /// The version in log format 3. It ends with the streams and the sweeps.
 const VERSION_WITH_SWEEPS: u8 = 7;
 /// The version in later log formats. It ends like that of format 3, and then has the number of the format and the policy.
-/// From format 5 on, the revocations follow.
+/// From format 5 on, the limit of ended jobs and the revocations follow.
 const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
@@ -43,6 +43,8 @@ pub struct Checkpoint {
     pub format: Option<(u32, ClusterLimits)>,
     /// The default before log format 4.
     pub policy: Policy,
+    /// `None` before log format 5.
+    pub max_ended_jobs: Option<u64>,
     /// See [`super::Chunks::uncleaned`].
     pub uncleaned: u64,
     pub copied_bytes: u64,
@@ -105,6 +107,7 @@ impl Checkpoint {
             put!(out, self.policy, self.streams.copies);
         }
         if self.log_format() >= REVOCATIONS_FORMAT {
+            put_option(out, self.max_ended_jobs);
             self.revocations.put(out);
         }
     }
@@ -164,6 +167,7 @@ impl Checkpoint {
             checkpoint.streams.copies = reader.get("copied streams")?;
         }
         if number >= REVOCATIONS_FORMAT {
+            checkpoint.max_ended_jobs = reader.option("limit of ended jobs")?;
             checkpoint.revocations = Revocations::read(reader)?;
         }
         checkpoint.format = limits.map(|limits| (number, limits));

@@ -9,7 +9,7 @@ use wiber_protocol::{
     codec::{DecodeError, Reader},
     record::Record,
     rpc::PublishOutcome,
-    upkeep::ClusterLimits,
+    upkeep::{ClusterLimits, DEFAULT_MAX_ENDED_JOBS},
 };
 
 use super::{
@@ -63,7 +63,7 @@ impl State {
 
     /// Returns how many ended jobs and released results the cluster keeps at most.
     pub fn max_ended_jobs(&self) -> u64 {
-        5_000_000
+        self.upkeep.max_ended_jobs.unwrap_or(DEFAULT_MAX_ENDED_JOBS)
     }
 
     /// Returns the maximum number of groups.

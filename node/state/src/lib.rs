@@ -87,7 +87,7 @@ pub use read::{
 };
 pub use revocations::Revocations;
 pub use saved::{Packer, SavedState, SegmentChanges};
-pub use schedules::{Scheduled, Schedules};
+pub use schedules::{PastRun, ScheduleOwner, Scheduled, Schedules};
 pub use snapshot::Snapshot;
 pub use streams::{
     Advisory, LeaderAction, LeaderTask, LeaderTaskName, LeaderTasks, MAX_STREAM_SUBJECTS, News, Stream,

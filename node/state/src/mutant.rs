@@ -105,6 +105,8 @@ pub enum Mutant {
     RunRepeated,
     /// The leader stores the runs of schedules some milliseconds before their times.
     RunEarly,
+    /// A declaration ends the pause of its schedule.
+    DeclarationResumes,
     /// A checkpoint omits the changes of schedules.
     SchedulesNotInCheckpoint,
     /// A checkpoint omits the ids of long duplicate windows.

@@ -97,6 +97,7 @@ impl State {
                 erase_index: checkpoint.erase_index,
                 copied_bytes: checkpoint.copied_bytes,
                 policy: checkpoint.policy,
+                max_ended_jobs: checkpoint.max_ended_jobs,
                 chunks: Chunks {
                     uncleaned,
                     by_last_index: sum.chunks,
@@ -197,6 +198,7 @@ impl State {
             uncleaned: self.upkeep.chunks.uncleaned,
             copied_bytes: self.upkeep.copied_bytes,
             policy: self.upkeep.policy,
+            max_ended_jobs: self.upkeep.max_ended_jobs,
             producers: if mutant::is_broken(Mutant::ForgottenNotInCheckpoint) {
                 Forgotten::default()
             } else {

@@ -1,113 +1,189 @@
 //! The schedules, each with its next run. The leader publishes a run with the schedule's *revision*, and applying the run
 //! changes that. So a run is stored once, whichever leaders try.
+//!
+//! A topic and a name identify a schedule. Its *key* is the name, or `<name> <queue>` if it belongs to a queue. A space sorts
+//! before every character of a name, so the schedules of one name are neighbours.
+
+mod scheduled;
 
 use std::{
+    borrow::Cow,
     collections::{BTreeMap, BTreeSet},
     ops::Bound,
     sync::Arc,
 };
 
 use wiber_protocol::{
-    codec::Compact,
-    rpc::PublishOutcome,
+    job::{JOBS_FORMAT, JobStatus},
     schedule::{
-        MAX_SCHEDULES, MAX_SCHEDULES_BYTES, Plan, RunOutcome, Schedule, ScheduleAction, ScheduleOp,
-        ScheduleOutcome,
+        KEPT_RUNS, MAX_SCHEDULES, MAX_SCHEDULES_BYTES, Plan, ScheduleAction, ScheduleOp, ScheduleOutcome,
+        qualified_names,
     },
 };
 
+pub use self::scheduled::{PastRun, ScheduleOwner, Scheduled};
 use crate::{
     Invariant,
     invariant::Checked,
     journal::Journaled,
     mutant::{self, Mutant},
+    now::Now,
     topic::Work,
 };
 
-/// A schedule, and what it has done.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Scheduled {
-    pub schedule: Arc<Schedule>,
-    /// The log entry that last changed this value.
-    pub revision: u64,
-    pub plan: Plan,
-    /// When the last run was due, and what became of it.
-    pub last_run: Option<(i64, PublishOutcome)>,
-    /// The offset of the newest run that the current topic has stored.
-    pub last_offset: Option<u64>,
-    /// The number of runs with each [`RunOutcome`].
-    pub counts: [u64; 3],
-}
+/// The encoded size of a [`PastRun`] is at most this.
+const RUN_BYTES: usize = 48;
 
-wiber_protocol::wire! { Compact: struct Scheduled { schedule, revision, plan, last_run, last_offset, counts } }
-
-fn run_outcome(outcome: PublishOutcome) -> RunOutcome {
-    match outcome {
-        PublishOutcome::Published { .. } => RunOutcome::Stored,
-        PublishOutcome::Schedule(_) => RunOutcome::Skipped,
-        _ => RunOutcome::Refused,
-    }
-}
-
-impl Scheduled {
-    pub fn last_outcome(&self) -> Option<RunOutcome> {
-        self.last_run.map(|(_, outcome)| run_outcome(outcome))
-    }
-}
-
-/// All schedules, by name.
+/// All schedules. The methods return each with its name.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Schedules {
+    /// The schedules by their keys.
     pub(crate) by_name: Journaled<Arc<str>, Scheduled>,
-    /// The names of each topic's schedules.
-    by_topic: BTreeMap<String, BTreeSet<Arc<str>>>,
-    /// The sum of [`Schedule::size_bytes`].
+    by_topic: BTreeMap<String, OfTopic>,
+    /// The size that counts for [`MAX_SCHEDULES_BYTES`].
+    declared_bytes: usize,
+    /// An upper bound of the encoded size, with keys and runs.
     pub(crate) bytes: usize,
+}
+
+/// The keys of a topic's schedules.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct OfTopic {
+    keys: BTreeSet<Arc<str>>,
+    /// By the offsets of their remembered runs.
+    by_offset: BTreeMap<u64, Arc<str>>,
+}
+
+fn key_in_queue(queue: &str, name: &str) -> Arc<str> {
+    format!("{name} {queue}").into()
+}
+
+fn name_of(key: &str) -> &str {
+    key.split_once(' ').map_or(key, |(name, _)| name)
+}
+
+fn encoded_bytes(key: &str, known: &Scheduled) -> usize {
+    known.schedule.size_bytes() + key.len() - name_of(key).len() + known.runs.len() * RUN_BYTES
 }
 
 impl Schedules {
     pub(crate) fn new(by_name: Journaled<Arc<str>, Scheduled>) -> Self {
         let mut schedules = Self::default();
-        for (name, scheduled) in by_name.iter() {
-            schedules.index(name, &scheduled.schedule);
+        for (key, known) in by_name.iter() {
+            schedules.index(key, known);
         }
         Self { by_name, ..schedules }
     }
 
+    /// Returns the schedule of this name that belongs to no queue.
     pub fn get(&self, name: &str) -> Option<&Scheduled> {
         self.by_name.get(name)
     }
 
-    /// Returns the schedules whose names sort after `name`.
-    pub fn after(&self, name: &str) -> impl Iterator<Item = (&Arc<str>, &Scheduled)> {
-        self.by_name
-            .range::<str, _>((Bound::Excluded(name), Bound::Unbounded))
+    /// Returns a schedule of `topic`, in whichever form it was declared.
+    pub fn in_topic(&self, topic: &str, name: &str) -> Option<&Scheduled> {
+        self.by_name.get(&self.key(topic, name)?)
     }
 
-    pub fn iter(&self) -> impl Iterator<Item = (&Arc<str>, &Scheduled)> {
-        self.by_name.iter()
+    /// Returns the schedules of `topic`, sorted by name.
+    pub fn of_topic(&self, topic: &str) -> impl Iterator<Item = (&str, &Scheduled)> {
+        let keys = self.by_topic.get(topic).into_iter().flat_map(|of| &of.keys);
+        keys.map(|key| (name_of(key), &self.by_name[key]))
     }
 
-    /// Returns a schedule if it has this revision.
-    pub(crate) fn at_revision(&self, name: &str, revision: u64) -> Option<&Scheduled> {
-        self.get(name).filter(|known| known.revision == revision)
+    pub fn iter(&self) -> impl Iterator<Item = (&str, &Scheduled)> {
+        self.by_name.iter().map(|(key, known)| (name_of(key), known))
+    }
+
+    /// Returns a schedule's name in the list of all schedules: `<queue>/<name>` if it belongs to a queue and shares its name.
+    pub fn listed_name<'a>(&self, name: &'a str, known: &Scheduled) -> Cow<'a, str> {
+        if known.belongs_to_queue() && self.only(name).is_none() {
+            format!("{}/{name}", known.schedule.topic).into()
+        } else {
+            name.into()
+        }
+    }
+
+    /// Finds a schedule by its [`Self::listed_name`]. A queue's schedule is always found as `<queue>/<name>`, too.
+    pub fn listed_as<'a>(&self, listed: &'a str) -> Option<(&'a str, &Scheduled)> {
+        match self.get(listed).or_else(|| self.only(listed)) {
+            Some(known) => Some((listed, known)),
+            None => qualified_names(listed)
+                .find_map(|(queue, name)| Some((name, self.by_name.get(&key_in_queue(queue, name))?))),
+        }
+    }
+
+    /// Returns the schedule with this name, unless there are several.
+    fn only(&self, name: &str) -> Option<&Scheduled> {
+        let later = self
+            .by_name
+            .range::<str, _>((Bound::Included(name), Bound::Unbounded));
+        let mut named = later.take_while(|(key, _)| name_of(key) == name);
+        let (_, first) = named.next()?;
+        named.next().is_none().then_some(first)
+    }
+
+    fn key(&self, topic: &str, name: &str) -> Option<Arc<str>> {
+        let keys = &self.by_topic.get(topic)?.keys;
+        keys.get(name)
+            .or_else(|| keys.get(&key_in_queue(topic, name)))
+            .cloned()
     }
 
     /// Applies a record of `topic` that is no run.
     pub(crate) fn change(&mut self, log_index: u64, topic: &str, op: &ScheduleOp) -> ScheduleOutcome {
-        let known_topic = self.get(&op.name).map(|known| known.schedule.topic.as_str());
-        match &op.action {
-            ScheduleAction::Set {
-                schedule,
-                plan,
-                old_topic,
-            } if known_topic.is_none_or(|known| known == topic || Some(known) == old_topic.as_deref()) => {
-                return self.set(log_index, &op.name, schedule, *plan);
+        let (name, known) = (&op.name, self.in_topic(topic, &op.name));
+        match (&op.action, self.key(topic, name)) {
+            (ScheduleAction::Set { schedule, plan, .. }, key)
+                if known.is_some_and(Scheduled::belongs_to_queue) =>
+            {
+                let new = Scheduled::new(schedule.clone(), log_index, *plan, ScheduleOwner::Queue);
+                return self.set(key.as_ref(), key_in_queue(topic, name), new);
             }
-            ScheduleAction::Delete if known_topic == Some(topic) => self.remove(&op.name),
-            ScheduleAction::Move { revision, plan } if self.at_revision(&op.name, *revision).is_some() => {
-                self.by_name.edit(&op.name, |known| {
+            (
+                ScheduleAction::Set {
+                    schedule,
+                    plan,
+                    old_topic,
+                },
+                key,
+            ) if key.is_some()
+                || self
+                    .get(name)
+                    .is_none_or(|old| Some(&old.schedule.topic) == old_topic.as_ref()) =>
+            {
+                let new = Scheduled::new(schedule.clone(), log_index, *plan, ScheduleOwner::Cluster);
+                return self.set(Some(name), name.clone(), new);
+            }
+            (
+                ScheduleAction::SetInQueue {
+                    schedule,
+                    plan,
+                    by_worker,
+                },
+                key,
+            ) => {
+                let owner = if *by_worker {
+                    ScheduleOwner::Worker
+                } else {
+                    ScheduleOwner::Queue
+                };
+                let new = Scheduled::new(schedule.clone(), log_index, *plan, owner);
+                return self.set(key.as_ref(), key_in_queue(topic, name), new);
+            }
+            (ScheduleAction::Delete, Some(key)) => drop(self.remove(&key)),
+            (ScheduleAction::Pause, Some(key)) => {
+                self.by_name.edit(&key, |known| {
+                    (known.revision, known.is_paused) = (log_index, true);
+                });
+            }
+            (
+                ScheduleAction::Move { revision, plan } | ScheduleAction::Resume { revision, plan },
+                Some(key),
+            ) if known.is_some_and(|known| known.revision == *revision) => {
+                self.by_name.edit(&key, |known| {
                     (known.revision, known.plan) = (log_index, *plan);
+                    known.is_paused &= matches!(op.action, ScheduleAction::Move { .. });
                 });
             }
             _ => return ScheduleOutcome::Outdated,
@@ -115,88 +191,102 @@ impl Schedules {
         ScheduleOutcome::Changed
     }
 
-    fn set(
-        &mut self,
-        log_index: u64,
-        name: &Arc<str>,
-        schedule: &Arc<Schedule>,
-        plan: Plan,
-    ) -> ScheduleOutcome {
-        let mut new = Scheduled {
-            schedule: schedule.clone(),
-            revision: log_index,
-            plan,
-            last_run: None,
-            last_offset: None,
-            counts: [0; 3],
-        };
-        let (mut count, mut bytes) = (self.by_name.len() + 1, self.bytes + schedule.size_bytes());
-        if let Some(old) = self.get(name) {
+    fn set(&mut self, old_key: Option<&Arc<str>>, key: Arc<str>, mut new: Scheduled) -> ScheduleOutcome {
+        let (mut count, mut bytes) = (
+            self.by_name.len() + 1,
+            self.declared_bytes + new.schedule.size_bytes(),
+        );
+        if let Some(old) = old_key.and_then(|key| self.by_name.get(key)) {
             (count, bytes) = (count - 1, bytes - old.schedule.size_bytes());
-            (new.last_run, new.counts) = (old.last_run, old.counts);
-            new.last_offset = old.last_offset.filter(|_| old.schedule.topic == schedule.topic);
-            if old.schedule.times == schedule.times {
-                new.plan = old.plan;
-            }
-            // Runs may have overtaken the record. The leader then moves the plan behind them.
-            new.plan.after_ms = new.plan.after_ms.max(old.plan.after_ms);
+            new.succeed(old);
+            new.is_paused &= !mutant::is_broken(Mutant::DeclarationResumes);
         }
         if count > MAX_SCHEDULES || bytes > MAX_SCHEDULES_BYTES {
             return ScheduleOutcome::TooMany;
         }
-        self.remove(name);
-        self.index(name, schedule);
-        self.by_name.insert(name.clone(), new);
+        if let Some(old_key) = old_key {
+            self.remove(old_key);
+        }
+        self.insert(key, new);
         ScheduleOutcome::Changed
     }
 
-    /// Notes what has become of the run that was due, and plans the next one.
-    pub(crate) fn end_run(&mut self, log_index: u64, name: &Arc<str>, outcome: PublishOutcome, plan: Plan) {
-        self.by_name.edit(name, |known| {
-            known.last_run = Some((known.plan.next_ms, outcome));
-            known.counts[run_outcome(outcome) as usize] += 1;
-            if let PublishOutcome::Published { offset, .. } = outcome {
-                known.last_offset = Some(offset);
-            }
-            if !(mutant::is_broken(Mutant::RunRepeated) && log_index.is_multiple_of(3)) {
-                (known.revision, known.plan) = (log_index, plan);
-            }
-        });
+    /// Notes what has become of a run. A run that was due brings the `plan` for the next one.
+    pub(crate) fn end_run(&mut self, now: Now, topic: &str, name: &str, run: PastRun, plan: Option<Plan>) {
+        let key = self.key(topic, name).expect("a run has found its schedule");
+        let mut known = self.remove(&key).expect("each indexed key has a schedule");
+        known.last_run = Some((run.at_ms, run.outcome));
+        known.counts[run.kind() as usize] += 1;
+        known.last_offset = run.offset().or(known.last_offset);
+        if now.format.at_least(JOBS_FORMAT) {
+            known.runs.drain(..known.runs.len().saturating_sub(KEPT_RUNS - 1));
+            known.runs.push(run);
+        }
+        if let Some(plan) = plan
+            && !(mutant::is_broken(Mutant::RunRepeated) && now.log_index.is_multiple_of(3))
+        {
+            (known.revision, known.plan) = (now.log_index, plan);
+        }
+        self.insert(key, known);
+    }
+
+    /// Notes how the job at `offset` has ended, if it is a run that its schedule remembers. Any other job costs at most two look-ups.
+    pub fn note_state(&mut self, topic: &str, offset: u64, status: JobStatus) {
+        if let Some(key) = self.by_topic.get(topic).and_then(|of| of.by_offset.get(&offset)) {
+            self.by_name.edit(key, |known| {
+                for run in known.runs.iter_mut().filter(|run| run.offset() == Some(offset)) {
+                    run.end = Some(status);
+                }
+            });
+        }
     }
 
     /// Removes the schedules of a topic as far as `work` allows. Returns whether none is left.
     pub(crate) fn remove_some(&mut self, topic: &str, work: &mut Work) -> bool {
-        while let Some(name) = self.by_topic.get(topic).and_then(BTreeSet::first).cloned() {
+        while let Some(key) = self.by_topic.get(topic).and_then(|of| of.keys.first()).cloned() {
             if !work.take(Work::REMOVAL) {
                 return false;
             }
-            self.remove(&name);
+            self.remove(&key);
         }
         true
     }
 
-    fn index(&mut self, name: &Arc<str>, schedule: &Schedule) {
-        let names = self.by_topic.entry(schedule.topic.clone()).or_default();
-        names.insert(name.clone());
-        self.bytes += schedule.size_bytes();
+    fn insert(&mut self, key: Arc<str>, known: Scheduled) {
+        self.index(&key, &known);
+        self.by_name.insert(key, known);
     }
 
-    fn remove(&mut self, name: &Arc<str>) {
-        let Some(Scheduled { schedule, .. }) = self.by_name.remove(name) else {
-            return;
-        };
+    fn index(&mut self, key: &Arc<str>, known: &Scheduled) {
+        let of_topic = self.by_topic.entry(known.schedule.topic.clone()).or_default();
+        of_topic.keys.insert(key.clone());
+        for offset in known.runs.iter().filter_map(PastRun::offset) {
+            of_topic.by_offset.insert(offset, key.clone());
+        }
+        self.declared_bytes += known.schedule.size_bytes();
+        self.bytes += encoded_bytes(key, known);
+    }
+
+    fn remove(&mut self, key: &Arc<str>) -> Option<Scheduled> {
+        let known = self.by_name.remove(key)?;
+        self.declared_bytes -= known.schedule.size_bytes();
         if !mutant::breaks(Invariant::ScheduleList) {
-            self.bytes -= schedule.size_bytes();
+            self.bytes -= encoded_bytes(key, &known);
         }
-        if let Some(names) = self.by_topic.get_mut(&schedule.topic)
-            && names.remove(name)
-            && names.is_empty()
-        {
-            self.by_topic.remove(&schedule.topic);
+        if let Some(of_topic) = self.by_topic.get_mut(&known.schedule.topic) {
+            for offset in known.runs.iter().filter_map(PastRun::offset) {
+                of_topic.by_offset.remove(&offset);
+            }
+            if of_topic.keys.remove(key) && of_topic.keys.is_empty() {
+                self.by_topic.remove(&known.schedule.topic);
+            }
         }
+        Some(known)
     }
 
     pub(crate) fn check(&self) -> Checked {
-        Invariant::ScheduleList.require(*self == Self::new(self.by_name.clone()), &[])
+        let is_single = |of: &OfTopic| of.keys.iter().is_sorted_by(|a, b| name_of(a) < name_of(b));
+        let holds = *self == Self::new(self.by_name.clone()) && self.by_topic.values().all(is_single);
+        Invariant::ScheduleList.require(holds, &[])
     }
 }

@@ -36,6 +36,8 @@ pub struct UpkeepState {
     pub copied_bytes: u64,
     /// The value of the last [`Upkeep::Policy`].
     pub policy: Policy,
+    /// The value of the last [`Upkeep::MaxEndedJobs`].
+    pub max_ended_jobs: Option<u64>,
     pub chunks: Chunks,
     pub ages: Ages,
     /// The rest of the current entry, see [`crate::State::begin`].
@@ -61,6 +63,7 @@ impl UpkeepState {
         match step {
             Upkeep::Expire { last_index } => _ = self.expire(*last_index),
             Upkeep::Policy(policy) => self.policy = *policy,
+            Upkeep::MaxEndedJobs(count) => self.max_ended_jobs = Some(*count),
             Upkeep::Erase => self.erase_index = Some(log_index),
             Upkeep::CancelErase => self.erase_index = None,
             Upkeep::FreeDone => topics.hurry(),

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use serde::Serialize;
 use wiber_client::{Overlap, Schedule, ScheduleDetails, ScheduleError, SchedulePage, Times};
 use wiber_protocol::{
-    line::{MAX_LISTED, check_key, check_schedule_name, check_topic},
+    line::{MAX_LISTED, check_key, check_listed_schedule_name, check_topic},
     schedule::EVERY_MS,
 };
 
@@ -37,17 +37,17 @@ pub(super) fn routes() -> Routes<GatewayState> {
 }
 
 #[derive(JsonSchema)]
-struct SchedulesQuery {
+pub(super) struct SchedulesQuery {
     /// Lists only the schedules whose names sort after this one.
     #[schemars(with = "Option<ScheduleName>")]
-    after: Option<String>,
+    pub after: Option<String>,
     /// Maximum number of schedules. An answer never has more than 1,000, and fewer if they are large.
     #[schemars(range(min = 1))]
-    limit: u64,
+    pub limit: u64,
 }
 
 from_params!(SchedulesQuery {
-    after: checked(check_schedule_name),
+    after: checked(check_listed_schedule_name),
     limit: number_in(1..=u64::MAX).unwrap_or(MAX_LISTED),
 });
 
@@ -100,16 +100,24 @@ from_params!(Declaration {
     overlap: one_of(&Overlap::WORDS),
 });
 
+pub(super) fn times(
+    cron: Option<String>,
+    zone: Option<String>,
+    every_ms: Option<u64>,
+) -> Result<Times, ApiError> {
+    if cron.is_some() == every_ms.is_some() {
+        return Err(ApiError::invalid("Expected either `cron` or `every_ms`."));
+    }
+    Ok(Times::of(cron, zone, every_ms)?)
+}
+
 async fn set(
     State(gateway): State<GatewayState>,
     PathOf(name): PathOf<String>,
     _: QueryOf<NoParams>,
     JsonBody(declared): JsonBody<Declaration>,
 ) -> Result<Json<ScheduleDetails>, ApiError> {
-    if declared.cron.is_some() == declared.every_ms.is_some() {
-        return Err(ApiError::invalid("Expected either `cron` or `every_ms`."));
-    }
-    let times = Times::of(declared.cron, declared.zone, declared.every_ms)?;
+    let times = times(declared.cron, declared.zone, declared.every_ms)?;
     let mut schedule = Schedule::new(declared.topic, times)
         .text(declared.text.unwrap_or_default())
         .overlap(declared.overlap.unwrap_or_default());
@@ -119,10 +127,10 @@ async fn set(
 }
 
 #[derive(Serialize, JsonSchema)]
-struct DeletedSchedule {
-    name: String,
+pub(super) struct DeletedSchedule {
+    pub name: String,
     /// Always `deleted`.
-    action: &'static str,
+    pub action: &'static str,
 }
 
 async fn delete(

@@ -16,7 +16,8 @@ pub(crate) struct Word<const MAX_BYTES: usize>;
 pub(crate) type TopicName = Word<MAX_TOPIC_BYTES>;
 pub(crate) type GroupName = Word<MAX_GROUP_BYTES>;
 pub(crate) type MessageId = Word<MAX_ID_BYTES>;
-pub(crate) type ScheduleName = Word<{ wiber_protocol::schedule::MAX_NAME_BYTES }>;
+/// In the list of all schedules, a name can be `<queue>/<name>`.
+pub(crate) type ScheduleName = Word<{ MAX_TOPIC_BYTES + 1 + wiber_protocol::schedule::MAX_NAME_BYTES }>;
 
 impl<const MAX_BYTES: usize> JsonSchema for Word<MAX_BYTES> {
     fn is_referenceable() -> bool {
@@ -61,7 +62,7 @@ pub(super) fn path_variable(name: &str, generator: &mut SchemaGenerator) -> Valu
             "acme",
             "The name of the lane: the first parts of its keys.",
         ),
-        "name" => (topic, "mail", "The name of the queue or the schedule."),
+        "name" | "queue" => (topic, "mail", "The name of the queue or the schedule."),
         "message_id" => (MessageId::json_schema(generator), "m-1", "The id of the message."),
         "id" => (
             String::json_schema(generator),

@@ -301,6 +301,8 @@ impl From<ScheduleError> for ApiError {
                 ));
             }
             ScheduleError::NoSuchSchedule => (StatusCode::NOT_FOUND, "no_schedule"),
+            ScheduleError::NoSuchQueue => (StatusCode::NOT_FOUND, "no_queue"),
+            ScheduleError::RunRefused(_) => (StatusCode::INSUFFICIENT_STORAGE, "run_refused"),
             ScheduleError::TooMany(_) => (StatusCode::INSUFFICIENT_STORAGE, "too_many_schedules"),
             ScheduleError::NeedsUpgrade(_) => (StatusCode::SERVICE_UNAVAILABLE, "needs_upgrade"),
             _ => (StatusCode::SERVICE_UNAVAILABLE, "unavailable"),

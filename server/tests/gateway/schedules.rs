@@ -51,3 +51,38 @@ fn a_wrong_request_is_refused_with_its_cause() {
         assert_eq!(call(&home, request, "", 404)["code"], "no_schedule");
     }
 }
+
+#[test]
+fn a_queues_schedule_is_paused_and_run() {
+    let home = real_node("");
+    let ask = |method: &str, rest: &str, body: &str, status| {
+        call(
+            &home,
+            &format!("{method} /api/queues/q/schedules{rest}"),
+            body,
+            status,
+        )
+    };
+    let declaration = r#"{"cron":"@yearly","job_name":"report"}"#;
+    assert_eq!(ask("PUT", "/s", declaration, 404)["code"], "no_queue");
+    call(&home, "PUT /api/queues/q", "", 200);
+    assert_eq!(ask("PUT", "/s", declaration, 200)["job_name"], "report");
+    assert_eq!(ask("POST", "/s/pause", "", 200)["paused"], true);
+    assert_eq!(ask("POST", "/s/run", r#"{"token":7}"#, 200)["duplicate"], false);
+    let again = call(
+        &home,
+        "POST /api/fn/run_schedule",
+        r#"{"queue":"q","name":"s","token":7}"#,
+        200,
+    );
+    assert_eq!(again["duplicate"], true);
+    call(&home, "PATCH q", r#"{"max_records":1,"discard":"new"}"#, 200);
+    assert_eq!(ask("POST", "/s/run", "", 507)["code"], "run_refused");
+    assert_eq!(
+        ask("GET", "", "", 200)["schedules"][0]["runs"][0]["job_id"],
+        "s@run7"
+    );
+    assert_eq!(ask("POST", "/s/resume", "", 200)["paused"], false);
+    ask("DELETE", "/s", "", 200);
+    assert_eq!(ask("GET", "/s", "", 404)["code"], "no_schedule");
+}

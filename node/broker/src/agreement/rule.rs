@@ -38,6 +38,7 @@ impl Voice {
 pub(crate) struct Agreed {
     pub policy: Policy,
     pub limits: ClusterLimits,
+    pub max_ended_jobs: u64,
     /// Whether the known files keep less than `policy`, but are too few.
     pub lacks_answers: bool,
 }
@@ -66,7 +67,7 @@ pub(super) fn keeping(policy: Policy, other: Policy) -> Policy {
 
 impl Poll<'_> {
     /// Returns the settings that follow those in force until now.
-    pub(crate) fn decide(&self, policy: Policy, limits: ClusterLimits) -> Agreed {
+    pub(crate) fn decide(&self, policy: Policy, limits: ClusterLimits, max_ended_jobs: u64) -> Agreed {
         let has_answers = self.is_majority(|voice| match voice {
             Voice::Says(_) => true,
             Voice::Older => self.counts_older,
@@ -92,6 +93,7 @@ impl Poll<'_> {
                 tracked_records: self.limit(|file| file.limits.tracked_records, limits.tracked_records),
                 delayed_records: self.limit(|file| file.limits.delayed_records, limits.delayed_records),
             },
+            max_ended_jobs: self.limit(FileSummary::max_ended_jobs, max_ended_jobs),
             lacks_answers: kept != of_files,
         }
     }
@@ -141,7 +143,7 @@ mod tests {
             counts_older,
             may_be_stale: false,
         };
-        let agreed = poll.decide(file(30).policy, file(30).limits);
+        let agreed = poll.decide(file(30).policy, file(30).limits, 30);
         (agreed.policy.max_age_ms, agreed.limits.topics)
     }
 

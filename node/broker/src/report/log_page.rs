@@ -109,6 +109,7 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
         EntryKind::Cut => cut(Cut::decode(payload)?.last_index),
         EntryKind::Upkeep => match Upkeep::decode(payload)? {
             Upkeep::Limits(_) => ("limits", Some("sets the limits of the cluster".to_owned())),
+            Upkeep::MaxEndedJobs(_) => ("limits", Some("sets the limit of ended jobs".to_owned())),
             Upkeep::Policy(_) => (
                 "limits",
                 Some("sets the retention and the largest message".to_owned()),

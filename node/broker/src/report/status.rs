@@ -194,6 +194,7 @@ impl StatusBoard {
         status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
         status.zone_rules = Some(replica.zone_rules());
         status.limits = Some(replica.log_format.limits());
+        status.ended_jobs = replica.log_format.ended_jobs();
         if state.is_leader() {
             status.open_log_format = replica.log_format.open_switch();
         }

@@ -7,6 +7,7 @@ use futures_util::future::join_all;
 use wiber_protocol::{
     config::in_words,
     ids::{ClusterId, RaftId},
+    job::JOBS_FORMAT,
     membership::Member,
     rpc::{CONFIGURATION_FRAMES, Request, Response},
     status::ConfigurationStatus,
@@ -160,13 +161,13 @@ impl Replica {
         if mutant::is_broken(Mutant::RetentionOfOwnFile) {
             sets = vec![vec![Voice::Says(own.clone())]];
         }
-        let (policy, limits) = {
+        let (policy, limits, max_ended_jobs) = {
             let state = self.state.read();
             let mut policy = state.upkeep.policy;
             if state.log_format() < POLICY_FORMAT || state.record_count == 0 {
                 policy.max_message_bytes = own.policy.max_message_bytes;
             }
-            (policy, state.cluster_limits())
+            (policy, state.cluster_limits(), state.max_ended_jobs())
         };
         let poll = Poll {
             sets,
@@ -174,7 +175,7 @@ impl Replica {
             counts_older: self.started.elapsed() >= UPGRADE_TIME,
             may_be_stale: self.may_have_stale_file(),
         };
-        poll.decide(policy, limits)
+        poll.decide(policy, limits, max_ended_jobs)
     }
 
     /// Returns whether this node is the only voter of a restored or forced cluster, and nothing shows that its file was
@@ -189,13 +190,20 @@ impl Replica {
 
     /// As the leader of `term`, writes the agreed settings to the log if it has others.
     pub(crate) async fn commit_agreed(&self, term: u64) {
-        let Agreed { policy, limits, .. } = self.agreed();
+        let Agreed {
+            policy,
+            limits,
+            max_ended_jobs,
+            ..
+        } = self.agreed();
         let steps = {
             let state = self.state.read();
             [
                 (state.is_format_2() && state.cluster_limits() != limits).then_some(Upkeep::Limits(limits)),
                 (state.log_format() >= POLICY_FORMAT && state.upkeep.policy != policy)
                     .then_some(Upkeep::Policy(policy)),
+                (state.log_format() >= JOBS_FORMAT && state.max_ended_jobs() != max_ended_jobs)
+                    .then_some(Upkeep::MaxEndedJobs(max_ended_jobs)),
             ]
         };
         let mut is_changed = false;
@@ -203,7 +211,9 @@ impl Replica {
             is_changed |= self.log_format.commit(step, term).await;
         }
         if is_changed {
+            let ended_jobs = self.log_format.ended_jobs();
             let values: Vec<_> = in_words(policy, limits)
+                .chain(ended_jobs.map(|limit| ("limits.max_ended_jobs", limit.max.to_string())))
                 .map(|(key, value)| format!("{key} {value}"))
                 .collect();
             tracing::info!(target: "node", "set the cluster's retention and limits from the voters' cluster.yaml: {}", values.join(", "));

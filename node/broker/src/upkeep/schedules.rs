@@ -7,9 +7,11 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
+    job_op::{JobOp, Terms},
+    line::check_headers,
     record::{Extras, Record},
     rpc::PublishOutcome,
-    schedule::{MAX_SCHEDULES, Plan, RunOutcome, ScheduleAction, ScheduleOp, Times, UTC},
+    schedule::{MAX_SCHEDULES, Plan, RunOutcome, ScheduleAction, ScheduleOp, Times, UTC, run_id},
     status::{FAILING_SCHEDULES, ZoneRules},
     stream_op::StreamRefusal,
 };
@@ -93,7 +95,19 @@ fn is_set_back(known: &Scheduled, now_ms: i64) -> bool {
 }
 
 fn is_due(known: &Scheduled, now_ms: i64) -> bool {
-    known.plan.next_ms <= now_ms || is_set_back(known, now_ms)
+    !known.is_paused && (known.plan.next_ms <= now_ms || is_set_back(known, now_ms))
+}
+
+/// Returns the plan with which a paused schedule goes on. It keeps the rhythm, and makes up for no run.
+pub(crate) fn resumed(known: &Scheduled, now_ms: i64) -> Result<Plan, CronError> {
+    if known.plan.next_ms > now_ms {
+        return Ok(known.plan);
+    }
+    plan(
+        &known.schedule.times,
+        known.plan.next_ms,
+        now_ms.max(known.plan.after_ms),
+    )
 }
 
 /// Returns the earliest time that it can be, so that no run is early.
@@ -150,7 +164,7 @@ fn corrected(known: &Scheduled) -> Option<Plan> {
 async fn replan(replica: &Replica, stamper: &Stamper, term: u64) {
     let zoned: Vec<_> = (replica.state.read().schedules.iter())
         .filter(|(_, known)| has_zone(known))
-        .map(|(name, known)| (name.clone(), known.clone()))
+        .map(|(name, known)| (Arc::<str>::from(name), known.clone()))
         .collect();
     for part in zoned.chunks(RUNS_AT_ONCE) {
         let mut records = Vec::new();
@@ -189,8 +203,8 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
     let (now_ms, mut pause, mut due) = (earliest_ms(&moment), PERIOD, Vec::new());
     for (name, known) in replica.state.read().schedules.iter() {
         if is_due(known, now_ms) {
-            due.push((name.clone(), known.clone()));
-        } else {
+            due.push((Arc::<str>::from(name), known.clone()));
+        } else if !known.is_paused {
             pause = pause.min(Duration::from_millis(known.plan.next_ms.abs_diff(now_ms)));
         }
     }
@@ -225,7 +239,7 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
         if let Some(cause) = refusal(*outcome)
             && before.last_run.and_then(|(_, last)| refusal(last)) != Some(cause)
         {
-            tracing::warn!(target: "publish", "a run of the schedule {name} is refused: {cause}");
+            tracing::warn!(target: "publish", "a run of the schedule {name} is refused: {cause} (topic {})", before.schedule.topic);
         }
     }
     // The deletion of a topic ends its schedules within a few entries.
@@ -233,17 +247,30 @@ async fn publish_due(replica: &Replica, stamper: &Stamper, term: u64) -> Result<
     failure.map_or(Ok(if is_busy { PERIOD } else { Duration::ZERO }), Err)
 }
 
-fn record(stamper: &Stamper, moment: &Moment, known: &Scheduled, op: ScheduleOp) -> Record {
+/// Returns the record of a change or a run of a schedule that exists.
+pub(crate) fn record(stamper: &Stamper, moment: &Moment, known: &Scheduled, op: ScheduleOp) -> Record {
     let schedule = &known.schedule;
     let (mut record, mut extras) = (
         stamper.stamped(moment, schedule.topic.as_str().into()),
         Extras::default(),
     );
     if op.is_run() {
-        record.id = format!("{}@{}", op.name, known.plan.next_ms);
+        let token = match op.action {
+            ScheduleAction::RunNow { token } => Some(token),
+            _ => None,
+        };
+        (record.id, record.client_id) = (run_id(&op.name, known.plan.next_ms, token), token.is_some());
         (record.headers, record.binary_safe) = (schedule.header_list(), true);
         record.body = schedule.text.clone().into();
         extras.key.clone_from(&schedule.key);
+        if known.belongs_to_queue() {
+            extras.job_op = Some(Box::new(JobOp::Enqueue(Terms::default())));
+            // A declaration with `--topic` may have left no room for a further header.
+            let headers = schedule.job_headers();
+            if check_headers(&headers).is_ok() {
+                record.headers = headers;
+            }
+        }
     }
     extras.schedule_op = Some(Box::new(op));
     record.extras = extras.boxed();
@@ -256,6 +283,7 @@ pub(crate) fn refusal(outcome: PublishOutcome) -> Option<&'static str> {
         PublishOutcome::Published { .. } | PublishOutcome::Schedule(_) | PublishOutcome::TopicBusy => {
             return None;
         }
+        PublishOutcome::NoSuchGroup => "the queue has lost its group `workers`; declare the queue again",
         PublishOutcome::TopicFull => "the message does not fit into the topic; raise its bounds, or purge it",
         PublishOutcome::TooManyTopics => {
             "the cluster has the maximum number of topics; delete some or raise the limit"
@@ -290,9 +318,10 @@ impl Replica {
             if checked.len() < most && !checked.contains_key(expression) {
                 checked.insert(expression.clone(), cron::misreading(expression).is_some());
             }
-            checked.get(expression)?.then_some((name, expression))
+            checked.get(expression)?.then_some((name, known, expression))
         });
-        let (name, expression) = misread.next()?;
+        let (name, known, expression) = misread.next()?;
+        let name = state.schedules.listed_name(name, known);
         let (count, warning) = (1 + misread.count(), cron::misreading(expression)?);
         Some(format!(
             "schedules may be misread ({count}), such as {name}: {warning}"
@@ -320,10 +349,12 @@ impl Replica {
             self.cluster_clock.moment().corrected_us / 1_000,
             self.state.read(),
         );
-        let mut failing = state.schedules.iter().filter(|(_, known)| {
+        let active = state.schedules.iter().filter(|(_, known)| !known.is_paused);
+        let mut failing = active.filter(|(_, known)| {
             known.last_outcome() == Some(RunOutcome::Refused) || now_ms - known.plan.next_ms > OVERDUE_MS
         });
         let (name, first) = failing.next()?;
+        let name = state.schedules.listed_name(name, first);
         let cause = first.last_run.and_then(|(_, outcome)| refusal(outcome));
         let cause = cause.unwrap_or("its run is overdue; check the leader's clock, disk and log");
         let count = 1 + failing.count() as u64;
@@ -344,14 +375,13 @@ mod tests {
     const EACH_SECOND: &Times = &Times::EveryMs(1_000);
 
     fn scheduled(times: &Times, after_ms: i64, next_ms: i64) -> Scheduled {
-        Scheduled {
-            schedule: Schedule::new("t", times.clone()).into(),
-            revision: 1,
-            plan: Plan { after_ms, next_ms },
-            last_run: None,
-            last_offset: None,
-            counts: [0; 3],
-        }
+        let schedule = Schedule::new("t", times.clone()).into();
+        Scheduled::new(
+            schedule,
+            1,
+            Plan { after_ms, next_ms },
+            wiber_state::ScheduleOwner::Cluster,
+        )
     }
 
     /// Returns whether a schedule runs at `now_ms`, and its next time. `None` if it is not due.

@@ -82,10 +82,12 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
             },
         },
         Command::Schedule(op) => match op.action {
-            ScheduleAction::Delete => Some(TopicChange),
+            ScheduleAction::Delete | ScheduleAction::Pause => Some(TopicChange),
             // A worker sets its schedule before it joins.
-            ScheduleAction::Set { .. } => in_queue(topic, Retrying),
-            ScheduleAction::Run { .. } | ScheduleAction::Move { .. } => None,
+            ScheduleAction::Set { .. }
+            | ScheduleAction::SetInQueue { .. }
+            | ScheduleAction::Resume { .. } => in_queue(topic, Retrying),
+            ScheduleAction::Run { .. } | ScheduleAction::RunNow { .. } | ScheduleAction::Move { .. } => None,
         },
     }
 }

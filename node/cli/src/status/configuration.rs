@@ -47,8 +47,12 @@ pub(super) fn lines(status: &NodeStatus) -> Option<String> {
         tracked_records: limits.tracked_records.max,
         delayed_records: limits.delayed_records.max,
     };
+    let ended_jobs = status
+        .ended_jobs
+        .map(|limit| ("limits.max_ended_jobs", limit.max.to_string()));
     let section = |prefix: &str| {
         let values = in_words(policy, limits)
+            .chain(ended_jobs.clone())
             .filter_map(|(key, value)| Some(format!("{} {value}", key.strip_prefix(prefix)?)));
         Some(values.collect::<Vec<_>>().join(", ")).filter(|text| !text.is_empty())
     };

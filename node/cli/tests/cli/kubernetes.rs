@@ -74,10 +74,12 @@ fn the_memory_request_covers_the_manuals_table_for_the_pods_limits() {
     let rows: Vec<Vec<_>> = rows
         .map(|row| row.split('|').skip(2).map(number).collect())
         .collect();
-    for (row, limit) in rows
-        .iter()
-        .zip([limits.topics, limits.tracked_records, limits.delayed_records])
-    {
+    for (row, limit) in rows.iter().zip([
+        limits.topics,
+        limits.tracked_records,
+        limits.delayed_records,
+        file.limits.max_ended_jobs,
+    ]) {
         assert_eq!(
             (row[0], row[2]),
             (Some(limit), Some((limit * row[1].unwrap()).div_ceil(1 << 20)))

@@ -111,3 +111,44 @@ fn a_restored_backup_goes_on_with_its_schedules_also_after_cleaning() {
         (listed(&restored)[1]["stored"].as_u64() > after[1]["stored"].as_u64()).then_some(())
     });
 }
+
+#[test]
+fn the_schedules_of_queues_are_steered_by_either_name() {
+    let cluster = Cluster::start(1);
+    for queue in ["a", "b"] {
+        cluster.ok(&format!("queues set {queue}"));
+        cluster.ok(&format!(
+            "schedules set s --queue {queue} hello --every 1h --job-name greet"
+        ));
+    }
+    cluster.ok("schedules pause a/s");
+    let all = listed(&cluster);
+    assert!(all[0]["paused"] == true && all[1]["paused"] == false, "{all}");
+    assert!(
+        all[0]["text"] == "hello" && all[0]["job_name"] == "greet",
+        "{all}"
+    );
+    assert!(cluster.ok("schedules --queue a").contains("paused"));
+    let id = cluster.ok("schedules run s --queue a").replace("enqueued ", "");
+    let runs = cluster.ok("schedules runs a/s");
+    assert!(runs.contains(id.trim()) && runs.contains("waiting"), "{runs}");
+    for (line, expected, cause) in [
+        ("schedules delete s", 2, "--queue a"),
+        ("schedules run s", 2, "--queue a"),
+        ("schedules pause x --queue a", 1, "no such schedule"),
+        ("schedules set s --queue c --every 1h", 1, "no such queue"),
+        ("schedules set s --every 1h", 2, "a topic or --queue"),
+    ] {
+        let (code, _, stderr) = cluster.run(&line.split(' ').collect::<Vec<_>>());
+        assert!(
+            code == Some(expected) && stderr.contains(cause),
+            "{line}: {code:?} {stderr}"
+        );
+    }
+    cluster.ok("schedules delete s --queue b");
+    assert!(
+        cluster
+            .ok("schedules resume s")
+            .starts_with("resumed s: next run at")
+    );
+}

@@ -112,6 +112,8 @@ pub enum Broken {
     RunRepeated,
     /// The leader stores the runs of schedules some milliseconds before their times.
     RunEarly,
+    /// A declaration ends the pause of its schedule.
+    DeclarationResumes,
     /// A checkpoint omits the changes of schedules.
     SchedulesNotInCheckpoint,
     /// A checkpoint omits the ids of long duplicate windows.
@@ -231,6 +233,7 @@ impl Broken {
             | Self::BufferCostsAttempts
             | Self::RunRepeated
             | Self::RunEarly
+            | Self::DeclarationResumes
             | Self::SchedulesNotInCheckpoint
             | Self::RetentionOfOwnFile
             | Self::GapsNotInCheckpoint => (&[Fault::Crash], 1_500),
@@ -291,6 +294,7 @@ impl Broken {
             | Self::RevocationsNotInCheckpoint
             | Self::RunRepeated
             | Self::RunEarly
+            | Self::DeclarationResumes
             | Self::SchedulesNotInCheckpoint => {
                 settings.use_workers(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
@@ -392,6 +396,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::LeaderTasksNotInCheckpoint) => Some(Mutant::LeaderTasksNotInCheckpoint),
         Some(Broken::LeaderTaskRepeated) => Some(Mutant::LeaderTaskRepeated),
         Some(Broken::RunRepeated) => Some(Mutant::RunRepeated),
+        Some(Broken::DeclarationResumes) => Some(Mutant::DeclarationResumes),
         Some(Broken::RunEarly) => Some(Mutant::RunEarly),
         Some(Broken::SchedulesNotInCheckpoint) => Some(Mutant::SchedulesNotInCheckpoint),
         Some(Broken::LongIdsNotInCheckpoint) => Some(Mutant::LongIdsNotInCheckpoint),

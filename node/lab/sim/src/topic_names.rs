@@ -31,5 +31,7 @@ pub(crate) const STUCK: &str = "stuck";
 pub(crate) const JOBS: &str = "work.jobs";
 /// The runs of schedules.
 pub(crate) const RUNS: &str = "work.runs";
+/// Queues without workers, whose schedules have the same name.
+pub(crate) const SCHEDULED: [&str; 2] = ["cron.a", "cron.b"];
 /// The topic of a group whose setting counts one program's calls. It has no records.
 pub(crate) const CALLS: &str = "once.calls";

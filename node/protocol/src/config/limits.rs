@@ -3,7 +3,7 @@
 use serde::Deserialize;
 
 use super::{Limits, rules};
-use crate::upkeep::ClusterLimits;
+use crate::upkeep::{ClusterLimits, DEFAULT_MAX_ENDED_JOBS};
 
 /// The section `limits`. For clients, [`Limits`] is enough.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize)]
@@ -14,6 +14,7 @@ pub struct LimitsEntry {
     pub max_topics: u64,
     pub max_tracked_records: u64,
     pub max_delayed_records: u64,
+    pub max_ended_jobs: u64,
 }
 
 impl Default for LimitsEntry {
@@ -24,12 +25,13 @@ impl Default for LimitsEntry {
             max_topics: cluster.topics,
             max_tracked_records: cluster.tracked_records,
             max_delayed_records: cluster.delayed_records,
+            max_ended_jobs: DEFAULT_MAX_ENDED_JOBS,
         }
     }
 }
 
 impl LimitsEntry {
-    /// Returns the limits that a leader writes to the log.
+    /// Returns the limits that a leader writes to the log from format 2 on.
     pub fn of_cluster(self) -> ClusterLimits {
         ClusterLimits {
             topics: self.max_topics,

@@ -12,7 +12,7 @@ const PATTERNS: &str = r#"a list of topics or patterns in quotes, such as ["orde
 
 /// The accepted values of each key, for error messages. `[]` stands for any item of a list.
 #[rustfmt::skip]
-pub(super) const EXPECTED: [(&str, &str); 41] = [
+pub(super) const EXPECTED: [(&str, &str); 42] = [
     ("nodes", "a list of nodes, at least one, each `{ id, host, port }`"),
     ("nodes[]", "a node `{ id, host, port }`, if needed with `listen`, `advertise`, `nats`, `nats_monitor` and `nats_websocket`"),
     ("nodes[].id", "a string of 1 to 32 of the characters A-Z a-z 0-9 _ - (a number needs quotes)"),
@@ -31,10 +31,11 @@ pub(super) const EXPECTED: [(&str, &str); 41] = [
     ("retention", "a mapping with `max_age` or `max_bytes`"),
     ("retention.max_age", "an age with its unit, such as 30m, 12h or 7d (ms, s, m, h, d)"),
     ("retention.max_bytes", "a size with its unit, such as 500MB or 10GiB (B, KB, MB, GB, TB, KiB, MiB, GiB, TiB)"),
-    ("limits", "a mapping with `max_message`, `max_topics`, `max_tracked_records` or `max_delayed_records`"),
+    ("limits", "a mapping with `max_message`, `max_topics`, `max_tracked_records`, `max_delayed_records` or `max_ended_jobs`"),
     ("limits.max_topics", COUNT),
     ("limits.max_tracked_records", COUNT),
     ("limits.max_delayed_records", COUNT),
+    ("limits.max_ended_jobs", COUNT),
     ("limits.max_message", "a size of at most 8MiB with its unit, such as 64KiB (B, KB, MB, KiB, MiB)"),
     ("network", "`lan` or `wan`"),
     ("tls", "a mapping `{ dir }`, if needed with `optional` and `trust_loopback`"),
@@ -76,9 +77,10 @@ pub(super) fn allows(place: &str, value: &Value) -> bool {
         "retention.max_bytes" => size_bytes(text).is_some(),
         "network" => matches!(text, "lan" | "wan"),
         "limits.max_message" => size_bytes(text).is_some_and(|size| size <= LARGEST_BODY_BYTES as u64),
-        "limits.max_topics" | "limits.max_tracked_records" | "limits.max_delayed_records" => {
-            value.as_u64().is_some_and(|count| count > 0)
-        }
+        "limits.max_topics"
+        | "limits.max_tracked_records"
+        | "limits.max_delayed_records"
+        | "limits.max_ended_jobs" => value.as_u64().is_some_and(|count| count > 0),
         "cluster_id" => text.parse::<ClusterId>().is_ok(),
         "tls.dir" => !text.is_empty(),
         "tls.optional" | "tls.trust_loopback" | "users[].monitor" | "users[].token" | "nats.optional"

@@ -12,8 +12,12 @@ use crate::{
     address::host_and_port,
     codec::Compact,
     quantity::{exact_size, exact_time_span},
-    upkeep::{ClusterLimits, Policy},
+    upkeep::{ClusterLimits, DEFAULT_MAX_ENDED_JOBS, Policy},
 };
+
+/// This limit is only among the keys, so that older nodes can read the summary. Its default is left out, so that their summary
+/// of the same file does not differ.
+const MAX_ENDED_JOBS: &str = "limits.max_ended_jobs";
 
 /// The keys of a configuration file that should be the same on all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -48,13 +52,22 @@ impl FileSummary {
             max_bytes: retention.max_bytes,
             max_message_bytes: limits.max_message_bytes as u64,
         };
+        let ended_jobs = (limits.max_ended_jobs != DEFAULT_MAX_ENDED_JOBS)
+            .then(|| (MAX_ENDED_JOBS, limits.max_ended_jobs.to_string()));
         let limits = limits.of_cluster();
-        let keys = in_words(policy, limits).map(|(key, value)| (key.to_owned(), value));
+        let keys = in_words(policy, limits)
+            .chain(ended_jobs)
+            .map(|(key, value)| (key.to_owned(), value));
         Self {
             policy,
             limits,
             keys: keys.collect(),
         }
+    }
+
+    pub fn max_ended_jobs(&self) -> u64 {
+        let count = self.keys.get(MAX_ENDED_JOBS).and_then(|text| text.parse().ok());
+        count.unwrap_or(DEFAULT_MAX_ENDED_JOBS)
     }
 
     pub fn checksum(&self) -> u32 {

@@ -400,6 +400,7 @@ fn retention_and_limits_accept_numbers_with_units() {
         ("retention", "max_bytes", "7d", "a size with its unit"),
         ("limits", "max_topics", "0", "a whole number above 0"),
         ("limits", "max_tracked_records", "2M", "a whole number above 0"),
+        ("limits", "max_ended_jobs", "0", "a whole number above 0"),
         ("limits", "max_delayed_records", "-1", "a whole number above 0"),
         ("limits", "max_message", "9MiB", "at most 8MiB"),
         (
@@ -528,4 +529,19 @@ fn a_nats_port_must_be_free_on_its_host() {
     refused(&nodes("9202", "host: a"), 2, "node `n2` uses port 9202");
     refused(&nodes("9101", "host: a"), 2, "node `n1` uses port 9101");
     refused(&nodes("0", "host: a"), 2, "expected a port from 1 to 65535");
+}
+
+#[test]
+fn the_default_limit_of_ended_jobs_makes_no_difference_to_an_older_node() {
+    for (max_ended_jobs, is_told) in [(5_000_000, false), (7, true)] {
+        let summary = FileSummary::new(
+            Retention::default(),
+            LimitsEntry {
+                max_ended_jobs,
+                ..LimitsEntry::default()
+            },
+        );
+        assert_eq!(summary.max_ended_jobs(), max_ended_jobs);
+        assert_eq!(summary.keys.contains_key("limits.max_ended_jobs"), is_told);
+    }
 }

@@ -29,7 +29,9 @@ pub use self::{
     publish::{PublishCommand, PublishError},
     read::{ReadCommand, ReadSelect, ReadStart},
     receipt::ReceiptCommand,
-    schedule::{ScheduleCommand, ScheduleReply, check_schedule_name},
+    schedule::{
+        QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,
+    },
     settings::check_setting,
     stop::StopCommand,
     subscribe::{Membership, SubscribeCommand, SubscribeStart},

@@ -11,7 +11,7 @@ use bytes::{Bytes, BytesMut};
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     revocation::{REVOCATIONS_FORMAT, Revocation},
-    schedule::{SCHEDULES_FORMAT, ScheduleOp},
+    schedule::ScheduleOp,
     stream_op::import::Imported,
     stream_op::{StreamMessage, StreamOp, Timing},
     topic_op::TopicAction,
@@ -189,7 +189,7 @@ impl Extras {
             .max(self.topic_op.as_ref().map_or(0, TopicAction::log_format))
             .max(self.stream_op.as_deref().map_or(0, StreamOp::log_format))
             .max(self.work_op.as_deref().map_or(0, WorkOp::log_format))
-            .max(self.schedule_op.as_ref().map_or(0, |_| SCHEDULES_FORMAT))
+            .max(self.schedule_op.as_deref().map_or(0, ScheduleOp::log_format))
             .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
             .max(self.job_op.as_ref().map_or(0, |_| JOBS_FORMAT))
     }

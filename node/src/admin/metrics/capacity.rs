@@ -50,6 +50,13 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
             u8::from(status.storage.filling.is_some()),
         );
     }
+    // These are not among `wiber_limit_used`, because an alert watches that.
+    if let Some(ended) = status.ended_jobs {
+        let help = "The ended jobs and results that the cluster keeps.";
+        page.single(Kind::Gauge, "wiber_ended_jobs", help, ended.used);
+        let help = "The number of ended jobs beyond which the oldest go early.";
+        page.single(Kind::Gauge, "wiber_ended_jobs_max", help, ended.max);
+    }
     if let Some(limits) = status.limits {
         page.gauge(
             "wiber_limit_used",

@@ -2,39 +2,66 @@
 
 use wiber_broker::{ScheduleError, Session};
 use wiber_protocol::{
-    line::{Reply, ScheduleCommand, ScheduleReply, WorkRefusal},
-    schedule::SchedulePage,
+    jobs::QUEUE_GROUP,
+    line::{QueueScheduleCommand, Reply, ScheduleCommand, ScheduleReply, WorkRefusal},
 };
 
 use crate::line::refusals;
 
 /// Carries out a command, and returns its answer.
 pub(super) async fn answer(session: &Session, command: ScheduleCommand) -> Vec<u8> {
-    let result = match command {
-        ScheduleCommand::Set(name, schedule) => {
-            let set = session.set_schedule(&name, schedule).await;
-            set.map(|details| ScheduleReply::Set(details.into()))
-        }
-        ScheduleCommand::Delete(name) => session.delete_schedule(&name).await.map(|existed| {
-            if existed {
-                ScheduleReply::Deleted(name)
-            } else {
-                ScheduleReply::NoSchedule(name)
-            }
-        }),
-        ScheduleCommand::Show(name) => session.schedule(&name).await.map_err(Into::into).map(|found| {
-            let mut page = SchedulePage::default();
-            page.schedules.extend(found);
-            ScheduleReply::Page(page)
-        }),
-        ScheduleCommand::List { after, limit } => {
-            let page = session.schedules(&after.unwrap_or_default(), limit).await;
-            page.map(ScheduleReply::Page).map_err(Into::into)
-        }
-    };
+    let result = carry_out(session, command).await;
     refusals::written(|out| match result {
         Ok(reply) => reply.write(out),
         Err(error) => refuse(error, out),
+    })
+}
+
+async fn carry_out(session: &Session, command: ScheduleCommand) -> Result<ScheduleReply, ScheduleError> {
+    use ScheduleReply::{Deleted, Page, Set};
+    Ok(match command {
+        ScheduleCommand::Set(name, schedule) => Set(session.set_schedule(&name, schedule).await?.into()),
+        ScheduleCommand::Delete(name) => session
+            .delete_schedule(None, &name)
+            .await
+            .map(|()| Deleted(name))?,
+        ScheduleCommand::Show(name) => Page(session.schedule(None, &name).await?),
+        ScheduleCommand::List { after, limit } => {
+            Page(session.schedules(None, &after.unwrap_or_default(), limit).await?)
+        }
+        ScheduleCommand::OfQueue(queue, command) => in_queue(session, &queue, command).await?,
+    })
+}
+
+async fn in_queue(
+    session: &Session,
+    queue: &str,
+    command: QueueScheduleCommand,
+) -> Result<ScheduleReply, ScheduleError> {
+    use QueueScheduleCommand as Command;
+    use ScheduleReply::{Deleted, Page, Run, Set};
+    Ok(match command {
+        Command::Set {
+            name,
+            schedule,
+            by_worker,
+        } => Set(session
+            .set_queue_schedule(&name, schedule, by_worker)
+            .await?
+            .into()),
+        Command::Delete(name) => session
+            .delete_schedule(Some(queue), &name)
+            .await
+            .map(|()| Deleted(name))?,
+        Command::Pause(name) => Set(session.pause_schedule(queue, &name, true).await?.into()),
+        Command::Resume(name) => Set(session.pause_schedule(queue, &name, false).await?.into()),
+        Command::Run { name, token } => Run(session.run_schedule(queue, &name, token).await?),
+        Command::Show(name) => Page(session.schedule(Some(queue), &name).await?),
+        Command::List { after, limit } => Page(
+            session
+                .schedules(Some(queue), &after.unwrap_or_default(), limit)
+                .await?,
+        ),
     })
 }
 
@@ -44,6 +71,13 @@ fn refuse(error: ScheduleError, out: &mut Vec<u8>) {
         ScheduleError::Access(error) => refusals::access(error, out),
         ScheduleError::Message(error) => out.extend(refusals::write(error)),
         ScheduleError::Cron(_) => ScheduleReply::BadSchedule(cause).write(out),
+        ScheduleError::NoSchedule(name) => ScheduleReply::NoSchedule(name).write(out),
+        ScheduleError::NoQueue(queue) => Reply::NoSuchGroup {
+            topic: &queue,
+            group: QUEUE_GROUP,
+        }
+        .write(out),
+        ScheduleError::RunRefused(_) => ScheduleReply::RunRefused(cause).write(out),
         ScheduleError::TooMany => ScheduleReply::TooMany(cause).write(out),
         ScheduleError::NeedsUpgrade(_) => WorkRefusal::NeedsUpgrade.write(cause, out),
         ScheduleError::Unavailable(reason) => Reply::Unavailable { reason }.write(out),

@@ -1,13 +1,14 @@
 //! Applies the changes and the runs of schedules.
 
 use wiber_protocol::{
+    jobs::QUEUE_GROUP,
     record::Record,
     rpc::PublishOutcome,
     schedule::{Overlap, ScheduleAction, ScheduleOp, ScheduleOutcome},
 };
 
 use super::admission::Claims;
-use crate::{State, format_refusal};
+use crate::{Key, PastRun, State, format_refusal};
 
 impl State {
     pub(super) fn apply_schedule(
@@ -23,20 +24,40 @@ impl State {
         if self.sweeps.is_deleting(&record.topic) {
             return PublishOutcome::TopicBusy;
         }
-        let ScheduleAction::Run { revision, plan } = op.action else {
-            return PublishOutcome::Schedule(self.schedules.change(log_index, &record.topic, op));
+        let (topic, name) = (&record.topic, &op.name);
+        let lacks_queue = self.consumers.get(&Key::group(&**topic, QUEUE_GROUP)).is_none();
+        let (known, at_ms, token, plan) = match (&op.action, self.schedules.in_topic(topic, name)) {
+            (ScheduleAction::Run { revision, plan }, Some(known)) if known.revision == *revision => {
+                (known, known.plan.next_ms, None, Some(*plan))
+            }
+            (ScheduleAction::RunNow { token }, Some(known)) => {
+                (known, record.corrected_us / 1_000, Some(*token), None)
+            }
+            _ if op.is_run() => return PublishOutcome::Schedule(ScheduleOutcome::Outdated),
+            (ScheduleAction::SetInQueue { .. }, _) if lacks_queue => return PublishOutcome::NoSuchGroup,
+            _ => return PublishOutcome::Schedule(self.schedules.change(log_index, topic, op)),
         };
-        let Some(known) = self.schedules.at_revision(&op.name, revision) else {
-            return PublishOutcome::Schedule(ScheduleOutcome::Outdated);
-        };
-        let is_open = |offset| self.consumers.is_needed(&self.topics, &record.topic, offset);
-        let outcome = if known.schedule.overlap == Overlap::Skip && known.last_offset.is_some_and(is_open) {
+        let is_due = plan.is_some();
+        let is_open = |offset| self.consumers.is_needed(&self.topics, topic, offset);
+        let outcome = if known.belongs_to_queue() && lacks_queue {
+            PublishOutcome::NoSuchGroup
+        } else if is_due && known.schedule.overlap == Overlap::Skip && known.last_offset.is_some_and(is_open)
+        {
             PublishOutcome::Schedule(ScheduleOutcome::Skipped)
         } else {
             self.refusal(record, &mut Claims::default())
                 .unwrap_or_else(|| self.store(record))
         };
-        self.schedules.end_run(log_index, &op.name, outcome, plan);
+        let run = PastRun {
+            at_ms,
+            token,
+            outcome,
+            end: None,
+        };
+        // Only its client learns of a requested run that is refused or repeated.
+        if is_due || run.offset().is_some() {
+            self.schedules.end_run(self.now(), topic, name, run, plan);
+        }
         outcome
     }
 }

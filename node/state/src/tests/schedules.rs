@@ -1,5 +1,7 @@
 //! Tests the changes and the runs of schedules.
 
+mod of_queues;
+
 use std::time::Duration;
 
 use wiber_protocol::{

@@ -257,3 +257,17 @@ fn a_value_does_not_return_when_its_tombstone_expires() {
     at(&mut state, 5, []);
     assert_eq!(topic(&state).table().unwrap().value("1"), None);
 }
+
+#[test]
+fn the_limit_of_ended_jobs_survives_a_snapshot() {
+    let mut state = super::schedules::in_format(5);
+    let step = Upkeep::decode(Upkeep::MaxEndedJobs(7).encode()).unwrap();
+    state.apply(LogId { term: 1, index: 1 }, 100, &Change::Upkeep(step));
+    let snapshot = Snapshot::decode(&state.snapshot().encode().unwrap()).unwrap();
+    assert_eq!(
+        State::restore(state.limits, snapshot, [])
+            .unwrap()
+            .max_ended_jobs(),
+        7
+    );
+}

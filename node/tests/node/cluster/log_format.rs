@@ -216,3 +216,29 @@ fn a_configured_limit_is_announced_enforced_and_can_be_raised() {
         &json!({ "used": 6, "max": 2_000_000 }),
     );
 }
+
+#[test]
+fn the_limit_of_ended_jobs_waits_for_format_5_and_reaching_it_is_no_warning() {
+    let mut cluster = Cluster::of(1);
+    cluster.configure("limits: { max_ended_jobs: 1 }\n");
+    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "4");
+    cluster.start();
+    cluster.await_answer(0, "QUEUE q", "OK ");
+    cluster.stop(0);
+    cluster.set_variable(0, "WIBER_MAX_LOG_FORMAT", "");
+    cluster.start();
+    await_status(&cluster, "/open_log_format", &5.into());
+    assert_eq!(cluster.status(0).unwrap().get("ended_jobs"), None);
+    cluster.switch_format();
+    await_status(&cluster, "/ended_jobs", &json!({"used": 0, "max": 1}));
+    cluster.await_answer(0, "PUB q x", "OK ");
+    cluster.await_answer(0, "SEARCH q --state waiting --cancel", "OK ");
+    await_status(&cluster, "/ended_jobs/used", &1.into());
+    assert!(
+        !cluster.status(0).unwrap()["warnings"]
+            .to_string()
+            .contains("ended")
+    );
+    let (_, metrics) = cluster.get(0, "/metrics").unwrap();
+    assert!(metrics.contains("\nwiber_ended_jobs_max 1\n") && !metrics.contains("limit=\"ended"));
+}

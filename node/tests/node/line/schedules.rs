@@ -1,5 +1,7 @@
 //! Tests schedules: their runs through crashes, overlaps, refusals and the list.
 
+mod of_queues;
+
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use serde_json::Value;

@@ -1,5 +1,6 @@
 //! Reports how much of the cluster's limits is in use, and warns from 80 % on.
 
+use wiber_protocol::job::JOBS_FORMAT;
 use wiber_protocol::status::{LimitUse, LimitsStatus};
 use wiber_protocol::upkeep::PIN_VARIABLE;
 
@@ -21,6 +22,15 @@ impl LogFormat {
             tracked_records: of(state.topics.totals().limited_records, max.tracked_records),
             delayed_records: of(state.delayed.count(), max.delayed_records),
         }
+    }
+
+    /// Returns the use of `limits.max_ended_jobs`, if the log has that limit. Reaching it is normal, so it has no warning.
+    pub(crate) fn ended_jobs(&self) -> Option<LimitUse> {
+        let state = self.state.read();
+        (state.log_format() >= JOBS_FORMAT).then(|| LimitUse {
+            used: 0,
+            max: state.max_ended_jobs(),
+        })
     }
 
     /// Returns the name of each limit that is nearly reached, with a warning. The pin counts as a limit.

@@ -148,6 +148,11 @@ fn a_repeated_run_of_a_schedule_is_detected() {
 }
 
 #[test]
+fn a_declaration_that_ends_a_pause_is_detected() {
+    is_detected_as(Broken::DeclarationResumes, "pause");
+}
+
+#[test]
 fn an_early_run_of_a_schedule_is_detected() {
     is_detected_as(Broken::RunEarly, "is early");
 }

@@ -1,14 +1,20 @@
-//! A simulated program that declares, changes and deletes schedules.
+//! Simulated programs that declare, change, steer and delete schedules.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
 use tokio::time::sleep;
-use wiber_client::{Schedule, ScheduleError};
+use wiber_client::{QueueChanges, Schedule, ScheduleError};
+use wiber_protocol::job::JOBS_FORMAT;
 
 use super::Program;
-use crate::{say, topic_names::RUNS};
+use crate::{
+    say,
+    topic_names::{RUNS, SCHEDULED},
+};
 
 const NAMES: [&str; 2] = ["first", "second"];
+/// The name of the schedule of each queue.
+const SHARED: &str = "shared";
 
 impl Program {
     /// Begins once the log has the format for schedules, so that the workers also run in older ones. At the end, deletes the
@@ -43,6 +49,58 @@ impl Program {
             while !self.delete_schedule(name).await {}
         }
         self.clients.busy.fetch_sub(1, Relaxed);
+    }
+
+    /// Like [`Self::keep_schedules`], for the schedules of queues.
+    pub(super) async fn steer_schedules(self) {
+        use ScheduleError::{NoSuchQueue, NoSuchSchedule, Unavailable, Unknown};
+        self.clients.busy.fetch_add(1, Relaxed);
+        let mut has_begun = false;
+        while !self.clients.is_winding_down() {
+            sleep(self.dice.pause(20, 300)).await;
+            has_begun = self.oracle().log_format() >= JOBS_FORMAT;
+            if !has_begun {
+                continue;
+            }
+            let queue = self.dice.pick(&SCHEDULED);
+            match self.steer_schedule(queue).await {
+                Err(NoSuchQueue) => {
+                    let result = self.client.declare_queue(queue, QueueChanges::default()).await;
+                    say!(
+                        self.world(),
+                        self.name,
+                        "{queue}: {:?}",
+                        result.as_ref().map(drop)
+                    );
+                }
+                Ok(()) | Err(NoSuchSchedule | Unknown(_) | Unavailable(_)) => {}
+                Err(error) => self.fail(&error.to_string()),
+            }
+        }
+        for queue in SCHEDULED.into_iter().filter(|_| has_begun) {
+            let schedules = self.client.queue_schedules(queue);
+            while let Err(Unknown(_) | Unavailable(_)) = schedules.delete(SHARED).await {}
+        }
+        self.clients.busy.fetch_sub(1, Relaxed);
+    }
+
+    /// Makes a random request, and then declares the schedule again, as a deploy does.
+    async fn steer_schedule(&self, queue: &str) -> Result<(), ScheduleError> {
+        let schedules = self.client.queue_schedules(queue);
+        let schedule =
+            || Schedule::every(queue, Duration::from_millis(300)).text(self.dice.pick(&["a", "b", "c"]));
+        let request = self
+            .dice
+            .pick(&["pause", "pause", "resume", "run", "run", "set", "delete"]);
+        let result = match request {
+            "pause" => schedules.pause(SHARED).await.map(drop),
+            "resume" => schedules.resume(SHARED).await.map(drop),
+            "run" => schedules.run_now(SHARED).await.map(drop),
+            "set" => self.client.set_schedule(SHARED, &schedule()).await.map(drop),
+            _ => return schedules.delete(SHARED).await,
+        };
+        say!(self.world(), self.name, "{request} {queue}: {result:?}");
+        schedules.declare(SHARED, &schedule()).await.and(result)
     }
 
     async fn declare_schedule(&self, name: &str, cron: Option<&str>) {

@@ -50,6 +50,7 @@ impl Clients {
             tokio::spawn(Arc::new(all.program("wloop", 0)).run_worker());
             tokio::spawn(all.program("wset", 0).change_settings());
             tokio::spawn(all.program("wcron", 0).keep_schedules());
+            tokio::spawn(all.program("wqcron", 0).steer_schedules());
             all.start_calls();
             operator.settle_letters().await;
         });

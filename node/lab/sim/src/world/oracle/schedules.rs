@@ -3,10 +3,15 @@
 //! - A run is stored once, and never early. It has the text of the newest declaration.
 //! - Of the runs that were due when one was stored, no further one follows.
 //! - While its times stay the same, a schedule keeps its rhythm.
+//! - A paused schedule has only the runs that are requested, and each request stores one.
+//! - A topic has one schedule of a name, and no request for another topic ends a queue's schedule.
 //!
 //! An interval begins again when cluster time goes back.
 
-use std::{collections::BTreeMap, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
 
 use wiber_protocol::{
     record::Record,
@@ -16,7 +21,7 @@ use wiber_protocol::{
 use wiber_state::State;
 
 use super::Oracle;
-use crate::{count::Count, world::World};
+use crate::{count::Count, topic_names::SCHEDULED, world::World};
 
 struct Declared {
     schedule: Arc<Schedule>,
@@ -24,16 +29,21 @@ struct Declared {
     first_ms: i64,
     /// The earliest time that it could be when the last run was stored.
     stored_ms: i64,
+    is_of_queue: bool,
+    is_paused: bool,
 }
 
 #[derive(Default)]
 pub(super) struct Schedules {
-    by_name: BTreeMap<Arc<str>, Declared>,
+    /// By topic and name.
+    by_name: BTreeMap<(Arc<str>, Arc<str>), Declared>,
+    /// The tokens of the requested runs that are stored.
+    tokens: BTreeSet<u64>,
     runs: u64,
 }
 
 impl Schedules {
-    /// Notes a record. Returns false if it concerns no schedule.
+    /// Notes a record. Returns false if it concerns neither a schedule nor a queue that only schedules use.
     pub(super) fn apply(
         &mut self,
         world: &World,
@@ -42,44 +52,95 @@ impl Schedules {
         lamport: &mut u64,
     ) -> bool {
         let Some(op) = &record.extras().schedule_op else {
-            return false;
+            return SCHEDULED.contains(&&*record.topic);
         };
+        let key = (record.topic.clone(), op.name.clone());
         match (&op.action, outcome) {
+            (ScheduleAction::RunNow { token }, PublishOutcome::Published { .. }) => {
+                *lamport = record.lamport.max(*lamport + 1);
+                if !self.tokens.insert(*token) {
+                    world.fail(format!("the requested run {} is stored twice", record.id));
+                }
+            }
+            (
+                ScheduleAction::Pause | ScheduleAction::Resume { .. },
+                PublishOutcome::Schedule(ScheduleOutcome::Changed),
+            ) if let Some(declared) = self.by_name.get_mut(&key) => {
+                declared.is_paused = op.action == ScheduleAction::Pause;
+            }
             (_, PublishOutcome::Published { .. }) => {
                 *lamport = record.lamport.max(*lamport + 1);
-                self.runs += 1;
+                self.runs += u64::from(!SCHEDULED.contains(&&*record.topic));
                 world.count(Count::ScheduleRun);
-                let checked = self.by_name.get_mut(&op.name).ok_or("has no schedule");
+                let checked = self.by_name.get_mut(&key).ok_or("has no schedule");
                 if let Err(fault) = checked.and_then(|declared| declared.run(record)) {
                     world.fail(format!("the run {} {fault}", record.id));
                 }
             }
             (
-                ScheduleAction::Set { schedule, plan, .. },
+                ScheduleAction::Set { schedule, plan, .. }
+                | ScheduleAction::SetInQueue { schedule, plan, .. },
                 PublishOutcome::Schedule(ScheduleOutcome::Changed),
             ) => {
-                let declared = self.by_name.entry(op.name.clone()).or_insert(Declared {
+                let is_of_queue = matches!(op.action, ScheduleAction::SetInQueue { .. });
+                if !is_of_queue && !self.by_name.contains_key(&key) {
+                    self.move_to(key.clone());
+                }
+                let declared = self.by_name.entry(key).or_insert(Declared {
                     schedule: schedule.clone(),
                     first_ms: plan.next_ms,
                     stored_ms: 0,
+                    is_of_queue,
+                    is_paused: false,
                 });
+                declared.is_of_queue |= is_of_queue;
                 if std::mem::replace(&mut declared.schedule, schedule.clone()).times != schedule.times {
                     declared.first_ms = plan.next_ms;
                 }
             }
             (ScheduleAction::Move { plan, .. }, PublishOutcome::Schedule(ScheduleOutcome::Changed))
-                if let Some(declared) = self.by_name.get_mut(&op.name)
+                if let Some(declared) = self.by_name.get_mut(&key)
                     && plan.after_ms == earliest_ms(record) =>
             {
                 (declared.first_ms, declared.stored_ms) =
                     (plan.next_ms, declared.stored_ms.min(plan.after_ms));
             }
             (ScheduleAction::Delete, PublishOutcome::Schedule(ScheduleOutcome::Changed)) => {
-                self.by_name.remove(&op.name);
+                self.by_name.remove(&key);
             }
             _ => {}
         }
         true
+    }
+
+    /// Moves the schedule of this name that belongs to no queue, if there is one.
+    fn move_to(&mut self, key: (Arc<str>, Arc<str>)) {
+        let moved = self
+            .by_name
+            .extract_if(.., |(_, name), of| *name == key.1 && !of.is_of_queue)
+            .next();
+        if let Some((_, mut declared)) = moved {
+            declared.is_paused = false;
+            self.by_name.insert(key, declared);
+        }
+    }
+
+    /// Checks that the reference has exactly the declared schedules, with their pauses.
+    pub(super) fn audit(&self, world: &World, reference: &State) {
+        let found = reference.schedules.iter();
+        let mut found: Vec<_> = found
+            .map(|(name, of)| (&*of.schedule.topic, name, of.is_paused))
+            .collect();
+        found.sort_unstable();
+        let expected = self.by_name.iter();
+        let expected: Vec<_> = expected
+            .map(|((topic, name), of)| (&**topic, &**name, of.is_paused))
+            .collect();
+        if found != expected {
+            world.fail(format!(
+                "the schedules and their pauses are {found:?} instead of {expected:?}"
+            ));
+        }
     }
 }
 
@@ -100,7 +161,9 @@ impl Declared {
             Times::EveryMs(ms) => ms.cast_signed(),
             Times::Cron { .. } => 1_000,
         };
-        if !record.synchronised || earliest_ms < due_ms {
+        if self.is_paused {
+            Err("is stored during a pause")
+        } else if !record.synchronised || earliest_ms < due_ms {
             Err("is early")
         } else if due_ms <= std::mem::replace(&mut self.stored_ms, earliest_ms) {
             Err("is stored twice, or after another one has made up for it")

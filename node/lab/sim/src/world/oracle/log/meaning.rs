@@ -98,7 +98,7 @@ impl Inner {
                     });
                     self.log.copied = self.log.copied.max(Some(chunk.last_index));
                 }
-                Upkeep::Seal | Upkeep::CancelErase | Upkeep::FreeDone => {}
+                Upkeep::Seal | Upkeep::CancelErase | Upkeep::FreeDone | Upkeep::MaxEndedJobs(_) => {}
                 Upkeep::Erase => world.count(Count::Erase),
                 Upkeep::Cut { last_index } => {
                     world.count(Count::Cleaned);
@@ -158,6 +158,7 @@ impl Inner {
                 self.record(world, at, record.clone());
             }
         }
+        self.schedules.audit(world, &self.reference);
         if batch
             .records
             .iter()

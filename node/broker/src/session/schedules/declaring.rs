@@ -1,0 +1,155 @@
+//! Creates and replaces schedules.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    jobs::QUEUE_GROUP,
+    schedule::{MOVING_DAYS_FORMAT, Schedule, ScheduleAction, ScheduleDetails, Times},
+};
+use wiber_state::{Key, ScheduleOwner, Scheduled, State};
+use wiber_telemetry::audit::Entry;
+
+use super::{
+    super::Session,
+    error::{ScheduleError, audited},
+};
+use crate::{cron, replica::Replica, upkeep::schedules::plan};
+
+impl Session {
+    /// Creates or replaces a schedule. Its next run moves only if its times change, and a pause goes on.
+    pub async fn set_schedule(
+        &self,
+        name: &str,
+        schedule: Schedule,
+    ) -> Result<ScheduleDetails, ScheduleError> {
+        self.set_schedule_of(ScheduleOwner::Cluster, name, schedule).await
+    }
+
+    /// Like [`Self::set_schedule`], but the schedule belongs to its queue.
+    pub async fn set_queue_schedule(
+        &self,
+        name: &str,
+        schedule: Schedule,
+        by_worker: bool,
+    ) -> Result<ScheduleDetails, ScheduleError> {
+        let owner = if by_worker {
+            ScheduleOwner::Worker
+        } else {
+            ScheduleOwner::Queue
+        };
+        self.set_schedule_of(owner, name, schedule).await
+    }
+
+    async fn set_schedule_of(
+        &self,
+        owner: ScheduleOwner,
+        name: &str,
+        schedule: Schedule,
+    ) -> Result<ScheduleDetails, ScheduleError> {
+        let mut entry = self.audit("set schedule", name);
+        let times = match &schedule.times {
+            Times::Cron { expression, zone } => format!("cron={expression:?} zone={zone:?}"),
+            Times::EveryMs(ms) => format!("every_ms={ms}"),
+        };
+        let (topic, overlap) = (&schedule.topic, schedule.overlap.word());
+        entry.describe(&format!("topic={topic} {times} overlap={overlap}"));
+        let result = self.declare_schedule(owner, name, schedule, &mut entry).await;
+        entry.end(audited(&result));
+        result
+    }
+
+    async fn declare_schedule(
+        &self,
+        owner: ScheduleOwner,
+        name: &str,
+        mut schedule: Schedule,
+        entry: &mut Entry,
+    ) -> Result<ScheduleDetails, ScheduleError> {
+        self.may_manage(&schedule).await?;
+        self.may_publish_runs(&schedule).await?;
+        let topic = schedule.topic.clone();
+        let queue = (owner != ScheduleOwner::Cluster).then_some(&*topic);
+        let replica = self.replica_for_schedules(queue).await?;
+        make_readable(&replica, &mut schedule.times)?;
+        let (name, old) = replaced(&replica.state.read(), owner, &topic, name)?;
+        let schedule = Arc::new(schedule);
+        if let Some(old) = &old {
+            let keeps_owner = old.owner == owner || (queue.is_none() && old.owner == ScheduleOwner::Queue);
+            if old.schedule == schedule && keeps_owner {
+                entry.mark_routine();
+                return Ok(self.schedule_details(&replica, queue, name, old));
+            }
+            self.may_manage(&old.schedule).await?;
+        }
+        let now_ms = self.synchronised_ms().await?;
+        let plan = plan(&schedule.times, now_ms, now_ms)?;
+        let action = match queue {
+            Some(_) => ScheduleAction::SetInQueue {
+                schedule: schedule.clone(),
+                plan,
+                by_worker: owner == ScheduleOwner::Worker,
+            },
+            None => ScheduleAction::Set {
+                schedule: schedule.clone(),
+                plan,
+                old_topic: old.map(|old| old.schedule.topic.clone()),
+            },
+        };
+        self.change_schedule(name, &topic, action).await?;
+        let is_current = replica.await_read_index().await.is_ok();
+        let known = replica.state.read().schedules.in_topic(&topic, name).cloned();
+        let known = known.filter(|known| is_current && known.schedule == schedule);
+        Ok(self.schedule_details(&replica, queue, name, &known.ok_or(ScheduleError::Unknown)?))
+    }
+}
+
+/// Returns the name that a declaration means, and the schedule that it replaces. That is never one of another queue.
+fn replaced<'a>(
+    state: &State,
+    owner: ScheduleOwner,
+    topic: &str,
+    name: &'a str,
+) -> Result<(&'a str, Option<Scheduled>), ScheduleError> {
+    let all = &state.schedules;
+    let same = all.in_topic(topic, name);
+    if owner != ScheduleOwner::Cluster {
+        return match state.consumers.get(&Key::group(topic, QUEUE_GROUP)) {
+            Some(_) => Ok((name, same.cloned())),
+            None => Err(ScheduleError::NoQueue(topic.to_owned())),
+        };
+    }
+    Ok(match all.listed_as(name) {
+        Some((name, old)) if same.is_none() && (old.schedule.topic == topic || !old.belongs_to_queue()) => {
+            (name, Some(old.clone()))
+        }
+        _ => (name, same.cloned()),
+    })
+}
+
+/// Writes the times so that every node that can lead the cluster reads them, also after a return to an earlier release.
+fn make_readable(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
+    let Times::Cron { expression, zone } = times else {
+        return Ok(());
+    };
+    *zone = cron::exact_zone_name(zone).to_owned();
+    let format = &replica.log_format;
+    if format.current() >= MOVING_DAYS_FORMAT {
+        return Ok(());
+    }
+    let way_out = match (
+        cron::for_older_nodes(expression),
+        format.obstacle(MOVING_DAYS_FORMAT),
+    ) {
+        // The first record of a new cluster gives it the newest format.
+        (_, None) if format.is_new() => return Ok(()),
+        (Some(older), _) => {
+            *expression = older;
+            return Ok(());
+        }
+        (None, Some(obstacle)) => format!("but {obstacle}; then run"),
+        (None, None) => "so run".to_owned(),
+    };
+    Err(ScheduleError::NeedsUpgrade(format!(
+        "L, W and # in a cron expression need log format {MOVING_DAYS_FORMAT}, {way_out} `wiber switch-format`"
+    )))
+}

@@ -1,0 +1,45 @@
+//! The errors of requests about schedules.
+
+use wiber_protocol::schedule::{MAX_SCHEDULES, MAX_SCHEDULES_BYTES};
+use wiber_telemetry::audit::Outcome;
+
+use super::super::{AccessError, WriteError};
+use crate::cron::CronError;
+
+/// Why a change of a schedule failed. Only after [`Self::Unknown`] can it have had an effect.
+#[derive(Debug, thiserror::Error)]
+pub enum ScheduleError {
+    #[error(transparent)]
+    Access(#[from] AccessError),
+    /// The user could not publish the schedule's message.
+    #[error(transparent)]
+    Message(#[from] WriteError),
+    #[error(transparent)]
+    Cron(#[from] CronError),
+    #[error("a cluster has at most {MAX_SCHEDULES} schedules, with {} MiB together: delete some", MAX_SCHEDULES_BYTES >> 20)]
+    TooMany,
+    /// With the name that no schedule has.
+    #[error("no such schedule")]
+    NoSchedule(String),
+    /// With the name that no queue has.
+    #[error("no such queue")]
+    NoQueue(String),
+    /// The queue did not take a run that was requested.
+    #[error("{0}")]
+    RunRefused(&'static str),
+    #[error("{0}")]
+    NeedsUpgrade(String),
+    /// The request may succeed later, or at another node.
+    #[error("{0}")]
+    Unavailable(&'static str),
+    #[error("the change was not confirmed in time")]
+    Unknown,
+}
+
+pub(super) fn audited<T>(result: &Result<T, ScheduleError>) -> Outcome {
+    match result {
+        Ok(_) => Outcome::Done(None),
+        Err(ScheduleError::Unknown) => Outcome::Unknown,
+        Err(error) => Outcome::refused(error),
+    }
+}

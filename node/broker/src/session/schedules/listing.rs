@@ -1,0 +1,177 @@
+//! Describes schedules. A request that names a `queue` sees the schedules of that topic by their own names. Any other sees all
+//! schedules by their [listed names](wiber_state::Schedules::listed_name).
+
+use std::{borrow::Cow, sync::Arc};
+
+use wiber_protocol::{
+    job::HEADER_JOB_NAME,
+    job_op::serial_at,
+    jobs::QUEUE_GROUP,
+    schedule::{ScheduleDetails, SchedulePage, ScheduleRun, Times, run_id},
+};
+use wiber_state::{Key, PastRun, ScheduleOwner, Scheduled, State};
+
+use super::{super::Session, error::ScheduleError};
+use crate::{
+    cron,
+    platform::pauses::share_thread,
+    replica::Replica,
+    upkeep::schedules::{refusal, resumed},
+};
+
+/// A page of the list takes no further schedule once it has this size.
+const PAGE_BYTES: usize = 512 << 10;
+/// Each listed run counts with this size.
+const RUN_BYTES: usize = 128;
+
+impl Session {
+    /// Returns a page with one schedule, by a strong read. It is empty if there is none, or the user may not see its topic.
+    pub async fn schedule(&self, queue: Option<&str>, name: &str) -> Result<SchedulePage, ScheduleError> {
+        let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
+        if let Some((name, known)) = find(&replica, queue, name)
+            && self.rights.lists(&known.schedule.topic)
+        {
+            page.schedules
+                .push(self.schedule_details(&replica, queue, name, &known));
+        }
+        Ok(page)
+    }
+
+    /// Lists up to `limit` schedules behind the name `after`, with a strong read.
+    pub async fn schedules(
+        &self,
+        queue: Option<&str>,
+        after: &str,
+        limit: u64,
+    ) -> Result<SchedulePage, ScheduleError> {
+        let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
+        let (mut found, mut bytes) = (Vec::<(String, String, Scheduled)>::new(), 0);
+        for (listed, name, known) in self.visible_schedules(&replica.state.read(), queue, after)? {
+            // A name with a slash can equal another `<queue>/<name>`, and the next page would skip the second one.
+            if let Some((last, ..)) = found.last().filter(|(last, ..)| *last != listed)
+                && (found.len() as u64 >= limit || bytes >= PAGE_BYTES)
+            {
+                page.next_after = Some(last.clone());
+                break;
+            }
+            bytes += known.schedule.size_bytes() + known.runs.len() * RUN_BYTES;
+            found.push((listed.into_owned(), name.to_owned(), known.clone()));
+        }
+        for (listed, name, known) in found {
+            let mut details = self.schedule_details(&replica, queue, &name, &known);
+            details.name = listed;
+            page.schedules.push(details);
+            share_thread().await;
+        }
+        Ok(page)
+    }
+
+    /// Returns the schedules behind `after`, sorted by their names in the list.
+    fn visible_schedules<'a>(
+        &self,
+        state: &'a State,
+        queue: Option<&str>,
+        after: &str,
+    ) -> Result<Vec<Listed<'a>>, ScheduleError> {
+        let all = &state.schedules;
+        let mut found: Vec<Listed<'_>> = match queue {
+            Some(queue) => all
+                .of_topic(queue)
+                .map(|(name, known)| (name.into(), name, known))
+                .collect(),
+            None => all
+                .iter()
+                .map(|(name, known)| (all.listed_name(name, known), name, known))
+                .collect(),
+        };
+        if let Some(queue) = queue.filter(|queue| found.is_empty() && self.rights.lists(queue))
+            && state.consumers.get(&Key::group(queue, QUEUE_GROUP)).is_none()
+        {
+            return Err(ScheduleError::NoQueue(queue.to_owned()));
+        }
+        found.retain(|(listed, _, known)| **listed > *after && self.rights.lists(&known.schedule.topic));
+        found.sort_by(|a, b| a.0.cmp(&b.0));
+        Ok(found)
+    }
+
+    /// Must not be called while the state is locked.
+    pub(super) fn schedule_details(
+        &self,
+        replica: &Replica,
+        queue: Option<&str>,
+        name: &str,
+        known: &Scheduled,
+    ) -> ScheduleDetails {
+        let (schedule, mut details) = (&*known.schedule, ScheduleDetails::default());
+        details.topic.clone_from(&schedule.topic);
+        match schedule.times.clone() {
+            Times::Cron { expression, zone } => (details.cron, details.zone) = (Some(expression), Some(zone)),
+            Times::EveryMs(ms) => details.every_ms = Some(ms),
+        }
+        details.warning = details.cron.as_deref().and_then(cron::misreading);
+        if self.rights.check_read(&schedule.topic).is_ok()
+            && self.check_keys(&schedule.topic, schedule.key.as_deref()).is_ok()
+        {
+            (details.text, details.key) = (Some(schedule.text.clone()), schedule.key.clone());
+            details.headers.clone_from(&schedule.headers);
+            details.job_name = schedule.headers.get(HEADER_JOB_NAME).cloned();
+        }
+        (details.overlap, details.next_run_ms) = (schedule.overlap, known.plan.next_ms);
+        if let Some((due_ms, outcome)) = known.last_run {
+            (details.last_run_ms, details.last_error) = (Some(due_ms), refusal(outcome).map(str::to_owned));
+        }
+        (details.last_outcome, details.last_offset) = (known.last_outcome(), known.last_offset);
+        [details.stored, details.skipped, details.refused] = known.counts;
+        (details.paused, details.declared) = (known.is_paused, known.owner == ScheduleOwner::Worker);
+        // A node that does not know the zone shows the old plan.
+        if known.is_paused
+            && let Ok(plan) = resumed(known, self.now_us() / 1_000)
+        {
+            details.next_run_ms = plan.next_ms;
+        }
+        let (state, topic) = (replica.state.read(), schedule.topic.as_str().into());
+        details.name = match queue {
+            Some(_) => name.to_owned(),
+            None => state.schedules.listed_name(name, known).into_owned(),
+        };
+        details.abandoned = details.declared && !has_declaring_worker(&state, &schedule.topic, name);
+        let runs = known.runs.iter().rev();
+        details.runs = runs.map(|run| run_details(&state, &topic, name, run)).collect();
+        details
+    }
+}
+
+/// A schedule, with its name in a list and its own name.
+type Listed<'a> = (Cow<'a, str>, &'a str, &'a Scheduled);
+
+/// Returns the schedule that a request names, with its own name.
+pub(super) fn find<'a>(
+    replica: &Replica,
+    queue: Option<&str>,
+    name: &'a str,
+) -> Option<(&'a str, Scheduled)> {
+    let state = replica.state.read();
+    let (name, known) = match queue {
+        Some(queue) => (name, state.schedules.in_topic(queue, name)?),
+        None => state.schedules.listed_as(name)?,
+    };
+    Some((name, known.clone()))
+}
+
+fn has_declaring_worker(state: &State, queue: &str, _name: &str) -> bool {
+    state
+        .consumers
+        .get(&Key::group(queue, QUEUE_GROUP))
+        .is_some_and(|group| group.members().next().is_some())
+}
+
+fn run_details(_state: &State, _topic: &Arc<str>, name: &str, run: &PastRun) -> ScheduleRun {
+    let mut details = ScheduleRun::new(run.at_ms, run.kind());
+    details.error = refusal(run.outcome).map(str::to_owned);
+    if let Some(offset) = run.offset() {
+        details.job_id = Some(run_id(name, run.at_ms, run.token));
+        details.state = run.end;
+        details.serial = details.state.map(|_| serial_at(offset));
+    }
+    details
+}

@@ -1,0 +1,136 @@
+//! Pauses, resumes, runs and deletes schedules. Each needs the right to manage the topic. A request that causes runs also
+//! needs the right to publish them.
+
+use wiber_protocol::{
+    job::Enqueued,
+    job_op::{JobOutcome, serial_at},
+    rpc::PublishOutcome,
+    schedule::{ScheduleAction, ScheduleDetails, ScheduleOp},
+};
+use wiber_state::Scheduled;
+
+use super::{
+    super::Session,
+    error::{ScheduleError, audited},
+    listing::find,
+};
+use crate::{
+    replica::Replica,
+    rights::SubjectUse,
+    upkeep::schedules::{record, refusal, resumed},
+};
+
+impl Session {
+    /// Ends a schedule of `queue`, or else the one that the list of all schedules has under this name.
+    pub async fn delete_schedule(&self, queue: Option<&str>, name: &str) -> Result<(), ScheduleError> {
+        let delete = async {
+            let replica = self.replica_for_schedules(queue).await?;
+            let (name, known) = self.managed_schedule(&replica, queue, name).await?;
+            self.change_schedule(name, &known.schedule.topic, ScheduleAction::Delete)
+                .await
+        };
+        self.audit_schedule("delete schedule", queue, name, delete).await
+    }
+
+    /// Pauses or resumes a schedule. The runs that fall into a pause are left out.
+    pub async fn pause_schedule(
+        &self,
+        queue: &str,
+        name: &str,
+        pauses: bool,
+    ) -> Result<ScheduleDetails, ScheduleError> {
+        let change = async {
+            let replica = self.replica_for_schedules(Some(queue)).await?;
+            let (_, mut known) = self.managed_schedule(&replica, Some(queue), name).await?;
+            if !pauses {
+                self.may_publish_runs(&known.schedule).await?;
+            }
+            if known.is_paused != pauses {
+                let action = if pauses {
+                    ScheduleAction::Pause
+                } else {
+                    known.plan = resumed(&known, self.synchronised_ms().await?)?;
+                    ScheduleAction::Resume {
+                        revision: known.revision,
+                        plan: known.plan,
+                    }
+                };
+                self.change_schedule(name, queue, action).await?;
+                known.is_paused = pauses;
+            }
+            Ok(self.schedule_details(&replica, Some(queue), name, &known))
+        };
+        let action = if pauses {
+            "pause schedule"
+        } else {
+            "resume schedule"
+        };
+        self.audit_schedule(action, Some(queue), name, change).await
+    }
+
+    /// Enqueues an extra run. The token is part of the job's id, so a repeated request is a duplicate. The default is the time.
+    pub async fn run_schedule(
+        &self,
+        queue: &str,
+        name: &str,
+        token: Option<u64>,
+    ) -> Result<Enqueued, ScheduleError> {
+        let run = async {
+            let replica = self.replica_for_schedules(Some(queue)).await?;
+            let (_, known) = self.managed_schedule(&replica, Some(queue), name).await?;
+            self.may_publish_runs(&known.schedule).await?;
+            let token = token.unwrap_or_else(|| self.now_us().cast_unsigned());
+            let op = ScheduleOp {
+                name: name.into(),
+                action: ScheduleAction::RunNow { token },
+            };
+            let (stamper, mut job) = (self.broker.stamper(), Enqueued::default());
+            let record = record(stamper, &stamper.moment(), &known, op);
+            job.id.clone_from(&record.id);
+            (job.duplicate, job.serial) = match self.commit_for_schedule(record).await? {
+                PublishOutcome::Published { offset, .. } => (false, Some(serial_at(offset))),
+                PublishOutcome::Duplicate { offset } => (true, Some(serial_at(offset))),
+                PublishOutcome::Job(JobOutcome::Repeated { serial }) => {
+                    (true, (serial > 0).then_some(serial))
+                }
+                // The schedule has got another message since the first request.
+                PublishOutcome::Conflict => (true, None),
+                other => return Err(refusal(other).map_or(ScheduleError::Unknown, ScheduleError::RunRefused)),
+            };
+            Ok(job)
+        };
+        self.audit_schedule("run schedule", Some(queue), name, run).await
+    }
+
+    /// Finds a schedule that the user may manage. Other users do not learn whether a queue has it.
+    async fn managed_schedule<'a>(
+        &self,
+        replica: &Replica,
+        queue: Option<&str>,
+        name: &'a str,
+    ) -> Result<(&'a str, Scheduled), ScheduleError> {
+        let found = find(replica, queue, name);
+        if let Some((_, known)) = &found {
+            self.may_manage(&known.schedule).await?;
+        } else if let Some(queue) = queue {
+            self.authorize(SubjectUse::manage(queue, None)).await?;
+        }
+        found.ok_or_else(|| ScheduleError::NoSchedule(name.to_owned()))
+    }
+
+    async fn audit_schedule<T>(
+        &self,
+        action: &'static str,
+        queue: Option<&str>,
+        name: &str,
+        request: impl Future<Output = Result<T, ScheduleError>>,
+    ) -> Result<T, ScheduleError> {
+        let mut entry = self.audit(action, name);
+        if let Some(queue) = queue {
+            entry.describe(&format!("topic={queue}"));
+        }
+        let result = request.await;
+        entry.end(audited(&result));
+        result
+    }
+}

@@ -1,0 +1,132 @@
+//! The names of schedules, and the options that describe a schedule in a command line.
+
+use super::super::{
+    LineError,
+    headers::{check_headers, parse_header, push_encoded_option, push_header},
+    words::{
+        check, check_id, check_key, check_topic, decoded, next_word, number, once, push_option, take_word,
+    },
+};
+use crate::schedule::{
+    EVERY_MS, MAX_NAME_BYTES, MAX_TEXT_BYTES, Overlap, Schedule, Times, UTC, qualified_names,
+};
+
+/// Maximum length of a cron expression and of a zone's name. Listing every value of every field takes about half of it.
+const MAX_TIMES_BYTES: usize = 1_024;
+
+pub(super) const USAGE_SET: LineError = LineError::Usage(
+    "SCHEDULE <name> (--delete | --topic <topic> (--cron <expression> [--zone <zone>] | --every <ms>) [--text <text>] [--key <key>] [--header <key>=<value>]... [--overlap allow|skip])",
+);
+pub(super) const USAGE_LIST: LineError =
+    LineError::Usage("SCHEDULES [<name> | [--after <name>] [--limit <n>]]");
+const BAD_NAME: LineError = LineError::Usage(
+    "a schedule's name has 1 to 128 bytes, no white space or control characters, and no -- at its start",
+);
+const ONE_KIND: LineError = LineError::Usage("a schedule needs either a cron expression or an interval");
+const ZONE_NEEDS_CRON: LineError =
+    LineError::Usage("an interval has no time zone; use a cron expression for local times");
+const BAD_CRON: LineError = LineError::Usage("a cron expression and its zone have 1 to 1024 bytes each");
+const BAD_EVERY: LineError =
+    LineError::Usage("an interval is a whole number of milliseconds, from 100 to 31622400000 (366 days)");
+const LONG_TEXT: LineError = LineError::Usage("the text of a schedule has at most 65536 bytes");
+pub(super) const NO_LIMIT: LineError = LineError::Usage("--limit is a number of schedules from 1 up");
+
+/// Checks that `name` is a valid name of a schedule.
+pub fn check_schedule_name(name: &str) -> Result<(), LineError> {
+    let is_word = check_id(name).is_ok() && !name.starts_with("--");
+    check(is_word && name.len() <= MAX_NAME_BYTES, BAD_NAME)
+}
+
+/// Like [`check_schedule_name`], but also accepts `<queue>/<name>`, which can be longer.
+pub fn check_listed_schedule_name(text: &str) -> Result<(), LineError> {
+    let is_valid = |(queue, name)| check_topic(queue).is_ok() && check_schedule_name(name).is_ok();
+    check_schedule_name(text).or_else(|error| check(qualified_names(text).any(is_valid), error))
+}
+
+impl Times {
+    /// Makes the times from the options of a request.
+    pub fn of(cron: Option<String>, zone: Option<String>, every_ms: Option<u64>) -> Result<Self, LineError> {
+        let zone = zone.unwrap_or_else(|| UTC.to_owned());
+        match (cron, every_ms) {
+            (Some(expression), None) => Ok(Self::Cron { expression, zone }),
+            (None, Some(ms)) => {
+                check(zone.eq_ignore_ascii_case(UTC), ZONE_NEEDS_CRON).map(|()| Self::EveryMs(ms))
+            }
+            _ => Err(ONE_KIND),
+        }
+    }
+}
+
+impl Schedule {
+    /// Checks the names and the sizes. Only a node checks the fields of a cron expression, and its zone.
+    pub fn check(&self) -> Result<(), LineError> {
+        check_topic(&self.topic)?;
+        self.key.as_deref().map_or(Ok(()), check_key)?;
+        check_headers(&self.header_list())?;
+        check(self.text.len() <= MAX_TEXT_BYTES, LONG_TEXT)?;
+        match &self.times {
+            Times::Cron { expression, zone } => {
+                let fits = |text: &str| (1..=MAX_TIMES_BYTES).contains(&text.len());
+                check(fits(expression) && fits(zone), BAD_CRON)
+            }
+            Times::EveryMs(ms) => check(EVERY_MS.contains(ms), BAD_EVERY),
+        }
+    }
+
+    pub(super) fn parse(mut rest: &str) -> Result<Self, LineError> {
+        let (mut topic, mut cron, mut zone, mut every_ms) = (None, None, None, None);
+        let (mut text, mut key, mut overlap, mut headers) = (None, None, None, Vec::new());
+        while let (option, behind) = next_word(rest)
+            && !option.is_empty()
+        {
+            let value;
+            (value, rest) = take_word(behind, USAGE_SET)?;
+            match option {
+                "--topic" => once(&mut topic, value, USAGE_SET)?,
+                "--cron" => once(&mut cron, decoded(value)?, USAGE_SET)?,
+                "--zone" => once(&mut zone, decoded(value)?, USAGE_SET)?,
+                "--every" => once(&mut every_ms, number(value).map_err(|_| BAD_EVERY)?, USAGE_SET)?,
+                "--text" => once(&mut text, decoded(value)?, USAGE_SET)?,
+                "--key" => once(&mut key, decoded(value)?, USAGE_SET)?,
+                "--overlap" => {
+                    let found = Overlap::WORDS.into_iter().find(|(word, _)| *word == value);
+                    once(&mut overlap, found.ok_or(USAGE_SET)?.1, USAGE_SET)?;
+                }
+                "--header" => {
+                    headers.push(parse_header(value)?);
+                    check_headers(&headers)?;
+                }
+                _ => return Err(USAGE_SET),
+            }
+        }
+        Ok(Self {
+            topic: topic.ok_or(USAGE_SET)?.to_owned(),
+            times: Times::of(cron, zone, every_ms)?,
+            text: text.unwrap_or_default(),
+            key,
+            headers: headers.into_iter().collect(),
+            overlap: overlap.unwrap_or_default(),
+        })
+    }
+
+    /// Appends the options other than the topic.
+    pub(super) fn write(&self, out: &mut Vec<u8>) {
+        match &self.times {
+            Times::Cron { expression, zone } => {
+                push_encoded_option(out, "cron", expression);
+                push_encoded_option(out, "zone", zone);
+            }
+            Times::EveryMs(ms) => push_option(out, "every", ms),
+        }
+        if !self.text.is_empty() {
+            push_encoded_option(out, "text", &self.text);
+        }
+        if let Some(key) = &self.key {
+            push_encoded_option(out, "key", key);
+        }
+        for (key, value) in &self.headers {
+            push_header(out, key, value);
+        }
+        push_option(out, "overlap", self.overlap.word());
+    }
+}

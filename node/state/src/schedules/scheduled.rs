@@ -1,0 +1,158 @@
+//! One schedule with its runs, and its form in checkpoints.
+//!
+//! ```text
+//! scheduled = [0 · owner · is_paused · runs] · schedule · revision · plan · last_run · last_offset · counts
+//! ```
+//!
+//! The part in brackets needs log format 5. Its first byte stands where the length of the topic's name would be.
+
+use std::sync::Arc;
+
+use bytes::BytesMut;
+use wiber_protocol::{
+    codec::{Compact, DecodeError, Reader, Wire},
+    job::JobStatus,
+    put,
+    rpc::PublishOutcome,
+    schedule::{Plan, RunOutcome, Schedule},
+};
+
+const WITH_RUNS: u8 = 0;
+
+/// A schedule, and what it has done.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Scheduled {
+    pub schedule: Arc<Schedule>,
+    /// The log entry that last changed the schedule, its plan or its pause.
+    pub revision: u64,
+    pub plan: Plan,
+    /// When the last run was due, and what became of it.
+    pub last_run: Option<(i64, PublishOutcome)>,
+    /// The offset of the newest run that the current topic has stored.
+    pub last_offset: Option<u64>,
+    /// The number of runs with each [`RunOutcome`].
+    pub counts: [u64; 3],
+    pub owner: ScheduleOwner,
+    pub is_paused: bool,
+    /// The last runs in the current topic, oldest first. Empty before log format 5.
+    pub runs: Vec<PastRun>,
+}
+
+/// What a schedule belongs to.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum ScheduleOwner {
+    /// A declaration of the same name for another topic moves the schedule there.
+    #[default]
+    Cluster,
+    /// The name holds only within the queue.
+    Queue,
+    /// Like `Queue`, and the last declaration came from a worker.
+    Worker,
+}
+
+/// A run that a schedule remembers.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct PastRun {
+    pub at_ms: i64,
+    /// The token of a run that was requested.
+    pub token: Option<u64>,
+    pub outcome: PublishOutcome,
+    /// How the job last ended. This outlasts the job's record.
+    pub end: Option<JobStatus>,
+}
+
+wiber_protocol::wire! { Compact:
+    enum ScheduleOwner [Cluster, Queue, Worker]
+    struct PastRun { at_ms, token, outcome, end }
+}
+
+fn run_outcome(outcome: PublishOutcome) -> RunOutcome {
+    match outcome {
+        PublishOutcome::Published { .. } => RunOutcome::Stored,
+        PublishOutcome::Schedule(_) => RunOutcome::Skipped,
+        _ => RunOutcome::Refused,
+    }
+}
+
+impl PastRun {
+    pub fn kind(&self) -> RunOutcome {
+        run_outcome(self.outcome)
+    }
+
+    /// Returns `None` unless the run was stored.
+    pub fn offset(&self) -> Option<u64> {
+        match self.outcome {
+            PublishOutcome::Published { offset, .. } => Some(offset),
+            _ => None,
+        }
+    }
+}
+
+impl Scheduled {
+    /// Creates a schedule that has never run.
+    pub fn new(schedule: Arc<Schedule>, revision: u64, plan: Plan, owner: ScheduleOwner) -> Self {
+        Self {
+            schedule,
+            revision,
+            plan,
+            last_run: None,
+            last_offset: None,
+            counts: [0; 3],
+            owner,
+            is_paused: false,
+            runs: Vec::new(),
+        }
+    }
+
+    pub fn last_outcome(&self) -> Option<RunOutcome> {
+        self.last_run.map(|(_, outcome)| run_outcome(outcome))
+    }
+
+    pub fn belongs_to_queue(&self) -> bool {
+        self.owner != ScheduleOwner::Cluster
+    }
+
+    /// Takes over the runs, the pause and the rhythm of the schedule that this one replaces.
+    pub(super) fn succeed(&mut self, old: &Self) {
+        (self.last_run, self.counts) = (old.last_run, old.counts);
+        if old.schedule.topic == self.schedule.topic {
+            (self.last_offset, self.is_paused) = (old.last_offset, old.is_paused);
+            self.runs.clone_from(&old.runs);
+        }
+        if old.schedule.times == self.schedule.times {
+            self.plan = old.plan;
+        }
+        // Runs may have overtaken the record. The leader then moves the plan behind them.
+        self.plan.after_ms = self.plan.after_ms.max(old.plan.after_ms);
+    }
+}
+
+impl Wire for Scheduled {
+    fn put(&self, out: &mut BytesMut) {
+        if self.belongs_to_queue() || self.is_paused || !self.runs.is_empty() {
+            put!(out, WITH_RUNS, self.owner, self.is_paused, self.runs);
+        }
+        put!(out, self.schedule, self.revision, self.plan);
+        put!(out, self.last_run, self.last_offset, self.counts);
+    }
+
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        let (owner, is_paused, runs) = if reader.clone().u8(what)? == WITH_RUNS {
+            reader.u8(what)?;
+            (reader.get(what)?, reader.get(what)?, reader.get(what)?)
+        } else {
+            Default::default()
+        };
+        Ok(Self {
+            schedule: reader.get(what)?,
+            revision: reader.get(what)?,
+            plan: reader.get(what)?,
+            last_run: reader.get(what)?,
+            last_offset: reader.get(what)?,
+            counts: reader.get(what)?,
+            owner,
+            is_paused,
+            runs,
+        })
+    }
+}
