@@ -1,8 +1,10 @@
 //! Wakes those who wait for applied entries.
 
 pub(crate) mod deliveries;
+pub(crate) mod job_signals;
 pub(crate) mod local_members;
 pub(crate) mod news;
+pub(crate) mod older_ids;
 pub(crate) mod outlines;
 pub(crate) mod patterns;
 pub(crate) mod summary;

@@ -18,8 +18,12 @@ pub(crate) mod members;
 pub(crate) mod prospect;
 pub(crate) mod pulls;
 mod receipts;
+pub(crate) mod records;
 pub(crate) mod redrive;
+pub(crate) mod released_results;
+pub(crate) mod search;
 pub(crate) mod summaries;
+pub(crate) mod waits;
 pub(crate) mod watch;
 
 pub use self::{
@@ -27,4 +31,5 @@ pub use self::{
     members::{Feed, Membership, MembershipEnd, News},
     pulls::Pulled,
     receipts::{ReceiptText, Receipts},
+    waits::WaitError,
 };

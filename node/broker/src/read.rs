@@ -3,6 +3,7 @@
 
 pub(crate) mod catch_up;
 pub mod cursor;
+pub(crate) mod delayed;
 pub mod fetch;
 mod find;
 pub(crate) mod live;

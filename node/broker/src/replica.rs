@@ -20,8 +20,8 @@ use wiber_state::State;
 
 use crate::{
     applied::{
-        deliveries::Deliveries, local_members::LocalMembers, outlines::Outlines, summary::Summary,
-        watermark::Watermarks,
+        deliveries::Deliveries, local_members::LocalMembers, older_ids::OlderIds, outlines::Outlines,
+        summary::Summary, watermark::Watermarks,
     },
     clock::{Clock, ClusterClock, Mark, RunningTime, leader_clock::LeaderClock},
     history::Histories,
@@ -46,6 +46,9 @@ pub struct Replica {
     pub(crate) deliveries: Arc<Deliveries>,
     pub(crate) local_members: Arc<LocalMembers>,
     pub(crate) read_failures: read_failures::ReadFailures,
+    pub(crate) older_ids: Mutex<OlderIds>,
+    /// When a majority last confirmed for the waits for jobs that this node is current.
+    pub(crate) waits_confirmed_at: Mutex<Option<Instant>>,
     pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) outlines: Arc<Outlines>,
     pub(crate) rates: Arc<Rates>,

@@ -13,6 +13,7 @@ mod group;
 mod jobs;
 mod listing;
 mod reading;
+mod records;
 mod report;
 mod revoking;
 mod schedules;
@@ -25,7 +26,7 @@ use std::{
 };
 
 use parking_lot::Mutex;
-use wiber_protocol::{revocation::Sender, upkeep::ClusterLimits};
+use wiber_protocol::{job::WorkerInfo, revocation::Sender, upkeep::ClusterLimits};
 
 pub use self::{
     consumers::SubjectLimit,
@@ -33,10 +34,11 @@ pub use self::{
     following::Following,
     group::{BegunPull, FeedError, MemberFeed, MemberNews, Membership, OnSend},
     reading::{ReadEnd, ReadError, Reading},
+    records::JobWaits,
     report::Report,
     revoking::RevokeError,
     schedules::ScheduleError,
-    writing::{Finish, Message, Named, Request, Submitted, WriteError, Writer},
+    writing::{Finish, JobResult, Message, Named, Request, Submitted, WriteError, Writer},
 };
 use crate::{
     broker::Broker,
@@ -73,6 +75,8 @@ struct Memory {
     open_changes: Arc<()>,
     /// Set when the client names its connection.
     sender: OnceLock<Sender>,
+    /// What the client has said about its worker.
+    worker: Mutex<Option<Arc<WorkerInfo>>>,
 }
 
 impl Broker {

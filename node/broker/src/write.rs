@@ -88,9 +88,11 @@ pub fn weight(record: &Record) -> usize {
         }) if offsets.iter().any(|range| range.start() < range.end()) => 16,
         Command::Revoke(revocation) => 16 + revocation.names.len(),
         Command::Release => 4,
+        Command::Steer(_, serials) => 8 * serials.len().max(1),
         _ if matched_bytes > 0 => matched_bytes.max(32),
+        _ if extras.terms().is_some_and(|terms| terms.unique.is_some()) => 12,
         _ if extras.delay.is_some() => 4,
-        _ if extras.is_tracked() => 2,
+        _ if extras.is_tracked() || extras.job_op.is_some() => 2,
         _ => 1,
     }
 }

@@ -2,6 +2,7 @@
 //!
 //! An id can be used again, and then names its newest job. A *serial* is a number that names one job of a queue for good.
 
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Serialize};
 
 use crate::jobs::JobState;
@@ -330,4 +331,22 @@ pub fn keep_result_ms(headers: &[(String, String)]) -> Option<u64> {
             .filter(|ms| *ms > 0)
             .unwrap_or(DEFAULT_KEEP_RESULT_MS),
     )
+}
+
+/// Returns a job's data or result for a [`JobRecord`]: as text, or else as Base64. A large text that is mostly control characters
+/// counts as binary, because it would grow sixfold in JSON.
+#[doc(hidden)]
+pub fn text_or_base64(bytes: &[u8]) -> (Option<String>, Option<String>) {
+    const LARGEST_JSON_BYTES: usize = 11 << 20;
+    let json_bytes = |byte: &u8| match byte {
+        b'"' | b'\\' | b'\n' | b'\r' | b'\t' => 2,
+        ..0x20 => 6,
+        _ => 1,
+    };
+    let fits = 6 * bytes.len() <= LARGEST_JSON_BYTES
+        || bytes.iter().map(json_bytes).sum::<usize>() <= LARGEST_JSON_BYTES;
+    match str::from_utf8(bytes) {
+        Ok(text) if fits => (Some(text.to_owned()), None),
+        _ => (None, Some(BASE64.encode(bytes))),
+    }
 }

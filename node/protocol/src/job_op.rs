@@ -11,6 +11,9 @@ use crate::{
 
 /// The hidden topic with the *notes* of all jobs: their results and errors. No client can name it, because of the space.
 pub const NOTES_TOPIC: &str = "job notes";
+/// The headers of notes. A result that was not stored has [`crate::jobs::HEADER_RESULT_ERROR`] instead.
+pub const HEADER_CONTENT_TYPE: &str = "content-type";
+pub const HEADER_ERROR_KIND: &str = "error-kind";
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum JobOp {

@@ -48,6 +48,8 @@ pub enum JobState {
     Lost,
 }
 
+wire! { Compact: enum JobState [Waiting, Running, Retrying, Dead, Done, Cancelled, Lost] }
+
 impl JobState {
     pub const ALL: [Self; 7] = [
         Self::Waiting,

@@ -5,6 +5,7 @@
 
 mod batch;
 mod commands;
+mod jobs;
 
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 
@@ -17,7 +18,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
-use wiber_broker::{Message, Session, Writer, budget::input::MemoryPermit};
+use wiber_broker::{Finish, Message, Session, Writer, budget::input::MemoryPermit};
 use wiber_protocol::line::{InputLimits, Line, LineSplitter, MAX_LINE_BYTES, Reply};
 
 use self::{
@@ -78,7 +79,7 @@ pub(super) async fn serve(
         sent_steps: 0,
         order: Order::new(&progress),
         turn_bytes: 0,
-        pending_publish: None,
+        awaited: None,
         batch: None,
         heads: Vec::new(),
         read_bytes: IDLE_READ_BYTES,
@@ -107,6 +108,13 @@ pub(super) async fn serve(
     responder.await
 }
 
+/// A command whose body has not been read yet.
+enum Awaited {
+    Message(Message),
+    /// A `DONE`, with the number of the messages that follow it.
+    Result(Finish, Option<usize>),
+}
+
 struct Reader<'a> {
     session: &'a Session,
     writer: Writer,
@@ -115,8 +123,7 @@ struct Reader<'a> {
     order: Order<'a>,
     /// The bytes received since this connection last let other tasks run.
     turn_bytes: usize,
-    /// The `PUBLISH` command whose body has not been read yet.
-    pending_publish: Option<Message>,
+    awaited: Option<Awaited>,
     batch: Option<OpenBatch>,
     /// The batches in the writer. If there are any, it has no other records.
     heads: Vec<Head>,

@@ -2,6 +2,7 @@
 
 use wiber_broker::{AccessError, GroupRefusal, Key, ReadError, Session, WriteError, read::fetch::FetchError};
 use wiber_protocol::{
+    job_op::JobOutcome,
     line::{LineError, Reply, WorkRefusal},
     revocation::REVOKED_REASON,
     rpc::PublishOutcome,
@@ -21,6 +22,9 @@ const HOLD_NEEDS_ORDER: &str =
 const TOO_MANY_MARKS: &str =
     "the group has marked 65536 separate ranges of dead letters: purge the oldest from the dead-letter topic";
 const TOO_MANY_CANCELLED: &str = "the group would have more than 65536 cancelled jobs that it has not reached: let its workers catch up, or purge the jobs";
+const NOT_OWNER: &str = "forbidden the job with this unique name is another user's: replacing it needs the right manage for the queue";
+const PRIORITY_IN_ORDER: &str = "bad_priority the queue has the order key, which a priority would break: leave out the priority, or use another queue";
+const TOO_MANY_PENDING: &str = "the queue has 65536 retried or cancelled jobs that its workers have not reached: let them catch up, and repeat the request";
 const TOPIC_BUSY: &str = "the topic is being deleted: try again";
 
 pub(super) fn line(reply: Reply<'_>) -> Vec<u8> {
@@ -75,7 +79,9 @@ pub(super) fn write(error: WriteError) -> Vec<u8> {
         .write(out),
         WriteError::ForeignReceipt => WorkRefusal::ReceiptExpired.write(Expiry::Foreign, out),
         WriteError::NotDelayed(id) => Reply::NotDelayed { id: &id }.write(out),
-        WriteError::Unreadable(_) => {
+        WriteError::NeedsUpgrade(reason) => WorkRefusal::NeedsUpgrade.write(reason, out),
+        WriteError::Invalid(error) => error.write(out),
+        WriteError::Unreadable(_) | WriteError::UnreadableJob(_) => {
             let reason = &error.to_string();
             Reply::Unavailable { reason }.write(out);
         }
@@ -152,6 +158,14 @@ pub(super) fn group_change(
         PublishOutcome::Work(WorkOutcome::TooManyMembers) => Reply::Unavailable { reason: FULL }.write(out),
         PublishOutcome::Work(WorkOutcome::TooManyMarks) => {
             WorkRefusal::TooManyMarks.write(TOO_MANY_MARKS, out);
+        }
+        PublishOutcome::Job(JobOutcome::NotOwner) => Reply::Refused { text: NOT_OWNER }.write(out),
+        PublishOutcome::Job(JobOutcome::PriorityInOrder) => Reply::Refused {
+            text: PRIORITY_IN_ORDER,
+        }
+        .write(out),
+        PublishOutcome::Job(JobOutcome::Steered { .. }) => {
+            WorkRefusal::TooManyPending.write(TOO_MANY_PENDING, out)
         }
         // A change of a group has no other refusals.
         _ => Reply::TimeoutWaitingCommit.write(out),

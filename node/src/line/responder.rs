@@ -5,6 +5,7 @@ mod groups;
 mod jobs;
 mod publishes;
 mod reads;
+mod records;
 mod schedules;
 
 use std::{collections::BTreeMap, net::SocketAddr, pin::pin, sync::Arc};
@@ -13,15 +14,15 @@ use futures_util::FutureExt as _;
 use tokio::{io::AsyncWriteExt, sync::mpsc, task::AbortHandle};
 use tokio_util::sync::CancellationToken;
 use wiber_broker::{
-    BegunPull, Key, Membership, OnSend, RevokeError, Session, Submitted,
+    BegunPull, JobWaits, Key, Membership, OnSend, RevokeError, Session, Submitted,
     budget::output::{Account, Charge},
     platform::pauses::share_thread,
 };
 use wiber_protocol::{
     clients::MAX_LISTED_SUBSCRIPTIONS,
     line::{
-        Command, GroupDetails, JobsCommand, KeySubscribeCommand, Reply, ScheduleCommand, TopicDetails,
-        WorkReply,
+        Command, GroupDetails, JobRequest, JobsCommand, KeySubscribeCommand, Reply, ScheduleCommand,
+        TopicDetails, WorkReply,
     },
     pattern::Pattern,
     revocation::ConnectionName,
@@ -58,6 +59,7 @@ pub(super) enum Step {
     /// A pull that was submitted behind an answer, and its wait in milliseconds.
     Pull(Box<(BegunPull, u64)>),
     Jobs(Box<JobsCommand>),
+    Job(Box<JobRequest>),
     /// The group and the receipt of a `RECEIPT`.
     Receipt(Box<(Key, String)>),
     Schedule(Box<ScheduleCommand>),
@@ -115,6 +117,7 @@ pub(super) async fn run(
         },
         subscriptions: BTreeMap::new(),
         last_number: 0,
+        waits: None,
     };
     let finished = tokio::select! {
         biased;
@@ -152,6 +155,8 @@ struct Responder<'a> {
     subscriptions: BTreeMap<(String, Form), Subscribed>,
     /// The number of this connection's newest subscription.
     last_number: u64,
+    /// Set by the first `WAIT`.
+    waits: Option<Arc<JobWaits>>,
 }
 
 /// A running subscription. Dropping it stops its task.
@@ -229,6 +234,7 @@ impl Responder<'_> {
                 Some(Step::Line(line)) => self.out.extend_from_slice(&line),
                 Some(Step::Command(line)) => self.answer(&line, &mut deliveries).await?,
                 Some(Step::Jobs(command)) => Box::pin(self.jobs(*command, &mut deliveries)).await?,
+                Some(Step::Job(request)) => Box::pin(self.job(*request, &mut deliveries)).await?,
                 Some(Step::Receipt(asked)) => Box::pin(self.receipt(&asked.0, &asked.1)).await?,
                 Some(Step::Schedule(command)) => {
                     let answer = Box::pin(schedules::answer(self.session, *command));

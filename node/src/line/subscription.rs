@@ -11,7 +11,7 @@ use std::{sync::Arc, time::Duration};
 
 use tokio::time::Instant;
 use wiber_broker::{
-    FeedError, Following, MemberFeed, MemberNews, OnSend, ReadError,
+    FeedError, Following, JobWaits, MemberFeed, MemberNews, OnSend, ReadError,
     delivery::MembershipEnd,
     observe::counters::count_many,
     read::{
@@ -157,6 +157,19 @@ impl Subscription {
             MembershipEnd::TimedOut => format!("ENDED {topic} timed_out\n").into_bytes(),
         };
         self.deliver(Some(line.into()), true).await
+    }
+
+    /// Sends the ends of the jobs that the client waits for. If this node cannot, it closes the connection, so that the client waits at another one.
+    pub(super) async fn run_waits(self, waits: Arc<JobWaits>) -> Option<()> {
+        loop {
+            match waits.next(&self.deliveries.account).await {
+                Ok(lines) => self.deliver(Some(lines.into()), false).await?,
+                Err(error) => {
+                    tracing::info!(target: "publish", "closed a connection that waits for jobs: {error}");
+                    return self.deliver(None, true).await;
+                }
+            }
+        }
     }
 
     /// Returns a `LAG` line if the client is too far behind. `page` is the number of records in the next page.

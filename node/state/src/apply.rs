@@ -7,6 +7,7 @@ mod admission;
 mod done;
 mod finish;
 mod import;
+mod jobs;
 mod schedules;
 mod stream_changes;
 mod stream_messages;
@@ -17,14 +18,19 @@ use std::{collections::BTreeSet, sync::Arc};
 
 use wiber_protocol::{
     import::Imported,
-    record::{Batch, Delay, Origin, Record},
+    job_op::NOTES_TOPIC,
+    record::{Batch, Origin, Record},
     revocation::Sender,
     rpc::PublishOutcome,
     work_op::{WorkAction, WorkOp},
 };
 
 pub use self::stream_messages::WILDCARD_KEYS;
-use self::{admission::Claims, finish::Finish};
+use self::{
+    admission::{Claims, is_duplicate, terms_of},
+    finish::Finish,
+    jobs::Answered,
+};
 use crate::{
     AdvisoryKind, Applied, Command, Delivery, Due, Key, State, Topic, Waiting,
     ids::content,
@@ -58,11 +64,44 @@ impl State {
         for name in &replacing {
             self.consumers.settle_losses(name, &self.topics);
         }
+        self.apply_records(log_index, batch, &mut applied);
+        for name in replacing {
+            if self.topics.get(name).is_some_and(Topic::may_lose) {
+                self.consumers.settle(name, &self.topics);
+            }
+        }
+        self.follow_losses();
+        // The records may have made a topic overdue, for example by setting its `max_age`.
+        self.expire_records(&mut applied.trimmed);
+        self.expire_consumers(log_index);
+        self.review_losses();
+        self.follow_jobs();
+        let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
+        let changed = runs.map(|run| &run[0].topic).chain(&applied.trimmed);
+        self.consumers
+            .sort_into_lanes(changed.clone(), &mut self.topics, now);
+        for (key, grant) in self.consumers.dispatch(changed, self.now().with(&self.topics)) {
+            self.streams
+                .add_advisory(AdvisoryKind::MaxDeliveries, &key, grant, "");
+        }
+        self.retire_ended();
+        self.tend_jobs(batch.records.len());
+        self.consumers
+            .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
+        applied.woken = self.consumers.end_entry(&mut applied.trimmed);
+        applied.trimmed.dedup();
+        applied.news = std::mem::take(&mut self.streams.news);
+        self.weigh(entry_bytes, batch);
+        applied
+    }
+
+    fn apply_records(&mut self, log_index: u64, batch: &Batch, applied: &mut Applied) {
         let mut origin = Origin {
             log_index,
             ordinal: 0,
         };
-        let mut last_sender = (None, false);
+        let (mut last_sender, mut answered) = ((None, false), None);
+        self.follow_jobs();
         for atomic in batch.records.split_inclusive(|record| !record.extras().with_next) {
             let is_revoked = self.is_revoked(&atomic[0], &mut last_sender);
             let finish = Finish::of(atomic).filter(|_| !is_revoked);
@@ -72,17 +111,23 @@ impl State {
                 _ if is_revoked => Some(vec![PublishOutcome::SenderRevoked; atomic.len()]),
                 Some(finish) => self.finish_refusal(finish),
                 None if is_single => None,
-                None => self.batch_refusal(atomic),
+                None => self.batch_refusal(atomic, |_| false),
             };
             for (at, record) in atomic.iter().enumerate() {
                 let outcome = match &refusals {
                     Some(refusals) => refusals[at],
+                    None if record.extras().note().is_some() => self.apply_note(record, answered),
                     // The first record of a finish acknowledges its job.
                     None if is_single || (finish.is_some() && at == 0) => {
                         self.apply_record(origin, record, &mut applied.deliveries)
                     }
+                    None if let Some(finish) = &finish => self.accept_in_finish(origin, finish, record),
                     None => self.accept(origin, record),
                 };
+                self.follow_jobs();
+                if at == 0 {
+                    answered = Answered::of(record, outcome);
+                }
                 if matches!(
                     outcome,
                     PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }
@@ -102,32 +147,6 @@ impl State {
                 );
             }
         }
-        for name in replacing {
-            if self.topics.get(name).is_some_and(Topic::may_lose) {
-                self.consumers.settle(name, &self.topics);
-            }
-        }
-        self.follow_losses();
-        // The records may have made a topic overdue, for example by setting its `max_age`.
-        self.expire_records(&mut applied.trimmed);
-        self.expire_consumers(log_index);
-        self.review_losses();
-        let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
-        let changed = runs.map(|run| &run[0].topic).chain(&applied.trimmed);
-        self.consumers
-            .sort_into_lanes(changed.clone(), &mut self.topics, now);
-        for (key, grant) in self.consumers.dispatch(changed, self.now().with(&self.topics)) {
-            self.streams
-                .add_advisory(AdvisoryKind::MaxDeliveries, &key, grant, "");
-        }
-        self.retire_ended();
-        self.consumers
-            .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
-        applied.woken = self.consumers.end_entry(&mut applied.trimmed);
-        applied.trimmed.dedup();
-        applied.news = std::mem::take(&mut self.streams.news);
-        self.weigh(entry_bytes, batch);
-        applied
     }
 
     /// Returns whether the record's connection is revoked. `last` keeps the answer for the previous record's sender, so that a
@@ -224,6 +243,8 @@ impl State {
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
             Command::Work(op) => self.change_work(origin, record, op),
             Command::Schedule(op) => self.apply_schedule(origin.log_index, record, op),
+            Command::Steer(steering, serials) => self.steer_jobs(origin, &record.topic, steering, serials),
+            Command::Note { .. } => unreachable!("a note is applied with its answer"),
             Command::Revoke(revocation) => {
                 crate::format_refusal(record, self.format.number).unwrap_or_else(|| {
                     self.revocations
@@ -261,7 +282,9 @@ impl State {
             .answer()
             .filter(|_| by_interest)
             .map(|(receipt, verdict)| self.consumers.covered_by(&key, receipt, verdict));
-        let (outcome, done) = self.consumers.change_work(origin, record, &key, &op.action, env);
+        let narrowed = self.without_taken_names(&key, &op.action);
+        let action = narrowed.as_ref().unwrap_or(&op.action);
+        let (outcome, done) = self.consumers.change_work(origin, record, &key, action, env);
         match covered.zip(done) {
             Some((earlier, offset)) => self.consumed(&key, &[earlier, vec![offset]].concat()),
             None => self.consumed(&key, done.as_slice()),
@@ -292,7 +315,9 @@ impl State {
         if !self.streams.complete_task(record, &self.topics) {
             return PublishOutcome::NotDelayed;
         }
-        if let Some(outcome) = self.refusal(record, &mut Claims::default()) {
+        if let Some(outcome) = self.refusal(record, &mut Claims::default())
+            && !is_duplicate(outcome)
+        {
             return outcome;
         }
         self.accept(origin, record)
@@ -300,12 +325,18 @@ impl State {
 
     fn accept(&mut self, origin: Origin, record: &Record) -> PublishOutcome {
         match record.extras().delay {
-            Some(delay) => self.delay(origin, record, delay),
+            _ if let Some(terms) = terms_of(record) => self.enqueue(origin, record, terms),
+            Some(delay) => self.delay(origin, record, Due::of(delay, self.clock_ms)),
             None => self.store(record),
         }
     }
 
     fn store(&mut self, record: &Record) -> PublishOutcome {
+        self.store_as(record, self.is_light(record))
+    }
+
+    /// See [`crate::Row::is_light`].
+    fn store_as(&mut self, record: &Record, is_light: bool) -> PublishOutcome {
         let now = self.now();
         let log_index = now.log_index;
         if let Command::DeadLetter { topic, group, offset } = Command::of(record) {
@@ -334,7 +365,7 @@ impl State {
             is_unsure: self.streams.time.is_unsure(),
             is_out_of_work: self.format.at_least(3) && self.sweeps.work.0 == 0,
             sweeps_key: swept_key.is_some(),
-            is_light: self.is_light(record),
+            is_light,
             age_ms: match record.extras().imported() {
                 Some(Imported::Message { age_ms }) => age_ms,
                 _ => 0,
@@ -361,7 +392,8 @@ impl State {
                 false,
             );
         }
-        if is_first {
+        let is_visible = *record.topic != *NOTES_TOPIC;
+        if is_first && is_visible {
             self.index.growing.recent.push(RecentRun {
                 log_index,
                 base_offset: offset,
@@ -369,10 +401,11 @@ impl State {
             });
         }
         self.lamport = next_lamport(self.lamport, record.lamport);
-        self.record_count += 1;
+        self.record_count += u64::from(is_visible);
         self.index.growing.rows += usize::from(is_row);
         self.ids
             .remember(&self.to_repeat(record), scope, offset, self.clock_ms);
+        self.record_job(record, Some(offset));
         self.stored_in_stream(record, scope, offset);
         if self.format.at_least(3)
             && let Command::DeadLetter { topic, group, offset } = Command::of(record)
@@ -385,16 +418,13 @@ impl State {
         }
     }
 
-    fn delay(&mut self, origin: Origin, record: &Record, delay: Delay) -> PublishOutcome {
+    fn delay(&mut self, origin: Origin, record: &Record, due: Due) -> PublishOutcome {
         let scope = self
             .topics
             .open(&record.topic, self.now(), |topic| topic.id_scope());
         let record = &*self.to_repeat(record);
         let waiting = Waiting {
-            due: match delay {
-                Delay::ForMs(ms) => Due::ClockMs(self.clock_ms.saturating_add(ms)),
-                Delay::UntilUs(us) => Due::ClusterUs(us),
-            },
+            due,
             origin,
             bytes: record.body.len() as u64,
             content: content(record),
@@ -402,6 +432,7 @@ impl State {
         self.delayed
             .insert((record.topic.clone(), record.id.as_str().into()), waiting);
         self.ids.remember(record, scope, 0, self.clock_ms);
+        self.record_job(record, None);
         PublishOutcome::Delayed
     }
 }

@@ -4,6 +4,8 @@
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
+    job::Steering,
+    job_op::JobOp,
     record::Record,
     revocation::Revocation,
     schedule::ScheduleOp,
@@ -34,6 +36,12 @@ pub enum Command<'a> {
     /// A change of a schedule.
     Schedule(&'a ScheduleOp),
     Revoke(&'a Revocation),
+    /// The result or the error of a job of this queue. It gets an offset, too.
+    Note {
+        queue: &'a str,
+    },
+    /// Retries or cancels the jobs with these serials.
+    Steer(Steering, &'a [u64]),
 }
 
 impl<'a> Command<'a> {
@@ -55,7 +63,11 @@ impl<'a> Command<'a> {
             _ if let Some(op) = extras.schedule_op.as_deref().filter(|op| !op.is_run()) => Self::Schedule(op),
             _ if let Some(revocation) = &extras.revocation => Self::Revoke(revocation),
             _ if extras.releases.is_some() => Self::Release,
-            _ => Self::Publish,
+            _ => match extras.job_op.as_deref() {
+                Some(JobOp::Note { queue, .. }) => Self::Note { queue },
+                Some(JobOp::Steer { steering, serials }) => Self::Steer(*steering, serials),
+                _ => Self::Publish,
+            },
         }
     }
 

@@ -5,7 +5,7 @@ use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use super::{journal::Journaled, topic::Work, weight::weight};
 use crate::{Invariant, invariant::Checked, mutant, sorted::recount};
-use wiber_protocol::record::Origin;
+use wiber_protocol::record::{Delay, Origin};
 
 /// The topic and the message id of a delayed record.
 pub(super) type Name = (Arc<str>, Arc<str>);
@@ -17,6 +17,18 @@ pub enum Due {
     ClockMs(u64),
     /// A cluster time, in microseconds since the Unix epoch.
     ClusterUs(i64),
+}
+
+impl Due {
+    /// The time of a job that waits for its unique name.
+    pub const NEVER: Self = Self::ClockMs(u64::MAX);
+
+    pub(crate) fn of(delay: Delay, clock_ms: u64) -> Self {
+        match delay {
+            Delay::ForMs(ms) => Self::ClockMs(clock_ms.saturating_add(ms)),
+            Delay::UntilUs(us) => Self::ClusterUs(us),
+        }
+    }
 }
 
 /// A delayed record.
@@ -88,6 +100,17 @@ impl Delayed {
     pub(super) fn insert(&mut self, name: Name, waiting: Waiting) {
         self.index(&name, waiting);
         self.by_name.insert(name, waiting);
+    }
+
+    /// Returns whether the record was waiting.
+    pub(super) fn set_due(&mut self, topic: &Arc<str>, id: &str, due: Due) -> bool {
+        let name = (topic.clone(), id.into());
+        let Some(&waiting) = self.by_name.get(&name) else {
+            return false;
+        };
+        self.remove(&name);
+        self.insert(name, Waiting { due, ..waiting });
+        true
     }
 
     fn index(&mut self, name: &Name, waiting: Waiting) {

@@ -2,11 +2,11 @@
 //! since the start of the log. So a checkpoint costs what changed, and the state is the sum of the deltas.
 //!
 //! ```text
-//! delta = [3 · schedules] · [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
+//! delta = [5 · jobs] · [3 · schedules] · [2 · consumers · leader tasks · long ids] · expired option · count · { age }* · count · { chunk }* · count · { delayed record }* · topics bytes
 //! topics = { name bytes · is_known flag · [topic] }*      sorted by name
 //! ```
 //!
-//! The parts in brackets need log format 4 and 3. Their first byte stands where the flag of `expired` would be.
+//! The parts in brackets need log format 5, 4 and 3. Their first byte stands where the flag of `expired` would be.
 
 use std::{
     cmp::Reverse,
@@ -30,7 +30,9 @@ use super::{
     topic::Since,
     topics::put_topic,
 };
+use crate::jobs::{JobChanges, SavedJobs};
 
+const WITH_JOBS: u8 = 5;
 const WITH_CONSUMERS: u8 = 2;
 const WITH_SCHEDULES: u8 = 3;
 
@@ -45,6 +47,7 @@ pub struct Delta {
     pub(super) consumers: Changes<Key, Arc<Consumer>>,
     pub(super) leader_tasks: Changes<LeaderTaskName, LeaderTask>,
     pub(super) long_ids: Changes<LongId, u64>,
+    pub(super) jobs: JobChanges,
     pub(super) topics: Bytes,
 }
 
@@ -54,6 +57,7 @@ impl Delta {
     /// Returns the approximate memory use in bytes.
     pub(super) fn size_bytes(&self) -> usize {
         self.topics.len()
+            + self.jobs.size_bytes()
             + size_of_val(&*self.chunks)
             + size_of_val(&*self.delayed)
             + size_of_val(&*self.schedules)
@@ -69,6 +73,10 @@ impl Delta {
 
     /// Like [`Self::put`], with `consumers` in place of its own.
     pub(super) fn put_with(&self, out: &mut BytesMut, format: u32, consumers: &Changes<Key, Arc<Consumer>>) {
+        if self.jobs != JobChanges::default() {
+            out.put_u8(WITH_JOBS);
+            self.jobs.put(out);
+        }
         if !self.schedules.is_empty() && !mutant::is_broken(mutant::Mutant::SchedulesNotInCheckpoint) {
             out.put_u8(WITH_SCHEDULES);
             self.schedules.put(out);
@@ -99,6 +107,10 @@ impl Delta {
     pub fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let (mut consumers, mut leader_tasks, mut long_ids) = Default::default();
         let (mut schedules, mut first) = (Vec::new(), reader.u8("expired index")?);
+        let mut jobs = JobChanges::default();
+        if first == WITH_JOBS {
+            (jobs, first) = (reader.get("jobs")?, reader.u8("expired index")?);
+        }
         if first == WITH_SCHEDULES {
             (schedules, first) = (reader.get("schedules")?, reader.u8("expired index")?);
         }
@@ -119,6 +131,7 @@ impl Delta {
             leader_tasks,
             long_ids,
             expired,
+            jobs,
             ages: reader.get("ages")?,
             chunks: reader.list("chunks", |reader| {
                 let last_index = reader.varint("chunk end")?;
@@ -184,6 +197,7 @@ pub enum Purpose {
 #[derive(Default)]
 pub(super) struct Sum {
     pub ages: Ages,
+    pub jobs: SavedJobs,
     pub chunks: Journaled<u64, ChunkPlace>,
     pub delayed: Journaled<Name, Waiting>,
     pub schedules: Journaled<Arc<str>, Scheduled>,
@@ -225,6 +239,7 @@ impl Sum {
         if let Some(last_index) = delta.expired {
             self.ages.expire(last_index);
         }
+        self.jobs.add(delta.jobs);
         self.chunks.replay(delta.chunks);
         self.delayed.replay(delta.delayed);
         self.schedules.replay(delta.schedules);
@@ -301,6 +316,7 @@ impl Sum {
             topics: self.take_topics()?,
             expired: self.ages.expired_index(),
             ages: self.ages.all(),
+            jobs: self.jobs.whole(),
             chunks: self.chunks.whole(),
             delayed: self.delayed.whole(),
             schedules: self.schedules.whole(),

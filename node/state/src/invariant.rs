@@ -27,6 +27,8 @@ pub enum Invariant {
     Lanes,
     #[error("the timers, filters or counts of all consumers differ from the consumers")]
     Consumers,
+    #[error("the indexes, labels or notes of the jobs differ from their cards")]
+    Cards,
     #[error("the streams differ from their topics, their consumers or their list of advisories")]
     Streams,
     #[error("the order or the counts of the leader tasks differ from the tasks")]

@@ -22,6 +22,7 @@ mod filter;
 mod ids;
 mod index;
 mod invariant;
+mod jobs;
 mod journal;
 pub mod mutant;
 mod now;
@@ -51,6 +52,7 @@ use wiber_protocol::{
     codec::DecodeError,
     entry::{Cut, Entry, EntryKind},
     ids::LogId,
+    job_op::NOTES_TOPIC,
     membership::Membership,
     record::Batch,
     rpc::PublishOutcome,
@@ -77,9 +79,11 @@ pub use index::{
     EntryAt, EntryNote, Index, Job, NoteAt, Position, SealedSegment, SegmentTables, StateLimits, Tables,
 };
 pub use invariant::{Invariant, Violation};
+pub use jobs::{JobNews, Jobs, Signal, StoredResult};
 pub use old_groups::{GROUP_WINDOW, GroupState, Groups, MAX_GROUPS, Offsets};
 pub use read::{
     find::Found,
+    jobs::{JobData, JobView, SearchPosition},
     listing::Rate,
     matching::{MAX_CANDIDATES, Matched, Matching},
     selection::{Query, Selection, Start, selection_steps},
@@ -159,6 +163,7 @@ pub struct State {
     pub ids: Ids,
     pub revocations: Revocations,
     pub consumers: Consumers,
+    pub jobs: Jobs,
     /// The consumer groups before log format 3.
     pub groups: Groups,
     pub streams: Streams,
@@ -187,6 +192,7 @@ impl State {
     pub fn begin(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> Applied {
         assert!(!self.is_walking(), "entry {log_id:?} overtakes an unfinished one");
         self.applied = Some(log_id);
+        self.jobs.news = JobNews::default();
         if self.index.growing.is_empty() {
             self.index.growing.uncleaned = self.upkeep.chunks.uncleaned;
         }
@@ -225,7 +231,11 @@ impl State {
                     self.consumers.begin_erasing(is_erasure);
                     if is_erasure {
                         self.streams.erase_last_ids(&self.topics);
+                        self.jobs.erasing = Some((0, jobs::Slot::Offset(0)));
                     }
+                }
+                if *step == Upkeep::FreeDone {
+                    self.hurry_jobs();
                 }
             }
         }
@@ -235,22 +245,29 @@ impl State {
 
     /// Does the next part of the current entry.
     pub fn walk_on(&mut self) {
+        self.follow_jobs();
         if self.upkeep.walk_on(&mut self.topics) && self.format.at_least(4) {
             for name in self.consumers.behind_start(&self.topics) {
                 self.streams.reviews.insert(name, 0);
             }
+            self.follow_retention_of_jobs();
         }
         if self.consumers.is_erasing() {
             self.consumers.erase_on(self.now().with(&self.topics));
             self.retire_ended();
             self.consumers
                 .pin_dead_letters(&mut self.topics, self.upkeep.ages.expired_index());
+        } else if self.jobs.erasing.is_some() {
+            self.erase_jobs_on();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
             // Unlike the list of losses, the reviews are saved.
-            let names = self.topics.take_losses().into_keys();
-            self.streams.reviews.extend(names.map(|name| (name, 0)));
+            for (name, offsets) in self.topics.take_losses() {
+                self.follow_deleted_jobs(&name, &offsets);
+                self.streams.reviews.insert(name, 0);
+            }
         }
+        self.delete_unused_notes();
         if !self.is_walking() {
             self.debug_check(self.next_index());
         }
@@ -264,7 +281,7 @@ impl State {
     }
 
     pub fn is_walking(&self) -> bool {
-        self.upkeep.walk.is_some() || self.consumers.is_erasing()
+        self.upkeep.walk.is_some() || self.consumers.is_erasing() || self.jobs.erasing.is_some()
     }
 
     /// Fails with the first [`Invariant`] that does not hold. It visits the whole state, so a release build does not call it.
@@ -273,6 +290,12 @@ impl State {
         self.delayed.check()?;
         self.ids.check()?;
         self.consumers.check()?;
+        let notes = self
+            .topics
+            .table(NOTES_TOPIC)
+            .into_iter()
+            .flat_map(|table| table.starting_at(0));
+        self.jobs.check(notes.map(|row| row.offset))?;
         self.streams.check(&self.topics, &self.consumers)?;
         self.schedules.check()?;
         self.sweeps.check()?;

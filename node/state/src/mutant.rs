@@ -153,6 +153,14 @@ pub enum Mutant {
     NewLanesRepeatJobs,
     /// A queue starts the oldest job of a lane, whatever its priority.
     PriorityIgnored,
+    /// The record of a job does not learn that an attempt has failed.
+    RecordMissesFailure,
+    /// The replacement of a running job does not wait for its end.
+    SuccessorNotHeld,
+    /// Such a replacement still waits after that end.
+    SuccessorNeverDue,
+    /// Only a job that is done ends its waits.
+    WaitMissesEnd,
     /// A job that must go alone keeps its place of `max_running` for ever after the loss of its node.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.

@@ -1,6 +1,7 @@
 //! Answers the questions that need several parts of the state. Nothing here changes it.
 
 pub(crate) mod find;
+pub(crate) mod jobs;
 pub(crate) mod listing;
 pub(crate) mod matching;
 pub(crate) mod selection;
@@ -34,6 +35,7 @@ impl State {
             .into_iter()
             .chain(self.streams.reviews.values().copied())
             .chain(self.consumers.expiry_ms())
+            .chain(self.jobs_due_ms())
             .chain((!self.sweeps.is_empty()).then_some(0))
             .chain(
                 self.topics

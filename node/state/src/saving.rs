@@ -11,6 +11,7 @@ use crate::{
     Topics, UpkeepState,
     delta::{Purpose, Sum},
     index::GrowingSegment,
+    jobs::Jobs,
     mutant::{self, Mutant},
     now::Format,
     topic::Since,
@@ -89,6 +90,7 @@ impl State {
             revocations: checkpoint.revocations,
             consumers,
             groups: checkpoint.groups,
+            jobs: Jobs::new(sum.jobs),
             streams,
             sweeps: checkpoint.sweeps.unwrap_or_default(),
             upkeep: UpkeepState {
@@ -121,6 +123,7 @@ impl State {
             topics * 4
                 + (delayed + self.consumers.changed() + self.streams.tasks.by_name.changed()) * 2
                 + self.ids.sealing_cost()
+                + self.jobs.sealing_cost()
                 + self.schedules.by_name.changed() * 2
                 + self.index.growing.rows / 2
         } else {
@@ -164,6 +167,7 @@ impl State {
                 expired: self.upkeep.ages.expired_index(),
                 ages: age.into_iter().collect(),
                 chunks: self.upkeep.chunks.by_last_index.take_changes(),
+                jobs: self.jobs.take_changes(),
                 delayed: self.delayed.by_name.take_changes(),
                 schedules: self.schedules.by_name.take_changes(),
                 leader_tasks: self.streams.tasks.by_name.take_changes(),
@@ -230,6 +234,7 @@ impl State {
     pub fn delta_bytes(&self) -> u64 {
         let rows = self.upkeep.chunks.by_last_index.len() + self.upkeep.ages.kept.len();
         self.topics.totals().encoded_bytes
+            + self.jobs.encoded_bytes()
             + self.delayed.encoded_bytes
             + self.schedules.bytes as u64
             + self.streams.tasks.encoded_bytes
@@ -255,13 +260,14 @@ impl State {
     /// Returns the whole current state, for tests. A node takes snapshots only at the cut, from its files.
     pub fn snapshot(&self) -> Snapshot {
         let mut topics = BytesMut::new();
-        for (name, topic) in self.topics.starting_at(Bound::Unbounded) {
+        for (name, topic) in self.topics.with_hidden(Bound::Unbounded) {
             put_topic(&mut topics, name, Some(topic), Since::START);
         }
         let whole = Delta {
             expired: self.upkeep.ages.expired_index(),
             ages: self.upkeep.ages.all(),
             chunks: self.upkeep.chunks.by_last_index.whole(),
+            jobs: self.jobs.saved().whole(),
             delayed: self.delayed.by_name.whole(),
             schedules: self.schedules.by_name.whole(),
             leader_tasks: self.streams.tasks.by_name.whole(),

@@ -46,6 +46,8 @@ pub struct Table {
     /// The time at which each record with a time to live expires, and its offset.
     expiries: BTreeSet<(u64, u64)>,
     light_rows: u64,
+    /// The offsets of the rows that are released results.
+    results: List<1, false>,
     /// The sum of [`Row::bytes`].
     bytes: u64,
     key_bytes: u64,
@@ -77,7 +79,18 @@ impl Table {
 
     /// Returns how many rows count for the limit of tracked records.
     pub(super) fn limited_rows(&self) -> u64 {
-        self.records() - self.light_rows.saturating_sub(self.key_count())
+        let results = self.result_count();
+        self.records()
+            - results
+            - (self.light_rows - results).saturating_sub(self.key_count().saturating_sub(results))
+    }
+
+    pub(super) fn result_count(&self) -> u64 {
+        self.results.len()
+    }
+
+    pub(super) fn oldest_result(&self) -> Option<Row<'_>> {
+        self.get(self.results.first()?[0])
     }
 
     fn row(&self, numbers: Numbers) -> Row<'_> {
@@ -172,6 +185,9 @@ impl Table {
         let row = Row::of(numbers, &self.keys);
         self.expiries.extend(row.expiry());
         self.light_rows += u64::from(row.is_light);
+        if row.is_result() {
+            self.results.push([row.offset]);
+        }
         self.bytes += u64::from(row.bytes);
         self.key_bytes += row.own_key_bytes();
         self.lasting_rows += u64::from(row.life == Life::Lasting);
@@ -297,6 +313,9 @@ impl Table {
         self.key_bytes -= row.own_key_bytes();
         self.lasting_rows -= u64::from(row.life == Life::Lasting);
         self.light_rows -= u64::from(row.is_light);
+        if row.is_result() {
+            self.results.remove(offset);
+        }
         if let Some(expiry) = row.expiry().filter(|_| !mutant::breaks(Invariant::Table)) {
             self.expiries.remove(&expiry);
         }
@@ -326,6 +345,7 @@ impl Table {
                 table.bytes,
                 table.key_bytes(),
                 table.light_rows,
+                table.result_count(),
                 table.lasting_rows,
             ];
             (keys.collect::<Vec<_>>(), sums, &table.expiries, table.all_lanes())

@@ -10,7 +10,7 @@ use std::{
 
 use bytes::{BufMut, Bytes, BytesMut};
 use wiber_protocol::{
-    codec::put_bytes, pattern::Pattern, settings::TopicPolicy, status::STATUS_TOPICS,
+    codec::put_bytes, job_op::NOTES_TOPIC, pattern::Pattern, settings::TopicPolicy, status::STATUS_TOPICS,
     topic_op::CONVERSATION_PREFIX,
 };
 
@@ -47,6 +47,8 @@ pub struct Totals {
     pub limited_records: u64,
     /// An estimate of the records that nobody has ended, in the topics with `retention: done`.
     pub open_jobs: u64,
+    /// The results of jobs that are stored by the released convention.
+    pub results: u64,
     pub(super) weight: u64,
     pub(super) encoded_bytes: u64,
 }
@@ -59,6 +61,7 @@ struct Facts {
     aged_ms: Option<u64>,
     deleted_ms: Option<u64>,
     done_ms: Option<u64>,
+    result_ms: Option<u64>,
     /// The last log entry with a record. `None` for a deleted topic.
     written: Option<Reverse<u64>>,
 }
@@ -72,6 +75,8 @@ struct Summary {
     aged: BTreeSet<(u64, Arc<str>)>,
     /// The topics that keep done records, by the time at which the next one may go.
     done: BTreeSet<(u64, Arc<str>)>,
+    /// The topics with released results, by the time at which the oldest one was stored.
+    results: BTreeSet<(u64, Arc<str>)>,
     /// The deleted topics, by the time of the deletion.
     deleted: BTreeSet<(u64, Arc<str>)>,
     /// The topics that were written last. The list has spare rows for those that get deleted.
@@ -97,12 +102,14 @@ pub struct Topics {
 impl Facts {
     fn of(name: &str, topic: &Topic) -> Self {
         let (due_ms, uncounted_ms) = (topic.due_ms(), topic.uncounted_ms());
+        let is_visible = name != NOTES_TOPIC;
         Self {
             totals: Totals {
-                records: topic.records(),
+                records: if is_visible { topic.records() } else { 0 },
                 tracked_records: topic.table().map_or(0, Table::records),
                 limited_records: topic.table().map_or(0, Table::limited_rows),
-                open_jobs: topic.open_jobs(),
+                open_jobs: if is_visible { topic.open_jobs() } else { 0 },
+                results: topic.table().map_or(0, Table::result_count),
                 weight: weight(topic.records(), topic.bytes()),
                 encoded_bytes: name.len() as u64 + topic.encoded_bytes(),
             },
@@ -112,7 +119,11 @@ impl Facts {
                 .map(|(due_ms, ms)| due_ms.saturating_add_signed(ms)),
             deleted_ms: topic.deleted_ms(),
             done_ms: topic.done_due_ms(),
-            written: topic.exists().then_some(Reverse(topic.last_log_index)),
+            result_ms: topic
+                .table()
+                .and_then(Table::oldest_result)
+                .map(|row| row.clock_ms),
+            written: (topic.exists() && is_visible).then_some(Reverse(topic.last_log_index)),
         }
     }
 }
@@ -126,6 +137,7 @@ impl Summary {
             tracked_records: sum(|totals| totals.tracked_records),
             limited_records: sum(|totals| totals.limited_records),
             open_jobs: sum(|totals| totals.open_jobs),
+            results: sum(|totals| totals.results),
             weight: sum(|totals| totals.weight),
             encoded_bytes: sum(|totals| totals.encoded_bytes),
         };
@@ -137,6 +149,7 @@ impl Summary {
         );
         reindex(&mut self.aged, name, old.aged_ms, new.aged_ms);
         reindex(&mut self.done, name, old.done_ms, new.done_ms);
+        reindex(&mut self.results, name, old.result_ms, new.result_ms);
         reindex(&mut self.deleted, name, old.deleted_ms, new.deleted_ms);
         reindex(&mut self.latest, name, old.written, new.written);
         if self.latest.len() > LATEST {
@@ -168,7 +181,7 @@ impl Topics {
     }
 
     pub fn len(&self) -> usize {
-        self.by_name.len() - self.summary.deleted.len()
+        self.by_name.len() - self.summary.deleted.len() - usize::from(self.by_name.contains_key(NOTES_TOPIC))
     }
 
     pub fn is_empty(&self) -> bool {
@@ -189,6 +202,15 @@ impl Topics {
 
     /// Returns the topics from this name on, including deleted ones.
     pub fn starting_at<'a>(
+        &'a self,
+        start: Bound<&str>,
+    ) -> impl Iterator<Item = (&'a Arc<str>, &'a Topic)> + use<'a> {
+        self.with_hidden(start)
+            .filter(|(name, _)| ***name != *NOTES_TOPIC)
+    }
+
+    /// Like [`Self::starting_at`], with the topic of the jobs' notes.
+    pub(crate) fn with_hidden<'a>(
         &'a self,
         start: Bound<&str>,
     ) -> impl Iterator<Item = (&'a Arc<str>, &'a Topic)> + use<'a> {
@@ -354,6 +376,24 @@ impl Topics {
         self.summary.done.first().map(|(due_ms, name)| (*due_ms, name))
     }
 
+    /// Returns the topic with the oldest released result, and when that was stored.
+    pub(crate) fn oldest_result(&self) -> Option<(u64, &Arc<str>)> {
+        self.summary
+            .results
+            .first()
+            .map(|(stored_ms, name)| (*stored_ms, name))
+    }
+
+    pub(crate) fn remove_oldest_result(&mut self, name: &Arc<str>) {
+        if let Some(offset) = self
+            .table(name)
+            .and_then(Table::oldest_result)
+            .map(|row| row.offset)
+        {
+            self.edit(name, 0, |topic| topic.remove(offset));
+        }
+    }
+
     /// Makes all done records due.
     pub(super) fn hurry(&mut self) {
         for (_, name) in self.summary.done.clone() {
@@ -469,8 +509,8 @@ impl Topics {
             rebuilt.update(name, Facts::default(), Facts::of(name, topic));
         }
         // `latest` depends on which topics it has dropped.
-        let [own, other] =
-            [&self.summary, &rebuilt].map(|of| (of.totals, &of.due, &of.aged, &of.done, &of.deleted));
+        let [own, other] = [&self.summary, &rebuilt]
+            .map(|of| (of.totals, &of.due, &of.aged, &of.done, &of.results, &of.deleted));
         Invariant::Totals.require(own == other, &[])
     }
 }

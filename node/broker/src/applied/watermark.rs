@@ -6,10 +6,13 @@ use std::{collections::BTreeMap, sync::Arc};
 
 use parking_lot::Mutex;
 use tokio::sync::watch;
-use wiber_protocol::{record::Record, rpc::PublishOutcome, stream_op::StreamOp};
+use wiber_protocol::{jobs::QUEUE_GROUP, record::Record, rpc::PublishOutcome, stream_op::StreamOp};
 use wiber_state::{Command, Key, State};
 
-use super::patterns::{PatternWatch, Patterns, Scope};
+use super::{
+    job_signals::JobSignals,
+    patterns::{PatternWatch, Patterns, Scope},
+};
 
 /// Topics that no task watches are removed from the table, but only when it has at least this many topics.
 const FIRST_SWEEP: usize = 1024;
@@ -22,6 +25,7 @@ pub(crate) struct Watermarks {
     background_work: watch::Sender<Option<[u64; 2]>>,
     topics: Mutex<Watched>,
     patterns: Arc<Mutex<Patterns>>,
+    pub jobs: Arc<JobSignals>,
 }
 
 #[derive(Default)]
@@ -75,8 +79,12 @@ impl Watermarks {
                     Command::Work(op) => touch_group(&op.group),
                     Command::Group(op) => touch_group(&op.group),
                     Command::Stream(_) | Command::Topic(_) => consumers.touch_all(log_index),
+                    Command::Steer(..) => touch_group(QUEUE_GROUP),
                     Command::Schedule(_) | Command::Revoke(_) => {}
-                    Command::Publish | Command::Release | Command::DeadLetter { .. } => {
+                    Command::Publish
+                    | Command::Release
+                    | Command::Note { .. }
+                    | Command::DeadLetter { .. } => {
                         subjects.touch(record.extras().key.as_deref().unwrap_or(topic), log_index);
                     }
                 }
@@ -135,6 +143,7 @@ impl Watermarks {
     /// Notifies all receivers after a snapshot has replaced the state. `log_index` is the snapshot's last entry.
     pub(crate) fn reset(&self, log_index: u64) {
         self.background_work.send_replace(None);
+        self.jobs.wake_all();
         for sender in self.topics.lock().by_topic.values() {
             sender.send_modify(|_| {});
         }

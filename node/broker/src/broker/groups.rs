@@ -7,9 +7,12 @@ mod steering;
 
 use std::{convert::Infallible, sync::Arc, time::Duration};
 
+use parking_lot::Mutex;
 use tokio::time::{Instant, sleep};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
+    job::{JOBS_FORMAT, WorkerInfo},
+    job_op::JobOp,
     line::{GroupLine, SubscribeStart},
     pattern::Pattern,
     record::Record,
@@ -68,6 +71,7 @@ fn only_outcome(result: PublishResult) -> Result<PublishOutcome, GroupRefusal> {
 pub(crate) struct Requests<'a> {
     broker: &'a Broker,
     sender: Option<Sender>,
+    worker: Option<&'a Mutex<Option<Arc<WorkerInfo>>>>,
 }
 
 impl Broker {
@@ -115,9 +119,20 @@ impl Broker {
         lines
     }
 
+    /// Returns whether this node has applied the switch to a log format with the records of jobs.
+    pub(crate) fn has_job_records(&self) -> bool {
+        self.replica
+            .get()
+            .is_some_and(|replica| replica.log_format.current() >= JOBS_FORMAT)
+    }
+
     /// Returns the requests about groups of a client on the connection `sender`.
     pub(crate) fn requests(&self, sender: Option<Sender>) -> Requests<'_> {
-        Requests { broker: self, sender }
+        Requests {
+            broker: self,
+            sender,
+            worker: None,
+        }
     }
 
     /// Commits the changes that no client waits for, such as the leave of a member. Repeating one does no harm.
@@ -144,7 +159,15 @@ impl Broker {
     }
 }
 
-impl Requests<'_> {
+impl<'a> Requests<'a> {
+    /// Makes the joins and pulls of queues name this worker.
+    pub(crate) fn of_worker(self, worker: &'a Mutex<Option<Arc<WorkerInfo>>>) -> Self {
+        Self {
+            worker: Some(worker),
+            ..self
+        }
+    }
+
     /// Creates a group at `start`, or changes its settings.
     pub(crate) async fn set_group(
         &self,
@@ -218,10 +241,17 @@ impl Requests<'_> {
     }
 
     fn work_op(&self, key: &Key, action: WorkAction) -> Record {
-        Record {
+        let takes_jobs = key.is_queue() && matches!(action, WorkAction::Join(_) | WorkAction::Pull { .. });
+        let mut record = Record {
             sender: self.sender,
             ..self.broker.stamper.work_op(key, action)
+        };
+        // The name must not make the log switch its format.
+        if takes_jobs && self.broker.has_job_records() {
+            let worker = self.worker.and_then(|worker| worker.lock().clone());
+            record.extras.get_or_insert_default().job_op = worker.map(|worker| JobOp::Worker(worker).into());
         }
+        record
     }
 
     async fn commit_one(&self, record: Record) -> Result<PublishOutcome, GroupRefusal> {

@@ -253,6 +253,8 @@ impl Broker {
             deliveries,
             local_members,
             read_failures: crate::replica::read_failures::ReadFailures::default(),
+            older_ids: Mutex::default(),
+            waits_confirmed_at: Mutex::default(),
             summary: Mutex::default(),
             outlines,
             cleaner: crate::replica::cleaner::Cleaner::default(),

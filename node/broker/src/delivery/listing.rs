@@ -71,7 +71,7 @@ impl Replica {
                         left
                     },
                 );
-                next = consumer.list_jobs(key, &state.topics, now_ms, wanted, &mut found);
+                next = state.list_jobs(key, now_ms, wanted, &mut found);
                 if let Some(lane) = &query.lane {
                     found.retain(|job| consumer.is_in_lane(key, &state.topics, job, lane));
                 }
@@ -149,6 +149,7 @@ impl Replica {
         name.clone_into(&mut queue.name);
         queue.counts = self.job_counts(state, &key)?;
         queue.scheduled = state.delayed.count_in(name);
+        queue.kept_ms = state.kept_ms(name);
         queue.workers = group.workers(self.deliveries.clock_ms(state.clock_ms));
         (queue.retention, queue.keep_done_ms) = (policy.retention, policy.keep_done_ms);
         queue.deferred_until_ms = self.deferred_until_ms(state, &key);

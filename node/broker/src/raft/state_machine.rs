@@ -12,8 +12,8 @@ use parking_lot::{RwLock, RwLockWriteGuard};
 use tokio::sync::Notify;
 use wiber_folder::log_version::raise_version_for;
 use wiber_protocol::{
-    entry::Entry, event::EventKind, ids, membership::Membership, record::Batch, rpc::PublishOutcome,
-    upkeep::Upkeep,
+    entry::Entry, event::EventKind, ids, job_op::NOTES_TOPIC, membership::Membership, record::Batch,
+    rpc::PublishOutcome, upkeep::Upkeep,
 };
 use wiber_state::{
     Applied, Change, State,
@@ -67,7 +67,7 @@ pub(crate) struct StateMachine {
 fn published<'a>(batch: &'a Batch, applied: &Applied) -> BTreeMap<&'a Arc<str>, Amount> {
     let mut amounts: BTreeMap<&Arc<str>, Amount> = BTreeMap::new();
     for (record, outcome) in batch.records.iter().zip(&applied.outcomes) {
-        if matches!(outcome, PublishOutcome::Published { .. }) {
+        if matches!(outcome, PublishOutcome::Published { .. }) && *record.topic != *NOTES_TOPIC {
             let amount = amounts.entry(&record.topic).or_default();
             amount.records += 1;
             amount.bytes += record.body.len() as u64;
@@ -157,6 +157,7 @@ impl StateMachine {
             self.outlines.clear();
         }
         self.local_members.applied(&applied.woken);
+        self.watermarks.jobs.applied(&self.state.read().jobs.news);
         self.watermarks.note_background_work(&self.state.read());
         self.watermarks.advance(at.index);
         Ok(applied)

@@ -124,7 +124,7 @@ pub struct Page {
 
 impl Page {
     /// Formats records. Returns `None` if there are no records.
-    fn of(records: &[Committed], renderer: &Renderer) -> Option<Self> {
+    pub(crate) fn of(records: &[Committed], renderer: &Renderer) -> Option<Self> {
         let last = records.last()?.log_id;
         let mut lines = Vec::new();
         for committed in records {

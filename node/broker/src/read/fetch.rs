@@ -191,7 +191,7 @@ impl Replica {
     }
 
     /// Locks the state once this node has all of its records. Waits up to [`SNAPSHOT_TIMEOUT`] for that.
-    async fn complete_state(&self) -> Result<RwLockReadGuard<'_, State>, FetchError> {
+    pub(crate) async fn complete_state(&self) -> Result<RwLockReadGuard<'_, State>, FetchError> {
         loop {
             if let Some(state) = Some(self.state.read()).filter(|state| state.is_complete()) {
                 return Ok(state);
@@ -203,7 +203,7 @@ impl Replica {
     }
 
     /// Reads files about log entries from `first_index` on. See [`Self::unless_cut`] for the result.
-    async fn read_files<T: Send + 'static>(
+    pub(crate) async fn read_files<T: Send + 'static>(
         &self,
         first_index: u64,
         read: impl FnOnce(&LiveReader) -> io::Result<T> + Send + 'static,

@@ -50,6 +50,7 @@ impl OwnWrites {
                 | PublishOutcome::Delayed
                 | PublishOutcome::GroupChanged
                 | PublishOutcome::Work(_)
+                | PublishOutcome::Job(_)
                 | PublishOutcome::TopicChanged { .. } => {
                     writes.needs_read_index = true;
                 }

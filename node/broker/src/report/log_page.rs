@@ -85,6 +85,8 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                     Command::Work(op) => Some(format!("updates the group {}", op.group)),
                     Command::Topic(_) | Command::Stream(_) => Some("changes the topic".to_owned()),
                     Command::Schedule(op) => Some(format!("changes the schedule {}", op.name)),
+                    Command::Steer(..) => Some("retries or cancels jobs".to_owned()),
+                    Command::Note { .. } => None,
                     Command::Revoke(_) => {
                         summary.topic = None;
                         Some("revokes a client's lost connections".to_owned())

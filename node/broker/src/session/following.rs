@@ -8,9 +8,10 @@ use wiber_state::Committed;
 use super::{ReadError, Session};
 use crate::{
     budget::output::Account,
+    delivery::released_results::ResultFeed,
     platform::pauses::share_thread,
     read::{
-        cursor::{Cursor, Page},
+        cursor::{Cursor, Next, Page},
         render::Renderer,
     },
 };
@@ -22,6 +23,7 @@ pub struct Following {
     /// The key or the pattern of keys that the subscription is limited to.
     keys: Option<Box<str>>,
     cursor: Cursor,
+    results: Option<Box<ResultFeed>>,
 }
 
 impl Session {
@@ -36,6 +38,10 @@ impl Session {
         let replica = self.local_replica().await?;
         let subjects: Option<Box<str>> = keys.as_ref().map(Keys::as_str).map(Into::into);
         self.check_keys(pattern, subjects.as_deref())?;
+        let wants_stored = request.table || request.start != SubscribeStart::New;
+        let results = subjects
+            .as_deref()
+            .and_then(|id| ResultFeed::new(&replica, pattern, id, wants_stored));
         let cursor = match request.start {
             SubscribeStart::From(offset) if request.table => {
                 replica.follow_table(pattern, keys, Some(offset), own).await
@@ -43,7 +49,10 @@ impl Session {
             _ if request.table => replica.follow_table(pattern, keys, None, own).await,
             start => replica.follow(pattern, keys, start, request.kept, own).await,
         };
-        Ok(self.following(pattern, subjects, cursor?))
+        Ok(Following {
+            results: results.map(Box::new),
+            ..self.following(pattern, subjects, cursor?)
+        })
     }
 
     /// Follows the new records of one topic, for clients that expect no refusal. On a node that is behind, they may get
@@ -66,6 +75,7 @@ impl Session {
             pattern: pattern.to_owned(),
             keys,
             cursor,
+            results: None,
         }
     }
 }
@@ -78,7 +88,14 @@ impl Following {
 
     /// Waits until there may be new records. Returns `None` if the node stops.
     pub async fn changed(&mut self) -> Option<()> {
-        self.cursor.changed().await
+        let Some(results) = &self.results else {
+            return self.cursor.changed().await;
+        };
+        tokio::select! {
+            biased;
+            changed = self.cursor.changed() => changed,
+            () = Box::pin(results.changed()) => Some(()),
+        }
     }
 
     /// Waits for room in the output budget, and returns the next lines. Returns `None` at the end. That includes the end
@@ -90,7 +107,11 @@ impl Following {
     ) -> Result<Option<Page>, ReadError> {
         share_thread().await;
         let _room = account.room_for_page().await;
-        let page = self.cursor.page(renderer).await?;
+        let is_live = !matches!(self.cursor.next(), Next::Table { .. });
+        let mut page = self.cursor.page(renderer).await?;
+        if let Some(results) = self.results.as_mut().filter(|_| is_live && page.is_none()) {
+            page = Page::of(Box::pin(results.next()).await?.as_slice(), renderer);
+        }
         self.session.check_keys(&self.pattern, self.keys.as_deref())?;
         Ok(page)
     }
@@ -99,7 +120,10 @@ impl Following {
     pub async fn records(&mut self, account: &Arc<Account>) -> Result<Vec<Committed>, ReadError> {
         share_thread().await;
         let _room = account.room_for_page().await;
-        let records = self.cursor.records().await?;
+        let mut records = self.cursor.records().await?;
+        if let Some(results) = self.results.as_mut().filter(|_| records.is_empty()) {
+            records.extend(Box::pin(results.next()).await?);
+        }
         self.session.check_keys(&self.pattern, self.keys.as_deref())?;
         Ok(records)
     }

@@ -271,7 +271,7 @@ impl Session {
     }
 
     pub(super) fn requests(&self) -> Requests<'_> {
-        self.broker.requests(self.sender())
+        self.broker.requests(self.sender()).of_worker(&self.memory.worker)
     }
 
     /// A request needs the right `manage` if it can make the group skip, repeat or reorder records.

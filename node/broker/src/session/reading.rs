@@ -116,6 +116,26 @@ impl Session {
             ReadStart::Since(us) => query.start = Start::AtLeast(replica.first_since(topic, us).await?),
             ReadStart::From(offset) => query.start = Start::At(offset),
         }
+        let is_value = matches!(read.select, ReadSelect::Value(_));
+        if let Some(id) = key.filter(|_| is_value || matches!(read.start, ReadStart::Last(1..)))
+            && let Some(result) = Box::pin(replica.result_as_record(topic, id))
+                .await?
+                .filter(|result| !(is_value && result.record.extras().ends_key))
+        {
+            let end = ReadEnd {
+                high_watermark: result.offset - 1,
+                log_start_offset: replica.state.read().topics.log_start_offset(topic),
+                next_offset: result.offset,
+            };
+            let mut line = Vec::new();
+            write(&result, &mut line);
+            let charge = account.charge(line.capacity());
+            newest.take_if(|_| query.limit == 1);
+            newest
+                .get_or_insert((newest::Pages::new(), end))
+                .0
+                .push_back((line, charge));
+        }
         Ok(Reading {
             key,
             left_bytes: read.max_bytes,

@@ -1,5 +1,6 @@
 //! Collects a user's publishes and changes, and submits them to the leader together.
 
+mod jobs;
 mod named;
 mod submitted;
 
@@ -9,7 +10,8 @@ use bytes::Bytes;
 use wiber_protocol::{
     event::EventKind,
     group_op::{GroupAction, GroupOp},
-    line::{HEADER_REPLY_TO, PublishCommand, PublishOptions, TopicCommand},
+    job_op::JobOp,
+    line::{HEADER_REPLY_TO, LineError, PublishCommand, PublishOptions, TopicCommand},
     record::{Extras, Record},
     topic_op::TopicAction,
     work_op::{Receipt, Verdict, WorkAction},
@@ -18,6 +20,7 @@ use wiber_state::Key;
 use wiber_telemetry::audit::{Entry, Outcome};
 
 pub use self::{
+    jobs::JobResult,
     named::{Named, Request},
     submitted::Submitted,
 };
@@ -26,6 +29,7 @@ use crate::{
     broker::{Route, Write},
     clock::Moment,
     delivery::Receipts,
+    read::fetch::FetchError,
     rights::{Forbidden, SubjectUse, TopicRight},
     write::Stamper,
 };
@@ -49,6 +53,12 @@ pub enum WriteError {
     NotDelayed(String),
     #[error("cannot read the delayed record: {0}")]
     Unreadable(#[from] io::Error),
+    #[error("cannot read the job, to learn where its result belongs: {0}")]
+    UnreadableJob(FetchError),
+    #[error("{0}")]
+    NeedsUpgrade(String),
+    #[error("{0}")]
+    Invalid(LineError),
 }
 
 /// A message that the user may publish. It is checked before its body arrives, so a refused body takes no memory.
@@ -58,6 +68,8 @@ pub struct Message {
     headers: Vec<(String, String)>,
     expect: Option<u64>,
     options: PublishOptions,
+    /// Set for a job.
+    job_op: Option<Box<JobOp>>,
     body_bytes: usize,
     body: Bytes,
 }
@@ -68,6 +80,7 @@ pub struct Finish {
     receipt: Receipt,
     /// The receipt's text. A message without an id gets it with a number, so that a repeat has the same ids.
     text: String,
+    pub result: Option<JobResult>,
 }
 
 /// The records that a user has written and not submitted yet. They keep their order.
@@ -159,6 +172,7 @@ impl Writer {
             headers: command.headers,
             expect: command.expect,
             options: command.options,
+            job_op: None,
             body: Bytes::new(),
         })
     }
@@ -166,7 +180,12 @@ impl Writer {
     /// Checks the acknowledgement of a job, for [`Self::publish_all`].
     pub async fn finish(&mut self, group: (&str, &str), text: String) -> Result<Finish, WriteError> {
         let (key, receipt) = self.receipt(group, &text).await?;
-        Ok(Finish { key, receipt, text })
+        Ok(Finish {
+            key,
+            receipt,
+            text,
+            result: None,
+        })
     }
 
     pub fn publish(&mut self, message: Message) {
@@ -177,15 +196,18 @@ impl Writer {
     ///
     /// # Panics
     /// If there is no message.
-    pub fn publish_all(&mut self, finish: Option<&Finish>, messages: Vec<Message>) {
+    pub fn publish_all(&mut self, finish: Option<Finish>, messages: Vec<Message>) {
         let count = messages.len();
         assert!(count > 0, "a batch has a message");
-        if let Some(Finish { key, receipt, .. }) = finish {
+        if let Some(Finish { key, receipt, .. }) = &finish {
             self.add(&key.topic, |stamper, _, _| stamper.finish(key, *receipt));
         }
         for (number, message) in (1..).zip(messages) {
-            let default_id = finish.map(|finish| format!("{}.{number}", finish.text));
+            let default_id = finish.as_ref().map(|finish| format!("{}.{number}", finish.text));
             self.add_message(message, number < count, default_id);
+        }
+        if let Some(finish) = finish {
+            self.add_result(finish);
         }
     }
 
@@ -275,11 +297,26 @@ impl Writer {
         verdict: Verdict,
     ) -> Result<(), WriteError> {
         let (key, receipt) = self.receipt(group, receipt).await?;
+        let error = match &verdict {
+            Verdict::Nack { error, .. } | Verdict::Reject { error }
+                if key.is_queue() && self.session.broker.has_job_records() =>
+            {
+                error.clone()
+            }
+            _ => None,
+        };
+        self.add_answer(&key, receipt, verdict);
+        if let Some(error) = error {
+            self.add_error(&key.topic, receipt, error, None);
+        }
+        Ok(())
+    }
+
+    fn add_answer(&mut self, key: &Key, receipt: Receipt, verdict: Verdict) {
         let action = WorkAction::Answer { receipt, verdict };
         self.add(&key.topic, |stamper, moment, _| {
-            stamper.work_op_at(moment, &key, action)
+            stamper.work_op_at(moment, key, action)
         });
-        Ok(())
     }
 
     pub fn len(&self) -> usize {
@@ -381,6 +418,7 @@ impl Writer {
     fn add_message(&mut self, message: Message, with_next: bool, default_id: Option<String>) {
         let extras = Extras {
             with_next,
+            job_op: message.job_op,
             ..message.options.into()
         };
         self.add(&message.topic, |stamper, moment, topic| {
@@ -408,7 +446,7 @@ impl Writer {
         let moment = self.moment.get_or_insert_with(|| stamper.moment());
         let mut record = make(stamper, moment, Arc::clone(&self.topic));
         record.sender = self.session.sender();
-        if trace.allow_local(EventKind::Publish) {
+        if record.extras().note().is_none() && trace.allow_local(EventKind::Publish) {
             trace.local(EventKind::Publish, 0, |event| {
                 event.records = Some(1);
                 event.topic = Some(topic.to_owned());

@@ -14,7 +14,7 @@ use std::{
 };
 
 use tokio::time::{Instant, sleep};
-use wiber_protocol::{record::MAX_BODY_BYTES, upkeep::Upkeep};
+use wiber_protocol::{job_op::NOTES_TOPIC, record::MAX_BODY_BYTES, upkeep::Upkeep};
 use wiber_state::{
     Key, State, Topic,
     mutant::{self, Mutant},
@@ -86,7 +86,8 @@ fn reserve_for_cleaning(replica: &Replica) {
         let state = replica.state.read();
         let sealed = state.index.segments().map(|meta| (meta.last.index, meta.bytes));
         let segments = sealed.chain([(u64::MAX, state.index.unsealed_bytes())]);
-        let records = state.topics.totals().records + state.delayed.count();
+        let notes = state.topics.get(NOTES_TOPIC).map_or(0, Topic::records);
+        let records = state.topics.totals().records + notes + state.delayed.count();
         (largest_step(segments, &files), records)
     };
     // The reserve moves to each new file, which takes time. So it has only a part of the overhead while the disk has the rest.

@@ -48,12 +48,10 @@ pub(crate) fn decide<'a>(
 /// Deletes the done jobs that topics keep for a while, if the disk is full.
 async fn free_done_jobs(replica: &Replica) {
     let space = &replica.disk_space;
-    let are_kept = replica
-        .state
-        .read()
-        .topics
-        .next_done()
-        .is_some_and(|(due_ms, _)| due_ms > 0);
+    let are_kept = {
+        let state = replica.state.read();
+        state.topics.next_done().is_some_and(|(due_ms, _)| due_ms > 0) || state.can_free_jobs(state.clock_ms)
+    };
     if are_kept
         && space.is_full()
         && space.budget(Purpose::Expiry) > 0

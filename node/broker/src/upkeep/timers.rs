@@ -4,12 +4,7 @@
 //! The replicated clock moves only with log entries, and a new leader continues from the last one. So the leader also
 //! appends empty batches long before something is due. Otherwise, frequent restarts would delay it for ever.
 
-use std::{
-    collections::{BTreeMap, BTreeSet},
-    io,
-    sync::Arc,
-    time::Duration,
-};
+use std::{io, sync::Arc, time::Duration};
 
 use tokio::{
     sync::watch,
@@ -17,7 +12,7 @@ use tokio::{
 };
 use wiber_protocol::{
     entry::EntryKind,
-    record::{Batch, Extras, Origin, Record},
+    record::{Batch, Origin, Record},
     stream_op::StreamOp,
     work::DelayedRecord,
 };
@@ -30,7 +25,7 @@ use wiber_storage::is_damage;
 use crate::{
     platform::runtime,
     raft::{Decision, Proposal},
-    read::live::LiveReader,
+    read::delayed::copies,
     replica::{Replica, leader::Leader},
     write::{
         BATCH_BYTES, Stamper,
@@ -192,7 +187,11 @@ fn needs_tick(replica: &Replica, clock_ms: u64) -> bool {
     };
     // Otherwise the first publish after a quiet time would have to forget all ids at once.
     let forgets_ids = state.is_format_2() && state.ids.window.due_ms().is_some_and(|ms| ms <= clock_ms);
-    let expires = forgets_ids || state.due_ms().as_ref().is_some_and(is_time);
+    let frees_jobs = is_full
+        && state.can_free_jobs(clock_ms)
+        && !state.can_free_jobs(state.clock_ms)
+        && clock_ms >= state.clock_ms + SHORTEST_TICK_MS;
+    let expires = forgets_ids || frees_jobs || state.due_ms().as_ref().is_some_and(is_time);
     let delayed_ms = match state
         .delayed
         .in_order((Due::ClockMs(0), Origin::default()))
@@ -314,48 +313,4 @@ impl Replica {
             .await??
             .pop())
     }
-}
-
-/// Reads delayed records, and returns the copies that deliver them. Blocks.
-pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
-    let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
-    let mut found = BTreeMap::new();
-    while let Some(&first) = unread.first() {
-        let log_index = first.log_index;
-        let chunk = reader.state.read().upkeep.chunks.covering(log_index);
-        let records: Vec<_> = if let Some(place) = chunk {
-            reader
-                .in_chunk(place)?
-                .into_iter()
-                .map(|copied| (copied.origin, copied.record))
-                .collect()
-        } else {
-            let is_due = |ordinal| unread.contains(&Origin { log_index, ordinal });
-            let batch =
-                Batch::decode_some(reader.entry(log_index)?.payload(), is_due).map_err(io::Error::other)?;
-            unread.iter().copied().zip(batch.records).collect()
-        };
-        for (origin, record) in records.into_iter().filter(|(origin, _)| unread.remove(origin)) {
-            let extras = Extras {
-                delay: None,
-                with_next: false,
-                releases: Some(origin),
-                ..record.extras().clone()
-            };
-            // The body is copied, because it would keep its whole log entry in memory.
-            let body = record.body.to_vec().into();
-            found.insert(
-                origin,
-                Record {
-                    client_id: false,
-                    extras: extras.boxed(),
-                    body,
-                    ..record
-                },
-            );
-        }
-        // A chunk does not return a record that was cancelled in the meantime.
-        unread.remove(&first);
-    }
-    Ok(due.iter().filter_map(|origin| found.remove(origin)).collect())
 }

@@ -20,6 +20,7 @@ use wiber_protocol::{
 use wiber_storage::Log;
 
 pub(crate) use self::demand::{Cause, Demand, NewTopics};
+use wiber_protocol::job::JOBS_FORMAT;
 use wiber_state::State;
 
 use crate::{
@@ -150,6 +151,16 @@ impl LogFormat {
 
     /// Returns the reason for a client whose record needs the log format `format`.
     pub(crate) fn refusal(&self, format: u32) -> String {
+        // No request switches to this format or a later one.
+        if format >= JOBS_FORMAT {
+            let obstacle = self
+                .obstacle(format)
+                .map(|obstacle| format!(". That is not possible yet, because {obstacle}"));
+            return format!(
+                "this request needs log format {format}: run `wiber switch-format`{}",
+                obstacle.unwrap_or_default()
+            );
+        }
         let obstacle = self.obstacle(format).map_or_else(
             || {
                 "the leader does not know that every member reads it: upgrade and start all members"

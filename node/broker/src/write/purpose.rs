@@ -5,6 +5,7 @@
 
 use wiber_protocol::{
     group_op::GroupAction,
+    job::Steering,
     record::Record,
     schedule::ScheduleAction,
     stream_op::{ConsumerOp, StreamOp},
@@ -39,10 +40,14 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
     let topic = &*record.topic;
     match Command::of(record) {
         Command::Publish if !results::is_finish(first) => None,
-        Command::Publish if !results::is_result(first, record) => in_queue(&first.topic, Storing),
+        Command::Publish if !results::is_result(&first.topic, record) => in_queue(&first.topic, Storing),
         // A small result or a tombstone counts as a part of its job's acknowledgement.
         Command::Publish if results::is_small(record) => in_queue(&first.topic, Consuming),
         Command::Publish => in_queue(&first.topic, LargeResult),
+        Command::Note { queue } if results::is_small(record) => in_queue(queue, Consuming),
+        Command::Note { queue } => in_queue(queue, LargeResult),
+        Command::Steer(Steering::Cancel, _) => in_queue(topic, Consuming),
+        Command::Steer(Steering::Retry, _) => in_queue(topic, Retrying),
         Command::Revoke(revocation) if revocation.is_urgent => Some(TopicChange),
         Command::Revoke(_) => Some(Consuming),
         Command::Release => of_releases(state),

@@ -1,6 +1,7 @@
 //! Lets a job end although a full disk has no room for its result.
 //!
-//! A result is a message of a finish to `results.<queue>`, and can be larger than its job. If it finds no room, the leader stores
+//! A result is a note behind its acknowledgement, or a message of a finish to
+//! `results.<queue>`, and can be larger than its job. If it finds no room, the leader stores
 //! a tombstone under its key instead, with the cause in a header. An empty value would not do, because released clients would
 //! take it for the result.
 
@@ -9,6 +10,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
+    job_op::HEADER_ERROR_KIND,
     jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, HEADER_RESULT_ERROR, RESULTS_PREFIX},
     record::Record,
     work_op::Verdict,
@@ -35,9 +37,9 @@ pub(super) fn is_finish(first: &Record) -> bool {
     matches!(Command::of(first), Command::Work(op) if matches!(op.answer(), Some((_, Verdict::Ack))))
 }
 
-/// Returns whether `message` is the result in the finish that begins with `first`.
-pub(super) fn is_result(first: &Record, message: &Record) -> bool {
-    message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*first.topic) && message.extras().key.is_some()
+/// Returns whether `message` is the result in the finish of a job of `queue`.
+pub(super) fn is_result(queue: &str, message: &Record) -> bool {
+    message.topic.strip_prefix(RESULTS_PREFIX) == Some(queue) && message.extras().key.is_some()
 }
 
 pub(super) fn is_small(result: &Record) -> bool {
@@ -55,7 +57,16 @@ fn replace_by_tombstone(result: &mut Record) {
         .headers
         .push((HEADER_RESULT_ERROR.to_owned(), CAUSE.to_owned()));
     result.body = Bytes::new();
-    result.extras.get_or_insert_default().ends_key = true;
+    let extras = result.extras.get_or_insert_default();
+    extras.ends_key = extras.key.is_some();
+}
+
+/// Makes the note with an error small, so that it cannot hold up its answer.
+fn shorten_error(note: &mut Record) {
+    let error = String::from_utf8_lossy(&note.body);
+    let end = &error[error.ceil_char_boundary(error.len().saturating_sub(SMALL_BYTES - 64))..];
+    note.body = format!("[… cut, because {CAUSE} …]\n{end}").into();
+    note.headers.clear();
 }
 
 /// Returns whether the disk would still be full with this result after `queue` is worked off and cleaning is done.
@@ -84,28 +95,40 @@ pub(super) struct Results {
 impl Results {
     /// Replaces the results in `records` that find no room. `ahead_bytes` of the reserve are already given to other records.
     pub(super) fn fit(&mut self, state: &State, space: &DiskSpace, records: &mut [Record], ahead_bytes: u64) {
-        let mut needed_bytes = ahead_bytes;
+        let (mut needed_bytes, mut acknowledged) = (ahead_bytes, None);
         for atomic in records.split_inclusive_mut(|record| !record.extras().with_next) {
-            let Some((first, messages)) = atomic
-                .split_first_mut()
-                .filter(|(first, _)| is_finish(first) && state.deletes_consumed(&first.topic))
-            else {
+            let is_note = atomic[0].extras().note().is_some();
+            if !is_note {
+                let first = &atomic[0];
+                acknowledged =
+                    (is_finish(first) && state.deletes_consumed(&first.topic)).then(|| first.topic.clone());
+            }
+            let Some(queue) = &acknowledged else {
+                if is_note
+                    && space.is_full()
+                    && !is_small(&atomic[0])
+                    && atomic[0]
+                        .headers
+                        .iter()
+                        .any(|(name, _)| name == HEADER_ERROR_KIND)
+                {
+                    shorten_error(&mut atomic[0]);
+                }
                 continue;
             };
-            needed_bytes += first.size_bytes() as u64 + RECORD_BYTES;
-            for message in messages {
-                let bytes = message.size_bytes() as u64 + RECORD_BYTES;
-                if is_result(first, message)
-                    && !is_small(message)
+            for record in atomic {
+                let bytes = record.size_bytes() as u64 + RECORD_BYTES;
+                if (is_note || is_result(queue, record))
+                    && !is_small(record)
                     && !mutant::is_broken(Mutant::ResultWaitsForRoom)
-                    && (would_keep_disk_full(state, space, &first.topic, message)
+                    && (would_keep_disk_full(state, space, queue, record)
                         || self
                             .has_waited_in_vain(space.budget(Purpose::LargeResult) >= needed_bytes + bytes))
                 {
-                    replace_by_tombstone(message);
-                    self.warn(&first.topic);
+                    replace_by_tombstone(record);
+                    self.warn(queue);
                 }
-                needed_bytes += message.size_bytes() as u64 + RECORD_BYTES;
+                needed_bytes += record.size_bytes() as u64 + RECORD_BYTES;
             }
         }
     }

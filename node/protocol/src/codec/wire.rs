@@ -57,6 +57,7 @@ macro_rules! put {
 /// }
 /// ```
 /// `Level[7]` stands for the value `Level(7)`. An enum in brackets has no fields, and lists its variants as they are declared.
+/// The fields of a struct behind a `;` are not written, and are read as their defaults.
 #[macro_export]
 #[doc(hidden)]
 macro_rules! wire {
@@ -78,10 +79,11 @@ macro_rules! wire {
             }
         }
     };
-    (@struct $style:ty, $name:ident { $($field:tt $(as $own:ty)?),+ $(,)? }) => {
+    (@struct $style:ty, $name:ident { $($field:tt $(as $own:ty)?),+ $(,)? $(; $($apart:ident),+)? }) => {
         $crate::wire!(@impl $style, $name,
             |value, out| { $($crate::wire!(@put out, &value.$field, $($own,)? $style);)+ },
-            |reader, _| Ok(Self { $($field: $crate::wire!(@read reader, concat!(stringify!($name), ".", stringify!($field)), $($own,)? $style)),+ }));
+            |reader, _| Ok(Self { $($field: $crate::wire!(@read reader, concat!(stringify!($name), ".", stringify!($field)), $($own,)? $style)),+
+            $($(, $apart: Default::default())+)? }));
     };
     (@enum $style:ty, $name:ident [$($variant:ident),+ $(,)?]) => {
         $crate::wire!(@impl $style, $name,

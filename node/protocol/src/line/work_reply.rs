@@ -89,9 +89,11 @@ pub enum WorkRefusal {
     Cancelled,
     /// The group has too many cancelled jobs that it has not reached yet.
     TooManyCancelled,
+    /// The queue has no room to retry or cancel further jobs until its workers have caught up.
+    TooManyPending,
 }
 
-const WORDS: [(WorkRefusal, &str); 8] = [
+const WORDS: [(WorkRefusal, &str); 9] = [
     (WorkRefusal::ReceiptExpired, "receipt_expired"),
     (WorkRefusal::AlreadyStored, "already_stored"),
     (WorkRefusal::BadSettings, "bad_settings"),
@@ -100,6 +102,7 @@ const WORDS: [(WorkRefusal, &str); 8] = [
     (WorkRefusal::NeedsUpgrade, "needs_upgrade"),
     (WorkRefusal::Cancelled, "cancelled"),
     (WorkRefusal::TooManyCancelled, "too_many_cancelled"),
+    (WorkRefusal::TooManyPending, "too_many_pending"),
 ];
 
 impl WorkRefusal {

@@ -6,20 +6,19 @@
 //!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation] · [job_op]
 //! ```
 
+use std::sync::Arc;
+
 use bytes::{Bytes, BytesMut};
 
 use crate::{
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
+    job::{JOBS_FORMAT, WorkerInfo},
+    job_op::{JobOp, Terms},
     revocation::{REVOCATIONS_FORMAT, Revocation},
     schedule::ScheduleOp,
-    stream_op::import::Imported,
-    stream_op::{StreamMessage, StreamOp, Timing},
+    stream_op::{StreamMessage, StreamOp, Timing, import::Imported},
     topic_op::TopicAction,
-    work_op::WorkOp,
-};
-use crate::{
-    job::JOBS_FORMAT,
-    job_op::{JobOp, Terms},
+    work_op::{Receipt, WorkOp},
 };
 
 /// Maximum length of a record's key, in bytes.
@@ -129,6 +128,22 @@ impl Extras {
     pub fn terms(&self) -> Option<&Terms> {
         match self.job_op.as_deref()? {
             JobOp::Enqueue(terms) => Some(terms),
+            _ => None,
+        }
+    }
+
+    /// Returns the worker for which the record joins or pulls.
+    pub fn worker(&self) -> Option<&Arc<WorkerInfo>> {
+        match self.job_op.as_deref()? {
+            JobOp::Worker(worker) => Some(worker),
+            _ => None,
+        }
+    }
+
+    /// Returns the queue and the delivery whose result or error the record is.
+    pub fn note(&self) -> Option<(&Arc<str>, Receipt)> {
+        match self.job_op.as_deref()? {
+            JobOp::Note { queue, receipt } => Some((queue, *receipt)),
             _ => None,
         }
     }

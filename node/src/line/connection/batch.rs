@@ -5,7 +5,7 @@
 //! permit for the whole batch and meanwhile waits only for its client, so connections cannot wait for each other in a
 //! circle.
 
-use wiber_broker::{Finish, Message, Session};
+use wiber_broker::{Finish, JobResult, Message, Session};
 use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
 
 use super::{
@@ -78,8 +78,10 @@ fn needed_format(part: &Part) -> Option<u32> {
 
 impl Reader<'_> {
     pub(super) fn open_batch(&mut self, count: usize, finish: Option<Result<Finish, Vec<u8>>>) {
+        let result = finish.iter().flatten().find_map(|finish| finish.result.as_ref());
         self.batch = Some(OpenBatch {
             count,
+            memory_bytes: result.map_or(0, JobResult::bytes),
             finish,
             ..OpenBatch::default()
         });
@@ -129,7 +131,7 @@ impl Reader<'_> {
             self.announce_batch().await?;
         }
         let batch = self.batch.take()?;
-        let finish = match batch.finish.transpose() {
+        let mut finish = match batch.finish.transpose() {
             Ok(finish) => finish,
             Err(refusal) if is_valid => {
                 return self.step(Step::Line(refusal.repeat(batch.parts.len()))).await;
@@ -139,7 +141,12 @@ impl Reader<'_> {
         if is_valid {
             let head = (self.writer.len(), batch.count as u64);
             let messages = batch.parts.into_iter().flatten().collect();
-            self.writer.publish_all(finish.as_ref(), messages);
+            if let Some(result) = finish.as_mut().and_then(|finish| finish.result.as_mut())
+                && batch.content_bytes + result.bytes() > self.limits().batch_bytes()
+            {
+                result.give_up("it is too large to be stored together with the job's messages".to_owned());
+            }
+            self.writer.publish_all(finish, messages);
             if batch.is_announced {
                 return self.submit().await;
             }

@@ -1,19 +1,19 @@
 //! Gives a client's publishes and changes to the session's writer, and all other commands to the responder.
 
 use bytes::Bytes;
-use wiber_broker::{AccessError, Key, WriteError, rights::Forbidden};
+use wiber_broker::{AccessError, Key, Message, WriteError, rights::Forbidden};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     line::{
-        Command, CommandError, ConnectionCommand, JobsCommand, KeySubscribeCommand, Line, LineError,
-        LineSplitter, ReceiptCommand, ScheduleCommand, StopCommand, TopicCommand, WorkCommand, WorkReply,
-        WorkRequest, looks_like_http,
+        Command, CommandError, ConnectionCommand, JobRequest, JobWrite, JobsCommand, KeySubscribeCommand,
+        Line, LineError, LineSplitter, PublishError, ReceiptCommand, ScheduleCommand, StopCommand,
+        TopicCommand, WorkCommand, WorkReply, WorkRequest, looks_like_http,
     },
     topic_op::TopicAction,
     work::receipt_offset,
 };
 
-use super::{PENDING_STEPS, Reader};
+use super::{Awaited, PENDING_STEPS, Reader};
 use crate::line::{
     order::{Obstacle, Turn},
     refusals,
@@ -21,7 +21,7 @@ use crate::line::{
 };
 
 /// A longer command waits until the earlier ones are answered, so that the responder's queue holds only one such line.
-const LONG_COMMAND_BYTES: usize = 4 << 10;
+pub(super) const LONG_COMMAND_BYTES: usize = 4 << 10;
 
 /// What the connection does after a command.
 pub(super) enum Next {
@@ -48,44 +48,26 @@ impl Reader<'_> {
             return Next::Drop;
         }
         let parsed = Command::parse(&text);
-        if let (Ok(command), None) = (&parsed, &self.batch)
-            && let Some(obstacle) = self.order.obstacle(command)
-            && Box::pin(self.pass(obstacle)).await.is_none()
-        {
-            return Next::Drop;
-        }
-        if let (Ok(command), None) = (&parsed, &self.batch)
-            && !goes_with(command, !self.heads.is_empty())
-            && self.submit().await.is_none()
+        if let Ok(command) = &parsed
+            && self.await_turn(command).await.is_none()
         {
             return Next::Drop;
         }
         match parsed {
             Ok(Command::Publish(publish)) => {
                 let body_bytes = publish.body_bytes;
-                match self.writer.message(publish).await {
-                    Ok(message) => {
-                        lines.expect_body(message.body_bytes());
-                        self.pending_publish = Some(message);
-                        Next::More
-                    }
-                    Err(error) => {
-                        lines.skip_body(body_bytes);
-                        more(self.take_publish(Err(refusals::write(error))).await)
-                    }
-                }
+                let checked = self.writer.message(publish).await;
+                self.begin_message(checked, body_bytes, lines).await
             }
-            Err(CommandError::Publish(wrong)) => {
-                // The body of the invalid `PUBLISH` must not be read as commands. If its length is unknown, close the
-                // connection.
-                let Some(bytes) = wrong.body_bytes else {
-                    return self.give_up(wrong.error).await;
-                };
-                lines.skip_body(bytes);
-                more(self.take_publish(Err(error_line(wrong.error))).await)
+            Err(CommandError::Publish(wrong)) => self.refuse_message(wrong, lines).await,
+            Err(CommandError::Line(_)) if let Some(parsed) = JobWrite::parse(&text) => {
+                Box::pin(self.write_job(parsed, &text, lines)).await
             }
             // The end of the batch is unknown now, and its remaining parts must not be stored one by one.
             _ if self.batch.is_some() => self.give_up(LineError::NOT_IN_BATCH).await,
+            Err(CommandError::Line(LineError::Unknown)) if let Some(parsed) = JobRequest::parse(&text) => {
+                more(Box::pin(self.ask_about_job(parsed, text.len())).await)
+            }
             Err(CommandError::Line(_)) if let Some(parsed) = JobsCommand::parse(&text) => {
                 more(Box::pin(self.ask_jobs(parsed, text.len())).await)
             }
@@ -117,6 +99,49 @@ impl Reader<'_> {
         }
     }
 
+    /// Waits for the earlier commands that `command` must not overtake, and submits the records that must not go with it.
+    pub(super) async fn await_turn(&mut self, command: &Command<'_>) -> Option<()> {
+        if self.batch.is_some() {
+            return Some(());
+        }
+        if let Some(obstacle) = self.order.obstacle(command) {
+            Box::pin(self.pass(obstacle)).await?;
+        }
+        if !goes_with(command, !self.heads.is_empty()) {
+            self.submit().await?;
+        }
+        Some(())
+    }
+
+    /// Expects the body of a message, or skips it if the message is refused.
+    pub(super) async fn begin_message(
+        &mut self,
+        checked: Result<Message, WriteError>,
+        body_bytes: u64,
+        lines: &mut LineSplitter,
+    ) -> Next {
+        match checked {
+            Ok(message) => {
+                lines.expect_body(message.body_bytes());
+                self.awaited = Some(Awaited::Message(message));
+                Next::More
+            }
+            Err(error) => {
+                lines.skip_body(body_bytes);
+                more(Box::pin(self.take_publish(Err(refusals::write(error)))).await)
+            }
+        }
+    }
+
+    /// The body of an invalid message must not be read as commands. If its length is unknown, this closes the connection.
+    pub(super) async fn refuse_message(&mut self, wrong: PublishError, lines: &mut LineSplitter) -> Next {
+        let Some(bytes) = wrong.body_bytes else {
+            return self.give_up(wrong.error).await;
+        };
+        lines.skip_body(bytes);
+        more(self.take_publish(Err(error_line(wrong.error))).await)
+    }
+
     async fn pass(&mut self, obstacle: Obstacle) -> Option<()> {
         self.submit().await?;
         self.order.pass(obstacle).await;
@@ -124,7 +149,7 @@ impl Reader<'_> {
     }
 
     /// Notes the turn of the last command. If that is still in the writer, it belongs to the next step.
-    fn note_turn(&mut self, turn: Option<Turn>) {
+    pub(super) fn note_turn(&mut self, turn: Option<Turn>) {
         if let Some(turn) = turn {
             self.order
                 .note(self.sent_steps + u64::from(!self.writer.is_empty()), turn);
@@ -305,12 +330,20 @@ impl Reader<'_> {
     }
 
     pub(super) async fn body(&mut self, body: Bytes) -> Next {
-        let Some(mut message) = self.pending_publish.take() else {
-            // This cannot happen: the splitter returns a body only after a `PUBLISH` command.
-            return Next::Drop;
-        };
-        message.set_body(body);
-        more(self.take_publish(Ok(message)).await)
+        match self.awaited.take() {
+            Some(Awaited::Message(mut message)) => {
+                message.set_body(body);
+                more(self.take_publish(Ok(message)).await)
+            }
+            Some(Awaited::Result(mut finish, with)) => {
+                if let Some(result) = &mut finish.result {
+                    result.set_body(body);
+                }
+                more(self.take_done(Ok(finish), with).await)
+            }
+            // This cannot happen: the splitter returns a body only if one is expected.
+            None => Next::Drop,
+        }
     }
 
     async fn change_topic(&mut self, change: &TopicCommand<'_>) -> Option<Result<(), WriteError>> {
@@ -346,7 +379,7 @@ impl Reader<'_> {
     }
 
     /// Waits until the responder has answered all earlier commands. It has when it has taken an empty step.
-    async fn await_answers(&mut self) -> Option<()> {
+    pub(super) async fn await_answers(&mut self) -> Option<()> {
         self.step(Step::Line(Vec::new())).await?;
         self.steps.reserve_many(PENDING_STEPS).await.ok().map(drop)
     }
@@ -378,7 +411,7 @@ impl Reader<'_> {
         Some(())
     }
 
-    async fn give_up(&mut self, error: LineError) -> Next {
+    pub(super) async fn give_up(&mut self, error: LineError) -> Next {
         self.end_with(Step::Line(error_line(error))).await
     }
 
@@ -420,6 +453,6 @@ pub(super) fn finish(sent: Option<()>) -> Next {
     sent.map_or(Next::Drop, |()| Next::Finish)
 }
 
-fn more(sent: Option<()>) -> Next {
+pub(super) fn more(sent: Option<()>) -> Next {
     sent.map_or(Next::Drop, |()| Next::More)
 }

@@ -6,7 +6,8 @@ use tokio::sync::mpsc;
 use wiber_broker::{Named, Request, Submitted, Unavailable, write::PublishResult};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
-    line::{LineError, Reply, WorkRefusal, WorkReply},
+    jobs::QUEUE_GROUP,
+    line::{JobReply, LineError, Reply, WorkRefusal, WorkReply},
     revocation::REVOKED_REASON,
     rpc::PublishOutcome,
     stream_op::StreamRefusal,
@@ -63,6 +64,7 @@ impl Responder<'_> {
         while let Some((at, ((request, (topic, id)), outcome))) = records.next() {
             self.answer_head(&mut heads, at);
             match request {
+                Some(Request::Note) => {}
                 Some(Request::Work(op)) => self.answer_work(topic, op, outcome),
                 Some(Request::Finish(group, count)) => {
                     for (_, ((request, (to, id)), of_message)) in records.by_ref().take(*count) {
@@ -102,6 +104,18 @@ impl Responder<'_> {
         }
     }
 
+    /// Returns false for a refusal that any message can get.
+    fn answer_enqueue(&mut self, queue: &str, id: &str, outcome: PublishOutcome) -> bool {
+        match (self.session.enqueued(queue, id, outcome), outcome) {
+            (Some(job), _) => JobReply::Enqueued(job).write(&mut self.out),
+            (None, PublishOutcome::NoSuchGroup | PublishOutcome::Work(_) | PublishOutcome::Job(_)) => {
+                refusals::group_change(outcome, (queue, QUEUE_GROUP), self.session, &mut self.out)
+            }
+            _ => return false,
+        }
+        true
+    }
+
     fn answer_publish(
         &mut self,
         request: Option<&Request>,
@@ -110,6 +124,9 @@ impl Responder<'_> {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
+        if request == Some(&Request::Enqueue) && self.answer_enqueue(topic, id, outcome) {
+            return;
+        }
         let (is_new_verb, limits) = (request.is_some(), || self.session.limits());
         let reason;
         let reply = match outcome {
@@ -178,7 +195,7 @@ impl Responder<'_> {
     fn for_each<'a>(&mut self, named: &'a Named, mut heads: &[Head], reply: impl Fn(&'a str) -> Reply<'a>) {
         for (at, (request, (_, id))) in named.requests().zip(named.iter()).enumerate() {
             self.answer_head(&mut heads, at);
-            if !matches!(request, Some(Request::Finish(..))) {
+            if !matches!(request, Some(Request::Finish(..) | Request::Note)) {
                 reply(id).write(&mut self.out);
             }
         }
@@ -204,9 +221,15 @@ fn topic_reply<'a>(topic: &'a str, request: Option<&'a Request>, removed: u64) -
         Some(Request::DeleteTopic) => Reply::TopicDeleted { topic, removed },
         Some(Request::Cancel(id)) => Reply::Cancelled { id },
         // Other requests never have this outcome.
-        None | Some(Request::Publish | Request::Group(_) | Request::Work(_) | Request::Finish(..)) => {
-            Reply::TimeoutWaitingCommit
-        }
+        None
+        | Some(
+            Request::Publish
+            | Request::Enqueue
+            | Request::Note
+            | Request::Group(_)
+            | Request::Work(_)
+            | Request::Finish(..),
+        ) => Reply::TimeoutWaitingCommit,
     }
 }
 

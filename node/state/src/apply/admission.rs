@@ -5,7 +5,12 @@ use std::{
     collections::{BTreeMap, BTreeSet},
 };
 
-use wiber_protocol::{record::Record, rpc::PublishOutcome, topic_op::Discard};
+use wiber_protocol::{
+    job_op::{JobOutcome, Terms},
+    record::Record,
+    rpc::PublishOutcome,
+    topic_op::Discard,
+};
 
 use crate::{
     Command, Key, State, Topic, format_refusal,
@@ -16,10 +21,15 @@ use crate::{
 #[derive(Default)]
 pub(super) struct Claims<'a> {
     /// Whether more records follow. A single record needs no claims.
-    is_batch: bool,
+    pub(super) is_batch: bool,
+    /// Whether the record is a released result, which counts as an ended job and not as a tracked record.
+    is_result: bool,
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
     delayed: u64,
+    /// The delayed jobs that replacements will cancel, and the others.
+    pub(super) freed_delayed: u64,
+    pub(super) cancelled: usize,
     /// The records and bytes of each topic that refuses new records when it is full.
     sizes: BTreeMap<&'a str, (u64, u64)>,
     /// The topic and key of each record that displaces older ones.
@@ -29,6 +39,13 @@ pub(super) struct Claims<'a> {
 }
 
 impl Claims<'_> {
+    pub(super) fn of_result() -> Self {
+        Self {
+            is_result: true,
+            ..Self::default()
+        }
+    }
+
     /// Returns the number of records that a topic which refuses new ones would have.
     pub(super) fn records_of(&self, topic: &str) -> Option<u64> {
         self.sizes.get(topic).map(|(records, _)| *records)
@@ -38,18 +55,29 @@ impl Claims<'_> {
 impl State {
     /// Returns the outcomes of an atomic batch that must not be stored, or `None` to store all of its records. All
     /// expectations refer to the state before the batch.
-    pub(super) fn batch_refusal(&self, records: &[Record]) -> Option<Vec<PublishOutcome>> {
+    /// A record that `is_optional` refuses no others, and neither does a job that is a duplicate.
+    pub(super) fn batch_refusal(
+        &self,
+        records: &[Record],
+        is_optional: impl Fn(&Record) -> bool,
+    ) -> Option<Vec<PublishOutcome>> {
         let mut claims = Claims {
             is_batch: true,
             ..Claims::default()
         };
-        let mut ids = BTreeSet::new();
+        let mut ids = BTreeMap::new();
         let refusals = records.iter().map(|record| {
             let is_too_early = record.extras().delay.is_some() && !self.format.at_least(4);
             if Command::of(record) != Command::Publish || is_too_early {
                 Some(PublishOutcome::BatchRefused)
-            } else if record.client_id && !ids.insert((&record.topic, &record.id)) {
-                Some(PublishOutcome::Conflict)
+            } else if record.client_id
+                && let Some(first) = ids.insert((&record.topic, &record.id), record)
+            {
+                let is_same_job = terms_of(record).is_some()
+                    && content(&self.to_repeat(first)) == content(&self.to_repeat(record));
+                (!is_same_job).then_some(PublishOutcome::Conflict)
+            } else if is_optional(record) {
+                None
             } else {
                 self.refusal(record, &mut claims)
             }
@@ -58,7 +86,11 @@ impl State {
         let outcomes = refusals
             .iter()
             .map(|refusal| refusal.unwrap_or(PublishOutcome::BatchRefused));
-        refusals.iter().any(Option::is_some).then(|| outcomes.collect())
+        refusals
+            .iter()
+            .flatten()
+            .any(|refusal| !is_duplicate(*refusal))
+            .then(|| outcomes.collect())
     }
 
     /// Returns the reason to refuse a message, or `None` to store it. The id is checked before the expectations, so
@@ -68,7 +100,9 @@ impl State {
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return Some(refusal);
         }
-        if self.sweeps.is_deleting(&record.topic) && Command::of(record) == Command::Publish {
+        if self.sweeps.is_deleting(&record.topic)
+            && matches!(Command::of(record), Command::Publish | Command::Note { .. })
+        {
             return Some(PublishOutcome::TopicBusy);
         }
         // A dead letter has these fields only for the headers of its original.
@@ -89,7 +123,11 @@ impl State {
             return Some(outcome);
         }
         let topic = self.topics.get(&record.topic);
-        self.repetition(record, topic)
+        let of_id = match terms_of(record) {
+            Some(terms) => self.job_refusal(record, terms, claims),
+            None => self.repetition(record, topic),
+        };
+        of_id
             .or_else(|| self.work_queue_refusal(record))
             .or_else(|| unmet_expectation(record, topic))
             .or_else(|| self.exceeded_limit(record, topic, claims))
@@ -114,7 +152,7 @@ impl State {
     }
 
     /// A message from before the switch to format 4 is remembered with its trace headers.
-    fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
+    pub(super) fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         match self.exact_repetition(record, topic)? {
             PublishOutcome::Conflict => self.exact_repetition(&self.to_repeat(record), topic),
             outcome => Some(outcome),
@@ -122,7 +160,7 @@ impl State {
     }
 
     fn exact_repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
-        if record.extras().delay.is_some()
+        if record.extras().may_wait()
             && let Some(waiting) = self.delayed.get(&record.topic, &record.id)
         {
             let is_retry = waiting.content == content(record);
@@ -152,6 +190,16 @@ impl State {
             && (is_subject() || self.topics.get(&record.topic).is_some_and(Topic::deletes_done))
     }
 
+    /// Returns whether the cluster has room for one more delayed record.
+    pub(super) fn claim_delayed(&self, claims: &mut Claims<'_>) -> bool {
+        claims.delayed += 1;
+        self.delayed.count() + claims.delayed
+            <= self
+                .cluster_limits()
+                .delayed_records
+                .saturating_add(claims.freed_delayed)
+    }
+
     pub(super) fn exceeded_limit<'a>(
         &self,
         record: &'a Record,
@@ -166,8 +214,7 @@ impl State {
                 return Some(PublishOutcome::TooManyTopics);
             }
         }
-        claims.delayed += u64::from(extras.delay.is_some());
-        if extras.delay.is_some() && self.delayed.count() + claims.delayed > limits.delayed_records {
+        if extras.delay.is_some() && !self.claim_delayed(claims) {
             return Some(PublishOutcome::TooManyDelayed);
         }
         let displaced = topic.and_then(|topic| displaced_bytes(record, topic, claims));
@@ -175,6 +222,7 @@ impl State {
             extras.is_tracked()
                 || (topic.tracks(record, self.streams.time.is_unsure()) && !topic.deletes_done())
         }) && displaced.is_none()
+            && !claims.is_result
         {
             claims.tracked += 1;
             if self.topics.totals().limited_records + claims.tracked > limits.tracked_records {
@@ -187,6 +235,22 @@ impl State {
         let is_full = !Command::of(record).is_dead_letter() && !fits(record, topic?, displaced, claims);
         is_full.then_some(PublishOutcome::TopicFull)
     }
+}
+
+/// Returns the terms of a job that is being enqueued. Its later copies have them, too, and are no new jobs.
+pub(super) fn terms_of(record: &Record) -> Option<&Terms> {
+    record
+        .extras()
+        .terms()
+        .filter(|_| Command::of(record) == Command::Publish)
+}
+
+/// Returns whether an enqueue has found its job stored already.
+pub(super) fn is_duplicate(outcome: PublishOutcome) -> bool {
+    matches!(
+        outcome,
+        PublishOutcome::Job(JobOutcome::Repeated { .. } | JobOutcome::Kept { .. })
+    )
 }
 
 fn unmet_expectation(record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {

@@ -104,6 +104,7 @@ impl State {
 
     /// Acts on the records that consumers have ended in the current entry.
     pub(crate) fn retire_ended(&mut self) {
+        self.follow_jobs();
         let mut work = Work(4 * work_per_entry().0);
         for (key, ended, offsets) in self.consumers.take_ended() {
             let name = &key.topic;
@@ -135,6 +136,43 @@ impl State {
                 && !mutant::is_broken(Mutant::DoneIgnoresOtherGroups))
     }
 
+    /// Returns whether an ended record has been kept long enough. For a job with a card, that counts from the job's end.
+    fn is_old(&self, name: &Arc<str>, topic: &Topic, offset: u64, lead_ms: u64) -> bool {
+        topic.is_old(offset, self.clock_ms, lead_ms, || self.ended_ms(name, offset))
+    }
+
+    fn ended_ms(&self, name: &Arc<str>, offset: u64) -> u64 {
+        self.end_of_record(name, offset)
+            .map_or(0, |(_, ended_ms)| ended_ms)
+    }
+
+    /// Deletes a record whatever its age, if it is ended and no consumer needs it.
+    pub(super) fn remove_ended(&mut self, name: &Arc<str>, offset: Option<u64>) {
+        if let Some(offset) = offset
+            && self
+                .topics
+                .get(name)
+                .is_some_and(|topic| topic.is_ended(offset) && topic.size_of(offset).is_some())
+            && !self.keeps(name, offset, None, &mut work_per_entry())
+        {
+            self.topics.consume(name, |topic| topic.remove_done(offset));
+        }
+    }
+
+    /// Notes it for `wiber queues` if the record that is about to be deleted is a job that goes before its time.
+    fn note_if_early(&mut self, name: &Arc<str>, offset: Option<u64>) {
+        let keep_ms = self
+            .topics
+            .get(name)
+            .map_or(0, |topic| topic.bounds().keep_done_ms);
+        let end = offset
+            .filter(|_| keep_ms > 0)
+            .and_then(|offset| self.end_of_record(name, offset));
+        if let Some((number, ended_ms)) = end.filter(|(_, ended_ms)| ended_ms + keep_ms > self.clock_ms) {
+            self.note_early(number, ended_ms);
+        }
+    }
+
     /// Deletes those of `offsets` that can go. The consumer `by` no longer needs them, and with `ends` has ended them.
     fn retire(
         &mut self,
@@ -151,13 +189,15 @@ impl State {
             |offset: &u64| topic.next_stored(*offset) == Some(*offset) && (ends || topic.is_ended(*offset));
         // Each offset gets whether it can go, or `None` if the cursor shall decide later.
         let verdicts = offsets.iter().copied().filter(is_ended).map(|offset| {
-            let decides = work.0 > 0 && topic.is_old(offset, self.clock_ms, lead_ms);
+            let decides = work.0 > 0 && self.is_old(name, topic, offset, lead_ms);
             (offset, decides.then(|| !self.keeps(name, offset, by, work)))
         });
         let verdicts: Vec<_> = verdicts.collect();
         if verdicts.is_empty() {
             return;
         }
+        let going = verdicts.iter().find(|(_, can_go)| *can_go == Some(true));
+        self.note_if_early(name, going.map(|(offset, _)| *offset));
         self.topics.consume(name, |topic| {
             for (offset, can_go) in verdicts {
                 if can_go == Some(true) {
@@ -194,7 +234,7 @@ impl State {
             let (mut next, mut unneeded) = (0, Vec::new());
             work.spend(Work::REMOVAL);
             while let Some((offset, is_stored)) = topic.next_ended(next).filter(|_| unneeded.len() < STEP) {
-                if is_stored && !is_short && !topic.is_old(offset, self.clock_ms, lead_ms) {
+                if is_stored && !is_short && !self.is_old(&name, topic, offset, lead_ms) {
                     break;
                 }
                 if !is_stored || !self.keeps(&name, offset, None, &mut work) {
@@ -206,11 +246,15 @@ impl State {
                     break;
                 }
             }
+            let ended_ms = topic
+                .next_ended(next)
+                .map_or(0, |(offset, _)| self.ended_ms(&name, offset));
+            self.note_if_early(&name, unneeded.last().copied());
             self.topics.consume(&name, |topic| {
                 for offset in unneeded {
                     topic.remove_done(offset);
                 }
-                topic.move_cursor(next, lead_ms);
+                topic.move_cursor(next, lead_ms, ended_ms);
             });
         }
     }

@@ -3,7 +3,8 @@
 //! The dedup window remembers each message of a finish under the receipt, so that a repeat gets the first answer.
 
 use wiber_protocol::{
-    record::Record,
+    jobs::RESULTS_PREFIX,
+    record::{Origin, Record},
     rpc::PublishOutcome,
     work_op::{Receipt, Verdict, WorkOutcome},
 };
@@ -70,7 +71,12 @@ impl State {
         let refused = || vec![PublishOutcome::BatchRefused; count];
         let (first, rest) = match self.consumers.check_receipt(&finish.key, finish.receipt) {
             _ if !self.format.at_least(3) => (PublishOutcome::NeedsFormat(3), refused()),
-            Ok(()) => (PublishOutcome::BatchRefused, self.batch_refusal(finish.messages)?),
+            Ok(()) => (
+                PublishOutcome::BatchRefused,
+                self.batch_refusal(finish.messages, |message| {
+                    self.is_released_result(finish, message)
+                })?,
+            ),
             Err(expiry) => {
                 let env = self.now().with(&self.topics);
                 self.consumers
@@ -88,10 +94,37 @@ impl State {
         Some(std::iter::once(first).chain(rest).collect())
     }
 
+    /// Returns whether a message is the result of a queue's job by the released convention. It cannot refuse its finish.
+    fn is_released_result(&self, finish: &Finish<'_>, message: &Record) -> bool {
+        let extras = message.extras();
+        message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*finish.key.topic)
+            && extras.key.is_some()
+            && extras.ttl_ms.is_some()
+            && extras.delay.is_none()
+            && extras.job_op.is_none()
+            && message.expect.or(extras.expect_key).is_none()
+            && finish.key.is_queue()
+            && self.jobs.has_queue(&finish.key.topic)
+    }
+
+    pub(super) fn accept_in_finish(
+        &mut self,
+        origin: Origin,
+        finish: &Finish<'_>,
+        message: &Record,
+    ) -> PublishOutcome {
+        if !self.is_released_result(finish, message) {
+            return self.accept(origin, message);
+        }
+        // A released worker takes any refusal for that of the whole finish. This is the only success without an offset that it knows.
+        self.store_released_result(&finish.key.topic, finish.receipt.offset, message)
+            .unwrap_or(PublishOutcome::Delayed)
+    }
+
     /// Remembers the `outcomes` of the messages of a finish.
     pub(super) fn end_finish(&mut self, finish: &Finish<'_>, outcomes: &[PublishOutcome]) {
         for (at, outcome) in outcomes.iter().enumerate() {
-            if *outcome == PublishOutcome::Delayed {
+            if matches!(outcome, PublishOutcome::Delayed | PublishOutcome::Job(_)) {
                 self.ids.remember(&finish.mark(at), FINISHES, 0, self.clock_ms);
             } else if let PublishOutcome::Published { offset, .. } = outcome {
                 self.ids

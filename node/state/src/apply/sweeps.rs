@@ -127,6 +127,7 @@ impl State {
                 self.consumers.settle(name, &self.topics);
                 let is_complete = self.topics.purge_some(name, purge, (work, filter_work));
                 self.consumers.settle(name, &self.topics);
+                let is_complete = is_complete && self.purge_done_jobs(name, purge, work);
                 if is_complete && self.format.at_least(4) && !mutant::is_broken(Mutant::PurgeSparesRedriven) {
                     let purge = Purge::new(purge.keys.clone(), purge.before, 0);
                     self.start_task(name, Task::Redriven(Key::group(name.clone(), ""), purge));
@@ -217,6 +218,7 @@ impl State {
     pub(super) fn review_losses(&mut self) {
         let (mut work, review_ms) = (work_per_entry(), self.clock_ms + REVIEW_MS);
         for (name, offsets) in self.topics.take_losses() {
+            self.follow_deleted_jobs(&name, &offsets);
             if self.format.at_least(3) && self.streams.get(&name).is_some() {
                 self.streams.tasks.end_schedules(&name, &offsets);
                 if !self.sweep_some(&name, &mut Task::Schedules, &mut work) {

@@ -3,7 +3,8 @@
 use std::sync::Arc;
 
 use wiber_protocol::{
-    jobs::Whereabouts, record::Record, rpc::PublishOutcome, settings::TopicPolicy, topic_op::TopicAction,
+    job::JobRef, jobs::Whereabouts, record::Record, rpc::PublishOutcome, settings::TopicPolicy,
+    topic_op::TopicAction,
 };
 
 use crate::{
@@ -67,6 +68,11 @@ impl State {
             TopicAction::Set(changes) => {
                 let topic = self.topics.existing(name).ok_or(PublishOutcome::NoSuchTopic)?;
                 let (settings, deleted_done) = (topic.bounds().clone().with(changes), topic.deletes_done());
+                if (settings.retention, settings.keep_done_ms)
+                    != (topic.bounds().retention, topic.bounds().keep_done_ms)
+                {
+                    self.review_jobs(name);
+                }
                 self.consumers.settle(name, &self.topics);
                 self.topics
                     .edit(name, log_index, |topic| topic.configure(settings));
@@ -84,21 +90,42 @@ impl State {
                 return Ok(self.start_task(name, Task::Deletion));
             }
             TopicAction::Cancel { id } => {
-                if !self.delayed.remove(&(name.clone(), id.as_str().into())) {
+                if !self.cancel_delayed(name, id) {
                     return Err(PublishOutcome::NotDelayed);
                 }
-
-                let (mark, scope) = self.cancellation(name, id);
-                self.ids.remember(&mark, scope, 0, self.clock_ms);
             }
         }
         Ok(None)
+    }
+
+    /// Cancels a delayed message on request. Returns whether there was one.
+    pub(super) fn cancel_delayed(&mut self, name: &Arc<str>, id: &str) -> bool {
+        let was_delayed = self.remove_delayed(name, id);
+        if was_delayed {
+            let (mark, scope) = self.cancellation(name, id);
+            self.ids.remember(&mark, scope, 0, self.clock_ms);
+        }
+        was_delayed
     }
 
     /// Returns where the newest message with this id is, if that is known without reading records.
     pub fn whereabouts(&self, name: &Arc<str>, id: &str) -> Option<Whereabouts> {
         if self.delayed.get(name, id).is_some() {
             return Some(Whereabouts::Delayed);
+        }
+        let job = JobRef {
+            id: id.to_owned(),
+            serial: None,
+        };
+        if let Some(view) = self
+            .known_job(name, &job, self.clock_ms)
+            .filter(|view| view.record.id == id)
+        {
+            return Some(
+                view.record
+                    .offset
+                    .map_or(Whereabouts::Cancelled, |offset| Whereabouts::Stored { offset }),
+            );
         }
         let (mut record, scope) = self.cancellation(name, id);
         id.clone_into(&mut record.id);

@@ -26,9 +26,11 @@ use self::{
     summary::{BUSY, Facts, PUSHING, Summary, WITH_MEMBERS},
 };
 use super::{
+    compat::Era,
     consumer::Consumer,
     context::{Context, Env},
     key::{Key, Kind},
+    parts::reports::Report,
     room::Room,
     rules::counts::Ended,
 };
@@ -59,6 +61,8 @@ pub struct Consumers {
     quiet: ByFilter,
     /// The offsets that consumers have ended in the current entry, as far as that can delete records.
     ended: Vec<(Key, Ended, Vec<u64>)>,
+    /// What the records of jobs have not followed yet, each with its queue.
+    pub(crate) reports: Vec<(Arc<str>, Report)>,
     /// The rest of the current entry, see [`crate::State::begin`].
     erasing: Option<Erasing>,
     /// The tokens of the members for which the current entry has news.
@@ -228,7 +232,14 @@ impl Consumers {
         self.summary
             .update(&key, Facts::default(), Facts::of(&key, &consumer));
         self.count(&key, &consumer, true);
+        self.report(&key, consumer.era, Report::Opened);
         self.all.insert(key, Arc::new(consumer));
+    }
+
+    fn report(&mut self, key: &Key, era: Era, report: Report) {
+        if key.is_queue() && era.records_jobs() {
+            self.reports.push((key.topic.clone(), report));
+        }
     }
 
     /// Returns whether the consumer existed.
@@ -239,6 +250,7 @@ impl Consumers {
         self.summary
             .update(key, Facts::of(key, &consumer), Facts::default());
         self.count(key, &consumer, false);
+        self.report(key, consumer.era, Report::Closed);
         if consumer.ledger.is_some() {
             self.ended.push((key.clone(), Ended::Interest, Vec::new()));
         }
@@ -276,6 +288,7 @@ impl Consumers {
         change: impl FnOnce(&mut Consumer, &mut Context<'_>) -> T,
     ) -> Option<T> {
         let (room, mut ended) = (self.room(), std::mem::take(&mut self.ended));
+        let mut reports = std::mem::take(&mut self.reports);
         let result = self.update(key, |consumer, woken| {
             let source = consumer.source(key, env.topics);
             consumer.backlog.end_idling(source);
@@ -286,6 +299,7 @@ impl Consumers {
                 log_index: env.now.log_index,
 
                 room,
+                has_records: key.is_queue() && consumer.era.records_jobs(),
                 woken,
             };
             let result = change(consumer, &mut context);
@@ -293,9 +307,14 @@ impl Consumers {
                 Some((of, same, offsets)) if *same == kind && of == key => offsets.push(offset),
                 _ => ended.push((key.clone(), kind, vec![offset])),
             });
+            reports.extend(
+                std::mem::take(&mut consumer.reports)
+                    .into_iter()
+                    .map(|report| (key.topic.clone(), report)),
+            );
             result
         });
-        self.ended = ended;
+        (self.ended, self.reports) = (ended, reports);
         result
     }
 

@@ -103,6 +103,11 @@ impl Era {
         self >= Self::Format5
     }
 
+    /// Whether the jobs of a queue have records.
+    pub(crate) fn records_jobs(self) -> bool {
+        self >= Self::Format5
+    }
+
     /// Whether a member that joins again under its token takes jobs again after a drain.
     pub(crate) fn resumes_members(self) -> bool {
         self >= Self::Format5

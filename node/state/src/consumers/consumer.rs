@@ -24,7 +24,7 @@ use super::{
     key::{Key, Kind},
     parts::{
         backlog::Backlog, holders::Holders, ledger::Ledger, marks::Marks, nats::NatsState,
-        observers::Observers, pending::PendingJobs, progress::Progress,
+        observers::Observers, pending::PendingJobs, progress::Progress, reports::Report,
     },
     room::Load,
     selector::Selector,
@@ -56,6 +56,8 @@ pub struct Consumer {
     pub progress: Progress,
     pub nats: NatsState,
     pub(super) observers: Observers,
+    /// What the current change has done to the jobs of a queue. It is empty between two changes.
+    pub(super) reports: Vec<Report>,
 }
 
 /// When a consumer delivers next.
@@ -102,6 +104,7 @@ impl Consumer {
             progress,
             nats: NatsState::default(),
             observers: Observers::default(),
+            reports: Vec::new(),
             definition,
         }
     }

@@ -29,6 +29,8 @@ pub(crate) struct Context<'a> {
     pub date_ms: u64,
     pub log_index: u64,
     pub room: Room,
+    /// Whether the consumer is the group of a queue whose jobs have records.
+    pub has_records: bool,
     /// The tokens of the members that have news.
     pub woken: &'a mut Vec<u64>,
 }

@@ -1,6 +1,6 @@
 //! The name of a consumer, and of its dead-letter topic.
 
-use std::sync::Arc;
+use std::sync::{Arc, LazyLock};
 
 use wiber_protocol::{
     codec::Compact,
@@ -65,9 +65,14 @@ impl Key {
         }
     }
 
-    /// Returns whether this is the group of a queue.
+    /// Returns the group of a queue.
+    pub fn queue(name: impl Into<Arc<str>>) -> Self {
+        static GROUP: LazyLock<Arc<str>> = LazyLock::new(|| QUEUE_GROUP.into());
+        Self::group(name, GROUP.clone())
+    }
+
     pub fn is_queue(&self) -> bool {
-        self.kind == Kind::Group && &*self.name == QUEUE_GROUP
+        self.kind == Kind::Group && *self.name == *QUEUE_GROUP
     }
 
     pub fn dead_topic(&self) -> String {

@@ -8,4 +8,5 @@ pub(super) mod nats;
 pub(super) mod observers;
 pub(super) mod pending;
 pub(super) mod progress;
+pub(super) mod reports;
 pub(super) mod takers;

@@ -15,6 +15,7 @@ use bytes::{BufMut, BytesMut};
 use hashbrown::HashTable;
 use wiber_protocol::{
     codec::{DecodeError, Reader},
+    job_op::{JobOp, Terms},
     record::{Extras, Record},
     rpc::PublishOutcome,
 };
@@ -294,9 +295,17 @@ fn hash_key(key: Key) -> u64 {
 pub(crate) fn content(record: &Record) -> u64 {
     let mut hasher = blake3::Hasher::new();
     if let Some(extras) = &record.extras {
+        // A job without options is the same message whoever sends it, and by whichever verb.
+        let terms = extras.terms().map(|terms| Terms {
+            user: None,
+            may_manage: false,
+            ..terms.clone()
+        });
+        let terms = terms.filter(|terms| *terms != Terms::default());
         let repeated = Extras {
             expect_key: None,
             with_next: false,
+            job_op: terms.map(|terms| JobOp::Enqueue(terms).into()),
             ..Extras::clone(extras)
         };
         if repeated != Extras::default() {

@@ -30,7 +30,7 @@ impl State {
             record,
             ..
         } = copied;
-        if record.extras().delay.is_some() {
+        if *offset == 0 && record.extras().may_wait() {
             return self
                 .delayed
                 .get(&record.topic, &record.id)

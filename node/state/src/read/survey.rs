@@ -80,7 +80,7 @@ impl Survey {
 
     fn visit_topics(&mut self, state: &State, first: &str, offset: u64) -> Next {
         let mut visited = 0;
-        for (name, topic) in state.topics.starting_at(Bound::Included(first)) {
+        for (name, topic) in state.topics.with_hidden(Bound::Included(first)) {
             let start = if **name == *first { offset } else { 0 };
             let rest = if visited < step_size() {
                 visited += 1;

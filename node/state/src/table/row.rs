@@ -38,6 +38,11 @@ impl<'a> Row<'a> {
         self.key.map(|key| &**key)
     }
 
+    /// Returns whether the record is a released result, which counts as an ended job. No other light row has a time to live.
+    pub(super) fn is_result(&self) -> bool {
+        self.is_light && self.ttl_ms > 0
+    }
+
     pub(super) fn expiry(&self) -> Option<(u64, u64)> {
         (self.ttl_ms > 0).then(|| (self.clock_ms.saturating_add(self.ttl_ms), self.offset))
     }

@@ -197,12 +197,19 @@ impl Topic {
     }
 
     /// Returns whether a done record has been kept long enough.
-    pub(crate) fn is_old(&self, offset: u64, clock_ms: u64, lead_ms: u64) -> bool {
+    /// `ended_ms` returns the end of its job, or 0.
+    pub(crate) fn is_old(
+        &self,
+        offset: u64,
+        clock_ms: u64,
+        lead_ms: u64,
+        ended_ms: impl FnOnce() -> u64,
+    ) -> bool {
         let keep_ms = self.bounds().keep_done_ms;
         keep_ms == 0
             || self.ends().is_some_and(|ends| offset < ends.hurry_below)
             || self.is_crowded()
-            || self.stored_ms(offset, lead_ms) + keep_ms <= clock_ms
+            || (self.stored_ms(offset, lead_ms) + keep_ms <= clock_ms && ended_ms() + keep_ms <= clock_ms)
     }
 
     /// Returns the time of the replicated clock at which the cursor must go on.
@@ -254,12 +261,12 @@ impl Topic {
         Some((stored.unwrap_or(last), stored.is_some()))
     }
 
-    /// Moves the cursor to the next ended record from `from` on.
-    pub(crate) fn move_cursor(&mut self, from: u64, lead_ms: u64) {
+    /// Moves the cursor to the next ended record from `from` on. `ended_ms` is the end of that record's job, or 0.
+    pub(crate) fn move_cursor(&mut self, from: u64, lead_ms: u64, ended_ms: u64) {
         let next = self.next_ended(from);
         let next_ms = next.map(|(offset, is_stored)| {
             if is_stored {
-                self.stored_ms(offset, lead_ms)
+                self.stored_ms(offset, lead_ms).max(ended_ms)
             } else {
                 0
             }

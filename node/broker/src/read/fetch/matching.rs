@@ -2,7 +2,7 @@
 
 use std::{io, sync::Arc};
 
-use wiber_protocol::{entry::Entry, pattern::Pattern, upkeep::Copied};
+use wiber_protocol::{entry::Entry, job_op::NOTES_TOPIC, pattern::Pattern, upkeep::Copied};
 use wiber_state::{Age, Directory, Matched, Matching, State};
 
 use super::{Committed, FetchError, damaged, expand_each, hot};
@@ -62,7 +62,8 @@ impl Replica {
             self.check_retention(pattern, place).await?;
             if let Some(mut found) = self.search(pattern, place.next_index, limit).await? {
                 found.records.retain(|committed| {
-                    committed.lamport > place.lamport && pattern.matches(&committed.record.topic)
+                    let topic = &*committed.record.topic;
+                    committed.lamport > place.lamport && pattern.matches(topic) && topic != NOTES_TOPIC
                 });
                 let state = self.state.read();
                 if !place.is_checked(&state) {

@@ -158,19 +158,19 @@ pub(super) fn find<'a>(
     Some((name, known.clone()))
 }
 
-fn has_declaring_worker(state: &State, queue: &str, _name: &str) -> bool {
+fn has_declaring_worker(state: &State, queue: &str, name: &str) -> bool {
     state
         .consumers
         .get(&Key::group(queue, QUEUE_GROUP))
-        .is_some_and(|group| group.members().next().is_some())
+        .is_some_and(|group| let mut workers = group.members().filter_map(|member| member.worker.as_ref()); workers.any(|worker| worker.schedules.iter().any(|declared| declared == name)))
 }
 
-fn run_details(_state: &State, _topic: &Arc<str>, name: &str, run: &PastRun) -> ScheduleRun {
+fn run_details(state: &State, topic: &Arc<str>, name: &str, run: &PastRun) -> ScheduleRun {
     let mut details = ScheduleRun::new(run.at_ms, run.kind());
     details.error = refusal(run.outcome).map(str::to_owned);
     if let Some(offset) = run.offset() {
         details.job_id = Some(run_id(name, run.at_ms, run.token));
-        details.state = run.end;
+        details.state = state.job_status(topic, offset).or(run.end);
         details.serial = details.state.map(|_| serial_at(offset));
     }
     details

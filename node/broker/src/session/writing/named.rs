@@ -23,6 +23,9 @@ pub struct Named {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Request {
     Publish,
+    Enqueue,
+    /// The result or the error behind an answer. It gets no answer of its own.
+    Note,
     Group(GroupOp),
     /// An answer by receipt.
     Work(WorkOp),
@@ -70,6 +73,8 @@ impl Named {
                 }
                 Command::Work(op) => Some(Request::Work(op.clone())),
                 Command::Topic(op) => Some(op.into()),
+                Command::Note { .. } => Some(Request::Note),
+                _ if record.extras().terms().is_some() => Some(Request::Enqueue),
                 _ => record.binary_safe.then_some(Request::Publish),
             };
             named.special.extend(request.map(|request| (at, request)));

@@ -1,6 +1,10 @@
 //! Waits for the result of a writer's records, and notes it in the counters, the trace and the session.
 
-use wiber_protocol::{event::EventKind, rpc::PublishOutcome};
+use wiber_protocol::{
+    event::EventKind,
+    job_op::{JobOutcome, NOTES_TOPIC},
+    rpc::PublishOutcome,
+};
 
 use super::{Named, Session};
 use crate::{
@@ -35,6 +39,11 @@ impl Session {
                 count_many(&counters.forwarded, named.len());
                 let topics = named.iter().map(|(topic, _)| topic);
                 self.memory.own_writes.remember(topics.zip(outcomes));
+                // The answer to a duplicate has the id of the kept job, which this node may not have applied yet.
+                let lacks_kept = named.iter().zip(outcomes).any(|((topic, _), outcome)| matches!(outcome, PublishOutcome::Job(JobOutcome::Kept { serial }) if self.id_of(topic, *serial).is_none()));
+                if lacks_kept && let Some(replica) = self.broker.replica() {
+                    Box::pin(self.memory.own_writes.await_changes(&replica)).await;
+                }
                 self.note(&named, outcomes, submitted.is_followed);
             }
             PublishResult::Unknown => count_many(&counters.timeouts, named.len()),
@@ -47,10 +56,16 @@ impl Session {
 
     fn note(&self, named: &Named, outcomes: &[PublishOutcome], is_followed: bool) {
         let (counters, trace) = (self.counters(), self.trace());
-        for outcome in outcomes {
+        for ((topic, _), outcome) in named.iter().zip(outcomes) {
             match outcome {
-                PublishOutcome::Published { .. } | PublishOutcome::Delayed => count(&counters.publishes),
-                PublishOutcome::Duplicate { .. } => count(&counters.duplicates),
+                _ if topic == NOTES_TOPIC => {}
+                PublishOutcome::Published { .. }
+                | PublishOutcome::Delayed
+                | PublishOutcome::Job(JobOutcome::Delayed { .. }) => count(&counters.publishes),
+                PublishOutcome::Duplicate { .. }
+                | PublishOutcome::Job(JobOutcome::Repeated { .. } | JobOutcome::Kept { .. }) => {
+                    count(&counters.duplicates)
+                }
                 PublishOutcome::Conflict => count(&counters.conflicts),
                 _ => {}
             }
@@ -64,7 +79,9 @@ impl Session {
                     .iter()
                     .zip(outcomes)
                     .filter_map(|((topic, _), outcome)| match outcome {
-                        PublishOutcome::Published { offset, .. } => Some((topic, *offset)),
+                        PublishOutcome::Published { offset, .. } if topic != NOTES_TOPIC => {
+                            Some((topic, *offset))
+                        }
                         _ => None,
                     });
                 let last = stored.last().map(|(topic, offset)| (topic.to_owned(), offset));

@@ -1,8 +1,10 @@
 //! Reports how much of the cluster's limits is in use, and warns from 80 % on.
 
-use wiber_protocol::job::JOBS_FORMAT;
-use wiber_protocol::status::{LimitUse, LimitsStatus};
-use wiber_protocol::upkeep::PIN_VARIABLE;
+use wiber_protocol::{
+    job::JOBS_FORMAT,
+    status::{LimitUse, LimitsStatus},
+    upkeep::PIN_VARIABLE,
+};
 
 use super::LogFormat;
 
@@ -28,7 +30,7 @@ impl LogFormat {
     pub(crate) fn ended_jobs(&self) -> Option<LimitUse> {
         let state = self.state.read();
         (state.log_format() >= JOBS_FORMAT).then(|| LimitUse {
-            used: 0,
+            used: state.ended_jobs(),
             max: state.max_ended_jobs(),
         })
     }

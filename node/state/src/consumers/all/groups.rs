@@ -19,6 +19,7 @@ use crate::{
         consumer::Consumer,
         context::Env,
         key::{Key, Kind},
+        parts::reports::Report,
         rules::setup::{changed, changes_of},
     },
 };
@@ -95,6 +96,9 @@ impl Consumers {
         let groups = self.of_topic(Key::group(topic.clone(), ""));
         for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
             self.edit_and_dispatch(&key, env, |group, context| group.seek(1, context));
+            for report in [Report::Closed, Report::Opened] {
+                self.report(&key, Era::of(env.now.format), report);
+            }
         }
     }
 
@@ -169,6 +173,7 @@ impl Consumers {
                 consumer.enter(era);
                 consumer.open_ledger(&key, env.topics);
             });
+            self.report(&key, era, Report::Opened);
         }
     }
 }

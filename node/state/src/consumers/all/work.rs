@@ -83,12 +83,13 @@ impl Consumers {
                         context.date_ms,
                     );
                 }
+                group.holders.name_worker(joiner.token, record.extras().worker());
                 WorkOutcome::Done(0)
             }),
             WorkAction::Pull { token, max } => self.edit_and_dispatch(key, env, |group, context| {
                 let is_new = group.holders.number_of(*token).is_none() && *max > 0;
                 WorkOutcome::Done(if is_new {
-                    group.pull(*token, *max, context)
+                    group.pull(*token, *max, record.extras().worker(), context)
                 } else {
                     0
                 })

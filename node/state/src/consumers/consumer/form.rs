@@ -11,7 +11,7 @@
 //!         · locks
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*
 //!         · wake_ms option · has_capacity + is_idle + 4 × has_more + 8 × is_format_5 · count · { skip (3) }* · events · resets · count · { kept offset }*
-//!         · history · [more] · [jobs that run out of turn · starts of the locks   (log format 5)]
+//!         · history · [more] · [worker of each holder · jobs that run out of turn · starts of the locks   (log format 5)]
 //! more    = inherited dead letters · counts of the ledger · cancelled jobs · letters · deferral · missed jobs
 //!         · settings of lanes · dismissal · counts of the locks · lanes   (log format 4)
 //! ```
@@ -164,6 +164,7 @@ impl Consumer {
             self.put_more(ledger, out);
         }
         if is_format_5 {
+            self.holders.put_workers(out);
             self.backlog.put_out_of_turn(out);
             self.backlog.put_starts(out);
         }
@@ -188,6 +189,7 @@ impl Consumer {
         }
         if flags >= IS_FORMAT_5 {
             self.set_era(Era::Format5);
+            self.holders.read_workers(reader)?;
             self.backlog.read_out_of_turn(reader)?;
             self.backlog.read_starts(reader)?;
         }

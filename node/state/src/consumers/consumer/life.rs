@@ -23,6 +23,7 @@ use crate::{
             holders::Held,
             observers::{Seen, history::Step},
             pending::Wait,
+            reports::{JobEvent, Report},
         },
         transition::Transition,
     },
@@ -130,6 +131,7 @@ impl Consumer {
         if terms.priority != 0 && !self.backlog.has_priorities() {
             self.begin_priorities(context.source);
         }
+        self.tell_records(Report::Job(offset, JobEvent::Redriven), context);
         // A parked job has kept its lock.
         let key = self.take(offset).and_then(|parked| parked.rare?.key);
         let own = key.as_ref().or_else(|| context.source.key_of(offset, copy));
@@ -251,7 +253,19 @@ impl Consumer {
         })
     }
 
+    /// Tells the records of a queue's jobs.
+    pub(crate) fn tell_records(&mut self, report: Report, context: &Context<'_>) {
+        if context.has_records {
+            self.reports.push(report);
+        }
+    }
+
     fn tell_observers(&mut self, offset: u64, transition: Transition<'_>, context: &Context<'_>) {
+        if context.has_records
+            && let Some(event) = JobEvent::of(transition, self.pending.get(&offset), &self.holders)
+        {
+            self.reports.push(Report::Job(offset, event));
+        }
         if let Some(job) = self.pending.get(&offset).filter(|_| self.era.has_receipts()) {
             let lane = self.backlog.lane_name(job.lane);
             self.observers

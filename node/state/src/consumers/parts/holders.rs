@@ -12,6 +12,7 @@ use std::{
 use bytes::BytesMut;
 use wiber_protocol::{
     codec::{Compact, DecodeError, Reader},
+    job::WorkerInfo,
     put, wire,
     work_op::Joiner,
 };
@@ -33,6 +34,8 @@ pub struct Holder {
     /// The node that serves a member. `None` for a pull, which gets records once and ends with the last of them.
     pub node: Option<Arc<str>>,
     pub(crate) address: Option<Arc<str>>,
+    /// What the worker of a queue has said about itself, from log format 5 on.
+    pub worker: Option<Arc<WorkerInfo>>,
     pub(crate) joined_ms: u64,
     /// From log format 4 on, this is 0 for a member that drains.
     pub(crate) max_in_flight: u64,
@@ -82,7 +85,8 @@ pub(crate) struct Holders {
 wire! { Compact:
     struct Holder {
         token, joined_ms, max_in_flight, remaining, received, skips_before, last_timed_out,
-        node, address, extends, is_alone, silent_since_ms, held,
+        node, address, extends, is_alone, silent_since_ms, held;
+        worker
     }
     struct Held { offset, due_ms, log_index }
 }
@@ -404,6 +408,29 @@ impl Holders {
             holders.put(reader.varint("holder")?, reader.get("holder")?);
         }
         Ok(holders)
+    }
+
+    /// Writes what log format 5 adds to [`Self::encode`].
+    pub(crate) fn put_workers(&self, out: &mut BytesMut) {
+        for holder in self.by_number.values() {
+            put!(out, holder.worker);
+        }
+    }
+
+    pub(crate) fn read_workers(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
+        for holder in self.by_number.values_mut() {
+            holder.worker = reader.get("worker")?;
+        }
+        Ok(())
+    }
+
+    pub(crate) fn name_worker(&mut self, token: u64, worker: Option<&Arc<WorkerInfo>>) {
+        if let Some(holder) = worker
+            .and(self.numbers.get(&token))
+            .and_then(|number| self.by_number.get_mut(number))
+        {
+            holder.worker = worker.cloned();
+        }
     }
 
     /// Returns whether the other lists agree with the holders, and no pull has outlived its records.

@@ -16,6 +16,7 @@ use crate::{
         parts::{
             ledger::{Ledger, Unended},
             pending::Wait,
+            reports::{JobEvent, Report},
         },
     },
 };
@@ -118,6 +119,9 @@ impl Consumer {
             news.ends.len().saturating_sub(REMEMBERED_ENDS),
         );
         for (at, &(offset, state, attempts)) in news.ends.iter().enumerate() {
+            if state != JobState::Dead {
+                self.tell_records(Report::Job(offset, JobEvent::Ended(state)), context);
+            }
             match state {
                 JobState::Cancelled if deletes_done || self.kind == Kind::Nats => {
                     report(Ended::Cancelled, offset);
@@ -137,6 +141,9 @@ impl Consumer {
         }
         for offset in news.letters {
             report(Ended::Letters, offset);
+        }
+        if news.has_other_needs {
+            self.tell_records(Report::Moved, context);
         }
         if news.has_other_needs && deletes_done {
             report(Ended::Interest, 0);

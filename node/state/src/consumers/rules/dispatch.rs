@@ -8,7 +8,9 @@
 //!   one new record at a time and no redelivery. A sole member is held to one record after a few more timeouts, and later
 //!   gets a redelivery only each time that its silence has doubled.
 
-use wiber_protocol::{group_report::GroupEventKind as Event, work_op::Joiner};
+use std::sync::Arc;
+
+use wiber_protocol::{group_report::GroupEventKind as Event, job::WorkerInfo, work_op::Joiner};
 
 use super::choice::{Takes, Wanted};
 use crate::consumers::{
@@ -129,7 +131,13 @@ impl Consumer {
     }
 
     /// Gives up to `max` jobs to a new holder, and returns their number.
-    pub(crate) fn pull(&mut self, token: u64, max: u64, context: &mut Context<'_>) -> u64 {
+    pub(crate) fn pull(
+        &mut self,
+        token: u64,
+        max: u64,
+        worker: Option<&Arc<WorkerInfo>>,
+        context: &mut Context<'_>,
+    ) -> u64 {
         self.expire(context);
         self.active_ms = context.now_ms.max(1);
         let joiner = Joiner {
@@ -140,6 +148,7 @@ impl Consumer {
             address: None,
         };
         let number = self.holders.add(Holder::new(&joiner, None, context.now_ms));
+        self.holders.name_worker(token, worker);
         let received = |of: &Self| of.holders.get(number).map_or(0, |holder| holder.received);
         let max_bytes = Wanted::records(max, 0).max_bytes;
         self.hand_out(Takers::of([(number, 1)]), Takes::Isolated, max_bytes, context);

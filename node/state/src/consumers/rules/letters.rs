@@ -18,7 +18,10 @@ use crate::{
         context::{Context, Source},
         job::Failure,
         key::Kind,
-        parts::pending::Wait,
+        parts::{
+            pending::Wait,
+            reports::{JobEvent, Report},
+        },
         transition::Transition,
     },
 };
@@ -148,6 +151,9 @@ impl Consumer {
                 ledger.count_unqueued(redrives);
                 ledger.release_letters(copy);
             }
+        }
+        if !redrives && (is_parked || dead_offset > self.marks.inherited()) {
+            self.tell_records(Report::Job(offset, JobEvent::Dropped), context);
         }
         if is_requeued {
             self.requeue(offset, copy, context);

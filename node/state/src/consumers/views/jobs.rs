@@ -64,6 +64,17 @@ impl Consumer {
         key: &Key,
         topics: &Topics,
         now_ms: u64,
+        wanted: (Option<JobState>, RangeInclusive<u64>, usize),
+        list: &mut Vec<ListedJob>,
+    ) -> Option<u64> {
+        self.list_with(std::iter::empty(), (key, topics, now_ms), wanted, list)
+    }
+
+    /// Like [`Self::list_jobs`]. `recorded` visits the records of a queue's jobs, and has those that have ended.
+    pub(crate) fn list_with(
+        &self,
+        recorded: impl Iterator<Item = (u64, Option<ListedJob>)>,
+        (key, topics, now_ms): (&Key, &Topics, u64),
         (state, offsets, limit): (Option<JobState>, RangeInclusive<u64>, usize),
         list: &mut Vec<ListedJob>,
     ) -> Option<u64> {
@@ -91,6 +102,7 @@ impl Consumer {
             self.list_dead(&mut found, first, key, topics);
         }
         if found.wants(&[JobState::Done, JobState::Cancelled, JobState::Lost]) {
+            found.add(recorded);
             self.list_ended(&mut found, first, key, topics);
         }
         let mut jobs = found.jobs.into_values().take_while(|job| job.offset < found.end);
@@ -98,6 +110,39 @@ impl Consumer {
         jobs.next()
             .map(|job| job.offset)
             .or((found.end < end).then_some(found.end))
+    }
+
+    /// Returns the job at `offset` if it is pending or waits in the backlog.
+    pub(crate) fn open_job(&self, key: &Key, topics: &Topics, offset: u64, now_ms: u64) -> Option<ListedJob> {
+        match self.pending().get(&offset) {
+            Some(pending) => Some(self.listed(offset, pending, now_ms)),
+            None => self
+                .is_in_backlog(offset, self.source(key, topics))
+                .then(|| job(offset, JobState::Waiting)),
+        }
+    }
+
+    /// Returns the highest offset below `end` of a job that is pending or dead. Its record may be deleted.
+    pub(crate) fn last_reached_below(&self, end: u64) -> Option<u64> {
+        let dead = self
+            .ledger
+            .as_ref()
+            .and_then(|ledger| ledger.letters().range(..end).next_back());
+        let pending = self.pending().range(..end).next_back();
+        dead.map(|(offset, _)| *offset)
+            .max(pending.map(|(offset, _)| *offset))
+    }
+
+    /// Returns whether `more` jobs can be cancelled in the backlog.
+    pub(crate) fn can_cancel(&self, more: usize, key: &Key, topics: &Topics) -> bool {
+        let fits = |cancelled: usize| cancelled + more <= MAX_CANCELLED_AHEAD;
+        fits(self.backlog.noted_cancelled().len())
+            || fits(self.backlog.cancelled(self.source(key, topics)).count())
+    }
+
+    /// Returns whether cancelled jobs take so much of their limit that further ones should be deleted at once.
+    pub(crate) fn has_many_cancelled(&self) -> bool {
+        self.backlog.noted_cancelled().len() > MAX_CANCELLED_AHEAD / 2
     }
 
     fn listed(&self, offset: u64, pending: &Pending, now_ms: u64) -> ListedJob {

@@ -306,7 +306,7 @@ impl JobRequest {
     }
 }
 
-/// A line `OK <word> <JSON>`, whose word is the name of the variant, or else `ENDED <tag> <JSON>`.
+/// A line `OK <word> <JSON>`, whose word is the name of the variant, or else `JOBEND <tag> <JSON>`.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
@@ -346,13 +346,13 @@ impl JobReply {
             Self::Steered(steered) => line(out, "OK steered", steered),
             Self::Waiting(tag) => line(out, "OK waiting", tag),
             Self::Unwaited(tag) => line(out, "OK unwaited", tag),
-            Self::Ended(tag, job) => line(out, format_args!("ENDED {tag}"), job),
+            Self::Ended(tag, job) => line(out, format_args!("JOBEND {tag}"), job),
         }
     }
 
     /// Returns `None` for any other line.
     pub fn parse(line: &str) -> Option<Self> {
-        if let Some(rest) = line.strip_prefix("ENDED ") {
+        if let Some(rest) = line.strip_prefix("JOBEND ") {
             let (tag, document) = rest.split_once(' ')?;
             return Some(Self::Ended(
                 tag.parse().ok()?,

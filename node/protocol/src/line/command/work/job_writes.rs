@@ -13,7 +13,7 @@ use super::{
 use crate::{
     job::{JobOptions, MAX_NAME_BYTES, MAX_PRIORITY, OnDuplicate, kept_error},
     settings::GroupChanges,
-    work::{MAX_DELAY_MS, stored_error},
+    work::{MAX_DELAY_MS, MAX_ERROR_BYTES, stored_error},
     work_op::Verdict,
 };
 
@@ -54,7 +54,7 @@ pub enum JobWrite<'a> {
 pub struct DoneCommand {
     pub queue: String,
     pub receipt: String,
-    /// No bytes and no content type say that the handler has returned nothing.
+    /// No bytes and no content type, or a JSON `null`, say that the handler has returned nothing.
     pub result_bytes: u64,
     pub content_type: Option<String>,
     /// Why the worker cannot send the result, such as a value that is no JSON.
@@ -160,9 +160,17 @@ impl JobOptions {
 }
 
 impl FailCommand {
-    /// Returns the answer for the group, whose lists and dead letters have only the end of the error.
+    /// Returns the answer for the group, whose lists and dead letters have only the part of the error with its cause.
+    /// That is the end of a Python traceback, and the start of a JavaScript stack, which begins with its kind.
     pub fn verdict(&self) -> Verdict {
-        let error = Some(stored_error(&self.error).to_owned());
+        let is_stack = self
+            .kind
+            .as_ref()
+            .is_some_and(|kind| self.error.starts_with(kind));
+        let end = self
+            .error
+            .floor_char_boundary(if is_stack { MAX_ERROR_BYTES } else { usize::MAX });
+        let error = Some(stored_error(&self.error[..end]).to_owned());
         if self.rejects {
             Verdict::Reject { error }
         } else {

@@ -1,0 +1,123 @@
+//! Wakes the waits for jobs when an applied entry concerns them. An entry costs a look-up for each of its jobs, however many wait.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use parking_lot::Mutex;
+use tokio::sync::Notify;
+use wiber_state::{JobNews, Signal};
+
+#[derive(Default)]
+pub(crate) struct JobSignals(Mutex<Sleepers>);
+
+#[derive(Default)]
+struct Sleepers {
+    /// The signal, the number of the listener and the tag of each wait that sleeps.
+    sleeping: BTreeSet<(Signal, u64, u64)>,
+    /// The tags that each listener must look at.
+    listeners: BTreeMap<u64, (BTreeSet<u64>, Arc<Notify>)>,
+    last_number: u64,
+}
+
+/// The waits of one connection.
+pub(crate) struct Listener {
+    signals: Arc<JobSignals>,
+    number: u64,
+    woken: Arc<Notify>,
+}
+
+fn wake(listeners: &mut BTreeMap<u64, (BTreeSet<u64>, Arc<Notify>)>, number: u64, tag: u64) {
+    if let Some((tags, woken)) = listeners.get_mut(&number) {
+        tags.insert(tag);
+        woken.notify_one();
+    }
+}
+
+impl JobSignals {
+    pub(crate) fn listener(self: &Arc<Self>) -> Listener {
+        let (mut sleepers, woken) = (self.0.lock(), Arc::<Notify>::default());
+        sleepers.last_number += 1;
+        let number = sleepers.last_number;
+        sleepers
+            .listeners
+            .insert(number, (BTreeSet::new(), woken.clone()));
+        Listener {
+            signals: self.clone(),
+            number,
+            woken,
+        }
+    }
+
+    pub(crate) fn applied(&self, news: &JobNews) {
+        if news.concerns_all {
+            return self.wake_all();
+        }
+        let Sleepers {
+            sleeping, listeners, ..
+        } = &mut *self.0.lock();
+        for &signal in &news.signals {
+            for (_, number, tag) in
+                sleeping.extract_if((signal, 0, 0)..=(signal, u64::MAX, u64::MAX), |_| true)
+            {
+                wake(listeners, number, tag);
+            }
+        }
+    }
+
+    pub(crate) fn wake_all(&self) {
+        let Sleepers {
+            sleeping, listeners, ..
+        } = &mut *self.0.lock();
+        for (_, number, tag) in std::mem::take(sleeping) {
+            wake(listeners, number, tag);
+        }
+    }
+}
+
+impl Listener {
+    /// The caller must still hold the lock of the state in which it has missed the event.
+    pub(crate) fn sleep(&self, tag: u64, signal: Signal) {
+        self.signals.0.lock().sleeping.insert((signal, self.number, tag));
+    }
+
+    /// Forgets a wait, which may sleep for `signal`.
+    pub(crate) fn forget(&self, tag: u64, signal: Option<Signal>) {
+        let mut sleepers = self.signals.0.lock();
+        if let Some(signal) = signal {
+            sleepers.sleeping.remove(&(signal, self.number, tag));
+        }
+        if let Some((tags, _)) = sleepers.listeners.get_mut(&self.number) {
+            tags.remove(&tag);
+        }
+    }
+
+    pub(crate) fn wake(&self, tag: u64) {
+        wake(&mut self.signals.0.lock().listeners, self.number, tag);
+    }
+
+    /// Returns the tag of a wait that was woken.
+    pub(crate) fn take(&self) -> Option<u64> {
+        self.signals
+            .0
+            .lock()
+            .listeners
+            .get_mut(&self.number)?
+            .0
+            .pop_first()
+    }
+
+    /// Waits until [`Self::take`] has a tag.
+    pub(crate) async fn woken(&self) {
+        while self.signals.0.lock().listeners[&self.number].0.is_empty() {
+            self.woken.notified().await;
+        }
+    }
+}
+
+impl Drop for Listener {
+    fn drop(&mut self) {
+        self.signals.0.lock().listeners.remove(&self.number);
+    }
+}

@@ -1,0 +1,290 @@
+//! Completes the records of jobs with what only the log has: their data, results and errors.
+//!
+//! Many jobs are read together, in the order of the log, because neighbours share their entries.
+
+use std::{collections::BTreeMap, io};
+
+use wiber_protocol::{
+    job::{AttemptOutcome, HEADER_JOB_NAME, JobRecord, JobStatus, text_or_base64},
+    job_op::{HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, NOTES_TOPIC},
+    jobs::{HEADER_RESULT_ERROR, RESULTS_PREFIX},
+    record::{Origin, Record},
+};
+use wiber_state::{Committed, Due, JobData, JobView, Key, StoredResult};
+
+use super::letter::{self, header};
+use crate::{
+    read::{
+        delayed::copies,
+        fetch::{FetchError, PAGE_BYTES},
+    },
+    replica::Replica,
+};
+
+/// One read has at most this many records. Each may be in another entry, which stays in memory until the read ends.
+const STEP_RECORDS: usize = 128;
+/// A list shows this many characters of a text.
+const PREVIEW_CHARS: usize = 200;
+
+const NOT_ASKED: &str = "the job has not asked for its result to be kept";
+const NO_ROOM: &str = "the topic of the queue's results had no room for it";
+const GONE: &str = "the result has expired, or was deleted";
+
+/// How much of a job to show.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Detail {
+    Whole,
+    /// Only the starts of the texts.
+    Listed,
+    /// Only how the job has ended.
+    End,
+}
+
+/// A job with its records from the log. Those that were deleted a moment ago are missing.
+pub(crate) struct Loaded {
+    pub view: JobView,
+    pub data: Option<Record>,
+    pub result: Option<Record>,
+    /// For each attempt.
+    errors: Vec<Option<Record>>,
+}
+
+impl Replica {
+    /// Reads the records of jobs. The caller must limit their size.
+    pub(crate) async fn load_jobs(
+        &self,
+        queue: &str,
+        mut views: Vec<JobView>,
+        detail: Detail,
+    ) -> Result<Vec<Loaded>, FetchError> {
+        let (key, results_topic) = (Key::queue(queue), format!("{RESULTS_PREFIX}{queue}"));
+        let (mut stored, mut letters, mut delayed, mut notes, mut results) =
+            (vec![], vec![], vec![], vec![], vec![]);
+        for view in &mut views {
+            view.data
+                .take_if(|_| detail == Detail::End && !view.record.id.is_empty());
+            match view.data {
+                Some(JobData::Stored(offset)) => stored.push(offset),
+                Some(JobData::Letter(offset)) => letters.push(offset),
+                Some(JobData::Delayed(origin)) => delayed.push(origin),
+                None => {}
+            }
+            match view.result {
+                StoredResult::Note(offset) => notes.push(offset),
+                StoredResult::Released(offset) => results.push(offset),
+                StoredResult::None | StoredResult::NoRoom => {}
+            }
+            notes.extend(view.errors.iter().flatten());
+            letters.extend(view.letter);
+        }
+        let (stored, letters) = (
+            self.load_all(queue, stored).await?,
+            self.load_all(&key.dead_topic(), letters).await?,
+        );
+        let (notes, results) = (
+            self.load_all(NOTES_TOPIC, notes).await?,
+            self.load_all(&results_topic, results).await?,
+        );
+        let delayed = self.load_delayed(delayed).await?;
+        let record_at =
+            |records: &BTreeMap<u64, Committed>, offset| Some(records.get(&offset)?.record.clone());
+        let complete = |mut view: JobView| {
+            let data = match view.data {
+                Some(JobData::Stored(offset)) => record_at(&stored, offset),
+                Some(JobData::Letter(offset)) if let Some(found) = letters.get(&offset) => {
+                    letter::restored(found.clone(), &key)
+                        .map_err(io::Error::other)?
+                        .map(|original| original.record)
+                }
+                Some(JobData::Delayed(origin)) => delayed.get(&origin).cloned(),
+                _ => None,
+            };
+            if let Some(found) = view.letter.and_then(|offset| letters.get(&offset)) {
+                view.record.error = header(&found.record, "dead-error").map(str::to_owned);
+            }
+            self.add_facts(&mut view, data.as_ref());
+            let result = match view.result {
+                StoredResult::Note(offset) => record_at(&notes, offset),
+                // The topic may have begun at offset 1 again.
+                StoredResult::Released(offset) => record_at(&results, offset).filter(|found| {
+                    view.record.id.is_empty() || found.extras().key.as_ref() == Some(&view.record.id)
+                }),
+                StoredResult::None | StoredResult::NoRoom => None,
+            };
+            let errors = view
+                .errors
+                .iter()
+                .map(|offset| record_at(&notes, (*offset)?))
+                .collect();
+            Ok(Loaded {
+                view,
+                data,
+                result,
+                errors,
+            })
+        };
+        views.into_iter().map(complete).collect()
+    }
+
+    /// Adds the short fields that need the job's message or this node's clocks.
+    fn add_facts(&self, view: &mut JobView, data: Option<&Record>) {
+        let record = &mut view.record;
+        record.due_ms = view.due.map(|due| match due {
+            Due::ClusterUs(us) => us / 1_000,
+            Due::ClockMs(ms) => {
+                let left_ms = ms.saturating_sub(self.deliveries.clock_ms(self.state.read().clock_ms));
+                (self.cluster_clock.moment().corrected_us / 1_000).saturating_add_unsigned(left_ms)
+            }
+        });
+        let Some(data) = data else { return };
+        record.id.clone_from(&data.id);
+        record.key.clone_from(&data.extras().key);
+        record.name = header(data, HEADER_JOB_NAME).map(str::to_owned);
+        record.content_type = header(data, HEADER_CONTENT_TYPE).map(str::to_owned);
+        record.enqueued_ms.get_or_insert(data.corrected_us / 1_000);
+        if let Some(terms) = data.extras().terms() {
+            (record.priority, record.max_deliveries) = (
+                Some(terms.priority).filter(|priority| *priority != 0),
+                terms.max_deliveries,
+            );
+            record.unique = terms.unique.as_ref().map(|unique| unique.name.clone());
+        }
+    }
+
+    async fn load_all(
+        &self,
+        topic: &str,
+        mut offsets: Vec<u64>,
+    ) -> Result<BTreeMap<u64, Committed>, FetchError> {
+        offsets.sort_unstable();
+        offsets.dedup();
+        let (mut unread, mut found) = (&offsets[..], BTreeMap::new());
+        while !unread.is_empty() {
+            let page = Box::pin(self.load(
+                &Key::group(topic, ""),
+                &unread[..unread.len().min(STEP_RECORDS)],
+                PAGE_BYTES,
+            ))
+            .await?;
+            unread = &unread[page.len()..];
+            for mut committed in page.into_iter().flatten() {
+                // The body would keep its whole log entry in memory.
+                committed.record.body = committed.record.body.to_vec().into();
+                found.insert(committed.offset, committed);
+            }
+        }
+        Ok(found)
+    }
+
+    async fn load_delayed(&self, origins: Vec<Origin>) -> Result<BTreeMap<Origin, Record>, FetchError> {
+        let mut records = origins.is_empty().then(Vec::new);
+        // Cleaning may move the records between the look-up and the read.
+        while records.is_none() {
+            let (first_index, origins) = (self.complete_state().await?.index.first_index(), origins.clone());
+            records = Box::pin(self.read_files(first_index, move |reader| copies(reader, &origins))).await?;
+        }
+        Ok(records
+            .into_iter()
+            .flatten()
+            .filter_map(|copy| Some((copy.extras().releases?, copy)))
+            .collect())
+    }
+}
+
+fn preview(bytes: &[u8]) -> Option<String> {
+    let text = str::from_utf8(bytes).ok()?;
+    Some(match text.char_indices().nth(PREVIEW_CHARS) {
+        Some((end, _)) => format!("{}…", &text[..end]),
+        None => text.to_owned(),
+    })
+}
+
+impl Loaded {
+    /// Returns all that a search for a text looks at.
+    pub(super) fn texts(&self) -> impl Iterator<Item = &[u8]> {
+        let record = &self.view.record;
+        let short = [&record.name, &record.key, &record.unique, &record.error]
+            .into_iter()
+            .flatten()
+            .chain([&record.id]);
+        let long = self.errors.iter().chain([&self.data, &self.result]).flatten();
+        short
+            .map(String::as_bytes)
+            .chain(long.map(|found| &found.body[..]))
+    }
+
+    /// Returns why a done job lacks its result, unless its handler has returned nothing.
+    pub(crate) fn missing_result(&self) -> Option<&str> {
+        match (&self.result, self.view.result) {
+            _ if self.view.record.state != JobStatus::Done => None,
+            (Some(result), _) => header(result, HEADER_RESULT_ERROR),
+            (None, StoredResult::None) => (self.view.keep_result_ms == 0).then_some(NOT_ASKED),
+            (None, StoredResult::NoRoom) => Some(NO_ROOM),
+            (None, _) => Some(GONE),
+        }
+    }
+
+    pub(crate) fn into_record(self, detail: Detail) -> JobRecord {
+        let shown = |body: &[u8]| {
+            if detail == Detail::Listed {
+                (preview(body), None)
+            } else {
+                text_or_base64(body)
+            }
+        };
+        let missing = self.missing_result().map(str::to_owned);
+        let mut record = self.view.record;
+        if let Some(data) = self.data.filter(|_| detail != Detail::End) {
+            (record.text, record.base64) = shown(&data.body);
+        }
+        if let Some(result) = self.result.filter(|_| missing.is_none()) {
+            (record.result, record.result_base64) = shown(&result.body);
+            record.result_type = header(&result, HEADER_CONTENT_TYPE).map(str::to_owned);
+        }
+        record.result_missing = missing;
+        for (attempt, note) in record
+            .attempts
+            .iter_mut()
+            .zip(self.errors)
+            .filter_map(|(attempt, note)| Some((attempt, note?)))
+        {
+            record.error = Some(String::from_utf8_lossy(&note.body).into_owned());
+            record.error_kind = header(&note, HEADER_ERROR_KIND)
+                .filter(|kind| !kind.is_empty())
+                .map(str::to_owned);
+            attempt.error = record.error.clone().filter(|_| detail == Detail::Whole);
+            attempt.error_kind.clone_from(&record.error_kind);
+        }
+        match (
+            &record.error,
+            record.attempts.last().and_then(|attempt| attempt.outcome),
+        ) {
+            _ if record.state == JobStatus::Done => (record.error, record.error_kind) = (None, None),
+            (Some(error), _) if detail == Detail::Listed => {
+                record.error = preview(cause_of(error, record.error_kind.as_deref()).as_bytes())
+            }
+            (None, Some(AttemptOutcome::TimedOut)) => {
+                record.error = Some("the last attempt has timed out".to_owned())
+            }
+            (None, Some(AttemptOutcome::WorkerLost)) => {
+                record.error =
+                    Some("the worker of the last attempt has crashed or lost its connection".to_owned())
+            }
+            _ => {}
+        }
+        if detail == Detail::End {
+            (record.attempts, record.key) = (Vec::new(), None);
+        }
+        record
+    }
+}
+
+/// Returns an error from the line on that names its kind. A traceback begins with frames, which say little in a list.
+fn cause_of<'a>(error: &'a str, kind: Option<&str>) -> &'a str {
+    let named = kind
+        .filter(|kind| !error.starts_with(kind))
+        .and_then(|kind| error.rfind(kind));
+    &error[named
+        .and_then(|at| error[..at].rfind('\n'))
+        .map_or(0, |end| end + 1)..]
+}

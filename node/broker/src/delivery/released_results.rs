@@ -1,0 +1,178 @@
+//! Serves the programs that expect a job's result in `results.<queue>`, under the job's id.
+//!
+//! A job that such a program has published gets a real message there. A job that came by `ENQUEUE` does not, because that would
+//! cost every job a key. Instead, a read or a subscription of exactly its key gets a record that is made from the job's note.
+
+use std::sync::Arc;
+
+use bytes::Bytes;
+use wiber_protocol::{
+    job::{JobRef, JobStatus},
+    job_op::HEADER_CONTENT_TYPE,
+    jobs::{HEADER_JOB_GROUP, HEADER_JOB_OFFSET, HEADER_RESULT_ERROR, QUEUE_GROUP, RESULTS_PREFIX},
+    record::Record,
+};
+use wiber_state::{Committed, JobView, Signal, State, StoredResult};
+
+use super::records::Detail;
+use crate::{applied::job_signals::Listener, read::fetch::FetchError, replica::Replica};
+
+/// The content type and the body of the result of a handler that returns nothing.
+pub(crate) const JSON: &str = "application/json";
+pub(crate) const NOTHING: &[u8] = b"null";
+
+/// The job that a released result belongs to.
+pub(crate) struct Address {
+    pub id: String,
+    pub offset: u64,
+    pub keep_ms: u64,
+}
+
+/// Turns the note with a result into a message for `results.<queue>`.
+pub(crate) fn to_released(note: &mut Record, queue: &str, address: Address) {
+    let is_missing = note.headers.iter().any(|(name, _)| name == HEADER_RESULT_ERROR);
+    note.headers
+        .push((HEADER_JOB_GROUP.to_owned(), QUEUE_GROUP.to_owned()));
+    note.headers
+        .push((HEADER_JOB_OFFSET.to_owned(), address.offset.to_string()));
+    (note.topic, note.binary_safe) = (format!("{RESULTS_PREFIX}{queue}").into(), true);
+    note.id = format!("result-{}", address.offset);
+    let extras = note.extras.get_or_insert_default();
+    (extras.key, extras.ttl_ms, extras.ends_key) = (Some(address.id), Some(address.keep_ms), is_missing);
+}
+
+fn newest(state: &State, queue: &str, id: &str) -> Option<JobView> {
+    state.job(
+        queue,
+        &JobRef {
+            id: id.to_owned(),
+            serial: None,
+        },
+        state.clock_ms,
+    )
+}
+
+impl Replica {
+    /// Returns the record for a read of the key `id` of `topic`, if that asks for a result which the topic does not have.
+    /// The record has the topic's next offset.
+    pub(crate) async fn result_as_record(
+        &self,
+        topic: &str,
+        id: &str,
+    ) -> Result<Option<Committed>, FetchError> {
+        let Some(queue) = topic.strip_prefix(RESULTS_PREFIX) else {
+            return Ok(None);
+        };
+        let view = newest(&self.state.read(), queue, id).filter(|view| match view.result {
+            StoredResult::Released(_) => false,
+            StoredResult::NoRoom | StoredResult::Note(_) => true,
+            StoredResult::None => {
+                view.is_enqueued && view.record.state == JobStatus::Done && view.keep_result_ms > 0
+            }
+        });
+        let Some(view) = view else { return Ok(None) };
+        let Some(job) = Box::pin(self.load_jobs(queue, vec![view], Detail::End))
+            .await?
+            .pop()
+        else {
+            return Ok(None);
+        };
+        let mut record = job.result.clone().unwrap_or_else(|| {
+            let ended_us = job.view.record.ended_ms.unwrap_or(0) * 1_000;
+            let (name, value, body) = job
+                .missing_result()
+                .map_or((HEADER_CONTENT_TYPE, JSON, NOTHING), |cause| {
+                    (HEADER_RESULT_ERROR, cause, &[])
+                });
+            Record {
+                node: "-".into(),
+                ts_us: ended_us,
+                corrected_us: ended_us,
+                headers: vec![(name.to_owned(), value.to_owned())],
+                body: Bytes::from_static(body),
+                ..Record::default()
+            }
+        });
+        let address = Address {
+            id: id.to_owned(),
+            offset: job.view.record.offset.unwrap_or(0),
+            keep_ms: job.view.keep_result_ms.max(1),
+        };
+        to_released(&mut record, queue, address);
+        let state = self.state.read();
+        Ok(Some(Committed {
+            record,
+            offset: state.topics.next_offset(topic),
+            lamport: state.lamport,
+            log_id: state.applied.unwrap_or_default(),
+        }))
+    }
+}
+
+/// Gives a subscription to one key of `results.<queue>` the results of the jobs with that id.
+pub(crate) struct ResultFeed {
+    replica: Arc<Replica>,
+    queue: String,
+    id: String,
+    listener: Listener,
+    signal: Option<Signal>,
+    /// The serial of the last job whose result the subscriber has, or does not want.
+    passed: Option<u64>,
+}
+
+impl ResultFeed {
+    /// Returns `None` for another topic.
+    pub(crate) fn new(replica: &Arc<Replica>, topic: &str, id: &str, wants_stored: bool) -> Option<Self> {
+        let queue = topic.strip_prefix(RESULTS_PREFIX)?.to_owned();
+        let mut feed = Self {
+            replica: replica.clone(),
+            queue,
+            id: id.to_owned(),
+            listener: replica.watermarks.jobs.listener(),
+            signal: None,
+            passed: None,
+        };
+        if !wants_stored {
+            feed.passed = feed.look();
+        }
+        Some(feed)
+    }
+
+    /// Returns the serial of the id's job if that is done, and makes [`Self::changed`] wait for the next change.
+    fn look(&mut self) -> Option<u64> {
+        let state = self.replica.state.read();
+        let job = newest(&state, &self.queue, &self.id).map(|view| view.record);
+        let (serial, is_done) = job.map_or((None, false), |job| (job.serial, job.state == JobStatus::Done));
+        self.listener.forget(0, self.signal.take());
+        if let Some(serial) = serial {
+            self.listener
+                .sleep(0, *self.signal.insert(Signal::of_end(&self.queue, serial)));
+        }
+        self.listener.sleep(0, Signal::of_id(&self.queue, &self.id));
+        serial.filter(|_| is_done)
+    }
+
+    pub(crate) async fn changed(&self) {
+        self.listener.woken().await;
+    }
+
+    pub(crate) async fn next(&mut self) -> Result<Option<Committed>, FetchError> {
+        let Some(serial) = self.look().filter(|serial| Some(*serial) != self.passed) else {
+            return Ok(None);
+        };
+        let record = self
+            .replica
+            .result_as_record(&format!("{RESULTS_PREFIX}{}", self.queue), &self.id)
+            .await?;
+        self.passed = Some(serial);
+        Ok(record)
+    }
+}
+
+impl Drop for ResultFeed {
+    fn drop(&mut self) {
+        self.listener.forget(0, self.signal);
+        self.listener
+            .forget(0, Some(Signal::of_id(&self.queue, &self.id)));
+    }
+}

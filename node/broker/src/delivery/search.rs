@@ -1,0 +1,160 @@
+//! Searches the jobs of a queue, in steps that each hold the state's lock for about a millisecond.
+
+use std::{collections::BTreeSet, time::Duration};
+
+use tokio::time::Instant;
+use wiber_protocol::job::{JobFilter, JobPage, JobRef};
+use wiber_state::{JobView, Key, SearchPosition, Signal, State};
+
+use super::records::{Detail, Loaded};
+use crate::{
+    applied::older_ids::ReadIds, platform::pauses::share_thread, read::fetch::FetchError, replica::Replica,
+};
+
+/// A request begins no further step after this time, so that the later commands of its connection wait only briefly.
+const REQUEST_TIME: Duration = Duration::from_millis(400);
+/// One step reads at most this many jobs, and takes no further one at this size.
+const STEP_JOBS: usize = 512;
+const STEP_BYTES: u64 = 4 << 20;
+
+/// Jobs, each with the position behind it, and where the search goes on.
+type Step = (Vec<(Loaded, SearchPosition)>, Option<SearchPosition>);
+
+fn matches(job: &Loaded, filter: &JobFilter, lower_case: Option<&[u8]>) -> bool {
+    let record = &job.view.record;
+    let is_in = |sought, text: &[u8]| memchr::memmem::find(&text.to_ascii_lowercase(), sought).is_some();
+    // Of a job from before log format 5 whose data has gone, not even the id is known.
+    !record.id.is_empty()
+        && (filter.name.is_none() || filter.name == record.name)
+        && (filter.key.is_none() || filter.key == record.key)
+        && filter.since_ms <= record.enqueued_ms.map(i64::cast_unsigned)
+        && lower_case.is_none_or(|sought| job.texts().any(|text| is_in(sought, text)))
+}
+
+impl Replica {
+    /// Returns up to `limit` matching jobs. `filter` must be checked.
+    pub(crate) async fn search_jobs(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        limit: usize,
+    ) -> Result<JobPage, FetchError> {
+        let (until, mut page, mut next) = (
+            Instant::now() + REQUEST_TIME,
+            JobPage::default(),
+            filter.position().ok(),
+        );
+        let sought = filter
+            .find
+            .as_ref()
+            .map(|text| text.as_bytes().to_ascii_lowercase());
+        let mut most = limit;
+        while let Some(position) = next.filter(|_| page.jobs.len() < limit && Instant::now() < until) {
+            let found;
+            // One job more shows whether a full page is the last one.
+            (found, next) = self
+                .search_step(queue, filter, (position, STEP_JOBS.min(most + 1)))
+                .await?;
+            let mut before = position;
+            for (job, behind) in found {
+                if matches(&job, filter, sought.as_deref()) {
+                    if page.jobs.len() == limit {
+                        next = Some(before);
+                        break;
+                    }
+                    page.jobs.push(job.into_record(Detail::Listed));
+                }
+                before = behind;
+            }
+            most = STEP_JOBS;
+        }
+        page.next = next.map(|[offset, delayed]| format!("{offset}-{delayed}"));
+        Ok(page)
+    }
+
+    async fn search_step(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        range: (SearchPosition, usize),
+    ) -> Result<Step, FetchError> {
+        share_thread().await;
+        let (mut found, mut next) = {
+            let state = self.complete_state().await?;
+            state.search_jobs(queue, filter, range, self.deliveries.clock_ms(state.clock_ms))
+        };
+        let mut bytes = 0;
+        let last = found.iter().position(|(view, _)| {
+            bytes += view.data_bytes + view.note_bytes;
+            bytes >= STEP_BYTES
+        });
+        if let Some(last) = last {
+            found.truncate(last + 1);
+            next = Some(found[last].1);
+        }
+        let (views, positions): (_, Vec<_>) = found.into_iter().unzip();
+        let loaded = self.load_jobs(queue, views, Detail::Listed).await?;
+        Ok((loaded.into_iter().zip(positions).collect(), next))
+    }
+
+    /// Finds one job, also one that is older than the records of its queue.
+    pub(crate) async fn find_job(&self, queue: &str, job: &JobRef) -> Result<Option<JobView>, FetchError> {
+        let find =
+            |state: &State, job: &JobRef| state.job(queue, job, self.deliveries.clock_ms(state.clock_ms));
+        let found = find(&*self.complete_state().await?, job);
+        if found.is_some() || job.serial.is_some() {
+            return Ok(found);
+        }
+        let serial = Box::pin(self.serial_of_older(queue, &job.id)).await?;
+        Ok(serial.and_then(|_| {
+            find(
+                &self.state.read(),
+                &JobRef {
+                    serial,
+                    ..job.clone()
+                },
+            )
+        }))
+    }
+
+    /// Reads the jobs that are older than the records of their queue, until one has this id.
+    async fn serial_of_older(&self, queue: &str, id: &str) -> Result<Option<u64>, FetchError> {
+        let older = |state: &State, queue: &str| {
+            Some((
+                state.consumers.get(&Key::queue(queue))?.id,
+                state.end_of_older_jobs(queue)?,
+            ))
+        };
+        let sought = Signal::of_id(queue, id);
+        loop {
+            let (name, end) = {
+                let (state, mut lists) = (self.state.read(), self.older_ids.lock());
+                lists.retain(|(queue, group), _| {
+                    older(&state, queue).is_some_and(|(current, _)| current == *group)
+                });
+                let Some((group, unread_below)) = older(&state, queue) else {
+                    return Ok(None);
+                };
+                let name = (queue.to_owned(), group);
+                let read = lists.entry(name.clone()).or_insert(ReadIds {
+                    serials: BTreeSet::new(),
+                    unread_below,
+                });
+                let newest = read.serials.range((sought, 0)..=(sought, u64::MAX)).next_back();
+                if newest.is_some() || read.unread_below == 0 {
+                    return Ok(newest.map(|(_, serial)| *serial));
+                }
+                (name, read.unread_below)
+            };
+            let (found, next) = self
+                .search_step(queue, &JobFilter::default(), ([end, 0], STEP_JOBS))
+                .await?;
+            if let Some(read) = self.older_ids.lock().get_mut(&name) {
+                let records = found.iter().map(|(job, _)| &job.view.record);
+                read.serials
+                    .extend(records.filter_map(|job| Some((Signal::of_id(queue, &job.id), job.serial?))));
+                read.unread_below = read.unread_below.min(next.map_or(0, |[offset, _]| offset));
+            }
+        }
+    }
+}

@@ -1,0 +1,259 @@
+//! Waits for the ends of jobs. A wait lives only on its node, sleeps until an applied entry signals its job, and costs no commit.
+//!
+//! A node may be behind. That a job with a known serial is done is final, so it is told at once. Any other answer could be out of
+//! date: the job may be stored by now, or retried, or its id used again. Then the node first confirms that it is current.
+
+use std::{collections::BTreeMap, sync::Arc, time::Duration};
+
+use parking_lot::Mutex;
+use tokio::time::{Instant, sleep, timeout};
+use wiber_protocol::job::{JobRef, JobStatus};
+use wiber_state::{JobView, Key, Signal, State};
+
+use super::records::{Detail, Loaded};
+use crate::{
+    applied::job_signals::Listener,
+    platform::pauses::share_thread,
+    read::{ReadIndexError, fetch::FetchError},
+    replica::Replica,
+};
+
+/// A node that has waits and applies nothing for this long confirms that it is not cut off.
+const QUIET: Duration = Duration::from_secs(1);
+/// The waits fail if that is not confirmed within this time, which is enough for an election.
+const PATIENCE: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(50);
+/// One step looks at this many waits at most, and takes no further result at this size.
+const STEP_WAITS: usize = 512;
+const STEP_BYTES: u64 = 64 << 10;
+
+/// Why this node cannot go on with waits. Another node may.
+#[derive(Debug, thiserror::Error)]
+pub enum WaitError {
+    #[error("this node cannot confirm that it is current: {0}")]
+    Unconfirmed(#[from] ReadIndexError),
+    #[error(transparent)]
+    Fetch(#[from] FetchError),
+}
+
+#[derive(Default)]
+pub(crate) struct Wait {
+    queue: String,
+    job: JobRef,
+    /// Whether the job need not be stored yet.
+    is_ahead: bool,
+    /// If set, the jobs of other users count as unknown.
+    owner: Option<String>,
+    /// Whether this node has been current since the wait began.
+    is_confirmed: bool,
+    /// The id of the group in which the job was seen open.
+    group: Option<u64>,
+    signal: Option<Signal>,
+}
+
+/// What a look at the state has found for a wait.
+enum Finding {
+    /// `None` for an unknown job.
+    End(Option<Box<JobView>>),
+    Sleep(Signal),
+    Unconfirmed,
+}
+
+impl Wait {
+    pub(crate) fn new(queue: String, job: JobRef, is_ahead: bool, owner: Option<String>) -> Self {
+        Self {
+            queue,
+            job,
+            is_ahead,
+            owner,
+            ..Self::default()
+        }
+    }
+
+    fn look(&mut self, state: &State) -> Finding {
+        if self.job.serial.is_none() && !self.is_confirmed {
+            return Finding::Unconfirmed;
+        }
+        let group = state
+            .consumers
+            .get(&Key::queue(self.queue.as_str()))
+            .map(|group| group.id);
+        if self.group.is_some() && self.group != group {
+            let mut deleted = JobView::default();
+            (deleted.record.id, deleted.record.serial) = (self.job.id.clone(), self.job.serial);
+            (deleted.record.state, deleted.record.error) =
+                (JobStatus::Cancelled, Some("the queue was deleted".to_owned()));
+            return Finding::End(Some(deleted.into()));
+        }
+        match state.job(&self.queue, &self.job, state.clock_ms) {
+            Some(view) if self.owner.is_some() && self.owner != view.record.user => Finding::End(None),
+            Some(JobView { record, .. }) if !record.state.has_ended() => {
+                (self.job, self.group) = (
+                    JobRef {
+                        id: record.id,
+                        serial: record.serial,
+                    },
+                    group,
+                );
+                Finding::Sleep(Signal::of_end(&self.queue, record.serial.unwrap_or(0)))
+            }
+            Some(view) if self.is_confirmed || view.record.state == JobStatus::Done => {
+                Finding::End(Some(view.into()))
+            }
+            _ if !self.is_confirmed => Finding::Unconfirmed,
+            _ if self.is_ahead && self.job.serial.is_none() => {
+                Finding::Sleep(Signal::of_id(&self.queue, &self.job.id))
+            }
+            _ => Finding::End(None),
+        }
+    }
+}
+
+/// The waits of one connection, by their tags.
+pub(crate) struct Waits {
+    replica: Arc<Replica>,
+    listener: Listener,
+    all: Mutex<BTreeMap<u64, Wait>>,
+    /// The tags of the waits that need a confirmation.
+    unconfirmed: Mutex<Vec<u64>>,
+}
+
+impl Waits {
+    pub(crate) fn new(replica: Arc<Replica>) -> Self {
+        Self {
+            listener: replica.watermarks.jobs.listener(),
+            replica,
+            all: Mutex::default(),
+            unconfirmed: Mutex::default(),
+        }
+    }
+
+    pub(crate) fn len(&self) -> usize {
+        self.all.lock().len()
+    }
+
+    /// Replaces a wait with the same tag.
+    pub(crate) fn add(&self, tag: u64, wait: Wait) {
+        self.remove(tag);
+        self.all.lock().insert(tag, wait);
+        self.listener.wake(tag);
+    }
+
+    pub(crate) fn remove(&self, tag: u64) {
+        if let Some(wait) = self.all.lock().remove(&tag) {
+            self.listener.forget(tag, wait.signal);
+        }
+    }
+
+    /// Returns when [`Self::take_ended`] may have something. Dropping the future loses nothing.
+    pub(crate) async fn changed(&self) -> Result<(), WaitError> {
+        if !self.unconfirmed.lock().is_empty() {
+            Box::pin(self.confirm_waits()).await?;
+        }
+        while self.len() > 0 {
+            let applied = self.replica.applied_index();
+            if timeout(QUIET, self.listener.woken()).await.is_ok() {
+                return Ok(());
+            }
+            // All connections share one confirmation.
+            let is_recent = self
+                .replica
+                .waits_confirmed_at
+                .lock()
+                .is_some_and(|at| at.elapsed() < QUIET);
+            if applied == self.replica.applied_index() && !is_recent && self.len() > 0 {
+                Box::pin(self.confirm()).await?;
+            }
+        }
+        self.listener.woken().await;
+        Ok(())
+    }
+
+    async fn confirm(&self) -> Result<(), ReadIndexError> {
+        let began = Instant::now();
+        while let Err(error) = self.replica.await_read_index().await {
+            if began.elapsed() >= PATIENCE {
+                return Err(error);
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+        *self.replica.waits_confirmed_at.lock() = Some(began);
+        Ok(())
+    }
+
+    async fn confirm_waits(&self) -> Result<(), WaitError> {
+        self.confirm().await?;
+        let tags = self.unconfirmed.lock().clone();
+        for tag in tags {
+            let Some((queue, job)) = self
+                .all
+                .lock()
+                .get(&tag)
+                .map(|wait| (wait.queue.clone(), wait.job.clone()))
+            else {
+                continue;
+            };
+            let found = self.replica.find_job(&queue, &job).await?;
+            if let Some(wait) = self
+                .all
+                .lock()
+                .get_mut(&tag)
+                .filter(|wait| wait.job == job && wait.queue == queue)
+            {
+                wait.is_confirmed = true;
+                wait.job = found.map_or(job, |JobView { record, .. }| JobRef {
+                    id: record.id,
+                    serial: record.serial,
+                });
+                self.listener.wake(tag);
+            }
+        }
+        self.unconfirmed.lock().clear();
+        Ok(())
+    }
+
+    /// Looks at some of the waits that were woken, and returns those that have ended. `None` stands for an unknown job.
+    pub(crate) async fn take_ended(&self) -> Result<Vec<(u64, Option<Loaded>)>, FetchError> {
+        share_thread().await;
+        let (mut ended, mut by_queue, mut bytes) = (Vec::new(), BTreeMap::<_, (Vec<_>, Vec<_>)>::new(), 0);
+        {
+            let (state, mut all) = (self.replica.complete_state().await?, self.all.lock());
+            for tag in std::iter::from_fn(|| self.listener.take()).take(STEP_WAITS) {
+                let Some(mut wait) = all.remove(&tag) else {
+                    continue;
+                };
+                match wait.look(&state) {
+                    Finding::End(None) => ended.push((tag, None)),
+                    Finding::End(Some(view)) => {
+                        bytes += view.note_bytes + view.letter.map_or(0, |_| view.data_bytes);
+                        by_queue.entry(wait.queue).or_default().extend([(tag, *view)]);
+                    }
+                    Finding::Sleep(signal) => {
+                        self.listener.sleep(tag, *wait.signal.insert(signal));
+                        all.insert(tag, wait);
+                    }
+                    Finding::Unconfirmed => {
+                        self.unconfirmed.lock().push(tag);
+                        all.insert(tag, wait);
+                    }
+                }
+                if bytes >= STEP_BYTES {
+                    break;
+                }
+            }
+        }
+        for (queue, (tags, views)) in by_queue {
+            let loaded = self.replica.load_jobs(&queue, views, Detail::End).await?;
+            ended.extend(tags.into_iter().zip(loaded.into_iter().map(Some)));
+        }
+        Ok(ended)
+    }
+}
+
+impl Drop for Waits {
+    fn drop(&mut self) {
+        for (tag, wait) in self.all.get_mut() {
+            self.listener.forget(*tag, wait.signal);
+        }
+    }
+}

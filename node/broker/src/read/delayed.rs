@@ -1,0 +1,54 @@
+//! Reads delayed records. They have no offsets, so they are found by the places at which they were first written.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    io,
+};
+
+use wiber_protocol::record::{Batch, Extras, Origin, Record};
+
+use super::live::LiveReader;
+
+/// Reads delayed records, and returns the copies that deliver them. Blocks.
+pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Record>> {
+    let mut unread: BTreeSet<Origin> = due.iter().copied().collect();
+    let mut found = BTreeMap::new();
+    while let Some(&first) = unread.first() {
+        let log_index = first.log_index;
+        let chunk = reader.state.read().upkeep.chunks.covering(log_index);
+        let records: Vec<_> = if let Some(place) = chunk {
+            reader
+                .in_chunk(place)?
+                .into_iter()
+                .map(|copied| (copied.origin, copied.record))
+                .collect()
+        } else {
+            let is_due = |ordinal| unread.contains(&Origin { log_index, ordinal });
+            let batch =
+                Batch::decode_some(reader.entry(log_index)?.payload(), is_due).map_err(io::Error::other)?;
+            unread.iter().copied().zip(batch.records).collect()
+        };
+        for (origin, record) in records.into_iter().filter(|(origin, _)| unread.remove(origin)) {
+            let extras = Extras {
+                delay: None,
+                with_next: false,
+                releases: Some(origin),
+                ..record.extras().clone()
+            };
+            // The body is copied, because it would keep its whole log entry in memory.
+            let body = record.body.to_vec().into();
+            found.insert(
+                origin,
+                Record {
+                    client_id: false,
+                    extras: extras.boxed(),
+                    body,
+                    ..record
+                },
+            );
+        }
+        // A chunk does not return a record that was cancelled in the meantime.
+        unread.remove(&first);
+    }
+    Ok(due.iter().filter_map(|origin| found.remove(origin)).collect())
+}

@@ -1,0 +1,365 @@
+//! The records of single jobs: reading, searching, awaiting, retrying and cancelling them.
+//!
+//! A user who may only publish to a queue can wait for and cancel the jobs that it has enqueued itself.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    job::{
+        Enqueued, JOBS_FORMAT, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WAITS, Steered,
+        Steering, WorkerInfo,
+    },
+    job_op::{JobOp, JobOutcome, serial_at},
+    line::JobReply,
+    record::{Extras, Record},
+    rpc::PublishOutcome,
+};
+use wiber_state::JobView;
+
+use super::{Session, audit};
+use crate::{
+    broker::Route,
+    budget::output::Account,
+    delivery::{
+        records::Detail,
+        waits::{Wait, WaitError, Waits},
+    },
+    refusal::{AccessError, GroupRefusal},
+    replica::Replica,
+    rights::{Forbidden, SubjectUse, TopicRight},
+};
+
+/// One request retries or cancels at most this many jobs.
+const STEP_JOBS: usize = 1_000;
+const NO_QUEUE: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
+
+/// The waits of one connection.
+pub struct JobWaits {
+    session: Session,
+    waits: Waits,
+}
+
+impl Session {
+    /// Returns the cluster's log format. A format without the records of jobs is confirmed, because this node may have missed the switch.
+    pub async fn log_format(&self) -> Result<u32, AccessError> {
+        let format = self.broker.serving()?.log_format.current();
+        if format >= JOBS_FORMAT {
+            return Ok(format);
+        }
+        Box::pin(async {
+            let replica = self.strong_replica().await?;
+            // A new cluster gets its format within a moment.
+            let mut applied = replica.watermarks.applied();
+            let is_founded = applied.wait_for(|_| !replica.log_format.is_new());
+            drop(tokio::time::timeout(replica.timings.election_timeout_max, is_founded).await);
+            Ok(replica.log_format.current())
+        })
+        .await
+    }
+
+    /// Describes the worker of this session's later joins and pulls.
+    pub fn name_worker(&self, worker: WorkerInfo) {
+        *self.memory.worker.lock() = Some(Arc::new(worker));
+    }
+
+    /// Returns the answer to an enqueue of `id`, or `None` if the outcome is a refusal.
+    pub fn enqueued(&self, queue: &str, id: &str, outcome: PublishOutcome) -> Option<Enqueued> {
+        let mut answer = Enqueued::default();
+        id.clone_into(&mut answer.id);
+        (answer.serial, answer.duplicate) = match outcome {
+            PublishOutcome::Published { offset, .. } => (Some(serial_at(offset)), false),
+            PublishOutcome::Job(JobOutcome::Delayed { serial }) => (Some(serial), false),
+            PublishOutcome::Job(JobOutcome::Repeated { serial }) => {
+                (Some(serial).filter(|serial| *serial > 0), true)
+            }
+            PublishOutcome::Job(JobOutcome::Kept { serial })
+                if let Some(kept) = self.id_of(queue, serial) =>
+            {
+                answer.id = kept;
+                (Some(serial), true)
+            }
+            // The duplicate's own id stands for the kept job, too. A finish that is sent again has the second outcome.
+            PublishOutcome::Job(JobOutcome::Kept { .. }) | PublishOutcome::Duplicate { .. } => (None, true),
+            _ => return None,
+        };
+        Some(answer)
+    }
+
+    pub(super) fn id_of(&self, queue: &str, serial: u64) -> Option<String> {
+        Some(
+            self.broker
+                .replica
+                .get()?
+                .state
+                .read()
+                .job_at(queue, serial, 0)?
+                .record
+                .id,
+        )
+    }
+
+    /// Returns all that is known of a job, with a strong read.
+    pub async fn job(
+        &self,
+        queue: &str,
+        job: &JobRef,
+        account: &Arc<Account>,
+    ) -> Result<Option<JobRecord>, GroupRefusal> {
+        self.authorize(SubjectUse::read(queue, None)).await?;
+        let replica = self.replica_of_queue(queue).await?;
+        let view = replica.find_job(queue, job).await?;
+        let _room = account.room_for_answer(0).await;
+        let loaded = replica
+            .load_jobs(queue, Vec::from_iter(view), Detail::Whole)
+            .await?
+            .pop();
+        let record = loaded.map(|job| job.into_record(Detail::Whole));
+        Ok(record.filter(|record| job.serial.is_none() || record.id == job.id))
+    }
+
+    /// Does one step of a search, with a strong read.
+    pub async fn search_jobs(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        limit: u64,
+        account: &Arc<Account>,
+    ) -> Result<JobPage, GroupRefusal> {
+        self.authorize(SubjectUse::read(queue, None)).await?;
+        let replica = self.replica_of_queue(queue).await?;
+        let _room = account.room_for_answer(0).await;
+        Ok(replica
+            .search_jobs(queue, filter, limit.try_into().unwrap_or(STEP_JOBS))
+            .await?)
+    }
+
+    /// Retries or cancels one job.
+    pub async fn steer_job(
+        &self,
+        queue: &str,
+        job: &JobRef,
+        steering: Steering,
+    ) -> Result<Steered, GroupRefusal> {
+        let mut entry = self.audit(action_of(steering), queue);
+        let steer = async {
+            let of_others = self
+                .right_or_ownership(SubjectUse::manage(queue, None), steering == Steering::Cancel)
+                .await?;
+            let replica = self.replica_of_queue(queue).await?;
+            let Some(view) = replica.find_job(queue, job).await? else {
+                return Ok(Steered::default());
+            };
+            self.check_owner(&view, of_others)?;
+            entry.describe(&format!("serial={}", view.record.serial.unwrap_or(0)));
+            let serials = Vec::from_iter(
+                view.record
+                    .serial
+                    .filter(|_| can_change(steering, view.record.state)),
+            );
+            let (mut steered, _) = self.steer(&replica, queue, steering, serials).await?;
+            replica
+                .await_read_index()
+                .await
+                .map_err(|_| GroupRefusal::Unknown)?;
+            let changed = view
+                .record
+                .serial
+                .and_then(|serial| replica.state.read().job_at(queue, serial, 0));
+            steered.state = Some(changed.unwrap_or(view).record.state);
+            Ok(steered)
+        };
+        let result = steer.await;
+        entry.end(audit::of_group(&result, |steered| Some(steered.count)));
+        result
+    }
+
+    /// Does one step of retrying or cancelling the jobs that a filter selects.
+    pub async fn steer_jobs(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        steering: Steering,
+    ) -> Result<Steered, GroupRefusal> {
+        let mut entry = self.audit(action_of(steering), queue);
+        entry.describe(&format!(
+            "filter=… state={}",
+            filter.state.map_or("any", JobStatus::word)
+        ));
+        let steer = async {
+            self.authorize(SubjectUse::manage(queue, None)).await?;
+            // The count would tell what the jobs contain.
+            if filter.find.is_some() {
+                self.authorize(SubjectUse::read(queue, None)).await?;
+            }
+            let replica = self.replica_of_queue(queue).await?;
+            let page = replica.search_jobs(queue, filter, STEP_JOBS).await?;
+            // The newest go first: a key's lock is then not passed on to a job that is about to be cancelled, and of several
+            // dead jobs with one unique name, the last one is retried.
+            let jobs = page.jobs.iter().filter(|job| can_change(steering, job.state));
+            let (mut steered, is_full) = self
+                .steer(
+                    &replica,
+                    queue,
+                    steering,
+                    jobs.filter_map(|job| job.serial).collect(),
+                )
+                .await?;
+            let again = || {
+                filter
+                    .next
+                    .clone()
+                    .unwrap_or_else(|| format!("{0}-{0}", u64::MAX))
+            };
+            steered.next = if is_full { Some(again()) } else { page.next };
+            Ok(steered)
+        };
+        let result = steer.await;
+        entry.end(audit::of_group(&result, |steered| Some(steered.count)));
+        result
+    }
+
+    /// Also returns whether the queue had room for only some of the jobs. Fails if it had room for none.
+    async fn steer(
+        &self,
+        replica: &Replica,
+        queue: &str,
+        steering: Steering,
+        serials: Vec<u64>,
+    ) -> Result<(Steered, bool), GroupRefusal> {
+        let mut steered = Steered::default();
+        if serials.is_empty() {
+            return Ok((steered, false));
+        }
+        let (stamper, job_op) = (
+            self.broker.stamper(),
+            Some(JobOp::Steer { steering, serials }.into()),
+        );
+        let record = Record {
+            extras: Extras {
+                job_op,
+                ..Extras::default()
+            }
+            .boxed(),
+            ..stamper.stamped(&stamper.moment(), queue.into())
+        };
+        self.memory.own_writes.expect_change(replica);
+        match GroupRefusal::unless_committed(self.commit(vec![record], Route::Known).await)?[..] {
+            [
+                PublishOutcome::Job(JobOutcome::Steered {
+                    count,
+                    skipped,
+                    is_full,
+                }),
+            ] if count > 0 || !is_full => {
+                (steered.count, steered.skipped) = (count.into(), skipped.into());
+                Ok((steered, is_full))
+            }
+            [refusal] => Err(GroupRefusal::Refused(refusal)),
+            _ => Err(GroupRefusal::Unknown),
+        }
+    }
+
+    pub async fn job_waits(&self) -> Result<JobWaits, GroupRefusal> {
+        self.check_format().await?;
+        Ok(JobWaits {
+            session: self.clone(),
+            waits: Waits::new(self.broker.serving()?),
+        })
+    }
+
+    async fn check_format(&self) -> Result<(), GroupRefusal> {
+        let has_records = self.log_format().await? >= JOBS_FORMAT;
+        has_records
+            .then_some(())
+            .ok_or(GroupRefusal::Refused(PublishOutcome::NeedsFormat(JOBS_FORMAT)))
+    }
+
+    async fn replica_of_queue(&self, queue: &str) -> Result<Arc<Replica>, GroupRefusal> {
+        self.check_format().await?;
+        let replica = self.strong_replica().await?;
+        let exists = replica.state.read().jobs.has_queue(queue);
+        exists.then_some(replica).ok_or(NO_QUEUE)
+    }
+
+    /// Checks a right. If it is missing but `owners_may`, a user who may publish passes, and gets the refusal for the jobs of others.
+    async fn right_or_ownership(
+        &self,
+        used: SubjectUse<'_>,
+        owners_may: bool,
+    ) -> Result<Option<Forbidden>, AccessError> {
+        match self.authorize(used).await {
+            Err(AccessError::Forbidden(refusal))
+                if owners_may && self.rights.check_name(TopicRight::Publish, used.topic).is_ok() =>
+            {
+                Ok(Some(refusal))
+            }
+            checked => checked.map(|()| None),
+        }
+    }
+
+    fn check_owner(&self, job: &JobView, of_others: Option<Forbidden>) -> Result<(), Forbidden> {
+        of_others
+            .filter(|_| job.record.user.as_deref() != self.user())
+            .map_or(Ok(()), Err)
+    }
+}
+
+fn action_of(steering: Steering) -> &'static str {
+    match steering {
+        Steering::Retry => "retry jobs",
+        Steering::Cancel => "cancel jobs",
+    }
+}
+
+fn can_change(steering: Steering, state: JobStatus) -> bool {
+    matches!(state, JobStatus::Delayed | JobStatus::Retrying | JobStatus::Dead)
+        || (steering == Steering::Cancel && !state.has_ended())
+}
+
+impl JobWaits {
+    /// Begins a wait. Returns false if the connection has [`MAX_WAITS`] already.
+    pub async fn add(
+        &self,
+        tag: u64,
+        queue: String,
+        job: JobRef,
+        is_ahead: bool,
+    ) -> Result<bool, GroupRefusal> {
+        let session = &self.session;
+        let of_others = session
+            .right_or_ownership(SubjectUse::read(&queue, None), true)
+            .await?;
+        let owner = of_others.as_ref().and(session.user()).map(str::to_owned);
+        if owner.is_some() {
+            let replica = if job.serial.is_some() {
+                session.broker.serving()?
+            } else {
+                Box::pin(session.strong_replica()).await?
+            };
+            let known = replica.state.read().job(&queue, &job, 0);
+            known.map_or(Ok(()), |view| session.check_owner(&view, of_others))?;
+        }
+        let has_room = self.waits.len() < MAX_WAITS;
+        if has_room {
+            self.waits.add(tag, Wait::new(queue, job, is_ahead, owner));
+        }
+        Ok(has_room)
+    }
+
+    pub fn remove(&self, tag: u64) {
+        self.waits.remove(tag);
+    }
+
+    /// Waits until some waits have ended and the output budget has room. Returns their lines.
+    pub async fn next(&self, account: &Arc<Account>) -> Result<Vec<u8>, WaitError> {
+        let mut lines = Vec::new();
+        while lines.is_empty() {
+            self.waits.changed().await?;
+            let _room = account.room_for_page().await;
+            for (tag, job) in self.waits.take_ended().await? {
+                JobReply::Ended(tag, job.map(|job| job.into_record(Detail::End).into())).write(&mut lines);
+            }
+        }
+        Ok(lines)
+    }
+}

@@ -1,0 +1,262 @@
+//! Writes jobs, and the results and errors of their attempts. The rules for results stand here, so all workers behave alike.
+
+use std::sync::{Arc, LazyLock};
+
+use bytes::Bytes;
+use wiber_protocol::{
+    job::{
+        DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_MAX_DELIVERIES, HEADER_RESULT_TTL, JOBS_FORMAT,
+        JobOptions, OnDuplicate, keep_result_ms,
+    },
+    job_op::{HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, JobOp, NOTES_TOPIC, Terms, Unique, serial_at},
+    jobs::{HEADER_RESULT_ERROR, QUEUE_GROUP, RESULTS_PREFIX},
+    line::{DoneCommand, FailCommand, PublishCommand, check_headers},
+    record::{Extras, MAX_KEY_BYTES, MAX_TOPIC_BYTES, Record},
+    work_op::{Receipt, Verdict},
+};
+use wiber_state::Key;
+
+use super::{Finish, Message, WriteError, Writer};
+use crate::{
+    delivery::released_results::{Address, JSON, NOTHING, to_released},
+    refusal::AccessError,
+    rights::SubjectUse,
+    session::Session,
+};
+
+/// A worker's reason for a missing result is cut to this length.
+const MAX_CAUSE_BYTES: usize = 180;
+
+/// The result of a job that is about to be acknowledged.
+pub struct JobResult {
+    body: Bytes,
+    header: Option<(&'static str, String)>,
+    /// Set if the job's producer expects the result in `results.<queue>`.
+    address: Option<Address>,
+}
+
+impl JobResult {
+    /// Returns whether the job is done without its result, so that the body must be skipped.
+    pub fn is_missing(&self) -> bool {
+        matches!(self.header, Some((HEADER_RESULT_ERROR, _)))
+    }
+
+    fn is_nothing(&self) -> bool {
+        self.header
+            .as_ref()
+            .map_or(self.body.is_empty(), |(_, content_type)| {
+                content_type == JSON && self.body == NOTHING
+            })
+    }
+
+    pub fn set_body(&mut self, body: Bytes) {
+        self.body = body;
+    }
+
+    pub fn bytes(&self) -> usize {
+        self.body.len()
+    }
+
+    /// Lets the job be done without its result.
+    pub fn give_up(&mut self, mut cause: String) {
+        cause.truncate(cause.floor_char_boundary(MAX_CAUSE_BYTES));
+        (self.body, self.header) = (Bytes::new(), Some((HEADER_RESULT_ERROR, cause)));
+    }
+}
+
+impl Session {
+    async fn check_job_format(&self) -> Result<(), WriteError> {
+        if self.log_format().await? < JOBS_FORMAT {
+            return Err(WriteError::NeedsUpgrade(self.format_refusal(JOBS_FORMAT)));
+        }
+        Ok(())
+    }
+
+    /// Returns where the producer of a job expects its result, unless that is the job's record.
+    async fn released_address(&self, key: &Key, receipt: Receipt) -> Result<Option<Address>, WriteError> {
+        let (replica, offset) = (self.broker.serving().map_err(AccessError::from)?, receipt.offset);
+        if RESULTS_PREFIX.len() + key.topic.len() > MAX_TOPIC_BYTES
+            || key.topic.starts_with("dead.")
+            || replica.state.read().is_enqueued(&key.topic, offset)
+        {
+            return Ok(None);
+        }
+        Box::pin(async {
+            let find = || replica.state.read().job_at(&key.topic, serial_at(offset), 0);
+            // The job may come from another node, which is ahead of this one.
+            let job = if let Some(job) = find() {
+                Some(job)
+            } else {
+                self.strong_replica().await.map(|_| find())?
+            };
+            let (id, keep_ms) = match job.filter(|job| !job.is_enqueued) {
+                None => return Ok(None),
+                Some(job) if !job.record.id.is_empty() => (job.record.id, job.keep_result_ms),
+                Some(_) => {
+                    let loaded = replica
+                        .load(key, &[offset], 1)
+                        .await
+                        .map_err(WriteError::UnreadableJob)?;
+                    let Some(job) = loaded.into_iter().flatten().next() else {
+                        return Ok(None);
+                    };
+                    (job.record.id, keep_result_ms(&job.record.headers).unwrap_or(0))
+                }
+            };
+            Ok((keep_ms > 0 && id.len() <= MAX_KEY_BYTES).then_some(Address { id, offset, keep_ms }))
+        })
+        .await
+    }
+}
+
+impl Writer {
+    /// Checks a job, for [`Self::publish`] or [`Self::publish_all`].
+    pub async fn job(
+        &self,
+        mut command: PublishCommand<'_>,
+        options: JobOptions,
+    ) -> Result<Message, WriteError> {
+        let headers = &mut command.headers;
+        let keep_ms = options.keep_result_ms.or(keep_result_ms(headers)
+            .is_none()
+            .then_some(DEFAULT_KEEP_RESULT_MS));
+        let own = [
+            (HEADER_JOB_NAME, options.name),
+            (
+                HEADER_MAX_DELIVERIES,
+                options.max_deliveries.map(|count| count.to_string()),
+            ),
+            (HEADER_RESULT_TTL, keep_ms.map(|ms| ms.to_string())),
+        ];
+        for (name, value) in own.into_iter().filter_map(|(name, value)| Some((name, value?))) {
+            headers.retain(|(other, _)| other != name);
+            headers.push((name.to_owned(), value));
+        }
+        headers.pop_if(|_| keep_ms == Some(0));
+        check_headers(headers).map_err(WriteError::Invalid)?;
+        let (session, queue, replaces) = (
+            &self.session,
+            command.topic,
+            options.on_duplicate == OnDuplicate::Replace,
+        );
+        let message = self.message(command).await?;
+        session.check_job_format().await?;
+        let may_manage = replaces
+            && match session.authorize(SubjectUse::manage(queue, None)).await {
+                Err(AccessError::Forbidden(_)) => false,
+                checked => checked.map(|()| true)?,
+            };
+        let terms = Terms {
+            priority: options.priority,
+            max_deliveries: options.max_deliveries,
+            unique: options.unique.map(|name| Unique {
+                name,
+                replaces,
+                max_delay_ms: options.max_delay_ms,
+            }),
+            user: session.user().map(Into::into),
+            may_manage,
+        };
+        Ok(Message {
+            job_op: Some(JobOp::Enqueue(terms).into()),
+            ..message
+        })
+    }
+
+    /// Checks the acknowledgement of a job with its result, for [`Self::acknowledge`] or [`Self::publish_all`].
+    pub async fn done(&mut self, command: DoneCommand) -> Result<Finish, WriteError> {
+        let mut finish = self
+            .finish((&command.queue, QUEUE_GROUP), command.receipt)
+            .await?;
+        self.session.check_job_format().await?;
+        let result = finish.result.insert(JobResult {
+            body: Bytes::new(),
+            header: command
+                .content_type
+                .map(|content_type| (HEADER_CONTENT_TYPE, content_type)),
+            address: self.session.released_address(&finish.key, finish.receipt).await?,
+        });
+        let (bytes, max_bytes) = (command.result_bytes, self.session.max_message_bytes() as u64);
+        let too_large = (bytes > max_bytes).then(|| {
+            format!("it is too large: it has {bytes} bytes, and limits.max_message allows {max_bytes}")
+        });
+        if let Some(cause) = command.missing.or(too_large) {
+            result.give_up(cause);
+        }
+        Ok(finish)
+    }
+
+    /// Adds a finish that has no messages.
+    pub fn acknowledge(&mut self, finish: Finish) {
+        self.add_answer(&finish.key, finish.receipt, Verdict::Ack);
+        self.add_result(finish);
+    }
+
+    /// Adds the end of an attempt with its error.
+    pub async fn fail(&mut self, command: FailCommand) -> Result<(), WriteError> {
+        let (key, receipt) = self
+            .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
+            .await?;
+        self.session.check_job_format().await?;
+        self.add_answer(&key, receipt, command.verdict());
+        self.add_error(&key.topic, receipt, command.error, command.kind);
+        Ok(())
+    }
+
+    /// A handler that has returned nothing costs no record, unless its producer expects one.
+    pub(super) fn add_result(
+        &mut self,
+        Finish {
+            key, receipt, result, ..
+        }: Finish,
+    ) {
+        if let Some(result) = result.filter(|of| !of.is_nothing() || of.address.is_some()) {
+            self.add_note(&key.topic, receipt, result);
+        }
+    }
+
+    /// The header also tells an error from a result, so it is there even if it is empty.
+    pub(super) fn add_error(
+        &mut self,
+        queue: &Arc<str>,
+        receipt: Receipt,
+        error: String,
+        kind: Option<String>,
+    ) {
+        self.add_note(
+            queue,
+            receipt,
+            JobResult {
+                body: error.into(),
+                header: Some((HEADER_ERROR_KIND, kind.unwrap_or_default())),
+                address: None,
+            },
+        );
+    }
+
+    fn add_note(&mut self, queue: &Arc<str>, receipt: Receipt, note: JobResult) {
+        static NOTES: LazyLock<Arc<str>> = LazyLock::new(|| NOTES_TOPIC.into());
+        self.add(queue, |stamper, moment, queue| {
+            let job_op = Some(
+                JobOp::Note {
+                    queue: queue.clone(),
+                    receipt,
+                }
+                .into(),
+            );
+            let mut record = Record {
+                headers: Vec::from_iter(note.header.map(|(name, value)| (name.to_owned(), value))),
+                extras: Some(Box::new(Extras {
+                    job_op,
+                    ..Extras::default()
+                })),
+                body: note.body,
+                ..stamper.stamped(moment, NOTES.clone())
+            };
+            if let Some(address) = note.address {
+                to_released(&mut record, &queue, address);
+            }
+            record
+        });
+    }
+}

@@ -1,0 +1,161 @@
+//! Takes the commands about single jobs. Those that write are ordered and batched like the released commands that they extend.
+
+use wiber_broker::Finish;
+use wiber_protocol::{
+    jobs::QUEUE_GROUP,
+    line::{
+        Command, DoneCommand, JobRequest, JobWrite, LineError, LineSplitter, PublishCommand, PublishError,
+        WorkCommand, WorkRequest,
+    },
+    work_op::Verdict,
+};
+
+use super::{
+    Awaited, Reader,
+    commands::{LONG_COMMAND_BYTES, Next, error_line, more},
+};
+use crate::line::{order::Turn, refusals, responder::Step};
+
+/// Returns the released command that takes the same place in the order of a connection.
+fn counterpart<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
+    let work = |topic, request| {
+        Command::Work(WorkCommand {
+            topic,
+            group: QUEUE_GROUP,
+            request,
+        })
+    };
+    match write {
+        JobWrite::Enqueue(message, _) => Command::Publish(PublishCommand {
+            topic: message.topic,
+            ..PublishCommand::default()
+        }),
+        JobWrite::Done(DoneCommand {
+            queue,
+            receipt,
+            with: Some(count),
+            ..
+        }) => work(
+            queue,
+            WorkRequest::Finish {
+                receipt: receipt.clone(),
+                count: *count,
+            },
+        ),
+        JobWrite::Done(done) => work(
+            &done.queue,
+            WorkRequest::Answer {
+                receipt: done.receipt.clone(),
+                verdict: Verdict::Ack,
+            },
+        ),
+        JobWrite::Fail(fail) => work(
+            &fail.queue,
+            WorkRequest::Answer {
+                receipt: fail.receipt.clone(),
+                verdict: fail.verdict(),
+            },
+        ),
+        _ => Command::Ping,
+    }
+}
+
+impl Reader<'_> {
+    pub(super) async fn write_job(
+        &mut self,
+        parsed: Result<JobWrite<'_>, PublishError>,
+        text: &[u8],
+        lines: &mut LineSplitter,
+    ) -> Next {
+        let has_verb = |verb: &str| text.trim_ascii_start().starts_with(verb.as_bytes());
+        let write = match parsed {
+            Err(wrong) if has_verb("ENQUEUE") => return Box::pin(self.refuse_message(wrong, lines)).await,
+            _ if self.batch.is_some() && !has_verb("ENQUEUE") => {
+                return Box::pin(self.give_up(LineError::NOT_IN_BATCH)).await;
+            }
+            Err(wrong) if has_verb("FAIL") => {
+                return more(self.step(Step::Line(error_line(wrong.error))).await);
+            }
+            // Messages may follow a `DONE`, and they must not be stored one by one.
+            Err(wrong) => return Box::pin(self.give_up(wrong.error)).await,
+            Ok(write) => write,
+        };
+        let like = counterpart(&write);
+        let turn = Turn::of(&like);
+        if self.await_turn(&like).await.is_none() {
+            return Next::Drop;
+        }
+        match write {
+            JobWrite::Enqueue(message, options) => {
+                let body_bytes = message.body_bytes;
+                let checked = self.writer.job(message, options).await;
+                self.begin_message(checked, body_bytes, lines).await
+            }
+            JobWrite::Done(done) => more(self.begin_done(done, lines).await),
+            JobWrite::Fail(fail) => {
+                let taken = match self.writer.fail(fail).await {
+                    Ok(()) => self.submit_if_full().await,
+                    Err(error) => self.step(Step::Line(refusals::write(error))).await,
+                };
+                self.note_turn(turn);
+                more(taken)
+            }
+            _ => Box::pin(self.give_up(LineError::Unknown)).await,
+        }
+    }
+
+    async fn begin_done(&mut self, done: DoneCommand, lines: &mut LineSplitter) -> Option<()> {
+        let (bytes, with) = (done.result_bytes, done.with);
+        match (self.writer.done(done).await, usize::try_from(bytes)) {
+            (Ok(finish), Ok(bytes)) if finish.result.as_ref().is_some_and(|result| !result.is_missing()) => {
+                lines.expect_body(bytes);
+                self.awaited = Some(Awaited::Result(finish, with));
+                Some(())
+            }
+            (finish, _) => {
+                lines.skip_body(bytes);
+                Box::pin(self.take_done(finish.map_err(refusals::write), with)).await
+            }
+        }
+    }
+
+    /// Takes a `DONE` that has its result, or the line that refuses it. `with` is the number of the messages that follow.
+    pub(super) async fn take_done(
+        &mut self,
+        finish: Result<Finish, Vec<u8>>,
+        with: Option<usize>,
+    ) -> Option<()> {
+        match (finish, with) {
+            (finish, Some(count)) => self.open_batch(count, Some(finish)),
+            (Ok(finish), None) => {
+                self.writer.acknowledge(finish);
+                self.submit_if_full().await?;
+            }
+            (Err(refusal), None) => self.step(Step::Line(refusal)).await?,
+        }
+        Some(())
+    }
+
+    /// Passes a request to the responder.
+    pub(super) async fn ask_about_job(
+        &mut self,
+        parsed: Result<JobRequest, LineError>,
+        line_bytes: usize,
+    ) -> Option<()> {
+        let request = match parsed {
+            Ok(request) => request,
+            Err(error) => return self.step(Step::Line(error_line(error))).await,
+        };
+        // A wait must not hold up the next enqueue.
+        let has_turn = !matches!(
+            request,
+            JobRequest::Wait { .. } | JobRequest::Unwait { .. } | JobRequest::Format
+        );
+        if line_bytes > LONG_COMMAND_BYTES {
+            self.await_answers().await?;
+        }
+        self.step(Step::Job(request.into())).await?;
+        self.note_turn(has_turn.then_some(Turn::Any));
+        Some(())
+    }
+}

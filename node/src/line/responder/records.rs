@@ -1,0 +1,138 @@
+//! Answers the requests about single jobs, and pushes the ends of the jobs that the client waits for.
+
+use std::sync::Arc;
+
+use tokio::sync::mpsc;
+use wiber_broker::{GroupRefusal, JobWaits, Key, Session, budget::output::Account, platform::runtime};
+use wiber_protocol::{
+    job::{JobRef, MAX_WAITS},
+    line::{JobReply, JobRequest, LineError, Reply},
+};
+
+use super::{Disconnected, Queued, Responder, Subscribed};
+use crate::line::{refusals, subscription::Form};
+
+/// The waits count as one subscription of their connection, under a name that no topic has.
+const WAITS: &str = "ends of jobs";
+
+impl Responder<'_> {
+    pub(super) async fn job(
+        &mut self,
+        request: JobRequest,
+        deliveries: &mut mpsc::Receiver<Queued>,
+    ) -> Result<(), Disconnected> {
+        match request {
+            JobRequest::Wait {
+                queue,
+                job,
+                tag,
+                is_ahead,
+            } => match self.begin_wait(tag, queue, job, is_ahead).await? {
+                Ok(true) => JobReply::Waiting(tag).write(&mut self.out),
+                Ok(false) => {
+                    let text = &format!(
+                        "too_many_waits a connection has at most {MAX_WAITS}: wait for fewer jobs at once, or use another connection"
+                    );
+                    Reply::Refused { text }.write(&mut self.out);
+                }
+                // None of these refusals names the queue.
+                Err(refusal) => refusals::group(refusal, &Key::queue(""), self.session, &mut self.out),
+            },
+            JobRequest::Unwait { tag } => {
+                self.waits.iter().for_each(|waits| waits.remove(tag));
+                JobReply::Unwaited(tag).write(&mut self.out);
+            }
+            JobRequest::Worker(worker) => {
+                JobReply::Worker(worker.name.clone()).write(&mut self.out);
+                self.session.name_worker(worker);
+            }
+            request => {
+                self.await_member_changes().await?;
+                let answer = Box::pin(answer(self.session, request, self.pages.account.clone()));
+                let line = self.wait_delivering(answer, deliveries).await?;
+                self.out.extend(line);
+            }
+        }
+        Ok(())
+    }
+
+    async fn begin_wait(
+        &mut self,
+        tag: u64,
+        queue: String,
+        job: JobRef,
+        is_ahead: bool,
+    ) -> Result<Result<bool, GroupRefusal>, Disconnected> {
+        let waits = match self.waits.clone() {
+            Some(waits) => waits,
+            None => match self.wait(self.session.job_waits()).await? {
+                Ok(waits) => self.start_waits(waits.into()),
+                Err(refusal) => return Ok(Err(refusal)),
+            },
+        };
+        self.wait(waits.add(tag, queue, job, is_ahead)).await
+    }
+
+    fn start_waits(&mut self, waits: Arc<JobWaits>) -> Arc<JobWaits> {
+        let key = (WAITS.to_owned(), Form::Record);
+        let subscription = self.next_subscription(key.clone());
+        let subscribed = Subscribed {
+            number: subscription.number,
+            task: runtime::spawn(subscription.run_waits(waits.clone())).abort_handle(),
+            membership: None,
+        };
+        self.subscriptions.insert(key, subscribed);
+        self.waits.insert(waits).clone()
+    }
+}
+
+/// Carries out a request, and returns the line that answers it.
+async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -> Vec<u8> {
+    let (queue, reply) = match &request {
+        JobRequest::Format => (
+            "",
+            session
+                .log_format()
+                .await
+                .map(JobReply::Format)
+                .map_err(Into::into),
+        ),
+        JobRequest::Get { queue, job } => (
+            &**queue,
+            session
+                .job(queue, job, &account)
+                .await
+                .map(|job| JobReply::Job(job.map(Box::new))),
+        ),
+        JobRequest::Steer { queue, job, steering } => (
+            &**queue,
+            session
+                .steer_job(queue, job, *steering)
+                .await
+                .map(JobReply::Steered),
+        ),
+        JobRequest::Search { queue, filter, limit } => (
+            &**queue,
+            session
+                .search_jobs(queue, filter, *limit, &account)
+                .await
+                .map(JobReply::Page),
+        ),
+        JobRequest::SteerAll {
+            queue,
+            filter,
+            steering,
+        } => (
+            &**queue,
+            session
+                .steer_jobs(queue, filter, *steering)
+                .await
+                .map(JobReply::Steered),
+        ),
+        _ => return refusals::written(|out| LineError::Unknown.write(out)),
+    };
+    refusals::written(|out| match reply {
+        Ok(reply) => reply.write(out),
+        Err(refusal) => refusals::group(refusal, &Key::queue(queue), session, out),
+    })
+}

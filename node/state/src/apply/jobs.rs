@@ -1,0 +1,229 @@
+//! Keeps the cards of jobs (`crate::jobs`) in step with their queues. This file follows what a queue's group reports.
+//!
+//! | file | rules for |
+//! |---|---|
+//! | `jobs/enqueue.rs` | new jobs, duplicates and unique names |
+//! | `jobs/notes.rs` | results and errors |
+//! | `jobs/steering.rs` | retrying and cancelling |
+//! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
+
+mod enqueue;
+mod notes;
+mod steering;
+mod upkeep;
+
+use std::sync::Arc;
+
+use wiber_protocol::{job::AttemptOutcome, jobs::JobState};
+
+pub(super) use self::notes::Answered;
+use crate::{
+    State,
+    consumers::{JobEvent, Key, Report},
+    jobs::{Card, End, Register, Run, Signal, Slot, digest},
+    mutant::{self, Mutant},
+};
+
+impl State {
+    /// Brings the cards up to date with the groups. Call it before any decision that reads a card.
+    pub(crate) fn follow_jobs(&mut self) {
+        if self.consumers.reports.is_empty() {
+            return;
+        }
+        for (queue, report) in std::mem::take(&mut self.consumers.reports) {
+            match (report, self.jobs.number_of(&queue)) {
+                (Report::Opened, None) => self.open_register(queue),
+                (Report::Closed, _) => self.jobs.close(&queue),
+                (Report::Moved, _) => self.review_jobs(&queue),
+                (Report::Job(offset, event), Some(number)) => self.follow_job(number, offset, &event),
+                (Report::Opened | Report::Job(..), _) => {}
+            }
+        }
+    }
+
+    fn open_register(&mut self, queue: Arc<str>) {
+        let first_offset = self.topics.next_offset(&queue);
+        self.jobs.news.concerns_all = true;
+        self.jobs.open(Register {
+            dead_topic: Key::queue(queue.clone()).dead_topic().into(),
+            first_offset,
+            // A queue that is made again after its deletion thus begins with other serials.
+            next_delayed: first_offset.saturating_add(self.next_index()),
+            start: self.topics.log_start_offset(&queue),
+            adopts_after: (self.delayed.count_in(&queue) > 0).then(|| "".into()),
+            queue,
+            ..Register::default()
+        });
+    }
+
+    fn follow_job(&mut self, number: u64, offset: u64, event: &JobEvent) {
+        let (slot, date_ms) = (Slot::Offset(offset), self.now().date_ms);
+        match *event {
+            JobEvent::Started {
+                attempt,
+                ref worker,
+                ref address,
+            } => {
+                let name = worker
+                    .as_ref()
+                    .map(|worker| worker.name.as_str())
+                    .or(address.as_deref());
+                let version = worker.as_ref().and_then(|worker| worker.version.as_deref());
+                let [worker, version] = [name, version].map(|text| self.jobs.labels.acquire(text));
+                self.start_run(
+                    number,
+                    slot,
+                    Run {
+                        attempt,
+                        worker,
+                        version,
+                        ..Run::default()
+                    },
+                );
+            }
+            JobEvent::Unsent => {
+                let mut unsent = None;
+                self.jobs
+                    .cards
+                    .edit(number, slot, |card| unsent = card.runs.pop());
+                self.forget_run(unsent);
+            }
+            JobEvent::AttemptEnded(_) if mutant::is_broken(Mutant::RecordMissesFailure) => {}
+            JobEvent::AttemptEnded(outcome) => {
+                _ = self
+                    .jobs
+                    .cards
+                    .edit(number, slot, |card| card.end_run(outcome, date_ms))
+            }
+            JobEvent::Doomed => self.set_end(number, slot, JobState::Cancelled, |_| {}),
+            JobEvent::Dead { letter } => self.set_end(number, slot, JobState::Dead, |card| {
+                card.end_run(AttemptOutcome::WorkerLost, date_ms);
+                card.letter = Some(letter);
+            }),
+            JobEvent::Ended(state) => self.end_job(number, slot, state),
+            JobEvent::Redriven => self.reopen(number, slot),
+            JobEvent::Dropped => {
+                // The group may have been moved back since that letter, and have run the job again.
+                if (self.jobs.cards.get(number, slot)).is_none_or(|card| card.state() == Some(JobState::Dead))
+                {
+                    self.end_job(number, slot, JobState::Cancelled);
+                }
+            }
+            JobEvent::Unparked => self.review_job(number, slot),
+        }
+    }
+
+    /// Changes a card and returns it. A job that is older than its register gets its card now.
+    fn edit_card(&mut self, number: u64, slot: Slot, mut change: impl FnMut(&mut Card)) -> Card {
+        self.jobs
+            .cards
+            .edit(number, slot, &mut change)
+            .unwrap_or_else(|| {
+                let mut card = Card::of_older_job(self.now().date_ms);
+                change(&mut card);
+                self.jobs.cards.insert(number, slot, &card);
+                card
+            })
+    }
+
+    fn start_run(&mut self, number: u64, slot: Slot, run: Run) {
+        let (date_ms, mut oldest) = (self.now().date_ms, None);
+        let card = self.edit_card(number, slot, |card| {
+            card.end_run(AttemptOutcome::WorkerLost, date_ms);
+            // The new attempt may turn out as unsent, so it displaces no other one yet.
+            oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
+            card.runs.push(Run {
+                start_ms: card.since_enqueue(date_ms),
+                ..run
+            });
+        });
+        self.forget_run(oldest);
+        if card.end.is_some() {
+            self.reopen(number, slot);
+        }
+    }
+
+    fn forget_run(&mut self, run: Option<Run>) {
+        if let Some(run) = run {
+            self.jobs.labels.release(run.worker);
+            self.jobs.labels.release(run.version);
+            self.jobs.unused_notes.extend(run.error);
+        }
+    }
+
+    /// Takes back the end of a job that was redriven, or that its group will reach again after a move.
+    fn reopen(&mut self, number: u64, slot: Slot) {
+        let (loses_name, mut end) = (self.is_name_taken(number, slot), None);
+        self.jobs.cards.edit(number, slot, |card| {
+            end = card.end.take();
+            card.claim.take_if(|_| loses_name);
+        });
+        self.jobs.unused_notes.extend(end.as_ref().and_then(End::note));
+    }
+
+    /// Ends a job that no worker has any more, as done, cancelled or lost.
+    fn end_job(&mut self, number: u64, slot: Slot, state: JobState) {
+        let date_ms = self.now().date_ms;
+        let outcome = if state == JobState::Done {
+            AttemptOutcome::Done
+        } else {
+            AttemptOutcome::Stopped
+        };
+        self.set_end(number, slot, state, |card| {
+            card.end_run(outcome, date_ms);
+            card.claim = None;
+        });
+    }
+
+    /// Every end of a job passes here. `change` does what differs between them.
+    fn set_end(&mut self, number: u64, slot: Slot, state: JobState, change: impl Fn(&mut Card)) {
+        let (now, register) = (self.now(), self.jobs.register(number));
+        let (queue, mut name, mut earlier) = (register.queue.clone(), None, None);
+        let key = slot
+            .offset()
+            .filter(|_| state == JobState::Done)
+            .and_then(|offset| {
+                let letter = || self.jobs.cards.get(number, slot)?.letter;
+                self.key_of_job(register, offset, letter)
+                    .map(|key| digest(number, key).0)
+            });
+        let card = self.edit_card(number, slot, |card| {
+            name = card.claimed_name();
+            change(card);
+            if card.state() != Some(state) {
+                let date_ms = card.since_enqueue(now.date_ms);
+                earlier = card.end.replace(End {
+                    state,
+                    clock_ms: now.clock_ms,
+                    date_ms,
+                    key,
+                    ..End::default()
+                });
+            }
+        });
+        self.jobs
+            .unused_notes
+            .extend(earlier.as_ref().and_then(End::note));
+        let times = self.times_of(number, slot, &card);
+        self.jobs
+            .cards
+            .change_times((number, slot.page()), |others| others.and(times));
+        if let Some(name) = name {
+            self.pass_name_on(number, name);
+        }
+        self.job_has_ended(&queue, slot, &card);
+    }
+
+    /// Tells whoever else follows the ends of jobs.
+    fn job_has_ended(&mut self, queue: &Arc<str>, slot: Slot, card: &Card) {
+        if let (Slot::Offset(offset), Some(state)) = (slot, card.state()) {
+            self.schedules.note_state(queue, offset, state.into());
+        }
+        if card.state() == Some(JobState::Done) || !mutant::is_broken(Mutant::WaitMissesEnd) {
+            self.jobs
+                .news
+                .signals
+                .push(Signal::of_end(queue, card.serial(slot)));
+        }
+    }
+}

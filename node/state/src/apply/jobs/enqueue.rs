@@ -1,0 +1,386 @@
+//! Admits new jobs, and gives them their cards.
+//!
+//! A unique name belongs to at most two jobs: one that may run, and a successor. The successor is *held*: it is a delayed message
+//! that is never due, until the first job has ended and left its worker. So the delivery engine knows nothing of unique names.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    job::{HEADER_JOB_NAME, MAX_NAME_BYTES, keep_result_ms},
+    job_op::{JobOutcome, Terms, Unique, serial_at},
+    jobs::JobState,
+    record::{Delay, MAX_ID_BYTES, Origin, Record},
+    rpc::PublishOutcome,
+    work_op::WorkOutcome,
+};
+
+use crate::{
+    State,
+    apply::admission::Claims,
+    command::Command,
+    consumers::Key,
+    delayed::Due,
+    jobs::{Card, Claim, Signal, Slot, digest},
+    mutant::{self, Mutant},
+};
+
+/// What the other jobs of a unique name mean for a new one.
+#[derive(Default)]
+struct Rivals {
+    /// The serial of the job that makes the new one a duplicate.
+    kept: Option<u64>,
+    replaced: Option<(Slot, Card)>,
+    /// Whether a job goes on for whose end the new one must wait.
+    holds: bool,
+}
+
+impl State {
+    /// Returns why an enqueued job is not stored, or `None` if only the limits of any message are left to check.
+    pub(in crate::apply) fn job_refusal(
+        &self,
+        record: &Record,
+        terms: &Terms,
+        claims: &mut Claims<'_>,
+    ) -> Option<PublishOutcome> {
+        let key = Key::queue(record.topic.clone());
+        let Some((number, group)) = self.jobs.number_of(&record.topic).zip(self.consumers.get(&key)) else {
+            return Some(PublishOutcome::NoSuchGroup);
+        };
+        if let Some(outcome) = self.first_answer(number, record, terms) {
+            return Some(outcome);
+        }
+        if terms.priority != 0 && group.definition.by_key() {
+            return Some(PublishOutcome::Job(JobOutcome::PriorityInOrder));
+        }
+        let rivals = self.rivals(number, terms.unique.as_ref()?);
+        if let Some(serial) = rivals.kept {
+            return Some(PublishOutcome::Job(JobOutcome::Kept { serial }));
+        }
+        if let Some((_, card)) = &rivals.replaced
+            && !terms.may_manage
+            && self.jobs.labels.text(card.user) != terms.user.as_deref()
+        {
+            return Some(PublishOutcome::Job(JobOutcome::NotOwner));
+        }
+        let replaced = rivals.replaced.map(|(slot, _)| slot);
+        claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
+        // In a batch, a job may also replace an earlier part.
+        if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
+            claims.cancelled += 1;
+            if !group.can_cancel(claims.cancelled, &key, &self.topics) {
+                return Some(PublishOutcome::Work(WorkOutcome::TooManyCancelled));
+            }
+        }
+        (rivals.holds && record.extras().delay.is_none() && !self.claim_delayed(claims))
+            .then_some(PublishOutcome::TooManyDelayed)
+    }
+
+    /// Returns the outcome of a job whose id the cluster still remembers.
+    fn first_answer(&self, number: u64, record: &Record, terms: &Terms) -> Option<PublishOutcome> {
+        let outcome = match self.repetition(record, self.topics.get(&record.topic)) {
+            Some(PublishOutcome::Duplicate { offset: 0 }) => {
+                let newest = self.newest_with_id(number, &record.id);
+                JobOutcome::Repeated {
+                    serial: newest.map_or(0, |(slot, card)| card.serial(slot)),
+                }
+            }
+            Some(PublishOutcome::Duplicate { offset }) => JobOutcome::Repeated {
+                serial: serial_at(offset),
+            },
+            None if terms.unique.is_some() && record.client_id => {
+                match self
+                    .ids
+                    .window
+                    .known_outcome(&self.to_repeat(record), self.alias_scope(&record.topic))?
+                {
+                    PublishOutcome::Duplicate { offset: serial } => JobOutcome::Kept { serial },
+                    refusal => return Some(refusal),
+                }
+            }
+            other => return other,
+        };
+        Some(PublishOutcome::Job(outcome))
+    }
+
+    /// Returns the jobs that have a unique name. The card of a deleted job may not know of its end yet, so this asks the group.
+    fn claimants(&self, number: u64, name: (u64, u64)) -> impl Iterator<Item = (Slot, Card)> {
+        let is_open = move |slot: &Slot| {
+            slot.offset()
+                .is_none_or(|offset| self.open_job(number, offset, self.clock_ms).is_some())
+        };
+        let slots = self.jobs.cards.claiming(name).filter(is_open);
+        slots.filter_map(move |slot| Some((slot, self.jobs.cards.get(number, slot)?)))
+    }
+
+    fn rivals(&self, number: u64, unique: &Unique) -> Rivals {
+        let mut all: Vec<_> = self.claimants(number, digest(number, &unique.name)).collect();
+        all.sort_by_key(|(_, card)| card.is_held());
+        // A cancelled job that is still at its worker will not do the work, so the new job is no duplicate of it.
+        let newest = all.last().filter(|(_, card)| card.end.is_none());
+        if let Some((slot, card)) = newest.filter(|_| !unique.replaces) {
+            return Rivals {
+                kept: Some(card.serial(*slot)),
+                ..Rivals::default()
+            };
+        }
+        let replaced = all.pop_if(|(_, card)| {
+            let is_overdue = card
+                .claim
+                .and_then(|claim| claim.deadline_ms)
+                .is_some_and(|ms| ms <= self.clock_ms);
+            card.is_held() || (card.runs.is_empty() && card.end.is_none() && !is_overdue)
+        });
+        Rivals {
+            kept: None,
+            replaced,
+            holds: !all.is_empty() && !mutant::is_broken(Mutant::SuccessorNotHeld),
+        }
+    }
+
+    /// Returns whether the job in `slot` is dead, and another job has its unique name by now.
+    pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
+        self.name_of_dead(number, slot)
+            .is_some_and(|name| self.claimants(number, name).next().is_some())
+    }
+
+    pub(super) fn name_of_dead(&self, number: u64, slot: Slot) -> Option<(u64, u64)> {
+        let card = self.jobs.cards.get(number, slot)?;
+        card.claim
+            .filter(|_| card.state() == Some(JobState::Dead))
+            .map(|claim| claim.name)
+    }
+
+    /// Lets the successor of a unique name become due, if no other job has the name any more.
+    pub(super) fn pass_name_on(&mut self, number: u64, name: (u64, u64)) {
+        let claimants: Vec<_> = self.claimants(number, name).collect();
+        if let [(slot, card)] = &claimants[..]
+            && card.is_held()
+            && !mutant::is_broken(Mutant::SuccessorNeverDue)
+        {
+            self.stop_holding(number, *slot);
+        }
+    }
+
+    pub(super) fn stop_holding(&mut self, number: u64, slot: Slot) {
+        let mut due = None;
+        let card = self.jobs.cards.edit(number, slot, |card| {
+            due = card.claim.as_mut().and_then(|claim| claim.held.take())
+        });
+        let queue = &self.jobs.register(number).queue;
+        if let Some((card, due)) = card.zip(due)
+            && self
+                .delayed
+                .get(queue, &card.id)
+                .is_some_and(|waiting| waiting.due == Due::NEVER)
+        {
+            self.delayed.set_due(queue, &card.id, due);
+        }
+    }
+
+    /// Stores a job that admission has let pass. An earlier record of its batch may have made it a duplicate since.
+    pub(in crate::apply) fn enqueue(
+        &mut self,
+        origin: Origin,
+        record: &Record,
+        terms: &Terms,
+    ) -> PublishOutcome {
+        let Some(number) = self.jobs.number_of(&record.topic) else {
+            return PublishOutcome::NoSuchGroup;
+        };
+        if let Some(outcome) = self.first_answer(number, record, terms) {
+            return outcome;
+        }
+        let mut due = record.extras().delay.map(|delay| Due::of(delay, self.clock_ms));
+        let Some(unique) = &terms.unique else {
+            return self.place_job(number, origin, record, due).1;
+        };
+        let Rivals {
+            kept,
+            replaced,
+            holds,
+        } = self.rivals(number, unique);
+        if let Some(serial) = kept {
+            self.ids.remember(
+                &self.to_repeat(record),
+                self.alias_scope(&record.topic),
+                serial,
+                self.clock_ms,
+            );
+            self.jobs
+                .news
+                .signals
+                .push(Signal::of_id(&record.topic, &record.id));
+            return PublishOutcome::Job(JobOutcome::Kept { serial });
+        }
+        let series_ms = replaced
+            .as_ref()
+            .and_then(|(_, card)| card.claim)
+            .map_or(self.clock_ms, |claim| claim.series_ms);
+        let deadline_ms = unique.max_delay_ms.map(|ms| series_ms.saturating_add(ms));
+        if let Some(deadline_ms) =
+            deadline_ms.filter(|ms| due.is_some() && *ms < self.clock_ms.saturating_add(delay_ms(record)))
+        {
+            due = Some(Due::ClockMs(deadline_ms));
+        }
+        let held = holds.then(|| due.replace(Due::NEVER).unwrap_or(Due::ClockMs(self.clock_ms)));
+        if let Some((old, _)) = replaced {
+            self.cancel_job(origin, number, old);
+            self.jobs.cards.edit(number, old, |card| {
+                if let Some(end) = &mut card.end {
+                    end.successor = Some(record.id.clone());
+                }
+            });
+        }
+        let (slot, outcome) = self.place_job(number, origin, record, due);
+        let claim = Claim {
+            name: digest(number, &unique.name),
+            series_ms,
+            deadline_ms,
+            held,
+        };
+        self.jobs.cards.edit(number, slot, |card| {
+            card.claim = card.end.is_none().then_some(claim)
+        });
+        outcome
+    }
+
+    fn place_job(
+        &mut self,
+        number: u64,
+        origin: Origin,
+        record: &Record,
+        due: Option<Due>,
+    ) -> (Slot, PublishOutcome) {
+        let Some(due) = due else {
+            return (
+                Slot::Offset(self.topics.next_offset(&record.topic)),
+                self.store(record),
+            );
+        };
+        let slot = Slot::Delayed(self.jobs.register(number).next_delayed);
+        self.delay(origin, record, due);
+        (
+            slot,
+            PublishOutcome::Job(JobOutcome::Delayed {
+                serial: slot.serial(),
+            }),
+        )
+    }
+
+    /// Gives a message that was just stored its card, if its topic is a queue. A delayed message has no `offset`.
+    pub(in crate::apply) fn record_job(&mut self, record: &Record, offset: Option<u64>) {
+        let Some(number) = self.jobs.number_of(&record.topic) else {
+            return;
+        };
+        let Some(offset) = offset else {
+            let card = self.new_card(record);
+            return self.add_delayed_card(number, &card);
+        };
+        let delayed = record
+            .extras()
+            .releases
+            .and_then(|_| self.delayed_slot(number, &record.id));
+        let moved = delayed.and_then(|slot| Some((slot, self.jobs.cards.remove(number, slot)?)));
+        let mut card = self.new_card(record);
+        if let Some((slot, old)) = moved {
+            // The rest is taken from the message again, because an adopted card has not seen it.
+            (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
+            card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
+            self.jobs.labels.release(old.name);
+            self.jobs.labels.release(old.user);
+        }
+        self.jobs.cards.insert(number, Slot::Offset(offset), &card);
+        // A record that the group's filter skips is no job. If somebody can wait for it, it counts as cancelled.
+        let group = self.consumers.get(&Key::queue(record.topic.clone()));
+        if group.is_some_and(|group| !group.definition.filters.is_empty())
+            && self.open_job(number, offset, self.clock_ms).is_none()
+        {
+            if card.is_enqueued || card.release.is_some() {
+                self.end_job(number, Slot::Offset(offset), JobState::Cancelled);
+            } else {
+                self.jobs.discard(number, Slot::Offset(offset));
+            }
+        }
+    }
+
+    fn new_card(&mut self, record: &Record) -> Card {
+        let terms = record
+            .extras()
+            .terms()
+            .filter(|_| !Command::of(record).is_dead_letter());
+        let name = record
+            .headers
+            .iter()
+            .find(|(header, name)| header == HEADER_JOB_NAME && name.len() <= MAX_NAME_BYTES);
+        self.jobs
+            .news
+            .signals
+            .push(Signal::of_id(&record.topic, &record.id));
+        Card {
+            // The id of a NATS message can be longer, and no request can name such a job.
+            id: if record.id.len() <= MAX_ID_BYTES {
+                record.id.clone()
+            } else {
+                String::new()
+            },
+            enqueued_ms: self.now().date_ms,
+            name: self.jobs.labels.acquire(name.map(|(_, name)| name.as_str())),
+            user: self
+                .jobs
+                .labels
+                .acquire(terms.and_then(|terms| terms.user.as_deref())),
+            is_enqueued: terms.is_some(),
+            keep_result_ms: keep_result_ms(&record.headers).unwrap_or(0),
+            ..Card::default()
+        }
+    }
+
+    fn add_delayed_card(&mut self, number: u64, card: &Card) {
+        let slot = Slot::Delayed(self.jobs.register(number).next_delayed);
+        self.jobs.edit(number, |register| register.next_delayed += 1);
+        self.jobs.cards.insert(number, slot, card);
+    }
+
+    /// Returns the slot of the delayed message with this id.
+    pub(super) fn delayed_slot(&self, number: u64, id: &str) -> Option<Slot> {
+        let mut cards = self.jobs.with_id(number, id);
+        cards
+            .find(|(slot, card)| slot.offset().is_none() && card.end.is_none())
+            .map(|(slot, _)| slot)
+    }
+
+    /// Gives a card to the next delayed message behind the id `after`, if that is older than its register.
+    pub(super) fn adopt_delayed(&mut self, number: u64, after: &str) {
+        let queue = self.jobs.register(number).queue.clone();
+        let next: Option<Arc<str>> = self
+            .delayed
+            .of_topic(&queue, after)
+            .next()
+            .map(|(id, _)| id.into());
+        if let Some(id) = next
+            .as_deref()
+            .filter(|id| self.delayed_slot(number, id).is_none())
+        {
+            self.add_delayed_card(
+                number,
+                &Card {
+                    id: id.to_owned(),
+                    ..Card::of_older_job(self.now().date_ms)
+                },
+            );
+            self.jobs.news.signals.push(Signal::of_id(&queue, id));
+        }
+        self.jobs.edit(number, |register| register.adopts_after = next);
+    }
+}
+
+/// Returns how long after its arrival a message wants to be due.
+fn delay_ms(record: &Record) -> u64 {
+    match record.extras().delay {
+        None => 0,
+        Some(Delay::ForMs(ms)) => ms,
+        Some(Delay::UntilUs(us)) => {
+            u64::try_from(us.saturating_sub(record.corrected_us) / 1_000).unwrap_or(0)
+        }
+    }
+}

@@ -1,0 +1,120 @@
+//! Stores the results and errors of jobs.
+//!
+//! A note follows its answer in the same entry, and is stored only if that answer has taken effect. The answer does not depend on
+//! the note, so a job can always end. The same holds for a *released result*: a message to `results.<queue>`, where the
+//! libraries before version 0.3.0 put and expect it.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    job_op::{JobOutcome, NOTES_TOPIC},
+    jobs::JobState,
+    record::Record,
+    rpc::PublishOutcome,
+    settings::{Retention, TopicPolicy},
+    work_op::{Receipt, WorkOutcome},
+};
+
+use crate::{
+    State,
+    apply::admission::Claims,
+    jobs::{Slot, StoredResult},
+    topic::Topic,
+};
+
+/// The queue and the receipt of an answer that has just taken effect.
+#[derive(Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Answered<'a>(&'a Arc<str>, Receipt);
+
+impl<'a> Answered<'a> {
+    pub(crate) fn of(record: &'a Record, outcome: PublishOutcome) -> Option<Self> {
+        let (receipt, _) = record.extras().work_op.as_ref()?.answer()?;
+        matches!(outcome, PublishOutcome::Work(WorkOutcome::Done(_))).then_some(Self(&record.topic, receipt))
+    }
+}
+
+impl State {
+    /// Applies a note. `answered` describes the record or the finish before it.
+    pub(in crate::apply) fn apply_note(
+        &mut self,
+        record: &Record,
+        answered: Option<Answered<'_>>,
+    ) -> PublishOutcome {
+        let own = record
+            .extras()
+            .note()
+            .filter(|(queue, receipt)| answered == Some(Answered(queue, *receipt)));
+        let stored = own.and_then(|(queue, receipt)| {
+            if *record.topic == *NOTES_TOPIC {
+                self.store_note(self.jobs.number_of(queue)?, Slot::Offset(receipt.offset), record)
+            } else {
+                self.store_released_result(queue, receipt.offset, record)
+            }
+        });
+        stored.unwrap_or(PublishOutcome::Job(JobOutcome::NoteDropped))
+    }
+
+    fn store_note(&mut self, number: u64, slot: Slot, record: &Record) -> Option<PublishOutcome> {
+        let (offset, mut is_used, mut replaced) = (self.topics.next_offset(NOTES_TOPIC), true, None);
+        self.jobs
+            .cards
+            .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
+                (Some(end), _) if end.state == JobState::Done && end.result == StoredResult::None => {
+                    end.result = StoredResult::Note(offset)
+                }
+                (None, Some(run)) => replaced = run.error.replace(offset),
+                _ => is_used = false,
+            })?;
+        self.jobs.unused_notes.extend(replaced);
+        if is_used && offset == 1 {
+            // With this retention each record has a row, so it can be deleted alone.
+            let mut settings = TopicPolicy::DEFAULT;
+            settings.retention = Retention::Done;
+            self.topics
+                .open(&record.topic, self.now(), |topic| topic.configure(settings));
+        }
+        is_used.then(|| self.store(record))
+    }
+
+    /// Stores the result of the job at `offset`, which is done. Returns `None` if the result finds no room.
+    pub(in crate::apply) fn store_released_result(
+        &mut self,
+        queue: &str,
+        offset: u64,
+        record: &Record,
+    ) -> Option<PublishOutcome> {
+        let number = self.jobs.number_of(queue)?;
+        let has_room = self.refusal(record, &mut Claims::of_result()).is_none();
+        let result = if has_room {
+            StoredResult::Released(self.topics.next_offset(&record.topic))
+        } else {
+            StoredResult::NoRoom
+        };
+        self.jobs.cards.edit(number, Slot::Offset(offset), |card| {
+            let is_own = card.id.is_empty() || record.extras().key.as_ref() == Some(&card.id);
+            if let Some(end) = card
+                .end
+                .as_mut()
+                .filter(|end| is_own && end.result == StoredResult::None)
+            {
+                end.result = result;
+            }
+        });
+        // Any settings spare a topic the cluster's retention.
+        if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
+            self.topics.open(&record.topic, self.now(), |topic| {
+                topic.configure(TopicPolicy::DEFAULT)
+            });
+        }
+        has_room.then(|| self.store_as(record, true))
+    }
+
+    /// Deletes the notes that the current entry has made needless.
+    pub(crate) fn delete_unused_notes(&mut self) {
+        if !self.jobs.unused_notes.is_empty() {
+            let offsets = std::mem::take(&mut self.jobs.unused_notes);
+            self.topics
+                .consume(&NOTES_TOPIC.into(), |topic| topic.remove_all(&offsets));
+        }
+    }
+}

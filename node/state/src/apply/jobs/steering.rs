@@ -1,0 +1,199 @@
+//! Retries and cancels jobs by their serials. What that means depends on a job's state, which can change until the request is
+//! applied. So the choice is made here, and not by the node that has received the request.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use wiber_protocol::{
+    job::{JobStatus, Steering},
+    job_op::JobOutcome,
+    jobs::JobState,
+    record::{Origin, Record},
+    rpc::PublishOutcome,
+    work_op::{Letter, WorkAction, WorkOutcome},
+};
+
+use crate::{
+    State,
+    consumers::{Consumer, Key},
+    delayed::Due,
+    jobs::Slot,
+};
+
+impl State {
+    pub(in crate::apply) fn steer_jobs(
+        &mut self,
+        origin: Origin,
+        queue: &Arc<str>,
+        steering: Steering,
+        serials: &[u64],
+    ) -> PublishOutcome {
+        let Some(number) = self.jobs.number_of(queue) else {
+            return PublishOutcome::NoSuchGroup;
+        };
+        let (mut count, mut skipped, mut is_full) = (0, 0, false);
+        for serial in serials {
+            let slot = self.jobs.slot_of(number, *serial);
+            let card = self.jobs.cards.get(number, slot);
+            let status = self
+                .standing(number, slot, card.as_ref(), self.clock_ms)
+                .map(|(status, _)| status);
+            let is_changed = match (steering, status, card) {
+                (Steering::Retry, Some(JobStatus::Dead), _) if self.is_name_taken(number, slot) => {
+                    skipped += 1;
+                    continue;
+                }
+                (_, Some(JobStatus::Dead), card) => self.settle_job(
+                    origin,
+                    number,
+                    slot.number(),
+                    card.and_then(|card| card.letter),
+                    steering,
+                ),
+                (Steering::Retry, Some(JobStatus::Delayed), _) => Some(self.make_due(number, slot)),
+                (Steering::Retry, Some(JobStatus::Retrying), _) => self.ask_group(
+                    origin,
+                    number,
+                    &WorkAction::Run {
+                        offsets: vec![slot.number()],
+                        resumes: false,
+                    },
+                ),
+                (Steering::Cancel, Some(JobStatus::Delayed), Some(card)) => {
+                    Some(self.cancel_delayed(queue, &card.id))
+                }
+                (Steering::Cancel, Some(status), _) if !status.has_ended() => {
+                    self.cancel_job(origin, number, slot)
+                }
+                _ => continue,
+            };
+            count += u32::from(is_changed == Some(true));
+            is_full = is_changed.is_none();
+            if is_full {
+                break;
+            }
+        }
+        PublishOutcome::Job(JobOutcome::Steered {
+            count,
+            skipped,
+            is_full,
+        })
+    }
+
+    /// Applies a request about one job to its group. Returns whether the job has changed, or `None` if the group has no room.
+    fn ask_group(&mut self, origin: Origin, number: u64, action: &WorkAction) -> Option<bool> {
+        let (key, env) = (
+            Key::queue(self.jobs.register(number).queue.clone()),
+            self.now().with(&self.topics),
+        );
+        let (outcome, _) = self
+            .consumers
+            .change_work(origin, &Record::default(), &key, action, env);
+        self.follow_jobs();
+        match outcome {
+            PublishOutcome::Work(WorkOutcome::Done(count)) => Some(count > 0),
+            _ => None,
+        }
+    }
+
+    /// Redrives or drops a dead job. The group lists only its newest dead jobs, so the card's `letter` comes first.
+    fn settle_job(
+        &mut self,
+        origin: Origin,
+        number: u64,
+        offset: u64,
+        letter: Option<u64>,
+        steering: Steering,
+    ) -> Option<bool> {
+        let group = self
+            .consumers
+            .get(&Key::queue(self.jobs.register(number).queue.clone()))?;
+        let (listed, scope) = group.letters_of(&[offset]);
+        let letters = letter.map_or(listed, |dead_offset| vec![Letter { dead_offset, offset }]);
+        self.ask_group(
+            origin,
+            number,
+            &WorkAction::Settle {
+                redrives: steering == Steering::Retry,
+                scope,
+                letters,
+            },
+        )
+    }
+
+    /// Ends the delay of a job. A successor still waits for its predecessor.
+    fn make_due(&mut self, number: u64, slot: Slot) -> bool {
+        let now = Due::ClockMs(self.clock_ms);
+        let card = self.jobs.cards.edit(number, slot, |card| {
+            if let Some(claim) = &mut card.claim {
+                claim.held = claim.held.and(Some(now));
+            }
+        });
+        card.is_some_and(|card| {
+            card.is_held()
+                || self
+                    .delayed
+                    .set_due(&self.jobs.register(number).queue, &card.id, now)
+        })
+    }
+
+    /// Cancels an open job. The result is that of [`Self::ask_group`].
+    pub(super) fn cancel_job(&mut self, origin: Origin, number: u64, slot: Slot) -> Option<bool> {
+        let queue = self.jobs.register(number).queue.clone();
+        let Some(offset) = slot.offset() else {
+            return Some(self.remove_delayed(&queue, &self.jobs.cards.get(number, slot)?.id));
+        };
+        let is_changed = self.ask_group(
+            origin,
+            number,
+            &WorkAction::Cancel {
+                offsets: vec![offset],
+            },
+        );
+        // The group must remember each cancelled job that is stored ahead of it, and that list has a limit.
+        if self
+            .consumers
+            .get(&Key::queue(queue.clone()))
+            .is_some_and(Consumer::has_many_cancelled)
+        {
+            self.retire_ended();
+            self.remove_ended(&queue, Some(offset));
+        }
+        is_changed
+    }
+
+    /// Deletes a delayed message, and cancels its job. Returns whether there was such a message.
+    pub(in crate::apply) fn remove_delayed(&mut self, topic: &Arc<str>, id: &str) -> bool {
+        if let Some(number) = self.jobs.number_of(topic)
+            && let Some(slot) = self.delayed_slot(number, id)
+        {
+            self.end_job(number, slot, JobState::Cancelled);
+        }
+        self.delayed.remove(&(topic.clone(), id.into()))
+    }
+
+    /// Returns a redrive without the dead jobs whose unique names are taken, or `None` for any other action.
+    pub(in crate::apply) fn without_taken_names(&self, key: &Key, action: &WorkAction) -> Option<WorkAction> {
+        let WorkAction::Settle {
+            redrives: true,
+            scope,
+            letters,
+        } = action
+        else {
+            return None;
+        };
+        let (number, mut names) = (
+            self.jobs.number_of(&key.topic).filter(|_| key.is_queue())?,
+            BTreeSet::new(),
+        );
+        let is_free = |letter: &Letter| {
+            let slot = Slot::Offset(letter.offset);
+            self.name_of_dead(number, slot)
+                .is_none_or(|name| !self.is_name_taken(number, slot) && names.insert(name))
+        };
+        Some(WorkAction::Settle {
+            redrives: true,
+            scope: *scope,
+            letters: letters.iter().copied().filter(is_free).collect(),
+        })
+    }
+}

@@ -1,0 +1,376 @@
+//! Removes ended jobs, and makes the cards follow what no group reports: deleted records, and moves of the group.
+//!
+//! Both happen in *visits* to a page of cards, and an entry makes only a few visits. Readers do not wait for them, because they
+//! derive the same state from the group and the topic (`read/jobs.rs`).
+//!
+//! An ended job's data goes after `keep_done`. Its card and its notes go when the data has gone and `keep_result` is over.
+//! Beyond `max_ended_jobs` and on a nearly full disk, the jobs that ended first go early. So ended jobs never cause a refusal.
+
+use std::sync::Arc;
+
+use wiber_protocol::jobs::JobState;
+
+use crate::{
+    State,
+    jobs::{Card, PageKey, Slot, Times, digest},
+    sweeps::work_per_entry,
+    topic::{Keys, Purge, Work},
+};
+
+/// Jobs are removed at multiples of this time, so that they share log entries.
+const ROUNDING_MS: u64 = 1_000;
+/// The shortest pause before the next look at a job whose data another group still needs.
+const SHORTEST_PAUSE_MS: u64 = 60_000;
+/// Even a full disk keeps an ended job this long, so that whoever waits for it gets the result.
+const GRACE_MS: u64 = 10_000;
+
+/// Why a page is visited.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Visit {
+    Due,
+    /// The jobs that ended up to this time may go early.
+    Early(u64),
+    /// Records were deleted, or the group or the settings have changed.
+    Review,
+    /// Like `Review`, and nothing may stay of deleted jobs.
+    Erasure,
+}
+
+impl State {
+    /// Does one entry's work. That grows with the entry's number of records, so that the limit holds at any rate.
+    pub(in crate::apply) fn tend_jobs(&mut self, records: usize) {
+        let mut work = Work(work_per_entry().0 + 4 * Work::REMOVAL * records as u64);
+        while work.0 > 0 {
+            work.spend(Work::REMOVAL);
+            if self.first_end_ms().is_some_and(|ms| self.goes_early(ms)) {
+                self.remove_oldest(&mut work);
+            } else if let Some(number) = self.jobs.first_busy() {
+                self.tend_register(number, &mut work);
+            } else if let Some((_, key)) = self.jobs.cards.next_due().filter(|(ms, _)| *ms <= self.clock_ms) {
+                self.visit(key, Visit::Due, &mut work);
+            } else {
+                return;
+            }
+        }
+    }
+
+    /// Returns the time of the replicated clock at which [`Self::tend_jobs`] has work.
+    pub(crate) fn jobs_due_ms(&self) -> Option<u64> {
+        let is_urgent =
+            self.jobs.first_busy().is_some() || self.first_end_ms().is_some_and(|ms| self.goes_early(ms));
+        is_urgent
+            .then_some(0)
+            .or(self.jobs.cards.next_due().map(|(ms, _)| ms))
+    }
+
+    /// Returns when the oldest ended job or released result has ended.
+    fn first_end_ms(&self) -> Option<u64> {
+        let of_cards = self.jobs.cards.by_finish().next().map(|(ms, _)| ms);
+        of_cards
+            .into_iter()
+            .chain(self.topics.oldest_result().map(|(ms, _)| ms))
+            .min()
+    }
+
+    fn goes_early(&self, ended_ms: u64) -> bool {
+        ended_ms < self.jobs.hurry_ms || self.ended_jobs() > self.max_ended_jobs()
+    }
+
+    /// Returns whether `Upkeep::FreeDone` would remove an ended job, once the replicated clock has reached `clock_ms`.
+    pub fn can_free_jobs(&self, clock_ms: u64) -> bool {
+        self.first_end_ms()
+            .is_some_and(|ms| ms >= self.jobs.hurry_ms && ms + GRACE_MS <= clock_ms)
+    }
+
+    /// Lets the older half of the ended jobs go, by their ages. The leader repeats this while a disk stays nearly full.
+    pub(crate) fn hurry_jobs(&mut self) {
+        if let Some(first_ms) = self.first_end_ms().filter(|_| self.can_free_jobs(self.clock_ms)) {
+            self.jobs.hurry_ms = first_ms.midpoint(self.clock_ms).min(self.clock_ms - GRACE_MS) + 1;
+        }
+    }
+
+    fn remove_oldest(&mut self, work: &mut Work) {
+        let [first, second] = [0, 1].map(|at| self.jobs.cards.by_finish().nth(at));
+        let result = self.topics.oldest_result().map(|(ms, name)| (ms, name.clone()));
+        match (first, result) {
+            (_, Some((ms, name))) if first.is_none_or(|(first_ms, _)| ms < first_ms) => {
+                self.topics.remove_oldest_result(&name)
+            }
+            (Some((_, key)), result) => {
+                let others = second
+                    .map(|(ms, _)| ms)
+                    .into_iter()
+                    .chain(result.map(|(ms, _)| ms));
+                self.visit(key, Visit::Early(others.min().unwrap_or(u64::MAX)), work);
+            }
+            (None, _) => {}
+        }
+    }
+
+    /// Does the next step of a register's work.
+    fn tend_register(&mut self, number: u64, work: &mut Work) {
+        let register = self.jobs.register(number);
+        if let Some(after) = register.adopts_after.clone() {
+            self.adopt_delayed(number, &after);
+        } else if let Some((first, end)) = register.unreviewed {
+            let next = self
+                .jobs
+                .cards
+                .page_from((number, first.page()))
+                .filter(|key| *key < (number, end));
+            if let Some(key) = next {
+                self.visit(key, Visit::Review, work);
+            }
+            self.jobs.edit(number, |register| {
+                register.unreviewed = next.map(|(_, slot)| (slot.next_page(), end))
+            });
+        } else {
+            match self
+                .jobs
+                .cards
+                .first_of_letters(number, 0..self.topics.log_start_offset(&register.dead_topic))
+            {
+                Some(slot) => self.review_job(number, slot),
+                None => self
+                    .jobs
+                    .edit(number, |register| register.has_lost_letters = false),
+            }
+        }
+    }
+
+    /// Makes later entries compare all cards of a queue with its group and its settings.
+    pub(in crate::apply) fn review_jobs(&mut self, queue: &str) {
+        if let Some(number) = self.jobs.number_of(queue) {
+            self.jobs.edit(number, |register| register.review(0..u64::MAX));
+            self.jobs.news.concerns_all = true;
+        }
+    }
+
+    /// Follows the deletion of a topic's records: those at `offsets`, and all below its start.
+    pub(crate) fn follow_deleted_jobs(&mut self, name: &str, offsets: &[u64]) {
+        self.follow_jobs();
+        let start = self.topics.log_start_offset(name);
+        if let Some(number) = self.jobs.number_of(name) {
+            let register = self.jobs.register(number);
+            let old_start = Some(register.start).filter(|old| *old < start);
+            self.jobs.news.concerns_all |= offsets
+                .iter()
+                .chain(&old_start)
+                .any(|offset| *offset < register.first_offset);
+            if let Some(old_start) = old_start {
+                self.jobs.edit(number, |register| {
+                    register.review(old_start..start);
+                    register.start = start;
+                });
+            }
+            for offset in offsets {
+                self.review_job(number, Slot::Offset(*offset));
+            }
+        }
+        if let Some(number) = self.jobs.owner_of_letters(name) {
+            if self.jobs.cards.first_of_letters(number, 0..start).is_some() {
+                self.jobs
+                    .edit(number, |register| register.has_lost_letters = true);
+            }
+            for letter in offsets {
+                if let Some(slot) = self.jobs.cards.first_of_letters(number, *letter..letter + 1) {
+                    self.review_job(number, slot);
+                }
+            }
+        }
+    }
+
+    /// Follows the cluster's retention, which does not name the topics that it has changed.
+    pub(crate) fn follow_retention_of_jobs(&mut self) {
+        for number in self.jobs.open_numbers() {
+            let register = self.jobs.register(number);
+            for name in [register.queue.clone(), register.dead_topic.clone()] {
+                self.follow_deleted_jobs(&name, &[]);
+            }
+        }
+    }
+
+    /// Removes the done jobs that a purge selects, also those whose data has gone. Returns false if `work` is used up first.
+    pub(in crate::apply) fn purge_done_jobs(&mut self, queue: &str, purge: &Purge, work: &mut Work) -> bool {
+        let Some(number) = self.jobs.number_of(queue).filter(|_| purge.keep == 0) else {
+            return true;
+        };
+        let key = match &purge.keys {
+            Keys::One(key) => key.as_str(),
+            Keys::Matching(pattern) => pattern.as_str(),
+            Keys::All => {
+                self.jobs.edit(number, |register| {
+                    register.purged = (register.purged.0.max(purge.before), self.clock_ms);
+                    register.review(0..purge.before);
+                });
+                return true;
+            }
+        };
+        let key = digest(number, key).0;
+        while let Some(offset) = self.jobs.cards.first_of_key(key, purge.before) {
+            if !work.take(Work::REMOVAL) {
+                return false;
+            }
+            self.jobs.discard(number, Slot::Offset(offset));
+        }
+        true
+    }
+
+    /// Goes on with an erasure for a few milliseconds.
+    pub(crate) fn erase_jobs_on(&mut self) {
+        let mut work = work_per_entry();
+        while work.0 > 0
+            && let Some(key) = self
+                .jobs
+                .erasing
+                .take()
+                .and_then(|next| self.jobs.cards.page_from(next))
+        {
+            self.visit(key, Visit::Erasure, &mut work);
+            self.jobs.erasing = Some((key.0, key.1.next_page()));
+        }
+    }
+
+    fn visit(&mut self, key: PageKey, visit: Visit, work: &mut Work) {
+        let mut cards = self.jobs.cards.of_page(key);
+        cards.sort_by_key(|(_, card)| card.finished_ms());
+        let mut times = Times::default();
+        for (slot, card) in cards {
+            work.spend(2 * Work::REMOVAL);
+            times = times.and(self.visit_card(key.0, slot, card, visit).unwrap_or_default());
+        }
+        self.jobs.cards.change_times(key, |_| times);
+    }
+
+    pub(super) fn review_job(&mut self, number: u64, slot: Slot) {
+        let card = self.jobs.cards.get(number, slot);
+        if let Some(times) = card.and_then(|card| self.visit_card(number, slot, card, Visit::Review)) {
+            self.jobs
+                .cards
+                .change_times((number, slot.page()), |others| others.and(times));
+        }
+    }
+
+    /// Returns the times of the card, unless it is open or has gone.
+    fn visit_card(&mut self, number: u64, slot: Slot, mut card: Card, visit: Visit) -> Option<Times> {
+        let register = self.jobs.register(number);
+        if register.is_closed || register.has_purged(slot, &card) {
+            if card.is_held() {
+                self.stop_holding(number, slot);
+            }
+            self.jobs.discard(number, slot);
+            return None;
+        }
+        // A job that a moved group will run again must keep its card.
+        if matches!(visit, Visit::Review | Visit::Erasure) || register.unreviewed.is_some() {
+            self.correct(number, slot, &card);
+            card = self.jobs.cards.get(number, slot)?;
+        }
+        let (ended_ms, finished_ms) = (card.end.as_ref()?.clock_ms, card.finished_ms());
+        let is_early = matches!(visit, Visit::Early(until_ms) if finished_ms.is_some() && ended_ms <= until_ms && self.goes_early(ended_ms));
+        if is_early
+            || self
+                .keep_done_ms(number)
+                .is_some_and(|ms| ended_ms + ms <= self.clock_ms)
+        {
+            let register = self.jobs.register(number);
+            let (queue, dead_topic) = (register.queue.clone(), register.dead_topic.clone());
+            self.remove_ended(&queue, slot.offset());
+            self.remove_ended(&dead_topic, card.letter);
+        }
+        let is_erased = visit == Visit::Erasure && card.state() != Some(JobState::Done);
+        let is_over = card
+            .expiry_ms()
+            .is_some_and(|ms| is_erased || ms <= self.clock_ms);
+        if is_early {
+            self.note_early(number, ended_ms);
+        }
+        if is_early || (is_over && !self.has_data(number, slot, &card)) {
+            self.jobs.discard(number, slot);
+            return None;
+        }
+        Some(self.times_of(number, slot, &card))
+    }
+
+    /// Gives a card the state that its group and its topic imply. Errors may quote a job's data, so they go if that is deleted.
+    fn correct(&mut self, number: u64, slot: Slot, card: &Card) {
+        let Some(offset) = slot.offset() else { return };
+        let status = self.standing(number, slot, Some(card), self.clock_ms);
+        match status.map(|(status, open)| (status.state().filter(|_| status.has_ended()), open.is_some())) {
+            Some((None, _)) if card.end.is_some() => self.reopen(number, slot),
+            Some((Some(state), false)) if card.state() != Some(state) || card.claimed_name().is_some() => {
+                self.end_job(number, slot, state)
+            }
+            _ => {}
+        }
+        let has_lost_letter = card
+            .letter
+            .is_some_and(|letter| !self.is_stored(&self.jobs.register(number).dead_topic, letter));
+        let loses_errors = card.runs.iter().any(|run| run.error.is_some())
+            && !self.has_data(number, Slot::Offset(offset), card);
+        if has_lost_letter || loses_errors {
+            self.jobs.cards.edit(number, slot, |card| {
+                card.letter.take_if(|_| has_lost_letter);
+                self.jobs.unused_notes.extend(
+                    card.runs
+                        .iter_mut()
+                        .filter_map(|run| run.error.take_if(|_| loses_errors)),
+                );
+            });
+        }
+    }
+
+    /// Notes that a job of this register goes before its time.
+    pub(in crate::apply) fn note_early(&mut self, number: u64, ended_ms: u64) {
+        let early = Some((self.clock_ms, self.clock_ms - ended_ms));
+        if self.jobs.register(number).early != early {
+            self.jobs.edit(number, |register| register.early = early);
+        }
+    }
+
+    /// Returns `None` if the topic does not delete done jobs.
+    fn keep_done_ms(&self, number: u64) -> Option<u64> {
+        let topic = self.topics.get(&self.jobs.register(number).queue)?;
+        topic.deletes_done().then_some(topic.bounds().keep_done_ms)
+    }
+
+    /// Returns when a card needs its next visit. That is always in the future.
+    pub(super) fn times_of(&self, number: u64, slot: Slot, card: &Card) -> Times {
+        let Some(ended_ms) = card.end.as_ref().map(|end| end.clock_ms) else {
+            return Times::default();
+        };
+        let is_later = |ms: &u64| *ms > self.clock_ms;
+        let of_data = slot
+            .offset()
+            .and(self.keep_done_ms(number))
+            .map(|ms| ended_ms + ms);
+        let next_ms = of_data.into_iter().chain(card.expiry_ms()).filter(is_later).min();
+        // Nothing tells the card when the last of the other groups has deleted its data.
+        let again_ms = || {
+            let is_temporary = card.finished_ms().is_some()
+                && (self.deletes_consumed(&self.jobs.register(number).queue)
+                    || !self.has_data(number, slot, card));
+            is_temporary.then(|| self.clock_ms + SHORTEST_PAUSE_MS.max((self.clock_ms - ended_ms) / 2))
+        };
+        Times {
+            finished_ms: card.finished_ms(),
+            due_ms: next_ms
+                .or_else(again_ms)
+                .and_then(|ms| ms.checked_next_multiple_of(ROUNDING_MS)),
+        }
+    }
+
+    /// Returns the register of the job whose data or dead letter is at `offset` of a topic, and the replicated clock at its end.
+    pub(in crate::apply) fn end_of_record(&self, name: &Arc<str>, offset: u64) -> Option<(u64, u64)> {
+        let (number, slot) = if let Some(number) = self.jobs.number_of(name) {
+            (number, Slot::Offset(offset))
+        } else {
+            let number = self.jobs.owner_of_letters(name)?;
+            (
+                number,
+                self.jobs.cards.first_of_letters(number, offset..offset + 1)?,
+            )
+        };
+        Some((number, self.jobs.cards.get(number, slot)?.end?.clock_ms))
+    }
+}

@@ -1,0 +1,79 @@
+//! What the group of a queue tells the records of its jobs (`crate::jobs`). Those are no part of the consumer, because there can be
+//! millions of them, and a consumer is saved whole.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    job::{AttemptOutcome, WorkerInfo},
+    jobs::JobState,
+};
+
+use super::holders::Holders;
+use crate::consumers::{
+    job::{Fate, Pending},
+    transition::Transition,
+};
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum Report {
+    /// The group is new, or the log has got format 5.
+    Opened,
+    Closed,
+    /// The group was moved or has another filter, so any job may have another state.
+    Moved,
+    /// Something has happened to the job at this offset.
+    Job(u64, JobEvent),
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum JobEvent {
+    /// `address` stands in for a worker without a name, and is `None` for a pull.
+    Started {
+        attempt: u64,
+        worker: Option<Arc<WorkerInfo>>,
+        address: Option<Arc<str>>,
+    },
+    /// The last attempt has reached no worker.
+    Unsent,
+    AttemptEnded(AttemptOutcome),
+    /// The job is cancelled, and a worker still has it.
+    Doomed,
+    Dead {
+        letter: u64,
+    },
+    /// The job is done, cancelled or lost.
+    Ended(JobState),
+    Redriven,
+    Dropped,
+    /// The dead job is no longer pending, so it ends if its letter has gone.
+    Unparked,
+}
+
+impl JobEvent {
+    /// Returns what a transition of `job` means for its record. `job` is `None` before the first delivery.
+    pub(crate) fn of(transition: Transition<'_>, job: Option<&Pending>, holders: &Holders) -> Option<Self> {
+        Some(match transition {
+            Transition::Delivered { holder, .. } => {
+                let holder = holders.get(holder)?;
+                Self::Started {
+                    attempt: job.map_or(0, |job| job.attempts) + 1,
+                    worker: holder.worker.clone(),
+                    address: holder.address.as_ref().or(holder.node.as_ref()).cloned(),
+                }
+            }
+            Transition::Unsent => Self::Unsent,
+            Transition::Nacked { .. } => Self::AttemptEnded(AttemptOutcome::Failed),
+            Transition::Rejected { .. } => Self::AttemptEnded(AttemptOutcome::Rejected),
+            Transition::Deferred { .. } => Self::AttemptEnded(AttemptOutcome::Deferred),
+            Transition::TimedOut { .. } => Self::AttemptEnded(AttemptOutcome::TimedOut),
+            Transition::Crashed { .. } | Transition::Overdue => {
+                Self::AttemptEnded(AttemptOutcome::WorkerLost)
+            }
+            Transition::Doomed(Fate::Cancelled) => Self::Doomed,
+            Transition::Dead { letter, .. } => Self::Dead { letter },
+            Transition::Unparked => Self::Unparked,
+            // The other ends come from the ledger, which also knows the jobs that were never pending.
+            _ => return None,
+        })
+    }
+}

@@ -1,0 +1,278 @@
+//! The records of single jobs, from log format 5 on.
+//!
+//! The delivery engine knows a job only by its offset, and forgets it at its end. Users ask by id, and long after the end. So each
+//! job of a queue has a [`Card`] from its enqueue on: its id, its attempts and its end. The large texts stay in the log. The data is
+//! the job's message, and results and errors are *notes* in a hidden topic, so cleaning, backups and erasing need nothing new.
+//!
+//! This part only stores the cards and finds them. The rules are in `apply/jobs.rs`, and the answers in `read/jobs.rs`.
+
+mod card;
+mod cards;
+mod finder;
+mod labels;
+mod page;
+mod register;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    hash::{DefaultHasher, Hash, Hasher},
+    sync::Arc,
+};
+
+use wiber_protocol::{codec::Compact, jobs::QUEUE_GROUP, wire};
+
+pub use self::card::StoredResult;
+pub(crate) use self::{
+    card::{Card, Claim, End, Run, Slot, digest},
+    cards::{Cards, PageKey},
+    labels::Labels,
+    page::{Page, Times},
+    register::Register,
+};
+use crate::{
+    consumers::dead_letter_topic,
+    invariant::{Checked, Invariant},
+    journal::{Changes, Journaled},
+};
+
+#[derive(Clone, Debug, Default)]
+pub struct Jobs {
+    /// By a number that tells a queue from a deleted one of its name, whose cards are still being removed.
+    registers: Journaled<u64, Register>,
+    /// The numbers of the open registers, by their queues and by their dead-letter topics.
+    by_queue: BTreeMap<Arc<str>, u64>,
+    by_dead_topic: BTreeMap<Arc<str>, u64>,
+    /// The registers that have work left for later entries.
+    busy: BTreeSet<u64>,
+    pub(crate) cards: Cards,
+    pub(crate) labels: Labels,
+    /// A disk was nearly full, so the jobs that ended before this time of the replicated clock go early.
+    pub(crate) hurry_ms: u64,
+    /// The notes that no card needs any more. The current entry deletes them.
+    pub(crate) unused_notes: Vec<u64>,
+    /// The next page to erase in the current entry, see [`crate::State::begin`].
+    pub(crate) erasing: Option<PageKey>,
+    pub news: JobNews,
+}
+
+/// What the last entry has done that waits must look at.
+#[derive(Clone, Debug, Default)]
+pub struct JobNews {
+    pub signals: Vec<Signal>,
+    /// Whether jobs may have ended without a signal, because their queue is deleted or they have no cards.
+    pub concerns_all: bool,
+}
+
+/// The hash of an event that a wait sleeps for. A collision only makes the wait look once more.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Signal(u64);
+
+impl Signal {
+    /// A job has got this id.
+    pub fn of_id(queue: &str, id: &str) -> Self {
+        Self::of((queue, id))
+    }
+
+    /// The job with this serial has ended.
+    pub fn of_end(queue: &str, serial: u64) -> Self {
+        Self::of((queue, serial))
+    }
+
+    fn of(event: impl Hash) -> Self {
+        let mut hasher = DefaultHasher::new();
+        event.hash(&mut hasher);
+        Self(hasher.finish())
+    }
+}
+
+/// The changes of one index segment.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct JobChanges {
+    registers: Changes<u64, Register>,
+    pages: Changes<PageKey, Arc<Page>>,
+    labels: Changes<u64, Arc<str>>,
+    hurry_ms: u64,
+}
+
+wire! { Compact: struct JobChanges { registers, pages, labels, hurry_ms } }
+
+impl JobChanges {
+    pub(crate) fn size_bytes(&self) -> usize {
+        let pages = self.pages.iter().filter_map(|(_, page)| page.as_deref());
+        size_of_val(&*self.pages) + pages.map(Page::size_bytes).sum::<usize>()
+    }
+}
+
+/// The sum of several [`JobChanges`]. It has no indexes.
+#[derive(Default)]
+pub(crate) struct SavedJobs {
+    registers: Journaled<u64, Register>,
+    pages: Journaled<PageKey, Arc<Page>>,
+    labels: Journaled<u64, Arc<str>>,
+    hurry_ms: u64,
+}
+
+impl SavedJobs {
+    pub(crate) fn add(&mut self, changes: JobChanges) {
+        self.registers.replay(changes.registers);
+        self.pages.replay(changes.pages);
+        self.labels.replay(changes.labels);
+        self.hurry_ms = changes.hurry_ms;
+    }
+
+    pub(crate) fn whole(&self) -> JobChanges {
+        JobChanges {
+            registers: self.registers.whole(),
+            pages: self.pages.whole(),
+            labels: self.labels.whole(),
+            hurry_ms: self.hurry_ms,
+        }
+    }
+}
+
+impl Jobs {
+    pub(crate) fn new(saved: SavedJobs) -> Self {
+        let mut labels = Labels::new(saved.labels);
+        let cards = Cards::new(saved.pages, |card| {
+            card.labels().for_each(|label| labels.count_use(label))
+        });
+        let mut jobs = Self {
+            cards,
+            labels,
+            hurry_ms: saved.hurry_ms,
+            ..Self::default()
+        };
+        for (number, register) in saved.registers.iter() {
+            jobs.list(*number, register);
+        }
+        Self {
+            registers: saved.registers,
+            ..jobs
+        }
+    }
+
+    /// Returns whether the topic is a queue whose jobs have records.
+    pub fn has_queue(&self, queue: &str) -> bool {
+        self.by_queue.contains_key(queue)
+    }
+
+    pub(crate) fn number_of(&self, queue: &str) -> Option<u64> {
+        self.by_queue.get(queue).copied()
+    }
+
+    pub(crate) fn owner_of_letters(&self, dead_topic: &str) -> Option<u64> {
+        self.by_dead_topic.get(dead_topic).copied()
+    }
+
+    pub(crate) fn open_numbers(&self) -> Vec<u64> {
+        self.by_queue.values().copied().collect()
+    }
+
+    pub(crate) fn first_busy(&self) -> Option<u64> {
+        self.busy.first().copied()
+    }
+
+    pub(crate) fn register(&self, number: u64) -> &Register {
+        &self.registers[&number]
+    }
+
+    pub(crate) fn open(&mut self, register: Register) {
+        let number = self.registers.last_key_value().map_or(0, |(last, _)| last + 1);
+        self.list(number, &register);
+        self.registers.insert(number, register);
+    }
+
+    /// Hides the cards of a deleted queue at once. Later entries remove them.
+    pub(crate) fn close(&mut self, queue: &str) {
+        if let Some(number) = self.by_queue.remove(queue) {
+            self.by_dead_topic.remove(&*dead_letter_topic(queue, QUEUE_GROUP));
+            self.edit(number, Register::close);
+            self.news.concerns_all = true;
+        }
+    }
+
+    /// Changes a register. A closed one goes when it has no work left.
+    pub(crate) fn edit(&mut self, number: u64, change: impl FnOnce(&mut Register)) {
+        self.registers.edit(&number, change);
+        if self.register(number).is_busy() {
+            self.busy.insert(number);
+        } else if self.busy.remove(&number) && self.register(number).is_closed {
+            self.registers.remove(&number);
+        }
+    }
+
+    fn list(&mut self, number: u64, register: &Register) {
+        if !register.is_closed {
+            self.by_queue.insert(register.queue.clone(), number);
+            self.by_dead_topic.insert(register.dead_topic.clone(), number);
+        }
+        self.busy.extend(register.is_busy().then_some(number));
+    }
+
+    /// Returns the cards with this id.
+    pub(crate) fn with_id(&self, number: u64, id: &str) -> impl Iterator<Item = (Slot, Card)> {
+        self.cards.with_id(number, self.register(number).first_offset, id)
+    }
+
+    /// Returns where the card of a serial is, or would be.
+    pub(crate) fn slot_of(&self, number: u64, serial: u64) -> Slot {
+        self.cards
+            .slot_of(number, self.register(number).first_offset, serial)
+    }
+
+    /// Removes a card, with its notes and its uses of labels.
+    pub(crate) fn discard(&mut self, number: u64, slot: Slot) {
+        if let Some(card) = self.cards.remove(number, slot) {
+            card.labels().for_each(|label| self.labels.release(label));
+            self.unused_notes.extend(card.notes());
+        }
+    }
+
+    /// Returns a generous estimate of this part's size in a snapshot.
+    pub(crate) fn encoded_bytes(&self) -> u64 {
+        (self.cards.bytes() + self.labels.bytes() + 128 * self.registers.len()) as u64
+    }
+
+    /// Returns this part's share of [`crate::State::is_segment_full`].
+    pub(crate) fn sealing_cost(&self) -> usize {
+        2 * (self.cards.pages.changed() + self.registers.changed() + self.labels.texts.changed())
+    }
+
+    pub(crate) fn take_changes(&mut self) -> JobChanges {
+        JobChanges {
+            registers: self.registers.take_changes(),
+            pages: self.cards.pages.take_changes(),
+            labels: self.labels.texts.take_changes(),
+            hurry_ms: self.hurry_ms,
+        }
+    }
+
+    pub(crate) fn saved(&self) -> SavedJobs {
+        SavedJobs {
+            registers: self.registers.clone(),
+            pages: self.cards.pages.clone(),
+            labels: self.labels.texts.clone(),
+            hurry_ms: self.hurry_ms,
+        }
+    }
+
+    /// `notes` are the offsets that the hidden topic has.
+    pub(crate) fn check(&self, notes: impl Iterator<Item = u64>) -> Checked {
+        let (rebuilt, mut needed) = (Self::new(self.saved()), Vec::new());
+        let mut is_found = true;
+        for (&(number, first), page) in self.cards.pages.iter() {
+            for (slot, card) in page.cards(first) {
+                is_found &= self.registers.contains_key(&number)
+                    && self.slot_of(number, card.serial(slot)) == slot
+                    && (card.id.is_empty() || self.with_id(number, &card.id).any(|(found, _)| found == slot));
+                needed.extend(card.notes());
+            }
+        }
+        needed.sort_unstable();
+        let [own, other] = [self, &rebuilt].map(|of| (&of.by_queue, &of.by_dead_topic, &of.busy, &of.labels));
+        Invariant::Cards.require(
+            is_found && own == other && self.cards.has_indexes_of(&rebuilt.cards) && notes.eq(needed),
+            &[],
+        )
+    }
+}

@@ -1,0 +1,234 @@
+//! What the state keeps of one job. Whether an open job waits, runs or retries is not here, because its group knows that.
+
+use wiber_protocol::{
+    codec::Compact,
+    job::{AttemptOutcome, DEFAULT_KEEP_RESULT_MS},
+    job_op::serial_at,
+    jobs::JobState,
+    wire,
+};
+
+use super::labels::Label;
+use crate::delayed::Due;
+
+/// An ended job's id, state and result stay at least this long.
+const SHORTEST_KEEP_MS: u64 = 60_000;
+
+/// The place of a card within its queue. The card of a delayed job moves to the job's offset when that is known.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Slot {
+    Offset(u64),
+    Delayed(u64),
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Card {
+    /// Empty for a job that is older than its register.
+    pub id: String,
+    /// In cluster time. The card's other dates count from this one, which keeps them short.
+    pub enqueued_ms: u64,
+    pub name: Label,
+    pub user: Label,
+    /// Whether the job came by `ENQUEUE`. Other producers expect its result in `results.<queue>`.
+    pub is_enqueued: bool,
+    /// 0 if the job has not asked for its result.
+    pub keep_result_ms: u64,
+    pub runs: Vec<Run>,
+    pub end: Option<End>,
+    /// For a job that was delayed: its number from then, and when it got its offset.
+    pub release: Option<(u64, u64)>,
+    pub claim: Option<Claim>,
+    /// The offset of the job's newest dead letter.
+    pub letter: Option<u64>,
+}
+
+/// One attempt.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Run {
+    pub attempt: u64,
+    pub worker: Label,
+    pub version: Label,
+    pub start_ms: u64,
+    /// The outcome and the duration.
+    pub end: Option<(AttemptOutcome, u64)>,
+    /// The offset of the note with its error.
+    pub error: Option<u64>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct End {
+    pub state: JobState,
+    /// The replicated clock, by which the job is deleted.
+    pub clock_ms: u64,
+    pub date_ms: u64,
+    pub result: StoredResult,
+    /// The digest of a done job's key. A purge of the key finds the result by it, also after the data has gone.
+    pub key: Option<u64>,
+    /// The id of the job that has replaced this one.
+    pub successor: Option<String>,
+}
+
+/// Where the result of a job is.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum StoredResult {
+    #[default]
+    None,
+    /// At this offset of the hidden topic.
+    Note(u64),
+    /// At this offset of `results.<queue>`, unless it has expired there.
+    Released(u64),
+    /// That topic had no room for it.
+    NoRoom,
+}
+
+/// A job's claim to a unique name. It ends with the job, so there is no lock that could be left behind.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Claim {
+    /// The digest of the name.
+    pub name: (u64, u64),
+    /// When the first job of a series of replacements was enqueued, by the replicated clock.
+    pub series_ms: u64,
+    /// From this time on, the job counts as started.
+    pub deadline_ms: Option<u64>,
+    /// Set while the job waits for the end of its predecessor: when it would be due otherwise.
+    pub held: Option<Due>,
+}
+
+wire! { Compact:
+    enum Slot { 0 => Offset(offset), 1 => Delayed(number) }
+    struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter }
+    struct Run { attempt, worker, version, start_ms, end, error }
+    struct End { state, clock_ms, date_ms, result, key, successor }
+    enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom }
+    struct Claim { name, series_ms, deadline_ms, held }
+    enum Due { 0 => ClockMs(ms), 1 => ClusterUs(us) }
+}
+
+/// Hashes a unique name or a key within the register `number`. The hash has 128 bits, so nobody can make two names collide.
+pub(crate) fn digest(number: u64, text: &str) -> (u64, u64) {
+    let hash = blake3::hash(text.as_bytes());
+    let words = hash.as_bytes().as_chunks().0;
+    (
+        u64::from_le_bytes(words[0]) ^ number,
+        u64::from_le_bytes(words[1]),
+    )
+}
+
+impl Slot {
+    /// Returns the serial of a job whose card has begun here.
+    pub(crate) fn serial(self) -> u64 {
+        serial_at(self.number()) + u64::from(self.offset().is_none())
+    }
+
+    pub(crate) fn of_serial(serial: u64) -> Self {
+        if serial.is_multiple_of(2) {
+            Self::Offset(serial / 2)
+        } else {
+            Self::Delayed(serial / 2)
+        }
+    }
+
+    pub(crate) fn offset(self) -> Option<u64> {
+        matches!(self, Self::Offset(_)).then_some(self.number())
+    }
+
+    pub(crate) fn number(self) -> u64 {
+        let (Self::Offset(number) | Self::Delayed(number)) = self;
+        number
+    }
+
+    /// Returns the slot of the same kind with another number.
+    pub(crate) fn with(self, number: u64) -> Self {
+        match self {
+            Self::Offset(_) => Self::Offset(number),
+            Self::Delayed(_) => Self::Delayed(number),
+        }
+    }
+}
+
+impl Card {
+    /// A card keeps the first attempt, and the last ten.
+    pub(crate) const KEPT_RUNS: usize = 11;
+
+    /// Returns the card of a job that is older than its register, and whose headers are thus unknown.
+    pub(crate) fn of_older_job(date_ms: u64) -> Self {
+        Self {
+            enqueued_ms: date_ms,
+            keep_result_ms: DEFAULT_KEEP_RESULT_MS,
+            ..Self::default()
+        }
+    }
+
+    pub(crate) fn serial(&self, slot: Slot) -> u64 {
+        self.release
+            .map_or(slot, |(number, _)| Slot::Delayed(number))
+            .serial()
+    }
+
+    pub(crate) fn state(&self) -> Option<JobState> {
+        self.end.as_ref().map(|end| end.state)
+    }
+
+    /// Returns the replicated clock at the job's end, if the card may go because of that. A dead job waits for a person, and a
+    /// cancelled one that still runs must keep its unique name.
+    pub(crate) fn finished_ms(&self) -> Option<u64> {
+        let end = self.end.as_ref()?;
+        (end.state != JobState::Dead && self.claim.is_none()).then_some(end.clock_ms)
+    }
+
+    /// Returns when the card goes, if the job's data has gone by then.
+    pub(crate) fn expiry_ms(&self) -> Option<u64> {
+        Some(
+            self.finished_ms()?
+                .saturating_add(self.keep_result_ms.max(SHORTEST_KEEP_MS)),
+        )
+    }
+
+    /// Returns the unique name that the job has now. A dead job only remembers its name, for a retry.
+    pub(crate) fn claimed_name(&self) -> Option<(u64, u64)> {
+        self.claim
+            .filter(|_| self.state() != Some(JobState::Dead))
+            .map(|claim| claim.name)
+    }
+
+    pub(crate) fn is_held(&self) -> bool {
+        self.claim.is_some_and(|claim| claim.held.is_some())
+    }
+
+    /// Converts a cluster time to the form of the card's dates.
+    pub(crate) fn since_enqueue(&self, date_ms: u64) -> u64 {
+        date_ms.saturating_sub(self.enqueued_ms)
+    }
+
+    /// Ends the last attempt. A worker's own answer also corrects an earlier end, because a receipt outlives its timeout.
+    pub(crate) fn end_run(&mut self, outcome: AttemptOutcome, date_ms: u64) {
+        use AttemptOutcome::{Stopped, TimedOut, WorkerLost};
+        let (now_ms, is_answer) = (
+            self.since_enqueue(date_ms),
+            !matches!(outcome, TimedOut | WorkerLost | Stopped),
+        );
+        if let Some(run) = self.runs.last_mut().filter(|run| is_answer || run.end.is_none()) {
+            run.end = Some((outcome, now_ms.saturating_sub(run.start_ms)));
+        }
+    }
+
+    pub(super) fn labels(&self) -> impl Iterator<Item = Label> {
+        let workers = self.runs.iter().flat_map(|run| [run.worker, run.version]);
+        workers.chain([self.name, self.user])
+    }
+
+    /// Returns the offsets of the card's notes.
+    pub(super) fn notes(&self) -> impl Iterator<Item = u64> {
+        let result = self.end.as_ref().and_then(End::note);
+        self.runs.iter().filter_map(|run| run.error).chain(result)
+    }
+}
+
+impl End {
+    pub(crate) fn note(&self) -> Option<u64> {
+        match self.result {
+            StoredResult::Note(offset) => Some(offset),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,260 @@
+//! The cards of all queues, and their indexes. Only the pages are saved, and every change of a card keeps the indexes in step.
+
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
+
+use super::{
+    card::{Card, Slot},
+    finder::Finder,
+    page::{Page, Times},
+};
+use crate::{invariant::Invariant, journal::Journaled, mutant, sorted::reindex};
+
+/// The number of a register, and the first slot of a page.
+pub(crate) type PageKey = (u64, Slot);
+
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Cards {
+    pub(super) pages: Journaled<PageKey, Arc<Page>>,
+    finder: Finder,
+    indexes: Indexes,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+struct Indexes {
+    /// The pages by their two [`Times`].
+    by_finish: BTreeSet<(u64, PageKey)>,
+    by_due: BTreeSet<(u64, PageKey)>,
+    /// The cards by their [`Facts`].
+    names: BTreeSet<((u64, u64), Slot)>,
+    keys: BTreeSet<(u64, u64)>,
+    letters: BTreeSet<((u64, u64), u64)>,
+    finished: u64,
+    bytes: usize,
+}
+
+/// What the indexes know of a card, as far as that can change.
+#[derive(Clone, Copy, Default)]
+struct Facts {
+    name: Option<(u64, u64)>,
+    key: Option<u64>,
+    /// With the number of the register, which the two digests include.
+    letter: Option<(u64, u64)>,
+    is_finished: bool,
+}
+
+impl Facts {
+    fn of(number: u64, card: &Card) -> Self {
+        Self {
+            name: card.claimed_name(),
+            key: card.end.as_ref().and_then(|end| end.key),
+            letter: card.letter.map(|letter| (number, letter)),
+            is_finished: card.finished_ms().is_some(),
+        }
+    }
+}
+
+impl Indexes {
+    fn follow_card(&mut self, slot: Slot, old: Facts, new: Facts) {
+        reindex(&mut self.names, &slot, old.name, new.name);
+        reindex(&mut self.keys, &slot.number(), old.key, new.key);
+        reindex(&mut self.letters, &slot.number(), old.letter, new.letter);
+        self.finished = self.finished + u64::from(new.is_finished) - u64::from(old.is_finished);
+    }
+
+    /// Takes the times and the size of a page before and after its change.
+    fn follow_page(&mut self, key: PageKey, old: (Times, usize), new: (Times, usize)) {
+        reindex(&mut self.by_finish, &key, old.0.finished_ms, new.0.finished_ms);
+        reindex(&mut self.by_due, &key, old.0.due_ms, new.0.due_ms);
+        self.bytes = self.bytes + new.1
+            - if mutant::breaks(Invariant::Cards) {
+                0
+            } else {
+                old.1
+            };
+    }
+}
+
+fn measure(page: &Page) -> (Times, usize) {
+    if page.is_empty() {
+        (Times::default(), 0)
+    } else {
+        (page.times, page.size_bytes())
+    }
+}
+
+impl Cards {
+    /// Builds the indexes, and shows each card to `visit`.
+    pub(super) fn new(pages: Journaled<PageKey, Arc<Page>>, mut visit: impl FnMut(&Card)) -> Self {
+        let mut cards = Self::default();
+        for (&(number, first), page) in pages.iter() {
+            cards
+                .indexes
+                .follow_page((number, first), Default::default(), measure(page));
+            for (slot, card) in page.cards(first) {
+                cards.index(number, slot, &card, true);
+                visit(&card);
+            }
+        }
+        Self { pages, ..cards }
+    }
+
+    /// Returns the number of cards that count for `max_ended_jobs`.
+    pub(crate) fn finished(&self) -> u64 {
+        self.indexes.finished
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.indexes.bytes
+    }
+
+    pub(crate) fn get(&self, number: u64, slot: Slot) -> Option<Card> {
+        self.pages.get(&(number, slot.page()))?.get(slot)
+    }
+
+    /// Returns the cards of a page.
+    pub(crate) fn of_page(&self, key: PageKey) -> Vec<(Slot, Card)> {
+        self.pages
+            .get(&key)
+            .map(|page| page.cards(key.1).collect())
+            .unwrap_or_default()
+    }
+
+    pub(crate) fn within(
+        &self,
+        number: u64,
+        slots: Range<Slot>,
+    ) -> impl DoubleEndedIterator<Item = (Slot, Card)> {
+        let pages = self
+            .pages
+            .range((number, slots.start.page())..(number, slots.end.max(slots.start)));
+        pages
+            .flat_map(|(key, _)| self.of_page(*key))
+            .filter(move |(slot, _)| slots.contains(slot))
+    }
+
+    pub(crate) fn page_from(&self, key: PageKey) -> Option<PageKey> {
+        self.pages.range(key..).next().map(|(key, _)| *key)
+    }
+
+    /// Returns the pages with cards that may go, each with the end of its oldest one. The oldest page is the first.
+    pub(crate) fn by_finish(&self) -> impl Iterator<Item = (u64, PageKey)> {
+        self.indexes.by_finish.iter().copied()
+    }
+
+    pub(crate) fn next_due(&self) -> Option<(u64, PageKey)> {
+        self.indexes.by_due.first().copied()
+    }
+
+    pub(super) fn with_id(&self, number: u64, first: u64, id: &str) -> impl Iterator<Item = (Slot, Card)> {
+        let slots = self.finder.candidates((number, id), first);
+        slots.filter_map(move |slot| Some((slot, self.get(number, slot).filter(|card| card.id == id)?)))
+    }
+
+    pub(super) fn slot_of(&self, number: u64, first: u64, serial: u64) -> Slot {
+        let origin = Slot::of_serial(serial);
+        if origin.offset().is_some() {
+            return origin;
+        }
+        let is_own = |slot: &Slot| {
+            self.get(number, *slot)
+                .is_some_and(|card| card.serial(*slot) == serial)
+        };
+        self.finder
+            .candidates((number, serial), first)
+            .find(is_own)
+            .unwrap_or(origin)
+    }
+
+    /// Returns the slots of the cards that have this unique name.
+    pub(crate) fn claiming(&self, name: (u64, u64)) -> impl Iterator<Item = Slot> {
+        let later = self.indexes.names.range((name, Slot::Offset(0))..);
+        later
+            .take_while(move |(of, _)| *of == name)
+            .map(|(_, slot)| *slot)
+    }
+
+    /// Returns the lowest offset below `before` of a done job whose key has this digest.
+    pub(crate) fn first_of_key(&self, key: u64, before: u64) -> Option<u64> {
+        self.indexes
+            .keys
+            .range((key, 0)..(key, before))
+            .next()
+            .map(|(_, offset)| *offset)
+    }
+
+    /// Returns the slot of the card with the first of these dead letters.
+    pub(crate) fn first_of_letters(&self, number: u64, letters: Range<u64>) -> Option<Slot> {
+        let mut found = self
+            .indexes
+            .letters
+            .range(((number, letters.start), 0)..((number, letters.end), 0));
+        found.next().map(|(_, offset)| Slot::Offset(*offset))
+    }
+
+    /// Adds a card at a free slot.
+    pub(crate) fn insert(&mut self, number: u64, slot: Slot, card: &Card) {
+        self.index(number, slot, card, true);
+        if !self.pages.contains_key(&(number, slot.page())) {
+            self.pages.insert((number, slot.page()), Arc::default());
+        }
+        self.edit_page((number, slot.page()), |page| page.set(slot, Some(card)));
+    }
+
+    /// Changes a card, but not its id or its serial. Returns it, or `None` if there is none.
+    pub(crate) fn edit(&mut self, number: u64, slot: Slot, change: impl FnOnce(&mut Card)) -> Option<Card> {
+        let (old, card) = self.edit_page((number, slot.page()), |page| {
+            let mut card = page.get(slot)?;
+            let old = Facts::of(number, &card);
+            change(&mut card);
+            page.set(slot, Some(&card));
+            Some((old, card))
+        })??;
+        self.indexes.follow_card(slot, old, Facts::of(number, &card));
+        Some(card)
+    }
+
+    /// Takes a card out. The caller becomes the owner of its notes and labels.
+    pub(crate) fn remove(&mut self, number: u64, slot: Slot) -> Option<Card> {
+        let card = self.get(number, slot)?;
+        self.edit_page((number, slot.page()), |page| page.set(slot, None));
+        self.index(number, slot, &card, false);
+        Some(card)
+    }
+
+    pub(crate) fn change_times(&mut self, key: PageKey, change: impl FnOnce(Times) -> Times) {
+        // A page that stays the same need not be saved again.
+        if let Some(old) = self.pages.get(&key).map(|page| page.times)
+            && let new = change(old)
+            && new != old
+        {
+            self.edit_page(key, |page| page.times = new);
+        }
+    }
+
+    fn edit_page<T>(&mut self, key: PageKey, change: impl FnOnce(&mut Page) -> T) -> Option<T> {
+        let (old, result, new) = self.pages.edit(&key, |page| {
+            (measure(page), change(Arc::make_mut(page)), measure(page))
+        })?;
+        self.indexes.follow_page(key, old, new);
+        if new.1 == 0 {
+            self.pages.remove(&key);
+        }
+        Some(result)
+    }
+
+    fn index(&mut self, number: u64, slot: Slot, card: &Card, adds: bool) {
+        if !card.id.is_empty() {
+            self.finder.set((number, card.id.as_str()), slot, adds);
+        }
+        if card.release.is_some() {
+            self.finder.set((number, card.serial(slot)), slot, adds);
+        }
+        let (none, facts) = (Facts::default(), Facts::of(number, card));
+        let (old, new) = if adds { (none, facts) } else { (facts, none) };
+        self.indexes.follow_card(slot, old, new);
+    }
+
+    pub(super) fn has_indexes_of(&self, other: &Self) -> bool {
+        self.indexes == other.indexes && self.finder.len() == other.finder.len()
+    }
+}

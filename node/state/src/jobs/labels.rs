@@ -1,0 +1,74 @@
+//! The names of jobs, users and workers. Millions of cards repeat a few of them, so a card has only their numbers.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use crate::journal::Journaled;
+
+/// The number of a text. 0 stands for none.
+pub(crate) type Label = u64;
+
+/// A text goes with the last card that uses it.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Labels {
+    pub(super) texts: Journaled<Label, Arc<str>>,
+    numbers: BTreeMap<Arc<str>, Label>,
+    uses: BTreeMap<Label, u64>,
+    text_bytes: usize,
+}
+
+impl Labels {
+    /// The caller must call [`Self::count_use`] for each label of each card.
+    pub(super) fn new(texts: Journaled<Label, Arc<str>>) -> Self {
+        Self {
+            numbers: texts.iter().map(|(label, text)| (text.clone(), *label)).collect(),
+            uses: BTreeMap::new(),
+            text_bytes: texts.values().map(|text| text.len()).sum(),
+            texts,
+        }
+    }
+
+    pub(crate) fn text(&self, label: Label) -> Option<&str> {
+        self.texts.get(&label).map(AsRef::as_ref)
+    }
+
+    /// Returns the label of a text, and counts one use of it.
+    pub(crate) fn acquire(&mut self, text: Option<&str>) -> Label {
+        let Some(text) = text else { return 0 };
+        let label = self.numbers.get(text).copied().unwrap_or_else(|| {
+            let (label, text) = (
+                self.texts.last_key_value().map_or(1, |(last, _)| last + 1),
+                Arc::<str>::from(text),
+            );
+            self.text_bytes += text.len();
+            self.numbers.insert(text.clone(), label);
+            self.texts.insert(label, text);
+            label
+        });
+        self.count_use(label);
+        label
+    }
+
+    pub(super) fn count_use(&mut self, label: Label) {
+        if label > 0 {
+            *self.uses.entry(label).or_default() += 1;
+        }
+    }
+
+    pub(crate) fn release(&mut self, label: Label) {
+        let Some(uses) = self.uses.get_mut(&label) else {
+            return;
+        };
+        *uses -= 1;
+        if *uses == 0
+            && let Some(text) = self.texts.remove(&label)
+        {
+            self.uses.remove(&label);
+            self.numbers.remove(&text);
+            self.text_bytes -= text.len();
+        }
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.text_bytes + 8 * self.texts.len()
+    }
+}

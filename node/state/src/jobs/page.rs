@@ -1,0 +1,141 @@
+//! The cards of 32 consecutive slots, in their stored form. A decoded card would take five times the memory.
+//!
+//! ```text
+//! page = { position: u8 · length: u16 · card }*      sorted by position
+//! ```
+
+use std::ops::Range;
+
+use bytes::{BufMut, Bytes, BytesMut};
+use wiber_protocol::{
+    codec::{Compact, DecodeError, Reader, Wire, put_bytes},
+    put, wire,
+};
+
+use super::card::{Card, Slot};
+
+const SLOTS: u64 = 32;
+const HEAD_BYTES: usize = 3;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Page {
+    /// A change copies these bytes, so they never have spare capacity.
+    bytes: Bytes,
+    pub times: Times,
+}
+
+/// The earliest times of a page's cards, by the replicated clock. Timers know only pages, so they cost almost nothing for each
+/// card. A time may be too early, and the visit to the page then corrects it.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Times {
+    /// See [`Card::finished_ms`].
+    pub finished_ms: Option<u64>,
+    /// When a card or its job's data must be deleted.
+    pub due_ms: Option<u64>,
+}
+
+wire! { Compact: struct Times { finished_ms, due_ms } }
+
+impl Times {
+    pub(crate) fn and(self, other: Self) -> Self {
+        let earlier = |own: Option<u64>, other| own.into_iter().chain(other).min();
+        Self {
+            finished_ms: earlier(self.finished_ms, other.finished_ms),
+            due_ms: earlier(self.due_ms, other.due_ms),
+        }
+    }
+}
+
+impl Slot {
+    /// Returns the first slot of this one's page.
+    pub(crate) fn page(self) -> Self {
+        self.with(self.number() / SLOTS * SLOTS)
+    }
+
+    pub(crate) fn next_page(self) -> Self {
+        self.with(self.page().number().saturating_add(SLOTS))
+    }
+
+    fn position(self) -> u8 {
+        (self.number() % SLOTS).to_le_bytes()[0]
+    }
+}
+
+impl Page {
+    pub(super) fn is_empty(&self) -> bool {
+        self.bytes.is_empty()
+    }
+
+    /// Returns about the size in a snapshot, with the page's key.
+    pub(super) fn size_bytes(&self) -> usize {
+        self.bytes.len() + 24
+    }
+
+    /// Returns the position of each card, and where it is with its head.
+    fn places(&self) -> impl Iterator<Item = (u8, Range<usize>)> {
+        let mut next = 0;
+        std::iter::from_fn(move || {
+            let (start, &[position, low, high]) = (next, self.bytes.get(next..)?.first_chunk()?);
+            next += HEAD_BYTES + usize::from(u16::from_le_bytes([low, high]));
+            Some((position, start..next))
+        })
+    }
+
+    fn decode(&self, place: Range<usize>) -> Card {
+        let mut reader = Reader::new(self.bytes.slice(place.start + HEAD_BYTES..place.end));
+        reader
+            .get("card")
+            .expect("a page has only cards that this module has encoded, and files have checksums")
+    }
+
+    pub(super) fn get(&self, slot: Slot) -> Option<Card> {
+        let (_, place) = self.places().find(|(position, _)| *position == slot.position())?;
+        Some(self.decode(place))
+    }
+
+    /// Returns the cards of the page that begins with the slot `first`.
+    pub(crate) fn cards(&self, first: Slot) -> impl Iterator<Item = (Slot, Card)> {
+        self.places().map(move |(position, place)| {
+            (
+                first.with(first.number() + u64::from(position)),
+                self.decode(place),
+            )
+        })
+    }
+
+    /// Adds, replaces or removes a card.
+    pub(super) fn set(&mut self, slot: Slot, card: Option<&Card>) {
+        let old = match self.places().find(|(position, _)| *position >= slot.position()) {
+            Some((position, place)) if position == slot.position() => place,
+            Some((_, place)) => place.start..place.start,
+            None => self.bytes.len()..self.bytes.len(),
+        };
+        let mut new = BytesMut::new();
+        if let Some(card) = card {
+            new.reserve(128);
+            new.put_slice(&[slot.position(), 0, 0]);
+            card.put(&mut new);
+            let length = u16::try_from(new.len() - HEAD_BYTES)
+                .expect("a card has two ids and twelve attempts at most");
+            new[1..HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
+        }
+        self.bytes = [&self.bytes[..old.start], &new, &self.bytes[old.end..]]
+            .concat()
+            .into();
+    }
+}
+
+impl Wire for Page {
+    fn put(&self, out: &mut BytesMut) {
+        put_bytes(out, &self.bytes);
+        put!(out, self.times);
+    }
+
+    fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
+        // A slice would keep the whole file in memory.
+        Ok(Self {
+            bytes: Bytes::copy_from_slice(&reader.bytes(what)?),
+            times: reader.get(what)?,
+        })
+    }
+}

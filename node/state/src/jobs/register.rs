@@ -1,0 +1,65 @@
+//! What is known about the cards of one queue as a whole.
+
+use std::{ops::Range, sync::Arc};
+
+use wiber_protocol::{codec::Compact, jobs::JobState, wire};
+
+use super::card::{Card, Slot};
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Register {
+    pub queue: Arc<str>,
+    pub dead_topic: Arc<str>,
+    /// The records below this offset are older than the register. `apply` cannot read their ids, so their cards have none, and
+    /// begin with their next attempt.
+    pub first_offset: u64,
+    /// The number for the next delayed job.
+    pub next_delayed: u64,
+    /// The topic's first offset when its deletions were last followed.
+    pub start: u64,
+    /// The offset below which the queue was purged, and the replicated clock at that time.
+    pub purged: (u64, u64),
+    /// When a job last went early, by the replicated clock, and how long after its end that was.
+    pub early: Option<(u64, u64)>,
+    pub is_closed: bool,
+
+    /// The cards from the first slot to below the second one must be compared with the topic and the group.
+    pub unreviewed: Option<(Slot, Slot)>,
+    /// The delayed messages behind this id may be older than the register, and then need cards.
+    pub adopts_after: Option<Arc<str>>,
+    /// Whether the dead-letter topic may have lost the letters of cards from its start.
+    pub has_lost_letters: bool,
+}
+
+wire! { Compact:
+    struct Register {
+        queue, dead_topic, first_offset, next_delayed, start, purged, early, is_closed, unreviewed, adopts_after, has_lost_letters,
+    }
+}
+
+impl Register {
+    pub(super) fn is_busy(&self) -> bool {
+        self.unreviewed.is_some() || self.adopts_after.is_some() || self.has_lost_letters
+    }
+
+    /// Returns whether a purge has deleted this done job. The jobs that the purge has cancelled keep their cards, to say so.
+    pub(crate) fn has_purged(&self, slot: Slot, card: &Card) -> bool {
+        let (below, clock_ms) = self.purged;
+        slot < Slot::Offset(below)
+            && card
+                .end
+                .as_ref()
+                .is_some_and(|end| end.state == JobState::Done && end.clock_ms <= clock_ms)
+    }
+
+    pub(crate) fn review(&mut self, offsets: Range<u64>) {
+        let (first, end) = (Slot::Offset(offsets.start), Slot::Offset(offsets.end));
+        let earlier = self.unreviewed.unwrap_or((first, end));
+        self.unreviewed = Some((first.min(earlier.0), end.max(earlier.1)));
+    }
+
+    pub(super) fn close(&mut self) {
+        (self.is_closed, self.adopts_after, self.has_lost_letters) = (true, None, false);
+        self.unreviewed = Some((Slot::Offset(0), Slot::Delayed(u64::MAX)));
+    }
+}

@@ -1,0 +1,476 @@
+//! Answers what has become of the jobs of a queue. A card, the group and the topic each know a part of that.
+//!
+//! The state has no texts but ids and names. So an answer is a [`JobView`], which says where the rest is in the log.
+
+use std::{ops::RangeInclusive, sync::Arc};
+
+use wiber_protocol::{
+    job::{Attempt, JobFilter, JobRecord, JobRef, JobStatus},
+    job_op::NOTES_TOPIC,
+    jobs::{JobState, ListedJob, RESULTS_PREFIX},
+    record::{Origin, Record},
+};
+
+use crate::{
+    State,
+    consumers::Key,
+    delayed::Due,
+    jobs::{Card, Register, Slot, StoredResult},
+    topic::Topic,
+};
+
+/// [`State::kept_ms`] reports a job that went early for this long.
+const EARLY_SHOWN_MS: u64 = 3_600_000;
+/// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
+const VISITS: usize = 1_024;
+/// Cluster time can step back, so a search by time looks this much further.
+const CLOCK_SLACK_MS: u64 = 60_000;
+
+/// What the state knows of a job.
+#[derive(Clone, Debug, Default)]
+pub struct JobView {
+    /// Without the data, the result and the whole errors. The id is empty if only the job's message has it.
+    pub record: JobRecord,
+    pub data: Option<JobData>,
+    pub result: StoredResult,
+    /// The offset of the note with the error of each attempt in `record`.
+    pub errors: Vec<Option<u64>>,
+    /// The letter of a dead job that has no such note. It may have the end of the last error.
+    pub letter: Option<u64>,
+    pub due: Option<Due>,
+    /// The size of the data, and that of the result and the errors.
+    pub data_bytes: u64,
+    pub note_bytes: u64,
+    /// How long the job wants its result kept, or 0.
+    pub keep_result_ms: u64,
+    /// Whether the job came by `ENQUEUE`.
+    pub is_enqueued: bool,
+}
+
+/// Where the message of a job is.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum JobData {
+    Stored(u64),
+    /// Only the dead letter at this offset is left.
+    Letter(u64),
+    Delayed(Origin),
+}
+
+/// Where a search goes on: below an offset, and below the number of a delayed job.
+pub type SearchPosition = [u64; 2];
+
+impl State {
+    /// Returns how much of [`Self::max_ended_jobs`] is in use.
+    pub fn ended_jobs(&self) -> u64 {
+        self.jobs.cards.finished() + self.topics.totals().results
+    }
+
+    /// Returns how long the ended jobs of a queue really stay, if some have gone early of late.
+    pub fn kept_ms(&self, queue: &str) -> Option<u64> {
+        let (at_ms, kept_ms) = self.jobs.register(self.jobs.number_of(queue)?).early?;
+        (self.clock_ms < at_ms + EARLY_SHOWN_MS).then_some(kept_ms)
+    }
+
+    /// Returns the offset below which the jobs of a queue are not found by their ids, if any such job may be left.
+    pub fn end_of_older_jobs(&self, queue: &str) -> Option<u64> {
+        let register = self.jobs.register(self.jobs.number_of(queue)?);
+        self.older_job_below(register, u64::MAX)
+            .map(|_| register.first_offset)
+    }
+
+    /// Finds a job. `now_ms` is the replicated clock as far as the node knows it.
+    pub fn job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
+        let known = self.known_job(queue, job, now_ms);
+        // A job that was done before its register began has left only its released result.
+        if known
+            .as_ref()
+            .is_none_or(|view| view.record.state == JobStatus::Done && view.record.ended_ms.is_none())
+            && let Some(row) = self
+                .topics
+                .table(&format!("{RESULTS_PREFIX}{queue}"))
+                .and_then(|table| table.get(table.versions(&job.id).next_back()?))
+            && !row.is_light
+        {
+            let mut view = known.unwrap_or_default();
+            (view.record.id, view.record.state) = (job.id.clone(), JobStatus::Done);
+            (view.result, view.note_bytes) = (StoredResult::Released(row.offset), row.bytes.into());
+            return self.jobs.has_queue(queue).then_some(view);
+        }
+        known
+    }
+
+    pub(crate) fn known_job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
+        let number = self.jobs.number_of(queue)?;
+        let mut view = self.job_at(
+            queue,
+            job.serial.or_else(|| self.serial_of_id(number, &job.id))?,
+            now_ms,
+        )?;
+        if view.record.id.is_empty() {
+            view.record.id.clone_from(&job.id);
+        }
+        // A restored cluster gives the serials of the lost jobs to others.
+        (job.serial.is_none() || view.record.id == job.id).then_some(view)
+    }
+
+    /// Finds a job by its serial, or by the serial that its offset would have.
+    pub fn job_at(&self, queue: &str, serial: u64, now_ms: u64) -> Option<JobView> {
+        let number = self.jobs.number_of(queue)?;
+        let (slot, register) = (self.jobs.slot_of(number, serial), self.jobs.register(number));
+        let card = self.jobs.cards.get(number, slot);
+        let standing = self.standing(number, slot, card.as_ref(), now_ms).or_else(|| {
+            // The group remembers some of the jobs that ended before the register began.
+            let offset = slot
+                .offset()
+                .filter(|offset| card.is_none() && *offset < register.first_offset)?;
+            let (key, mut listed) = (Key::queue(register.queue.clone()), Vec::new());
+            self.list_jobs(&key, now_ms, (None, offset..=offset, 1), &mut listed);
+            Some((listed.pop()?.state.into(), None))
+        })?;
+        Some(self.view(register, slot, card, standing))
+    }
+
+    /// Returns whether the job at `offset` came by `ENQUEUE`.
+    pub fn is_enqueued(&self, queue: &str, offset: u64) -> bool {
+        self.jobs
+            .number_of(queue)
+            .and_then(|number| self.jobs.cards.get(number, Slot::Offset(offset)))
+            .is_some_and(|card| card.is_enqueued)
+    }
+
+    pub fn job_status(&self, queue: &Arc<str>, offset: u64) -> Option<JobStatus> {
+        Some(
+            self.job_at(queue, Slot::Offset(offset).serial(), self.clock_ms)?
+                .record
+                .state,
+        )
+    }
+
+    /// Returns the serial of the job that an id stands for: its newest job, or the one of which it was a duplicate.
+    fn serial_of_id(&self, number: u64, id: &str) -> Option<u64> {
+        let queue = &self.jobs.register(number).queue;
+        let sought = Record {
+            topic: queue.clone(),
+            id: id.to_owned(),
+            ..Record::default()
+        };
+        let remembered = |scope| self.ids.window.find(&sought, scope).map(|seen| seen.offset);
+        let newest = || {
+            self.newest_with_id(number, id)
+                .map(|(slot, card)| card.serial(slot))
+        };
+        match remembered(self.topics.get(queue).map_or(0, Topic::id_scope)) {
+            Some(0) => newest(),
+            Some(offset) => Some(Slot::Offset(offset).serial()),
+            None => remembered(self.alias_scope(queue)).or_else(newest),
+        }
+    }
+
+    pub(crate) fn newest_with_id(&self, number: u64, id: &str) -> Option<(Slot, Card)> {
+        self.jobs
+            .with_id(number, id)
+            .max_by_key(|(slot, card)| (card.enqueued_ms, *slot))
+    }
+
+    /// Returns the scope in which the dedup window remembers the ids of duplicates, each with the serial of the kept job.
+    pub(crate) fn alias_scope(&self, queue: &str) -> u64 {
+        self.topics.get(queue).map_or(0, Topic::id_scope) ^ 1 << 23
+    }
+
+    /// Returns the job at `offset` as its group lists it, if it is pending or waits.
+    pub(crate) fn open_job(&self, number: u64, offset: u64, now_ms: u64) -> Option<ListedJob> {
+        let key = Key::queue(self.jobs.register(number).queue.clone());
+        self.consumers
+            .get(&key)?
+            .open_job(&key, &self.topics, offset, now_ms)
+    }
+
+    /// Returns the state of a job, and what its group says about it while it is pending or waits. The group and the topics take
+    /// precedence over the card, which follows large deletions only in steps.
+    pub(crate) fn standing(
+        &self,
+        number: u64,
+        slot: Slot,
+        card: Option<&Card>,
+        now_ms: u64,
+    ) -> Option<(JobStatus, Option<ListedJob>)> {
+        let register = self.jobs.register(number);
+        let Some(offset) = slot.offset() else {
+            return Some((card?.state().map_or(JobStatus::Delayed, Into::into), None));
+        };
+        if let Some(open) = self.open_job(number, offset, now_ms) {
+            return Some((open.state.into(), Some(open)));
+        }
+        let fate = |name: &str, offset| {
+            self.topics
+                .get(name)
+                .map_or(JobState::Cancelled, |topic| topic.fate_of(offset))
+        };
+        let Some(card) = card else {
+            return self
+                .letter_of(register, offset, None)
+                .map(|_| (JobStatus::Dead, None));
+        };
+        let state = match card.state() {
+            _ if register.has_purged(slot, card) => return None,
+            Some(JobState::Dead) if self.letter_of(register, offset, card.letter).is_none() => {
+                fate(&register.dead_topic, card.letter.unwrap_or(0))
+            }
+            Some(state) => state,
+            // The group was moved past the job, or its filter skips it.
+            None if self.is_stored(&register.queue, offset) => JobState::Cancelled,
+            None => fate(&register.queue, offset),
+        };
+        Some((state.into(), None))
+    }
+
+    pub(crate) fn is_stored(&self, topic: &str, offset: u64) -> bool {
+        self.topics
+            .get(topic)
+            .is_some_and(|topic| topic.size_of(offset).is_some())
+    }
+
+    /// Returns the stored dead letter of a job. The group knows that of a job that died before it had a card.
+    fn letter_of(&self, register: &Register, offset: u64, of_card: Option<u64>) -> Option<u64> {
+        let letter = of_card.or_else(|| {
+            let group = self.consumers.get(&Key::queue(register.queue.clone()))?;
+            group
+                .copy_of(offset)
+                .or_else(|| Some(group.letters_of(&[offset]).0.pop()?.dead_offset))
+        });
+        letter.filter(|letter| self.is_stored(&register.dead_topic, *letter))
+    }
+
+    fn data_of(&self, register: &Register, slot: Slot, card: &Card) -> Option<JobData> {
+        match slot {
+            Slot::Offset(offset) if self.is_stored(&register.queue, offset) => Some(JobData::Stored(offset)),
+            Slot::Offset(offset) => self.letter_of(register, offset, card.letter).map(JobData::Letter),
+            Slot::Delayed(_) if card.end.is_some() => None,
+            Slot::Delayed(_) => Some(JobData::Delayed(
+                self.delayed.get(&register.queue, &card.id)?.origin,
+            )),
+        }
+    }
+
+    pub(crate) fn has_data(&self, number: u64, slot: Slot, card: &Card) -> bool {
+        self.data_of(self.jobs.register(number), slot, card).is_some()
+    }
+
+    /// Returns the key of the job at `offset`, or else that of its dead `letter`.
+    pub(crate) fn key_of_job(
+        &self,
+        register: &Register,
+        offset: u64,
+        letter: impl FnOnce() -> Option<u64>,
+    ) -> Option<&str> {
+        let row = |topic: &str, offset| self.topics.table(topic)?.get(offset);
+        let of_letter = || row(&register.dead_topic, self.letter_of(register, offset, letter())?);
+        row(&register.queue, offset).or_else(of_letter)?.key()
+    }
+
+    fn view(
+        &self,
+        register: &Register,
+        slot: Slot,
+        card: Option<Card>,
+        (status, open): (JobStatus, Option<ListedJob>),
+    ) -> JobView {
+        let mut card = card.unwrap_or_else(|| Card::of_older_job(0));
+        if card.runs.len() > Card::KEPT_RUNS {
+            card.runs.remove(1);
+        }
+        let (data, open) = (self.data_of(register, slot, &card), open.unwrap_or_default());
+        let due = match data {
+            Some(JobData::Delayed(_)) => self
+                .delayed
+                .get(&register.queue, &card.id)
+                .map(|waiting| waiting.due),
+            _ => open.next_attempt_ms.map(|ms| Due::ClockMs(ms.cast_unsigned())),
+        };
+        let end = card.end.take().filter(|end| status == end.state.into());
+        let text = |label| self.jobs.labels.text(label).map(str::to_owned);
+        let date = |ms: u64| (card.enqueued_ms + ms).cast_signed();
+        let mut record = JobRecord::default();
+        (record.serial, record.offset, record.state) = (Some(card.serial(slot)), slot.offset(), status);
+        (record.name, record.user, record.error) = (text(card.name), text(card.user), open.error);
+        record.enqueued_ms = (!card.id.is_empty()).then(|| date(0));
+        record.ended_ms = end.as_ref().map(|end| date(end.date_ms));
+        for run in &card.runs {
+            let attempt = record.attempts.push_mut(Attempt::default());
+            attempt.worker = text(run.worker).unwrap_or_else(|| "pull".to_owned());
+            (attempt.attempt, attempt.worker_version, attempt.started_ms) =
+                (run.attempt, text(run.version), date(run.start_ms));
+            (attempt.outcome, attempt.ended_ms) = run
+                .end
+                .map(|(outcome, ms)| (outcome, date(run.start_ms + ms)))
+                .unzip();
+        }
+        let end = end.unwrap_or_default();
+        let errors: Vec<_> = card.runs.iter().map(|run| run.error).collect();
+        let has_only_letter = status == JobStatus::Dead && errors.iter().all(Option::is_none);
+        let size = |topic: &str, offset| {
+            self.topics
+                .get(topic)
+                .and_then(|of| of.size_of(offset))
+                .unwrap_or(0)
+        };
+        let data_bytes = data.map_or(0, |data| match data {
+            JobData::Stored(offset) => size(&register.queue, offset),
+            JobData::Letter(offset) => size(&register.dead_topic, offset),
+            JobData::Delayed(_) => self
+                .delayed
+                .get(&register.queue, &card.id)
+                .map_or(0, |of| of.bytes),
+        });
+        let notes = errors.iter().flatten().copied().chain(end.note());
+        let mut note_bytes = notes.map(|offset| size(NOTES_TOPIC, offset)).sum();
+        if let StoredResult::Released(offset) = end.result {
+            note_bytes += size(&format!("{RESULTS_PREFIX}{}", register.queue), offset);
+        }
+        (record.id, record.successor) = (card.id, end.successor);
+        JobView {
+            record,
+            data,
+            result: end.result,
+            errors,
+            letter: has_only_letter
+                .then(|| self.letter_of(register, slot.number(), card.letter))
+                .flatten(),
+            data_bytes,
+            note_bytes,
+            due: due.filter(|due| *due != Due::NEVER),
+            keep_result_ms: card.keep_result_ms,
+            is_enqueued: card.is_enqueued,
+        }
+    }
+
+    /// Returns the highest offset below `end` that may be a job from before the register.
+    fn older_job_below(&self, register: &Register, end: u64) -> Option<u64> {
+        let end = end.min(register.first_offset);
+        let reached = self
+            .consumers
+            .get(&Key::queue(register.queue.clone()))?
+            .last_reached_below(end);
+        reached.max(
+            self.topics
+                .get(&register.queue)
+                .and_then(|topic| topic.previous_stored(end)),
+        )
+    }
+
+    /// Does one step of a search, newest first. Returns up to `most` jobs that may match, each with the position behind it, and
+    /// where to go on. The caller must check the conditions that need the job's message.
+    pub fn search_jobs(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        (mut position, most): (SearchPosition, usize),
+        now_ms: u64,
+    ) -> (Vec<(JobView, SearchPosition)>, Option<SearchPosition>) {
+        let mut found = Vec::new();
+        let Some(number) = self.jobs.number_of(queue) else {
+            return (found, None);
+        };
+        match filter.state {
+            Some(JobStatus::Delayed) => position[0] = 0,
+            None | Some(JobStatus::Cancelled) => {}
+            Some(_) => position[1] = 0,
+        }
+        let register = self.jobs.register(number);
+        let arrival_ms = |card: &Card| {
+            if card.id.is_empty() {
+                0
+            } else {
+                card.enqueued_ms + card.release.map_or(0, |(_, ms)| ms)
+            }
+        };
+        let below = |end: Slot| self.jobs.cards.within(number, end.with(0)..end).rev().peekable();
+        let (mut stored, mut delayed) = (
+            below(Slot::Offset(position[0])),
+            below(Slot::Delayed(position[1])),
+        );
+        for _ in 0..VISITS {
+            let next = stored
+                .peek()
+                .map(|(slot, card)| (slot.number(), arrival_ms(card)));
+            let is_older = next.is_none_or(|(offset, _)| offset < register.first_offset);
+            let older = is_older
+                .then(|| self.older_job_below(register, position[0]))
+                .flatten();
+            let of_card = delayed.next_if(|(_, card)| next.is_none_or(|(_, ms)| ms <= card.enqueued_ms));
+            let (slot, card) = match (
+                of_card.or_else(|| stored.next_if(|(slot, _)| older <= slot.offset())),
+                older,
+            ) {
+                (Some((slot, card)), _) => (slot, Some(card)),
+                (None, Some(offset)) => (Slot::Offset(offset), None),
+                (None, None) => return (found, None),
+            };
+            position[usize::from(slot.offset().is_none())] = slot.number();
+            let known_ms = card.as_ref().map(arrival_ms).filter(|ms| *ms > 0);
+            if known_ms.is_some_and(|ms| Some(ms + CLOCK_SLACK_MS) < filter.since_ms) {
+                return (found, None);
+            }
+            if self.may_match(register, slot, card.as_ref(), filter)
+                && let Some(standing) = self.standing(number, slot, card.as_ref(), now_ms)
+                && filter.state.is_none_or(|state| state == standing.0)
+            {
+                found.push((self.view(register, slot, card, standing), position));
+            }
+            if found.len() >= most {
+                break;
+            }
+        }
+        (found, Some(position))
+    }
+
+    /// Checks the name and the key of a job, as far as they are known without its message.
+    fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
+        let has_name = |name: &str| {
+            // An adopted card has not seen the headers of its delayed message.
+            let complete =
+                card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
+            complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))
+        };
+        let has_key = |key: &str| {
+            slot.offset()
+                .is_none_or(|offset| self.key_of_job(register, offset, || card?.letter) == Some(key))
+        };
+        filter.name.as_deref().is_none_or(has_name) && filter.key.as_deref().is_none_or(has_key)
+    }
+
+    /// Like [`crate::Consumer::list_jobs`]. For a queue, the list also has all ended jobs that have cards.
+    pub fn list_jobs(
+        &self,
+        key: &Key,
+        now_ms: u64,
+        wanted: (Option<JobState>, RangeInclusive<u64>, usize),
+        list: &mut Vec<ListedJob>,
+    ) -> Option<u64> {
+        let slots = Slot::Offset(*wanted.1.start())..Slot::Offset(u64::MAX);
+        let number = self.jobs.number_of(&key.topic).filter(|_| key.is_queue());
+        let recorded = number.into_iter().flat_map(|number| {
+            self.jobs
+                .cards
+                .within(number, slots.clone())
+                .map(move |(slot, card)| {
+                    let standing = self.standing(number, slot, Some(&card), now_ms);
+                    let ended =
+                        standing.filter(|(status, open)| open.is_none() && *status != JobStatus::Dead);
+                    let job = ended.and_then(|(status, _)| status.state()).map(|state| {
+                        let mut job = ListedJob::default();
+                        (job.offset, job.state, job.attempt) = (
+                            slot.number(),
+                            state,
+                            card.runs.last().map_or(0, |run| run.attempt),
+                        );
+                        job
+                    });
+                    (slot.number(), job)
+                })
+        });
+        self.consumers
+            .get(key)?
+            .list_with(recorded, (key, &self.topics, now_ms), wanted, list)
+    }
+}
