@@ -14,7 +14,7 @@ use wiber_protocol::line::Reply;
 use crate::{
     Inner,
     dialer::ClusterId,
-    link::Answer,
+    link::{Answer, JobVerbs, OLDER_FORMAT},
     reasons::{Failure, Reason, Reasons},
 };
 
@@ -96,11 +96,41 @@ impl Inner {
     ) -> Result<T, GaveUp> {
         let judge = &judge;
         let attempt = |node, is_open| {
-            self.attempt(node, cluster, command.clone(), until, move |answer: &Answer| {
-                judge(answer, is_open)
-            })
+            self.attempt(
+                node,
+                cluster,
+                JobVerbs::Unused,
+                command.clone(),
+                until,
+                move |answer: &Answer| judge(answer, is_open),
+            )
         };
         self.retry_with(repeat, until, attempt).await
+    }
+
+    /// Like [`Self::retry_until`], for an idempotent command that may need log format 5.
+    pub(crate) async fn retry_verbs<T>(
+        &self,
+        command: &Bytes,
+        verbs: JobVerbs,
+        until: Instant,
+        judge: impl Fn(&Answer, bool) -> Outcome<T>,
+    ) -> Result<T, GaveUp> {
+        let judge = &judge;
+        let attempt = |node, is_open: bool| {
+            self.attempt(
+                node,
+                None,
+                verbs,
+                command.clone(),
+                until,
+                move |answer: &Answer| {
+                    // A format only rises, so no earlier attempt has got further than asking for it.
+                    judge(answer, is_open && answer.reply != OLDER_FORMAT)
+                },
+            )
+        };
+        self.retry_with(Repeat::Idempotent, until, attempt).await
     }
 
     /// Like [`Self::retry_until`], with a function that makes an attempt at one node.
@@ -161,6 +191,7 @@ impl Inner {
         &self,
         node: usize,
         cluster: Option<&ClusterId>,
+        verbs: JobVerbs,
         command: Bytes,
         until: Instant,
         judge: impl Fn(&Answer) -> Outcome<T>,
@@ -171,7 +202,7 @@ impl Inner {
         );
         let answer = timeout_at(
             until.min(attempt_end),
-            to.publishes.ask(command, cluster.cloned()),
+            to.publishes.ask_with(command, cluster.cloned(), verbs),
         )
         .await;
         // A call at its deadline is not repeated. So a short deadline does not take the connection from the other calls.

@@ -9,9 +9,9 @@ use wiber_protocol::line::{Command, InputLimits, LineError, Reply};
 
 use crate::{
     Client, Inner, Publish, PublishError, Published,
-    attempts::{Outcome, Repeat},
-    link::Answer,
-    publish::rejected,
+    attempts::Outcome,
+    link::{Answer, JobVerbs},
+    publish::{ENQUEUED, rejected},
     refusal::explained,
 };
 
@@ -29,7 +29,7 @@ pub struct BatchError {
 }
 
 impl BatchError {
-    fn at(index: usize, error: PublishError) -> Self {
+    pub(crate) fn at(index: usize, error: PublishError) -> Self {
         Self {
             index: Some(index),
             error,
@@ -50,6 +50,8 @@ impl Client {
     /// Delayed ones need log format 4. All expectations refer to
     /// the state before the batch. `deadline` replaces the deadlines of the messages.
     ///
+    /// A part can be a [job](crate::NewJob::to). From log format 5 on, a job that is a duplicate does not refuse the batch.
+    ///
     /// # Errors
     /// See [`BatchError`]. To send the batch again after [`PublishError::Unknown`], give every message an id.
     pub async fn send_batch(
@@ -57,17 +59,32 @@ impl Client {
         messages: &[Publish],
         deadline: Duration,
     ) -> Result<Vec<Published>, BatchError> {
+        if messages.iter().any(|message| message.job.is_some()) {
+            return Box::pin(self.send_jobs(messages, None, deadline)).await;
+        }
         let until = Instant::now() + deadline;
         let ids: Vec<String> = messages.iter().map(|message| message.id_or_new(self)).collect();
-        let command = encode(messages, &ids)?;
-        let judge = |answer: &Answer, may_be_stored| match self.inner.judge_batch(&ids, answer) {
+        self.inner.send_all(messages, &ids, JobVerbs::Unused, until).await
+    }
+}
+
+impl Inner {
+    pub(crate) async fn send_all(
+        &self,
+        messages: &[Publish],
+        ids: &[String],
+        verbs: JobVerbs,
+        until: Instant,
+    ) -> Result<Vec<Published>, BatchError> {
+        let command = encode(messages, ids)?;
+        let judge = |answer: &Answer, may_be_stored| match self.judge_batch(ids, answer) {
             // An earlier attempt may still arrive when the cause of the refusal is gone.
-            Outcome::Done(Err(error)) if may_be_stored => {
+            Outcome::Done(Err(error)) if may_be_stored && !error.error.lacks_queue() => {
                 Outcome::Done(Err(PublishError::Unknown(error.to_string()).into()))
             }
             outcome => outcome,
         };
-        let sent = self.inner.retry_until(&command, Repeat::Idempotent, until, judge);
+        let sent = self.retry_verbs(&command, verbs, until, judge);
         sent.await.map_err(PublishError::from)?
     }
 }
@@ -127,7 +144,8 @@ impl Inner {
             match self.judge_publish(id, line) {
                 Outcome::Done(Ok(published)) => {
                     // The answer to a delayed message does not say whether it was stored before.
-                    let may_be_old = published.duplicate || published.is_delayed();
+                    let may_be_old =
+                        !line.starts_with(ENQUEUED) && (published.duplicate || published.is_delayed());
                     duplicate = duplicate.or(may_be_old.then_some(at));
                     stored.push(published);
                 }

@@ -6,6 +6,8 @@
 
 mod ack;
 mod deliveries;
+mod holding;
+pub(crate) mod job;
 mod lease;
 mod member;
 pub(crate) mod result;
@@ -27,7 +29,7 @@ pub use self::{
 use self::{
     deliveries::Deliveries,
     lease::Leases,
-    member::{MemberTask, Nack, Returned, Waiter},
+    member::{MemberTask, Nack, Returned, Waiter, WorkerTerms},
 };
 use crate::{Client, Detailed, Restart, detailed::Queued, origin::Origin};
 
@@ -355,27 +357,27 @@ impl Client {
         self.join_as(topic, group, options, None)
     }
 
-    /// Like [`Self::join`]. With `drain`, joins an existing group as a worker, which takes no further records once the token
-    /// is cancelled.
-    pub(crate) fn join_as(
+    /// Like [`Self::join`]. With `terms`, joins an existing group as a worker.
+    fn join_as(
         &self,
         topic: &str,
         group: &str,
         options: GroupOptions,
-        drain: Option<CancellationToken>,
+        terms: Option<WorkerTerms>,
     ) -> Result<Member, LineError> {
         options.command(topic, group).write(&mut Vec::new())?;
         // The channel has room for all records that may be unacknowledged at once.
         let (events, receiver) = mpsc::channel(options.in_flight());
         let (nacks, given_back) = mpsc::channel(MAX_WAITING_NACKS);
         let (deliveries, leases) = (Deliveries::default(), Leases::default());
-        let (is_worker, drain) = (drain.is_some(), drain.unwrap_or_default());
+        let (is_worker, WorkerTerms { drain, holding }) = (terms.is_some(), terms.unwrap_or_default());
         let task = MemberTask {
             origin: Origin::new(false),
             deliveries: deliveries.clone(),
             leases: leases.clone(),
             is_worker,
             drain: drain.clone(),
+            holding,
             was_member: false,
             client: Arc::clone(&self.inner),
             topic: topic.to_owned(),
@@ -383,6 +385,7 @@ impl Client {
             options,
             events,
             meter: self.meter.clone(),
+            worker: self.worker.clone(),
             nacks: given_back,
             unanswered: VecDeque::new(),
         };

@@ -36,7 +36,7 @@
 //! therefore keeps up to three connections to each node: one for publishes and other changes, one for strong reads,
 //! which may wait for a majority, and one for local reads. Each is opened when first needed. Each subscription, each
 //! member of a consumer group and each waiting pull has a connection of its own, unless [`Outside::connect_reader`]
-//! lets them share one.
+//! lets them share one. All waits for jobs share one further connection.
 
 #![warn(missing_docs)]
 
@@ -87,6 +87,10 @@ pub use wiber_protocol as protocol;
 pub use wiber_protocol::{
     address::AddressError,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
+    job::{
+        Attempt, AttemptOutcome, Enqueued, JobFilter, JobOptions, JobPage, JobRecord, JobStatus, OnDuplicate,
+        Steered, Steering, WorkerInfo,
+    },
     jobs::{
         DeferScope, JobCounts, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, ListedJob, QUEUE_GROUP,
         Queue, QueueChanges,
@@ -106,14 +110,18 @@ pub use wiber_protocol::{
 #[cfg(feature = "tls")]
 pub use wiber_tls::{Connector, Credentials, CredentialsError, TlsError};
 
-use crate::{backoff::Backoff, dialer::Dialer, nodes::Nodes, outside::Machine, request::Inbox};
+use crate::{
+    backoff::Backoff, dialer::Dialer, group::job::Waits, nodes::Nodes, outside::Machine, request::Inbox,
+};
 pub use crate::{
     batch::BatchError,
     connect::ConnectError,
     detailed::{Detailed, DetailedPage},
+    group::job::{EnqueueError, JobHandle},
     group::result::{AwaitedResult, DEFAULT_RESULT_TTL, HEADER_RESULT_TTL, ResultError, result_ttl_of},
     group::work::{
-        DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobResults, QueueHandle, WorkError, Worker, WorkerEvent,
+        DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobFailure, JobResults, JobValue, QueueHandle,
+        WorkError, Worker, WorkerEvent,
     },
     group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Lease, Member, MemberEvent, MemberHandle},
     listing::TopicPages,
@@ -122,7 +130,7 @@ pub use crate::{
     ordered::{MAX_TOGETHER, Message, OrderedPublisher},
     origin::Restart,
     outside::{Connecting, ConnectingReader, Incoming, Outgoing, Outside},
-    publish::{DEFAULT_PUBLISH_DEADLINE, Publish, PublishError, Published},
+    publish::{DEFAULT_PUBLISH_DEADLINE, NewJob, Publish, PublishError, Published},
     queue_schedules::QueueSchedules,
     read::{Read, ReadError, ReadFrom, ReadPage},
     read_all::ReadAll,
@@ -136,6 +144,8 @@ pub use crate::{
 /// So many pulls of metered clients connect and ask at once. The others wait, so that a crowd does not run into its timeouts
 /// together.
 const MAX_BEGINNING_PULLS: usize = 256;
+/// So many reads of jobs have room of a meter at once. The others wait, so that other reads find room while these lack a majority.
+const MAX_METERED_JOB_READS: usize = 16;
 
 /// A client of one cluster. Clones are cheap and share the connections. These are closed when the last clone is dropped
 /// and all subscriptions and group members have ended.
@@ -144,7 +154,12 @@ pub struct Client {
     inner: Arc<Inner>,
     /// The inbox for replies. It is not a field of [`Inner`], because the two would keep each other alive.
     inbox: Arc<Inbox>,
+    waits: Arc<Waits>,
     meter: Option<Arc<dyn Meter>>,
+    /// See [`Self::as_worker`].
+    worker: Option<Arc<WorkerInfo>>,
+    /// See [`Self::creating_queues`].
+    creates_queues: bool,
 }
 
 #[derive(Debug)]
@@ -163,6 +178,8 @@ struct Inner {
     discovery_epoch: Mutex<u64>,
     /// The turns of the metered pulls that begin.
     pull_turns: tokio::sync::Semaphore,
+    /// The turns of the metered reads of jobs.
+    job_read_turns: tokio::sync::Semaphore,
     /// The turn of the wait for a result that asks for its job's state.
     fate_turn: tokio::sync::Semaphore,
 }
@@ -198,10 +215,14 @@ impl Client {
                 sequence: AtomicU64::new(0),
                 discovery_epoch: Mutex::new(0),
                 pull_turns: tokio::sync::Semaphore::new(MAX_BEGINNING_PULLS),
+                job_read_turns: tokio::sync::Semaphore::new(MAX_METERED_JOB_READS),
                 fate_turn: tokio::sync::Semaphore::new(1),
             }),
             inbox: Arc::default(),
+            waits: Arc::default(),
             meter: None,
+            worker: None,
+            creates_queues: true,
         }
     }
 

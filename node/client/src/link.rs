@@ -10,6 +10,8 @@
 //! A connection that may still hold a change is noted as [lost](crate::lost). Once it is revoked, it takes no further commands,
 //! and is replaced when it has answered the earlier ones.
 
+mod format;
+
 use std::{
     collections::VecDeque,
     pin::pin,
@@ -36,6 +38,8 @@ use wiber_protocol::{
     revocation::{ConnectionName, REVOKED_REASON},
 };
 
+use self::format::Format;
+pub(crate) use self::format::{JobVerbs, OLDER_FORMAT};
 use crate::{
     connection_error::ConnectionError,
     dialer::{ClusterId, Dialer, NotOpened, Opened, Use},
@@ -70,6 +74,13 @@ pub(crate) struct Answer {
 }
 
 impl Answer {
+    fn of_line(reply: &str) -> Self {
+        Self {
+            reply: reply.to_owned(),
+            ..Self::default()
+        }
+    }
+
     /// Adds a record, topic or group to the answer. Returns false for any other line, which is the last line of the
     /// answer.
     fn take(&mut self, line: &str) -> Result<bool, RecordLineError> {
@@ -97,9 +108,24 @@ struct Request {
     answers: Vec<oneshot::Sender<Result<Answer, Failure>>>,
     /// If set, the commands are not sent to a node of another cluster.
     only_in: Option<ClusterId>,
+    verbs: JobVerbs,
 }
 
 impl Request {
+    fn line_bytes(&self) -> usize {
+        self.commands.iter().take_while(|byte| **byte != b'\n').count() + 1
+    }
+
+    /// Returns whether the answer has a line for each of several messages.
+    fn is_batch(&self) -> bool {
+        let mut options = self.commands[..self.line_bytes() - 1]
+            .split(|byte| *byte == b' ')
+            .skip(3)
+            .step_by(2);
+        self.commands.starts_with(b"BATCH ")
+            || (self.commands.starts_with(b"DONE ") && options.any(|word| word == b"--with"))
+    }
+
     /// Answers all commands without sending them.
     fn settle(self, result: impl Fn() -> Result<Answer, Failure>) {
         for answer in self.answers {
@@ -171,7 +197,17 @@ impl Link {
     /// Sends one command and waits for its complete answer, without a timeout.
     /// With `only_in`, fails if the node is in another cluster.
     pub(crate) async fn ask(&self, command: Bytes, only_in: Option<ClusterId>) -> Result<Answer, Failure> {
-        let mut answers = self.queue(command, 1, only_in).await?;
+        self.ask_with(command, only_in, JobVerbs::Unused).await
+    }
+
+    /// Like [`Self::ask`]. If the cluster lacks `verbs`, the command is not sent, and the answer is [`OLDER_FORMAT`].
+    pub(crate) async fn ask_with(
+        &self,
+        command: Bytes,
+        only_in: Option<ClusterId>,
+        verbs: JobVerbs,
+    ) -> Result<Answer, Failure> {
+        let mut answers = self.queue(command, 1, only_in, verbs).await?;
         let answered = answers.pop().expect("one answer for one command");
         answered
             .await
@@ -181,7 +217,7 @@ impl Link {
     /// Sends `count` commands on one connection. Returns a receiver for each answer. If the connection is lost, the
     /// node may have received only the first commands.
     pub(crate) async fn ask_all(&self, commands: Bytes, count: usize) -> Result<Vec<Answered>, Failure> {
-        self.queue(commands, count, None).await
+        self.queue(commands, count, None, JobVerbs::Unused).await
     }
 
     async fn queue(
@@ -189,6 +225,7 @@ impl Link {
         commands: Bytes,
         count: usize,
         only_in: Option<ClusterId>,
+        verbs: JobVerbs,
     ) -> Result<Vec<Answered>, Failure> {
         let (answers, answered) = (0..count).map(|_| oneshot::channel()).unzip();
         match self
@@ -197,6 +234,7 @@ impl Link {
                 commands,
                 answers,
                 only_in,
+                verbs,
             })
             .await
         {
@@ -241,10 +279,7 @@ impl LinkTask {
                     let rest = std::iter::from_fn(|| self.queue.try_recv().ok());
                     for request in std::iter::once(first).chain(rest) {
                         request.settle(|| match &reason {
-                            NotOpened::Unavailable(reply) => Ok(Answer {
-                                reply: reply.clone(),
-                                ..Answer::default()
-                            }),
+                            NotOpened::Unavailable(reply) => Ok(Answer::of_line(reply)),
                             NotOpened::Failed(error) => Err(Failure::NotSent(error.unsent())),
                         });
                     }
@@ -282,6 +317,9 @@ struct Connection {
     /// Oldest first.
     waiting: VecDeque<Waiting>,
     batches: Batches,
+    format: Format,
+    /// The request that waits for the answer to `FORMAT`, which is the last command. No other one may be sent meanwhile.
+    held: Option<Request>,
     /// The number of answers that are missing from the arriving answer to a batch.
     missing_parts: u64,
     /// The lines received so far of an incomplete answer.
@@ -310,6 +348,8 @@ impl Connection {
             lines: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
             waiting: VecDeque::new(),
             batches: Batches::Untried,
+            format: Format::Unknown,
+            held: None,
             missing_parts: 0,
             arriving: Answer::default(),
             arrived_bytes: 0,
@@ -327,9 +367,17 @@ impl Connection {
         if self.waiting.is_empty() {
             self.alive_at = Instant::now();
         }
-        let is_batch = request.commands.starts_with(b"BATCH ");
+        match self.format.allows(request.verbs) {
+            Some(true) => {}
+            Some(false) => return request.settle(|| Ok(Answer::of_line(OLDER_FORMAT))),
+            None => {
+                self.held = Some(request);
+                return self.sender.queue(b"FORMAT\n");
+            }
+        }
+        let is_batch = request.is_batch();
         if is_batch && matches!(self.batches, Batches::Untried) {
-            let line_bytes = request.commands.iter().take_while(|byte| **byte != b'\n').count() + 1;
+            let line_bytes = request.line_bytes();
             self.batches = Batches::Asked(request.commands.split_off(line_bytes));
         }
         self.sender.queue(&request.commands);
@@ -352,6 +400,7 @@ impl Connection {
             }
             let room = self.waiting.len() < MAX_IN_FLIGHT
                 && !self.is_revoked
+                && self.held.is_none()
                 && self.sender.unsent_bytes() < MAX_UNSENT_BYTES
                 && !matches!(self.batches, Batches::Asked(_));
             let stalled_at = self.alive_at + stall_timeout;
@@ -374,7 +423,7 @@ impl Connection {
                     Some(request) => self.send(request),
                     None => return ConnectionError::ClientDropped,
                 },
-                () = sleep_until(stalled_at), if !self.waiting.is_empty() => {
+                () = sleep_until(stalled_at), if !self.waiting.is_empty() || self.held.is_some() => {
                     return ConnectionError::NoAnswer(stall_timeout);
                 }
             }
@@ -408,6 +457,12 @@ impl Connection {
                 task.dialer.lost.note(self.name);
             }
             self.is_revoked |= line.strip_prefix("ERR unavailable ") == Some(REVOKED_REASON);
+            if self.waiting.is_empty()
+                && let Some(held) = self.held.take()
+            {
+                self.take_format(line, held);
+                continue;
+            }
             if self.waiting.front().is_some_and(|waiting| waiting.is_batch) && self.take_batch_line(line) {
                 continue;
             }
@@ -433,6 +488,19 @@ impl Connection {
         Ok(())
     }
 
+    /// Takes the answer to `FORMAT`, and sends or refuses the request that has waited for it.
+    fn take_format(&mut self, line: &str, held: Request) {
+        self.format = Format::of_answer(line);
+        match self.format {
+            Format::HasJobs => {
+                self.batches = Batches::Accepted;
+                self.send(held);
+            }
+            Format::Older(_) => held.settle(|| Ok(Answer::of_line(OLDER_FORMAT))),
+            Format::Unknown => held.settle(|| Err(Failure::NotSent(Reason::said(line)))),
+        }
+    }
+
     /// Takes a line of the answer to a batch. Returns whether more lines follow.
     fn take_batch_line(&mut self, line: &str) -> bool {
         if self.missing_parts > 0 {
@@ -448,6 +516,9 @@ impl Connection {
     }
 
     fn fail(&mut self, error: &ConnectionError) {
+        if let Some(held) = self.held.take() {
+            held.settle(|| Err(Failure::NotSent(error.unsent())));
+        }
         if matches!(self.batches, Batches::Asked(_))
             && !matches!(error, ConnectionError::Denied(_))
             && let Some(batch) = self.waiting.pop_back()

@@ -124,6 +124,10 @@ impl OrderedPublisher {
     /// ignored. A message for another topic is rejected.
     pub async fn send(&mut self, messages: &[Publish], timeout: Duration) -> Vec<PublishResult> {
         let encode = |message: &Publish| {
+            if message.job.is_some() {
+                let text = "an ordered publisher takes no jobs: use `enqueue_many`, which keeps their order";
+                return Err(PublishError::Rejected(text.to_owned()));
+            }
             if message.topic != self.topic {
                 return Err(PublishError::Rejected(format!(
                     "this publisher takes only messages for `{}`",

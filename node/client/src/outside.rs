@@ -47,6 +47,22 @@ pub trait Outside: fmt::Debug + Send + Sync + 'static {
     fn user_name(&self) -> Option<&str> {
         None
     }
+
+    /// Returns the name of a worker that has none of its own: `<host>:<pid>`.
+    fn worker_name(&self) -> String {
+        let of_kernel = std::fs::read_to_string("/proc/sys/kernel/hostname").ok();
+        let variables = ["HOSTNAME", "COMPUTERNAME"]
+            .map(std::env::var)
+            .into_iter()
+            .flatten();
+        let mut names = of_kernel
+            .into_iter()
+            .chain(variables)
+            .map(|host| format!("{}:{}", host.trim(), std::process::id()));
+        names
+            .find(|name| wiber_protocol::line::check_name(name).is_ok())
+            .unwrap_or_else(|| format!("localhost:{}", std::process::id()))
+    }
 }
 
 /// The real network and the operating system's random numbers.

@@ -3,6 +3,7 @@
 //! If an earlier attempt already stored the message, the retry succeeds and stores nothing. This also holds with
 //! [`Publish::expect`], because a node checks the message's id before the expected offset.
 
+mod job;
 mod options;
 
 use std::time::Duration;
@@ -10,17 +11,23 @@ use std::time::Duration;
 use bytes::Bytes;
 use tokio::time::Instant;
 use wiber_protocol::{
-    line::{Command, LineError, PublishCommand, PublishOptions, Reply},
+    job::JobOptions,
+    job_op::serial_at,
+    line::{Command, JobReply, JobWrite, LineError, PublishCommand, PublishOptions, Reply},
     record::LARGEST_BODY_BYTES,
 };
 
+pub use self::job::NewJob;
 use crate::{
     Client, Inner,
-    attempts::{GaveUp, Outcome, Repeat},
-    link::Answer,
+    attempts::{GaveUp, Outcome},
+    link::{Answer, JobVerbs},
     reasons::Reason,
     refusal::{Refusal, explained},
 };
+
+/// The start of the answer to a job that was accepted.
+pub(crate) const ENQUEUED: &str = "OK enqueued ";
 
 /// The default deadline of a [`Publish`].
 pub const DEFAULT_PUBLISH_DEADLINE: Duration = Duration::from_secs(10);
@@ -49,7 +56,9 @@ pub struct Publish {
     pub(crate) headers: Vec<(String, String)>,
     expect: Option<u64>,
     pub(crate) options: PublishOptions,
-    deadline: Duration,
+    pub(crate) deadline: Duration,
+    /// See [`NewJob::to`].
+    pub(crate) job: Option<Box<JobOptions>>,
 }
 
 impl Publish {
@@ -64,6 +73,7 @@ impl Publish {
             expect: None,
             options: PublishOptions::default(),
             deadline: DEFAULT_PUBLISH_DEADLINE,
+            job: None,
         }
     }
 
@@ -119,13 +129,17 @@ impl Publish {
         self.id.clone().unwrap_or_else(|| client.make_id())
     }
 
+    pub(crate) fn has_expectation(&self) -> bool {
+        self.expect.or(self.options.expect_key).is_some()
+    }
+
     /// Returns the size of body, key and headers.
     pub(crate) fn size_bytes(&self) -> usize {
         let headers = self.headers.iter().map(|(key, value)| key.len() + value.len());
         self.body.len() + self.options.key.as_ref().map_or(0, String::len) + headers.sum::<usize>()
     }
 
-    /// Encodes the `PUBLISH` command: its line and the body.
+    /// Encodes the `PUBLISH` or `ENQUEUE` command: its line and the body.
     pub(crate) fn command(&self, id: &str) -> Result<Bytes, PublishError> {
         self.command_with(Some(id))
     }
@@ -136,23 +150,37 @@ impl Publish {
             let max_bytes = LARGEST_BODY_BYTES as u64;
             return Err(PublishError::TooLarge { max_bytes });
         }
-        let line = Command::Publish(PublishCommand {
+        let line = PublishCommand {
             topic: &self.topic,
             body_bytes: self.body.len() as u64,
             id,
             headers: self.headers.clone(),
             expect: self.expect,
             options: self.options.clone(),
-        });
-        with_body(&line, &self.body).map_err(rejected)
+        };
+        let command = match &self.job {
+            None => with_body(&Command::Publish(line), &self.body),
+            Some(job) => framed(
+                |out| JobWrite::Enqueue(line, JobOptions::clone(job)).write(out),
+                &self.body,
+            ),
+        };
+        command.map_err(rejected)
     }
 }
 
 /// Encodes a `PUBLISH` line and its body. Adds the optional line end after the body, so that captured network traffic
 /// is readable.
 pub(crate) fn with_body(line: &Command<'_>, body: &[u8]) -> Result<Bytes, LineError> {
+    framed(|out| line.write(out), body)
+}
+
+fn framed(
+    write_line: impl FnOnce(&mut Vec<u8>) -> Result<(), LineError>,
+    body: &[u8],
+) -> Result<Bytes, LineError> {
     let mut command = Vec::with_capacity(body.len() + 256);
-    line.write(&mut command)?;
+    write_line(&mut command)?;
     command.extend_from_slice(body);
     command.push(b'\n');
     Ok(command.into())
@@ -167,7 +195,7 @@ pub struct Published {
     /// The record's offset. After [`Client::publish`], it is `None` for a duplicate, and may be `None` if a follower
     /// answered. It is `None` for a delayed message.
     pub offset: Option<u64>,
-    /// The record's Lamport time; `None` for a duplicate.
+    /// The record's Lamport time; `None` for a duplicate, and for a job from log format 5 on.
     pub logical_time: Option<u64>,
     /// Whether the cluster already had a message with this id, for example because the answer to an earlier attempt was
     /// lost.
@@ -180,6 +208,32 @@ impl Published {
     /// Returns whether the message was stored for later delivery, so that it has no offset yet.
     pub fn is_delayed(&self) -> bool {
         matches!(Reply::parse(&self.line), Some(Reply::Delayed { .. }))
+            || (self.offset.is_none() && self.serial().is_some())
+    }
+
+    /// Returns the serial of a job, from log format 5 on.
+    pub(crate) fn serial(&self) -> Option<u64> {
+        match JobReply::parse(&self.line)? {
+            JobReply::Enqueued(job) => job.serial,
+            _ => None,
+        }
+    }
+
+    fn of_job(line: &str) -> Option<Self> {
+        let JobReply::Enqueued(job) = JobReply::parse(line)? else {
+            return None;
+        };
+        let offset = job
+            .serial
+            .map(|serial| serial / 2)
+            .filter(|offset| job.serial == Some(serial_at(*offset)));
+        Some(Self {
+            id: job.id,
+            offset,
+            logical_time: None,
+            duplicate: job.duplicate,
+            line: line.to_owned(),
+        })
     }
 }
 
@@ -250,11 +304,13 @@ impl Client {
     /// # Errors
     /// See [`PublishError`]. After [`PublishError::Unknown`], the message can be sent again with the same id.
     pub async fn send(&self, publish: &Publish) -> Result<Published, PublishError> {
+        if publish.job.is_some() {
+            let sent = Box::pin(self.send_jobs(std::slice::from_ref(publish), None, publish.deadline)).await;
+            return Ok(sent.map_err(|refused| refused.error)?.remove(0));
+        }
         let until = Instant::now() + publish.deadline;
-        let id = publish.id_or_new(self);
-        let command = publish.command(&id)?;
         self.inner
-            .publish_command(&id, publish.expect, &command, until)
+            .send_one(publish, &publish.id_or_new(self), until)
             .await
     }
 
@@ -281,7 +337,9 @@ impl Client {
             text,
         };
         command.write(&mut line).map_err(rejected)?;
-        self.inner.publish_command(&id, None, &line.into(), until).await
+        self.inner
+            .publish_command(&id, None, &line.into(), JobVerbs::Unused, until)
+            .await
     }
 }
 
@@ -290,11 +348,23 @@ pub(crate) fn rejected(error: LineError) -> PublishError {
 }
 
 impl Inner {
+    pub(crate) async fn send_one(&self, publish: &Publish, id: &str, until: Instant) -> PublishResult {
+        self.publish_command(
+            id,
+            publish.expect,
+            &publish.command(id)?,
+            publish.job_verbs(),
+            until,
+        )
+        .await
+    }
+
     async fn publish_command(
         &self,
         id: &str,
         expect: Option<u64>,
         command: &Bytes,
+        verbs: JobVerbs,
         until: Instant,
     ) -> PublishResult {
         let judge = |answer: &Answer, may_be_stored: bool| match self.judge_publish(id, &answer.reply) {
@@ -306,6 +376,7 @@ impl Inner {
                     reason: Reason::said(&answer.reply),
                 }
             }
+            Outcome::Done(Err(error)) if error.lacks_queue() => Outcome::Done(Err(error)),
             // An earlier attempt may have stored the message before its id expired, or before the user lost a right.
             // It may also still arrive when the cause of a refusal is gone.
             Outcome::Done(Err(
@@ -316,11 +387,15 @@ impl Inner {
             )) if may_be_stored => Outcome::Done(Err(PublishError::Unknown(answer.reply.clone()))),
             outcome => outcome,
         };
-        self.retry_until(command, Repeat::Idempotent, until, judge)
-            .await?
+        self.retry_verbs(command, verbs, until, judge).await?
     }
 
     pub(crate) fn judge_publish(&self, id: &str, line: &str) -> Outcome<PublishResult> {
+        if line.starts_with(ENQUEUED)
+            && let Some(job) = Published::of_job(line)
+        {
+            return Outcome::Done(Ok(job));
+        }
         let published = |offset, logical_time, duplicate| {
             Outcome::Done(Ok(Published {
                 id: id.to_owned(),
@@ -347,6 +422,7 @@ impl Inner {
             Some(Reply::TooManyTopics { max }) => failed(PublishError::TooManyTopics { max }),
             Some(
                 Reply::KeyMismatch { .. }
+                | Reply::NoSuchGroup { .. }
                 | Reply::TopicFull { .. }
                 | Reply::TooManyTracked { .. }
                 | Reply::TooManyDelayed { .. },
@@ -366,6 +442,11 @@ fn too_large(text: &str) -> Option<u64> {
 }
 
 impl PublishError {
+    /// Such a refusal is certain also after a lost attempt, because a job goes with its queue.
+    pub(crate) fn lacks_queue(&self) -> bool {
+        self.refusal() == Some(Refusal::NoQueue)
+    }
+
     /// Returns the cause of [`Self::Rejected`], unless the message was invalid or access was denied.
     pub fn refusal(&self) -> Option<Refusal> {
         match self {

@@ -3,6 +3,8 @@
 
 use wiber_protocol::line::Reply;
 
+use crate::link::OLDER_FORMAT;
+
 const UNSUPPORTED: &str = "ERR unsupported";
 
 /// Why the cluster refused a valid command; see [`crate::PublishError::refusal`].
@@ -38,6 +40,12 @@ pub enum Refusal {
     /// The node runs a release that lacks the command or one of its options.
     #[error("the node's release is too old for this request; upgrade all nodes")]
     Unsupported,
+    /// An option of a job needs log format 5.
+    #[error("a job can have a priority, a unique name or its own limit of attempts only after that")]
+    OlderFormat,
+    /// The queue of a job does not exist.
+    #[error("the queue does not exist; declare it")]
+    NoQueue,
 }
 
 fn key_state(offset: u64) -> String {
@@ -57,6 +65,8 @@ impl Refusal {
             Reply::TooManyTracked { max } => Self::TooManyTracked { max },
             Reply::TooManyDelayed { max } => Self::TooManyDelayed { max },
             Reply::Refused { text } if text.starts_with("already_stored ") => Self::AlreadyStored,
+            Reply::NoSuchGroup { .. } => Self::NoQueue,
+            _ if line == OLDER_FORMAT => Self::OlderFormat,
             _ if line == UNSUPPORTED => Self::Unsupported,
             _ => return None,
         })

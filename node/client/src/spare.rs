@@ -6,7 +6,7 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// Maximum number of idle connections to one node. Further ones are closed.
+/// Maximum number of idle connections to one node. A further one replaces the oldest.
 const MAX_SPARE: usize = 32;
 
 /// The idle connections to one node. Their type is hidden, because a connection knows its node.
@@ -24,15 +24,20 @@ impl Spare {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(crate) fn take<T: 'static>(&self) -> Option<Box<T>> {
-        self.lock().pop()?.downcast().ok()
+    pub(crate) fn take<T: 'static>(&self, fits: impl Fn(&T) -> bool) -> Option<Box<T>> {
+        let mut all = self.lock();
+        let at = all
+            .iter()
+            .rposition(|connection| connection.downcast_ref().is_some_and(&fits))?;
+        all.remove(at).downcast().ok()
     }
 
     pub(crate) fn keep<T: Send + 'static>(&self, connection: Box<T>) {
         let mut all = self.lock();
-        if all.len() < MAX_SPARE {
-            all.push(connection);
+        if all.len() == MAX_SPARE {
+            all.remove(0);
         }
+        all.push(connection);
     }
 
     pub(crate) fn clear(&self) {

@@ -45,6 +45,8 @@ pub(crate) struct Wire {
     pub(crate) is_shared: bool,
     /// `None` without a meter.
     pub(crate) intake: Option<Intake>,
+    /// The worker for whom the connection pulls. The node keeps that name until it gets another one.
+    pub(crate) puller: Option<std::sync::Arc<wiber_protocol::job::WorkerInfo>>,
     keepalive: Duration,
     /// Since when the client has been waiting for data or, after a `PING`, for its answer. `None` after data has
     /// arrived.
@@ -83,6 +85,7 @@ impl Wire {
             splitter: LineSplitter::new(MAX_ANSWER_LINE_BYTES),
             is_shared,
             intake: None,
+            puller: None,
             keepalive: client.options.keepalive * if is_shared { SHARED_KEEPALIVES } else { 1 },
             silent_since: None,
             asked: false,
@@ -136,6 +139,15 @@ impl Wire {
             }
         }
         std::future::pending().await
+    }
+
+    /// Sends the queued commands.
+    pub(crate) async fn flush(&mut self) -> Result<(), ConnectionError> {
+        while !self.sender.is_flushed() {
+            let sent = tokio::time::timeout(self.keepalive * 2, self.sender.send_some()).await;
+            sent.map_err(|_| ConnectionError::Timeout)??;
+        }
+        Ok(())
     }
 
     /// Returns whether a part of a line or answer has arrived, whose rest may wait for the meter.

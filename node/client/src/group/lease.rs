@@ -121,7 +121,10 @@ impl Lease {
     /// Ends the lease and returns the newest receipt. Call this before a nack, or else the lease would take the
     /// redelivery.
     pub fn end(self) -> String {
-        self.receipt()
+        // The member's task can renew the lease until it is dropped.
+        let terms = self.terms.subscribe();
+        drop(self);
+        terms.borrow().0.clone()
     }
 
     pub(crate) fn receipt(&self) -> String {

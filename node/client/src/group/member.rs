@@ -13,14 +13,14 @@ use wiber_protocol::{
     config::NodeSpec,
     denial,
     line::{
-        Command, Ended, RecordDetails, Reply, StopCommand, SubscribeStart, WorkCommand, WorkReply,
-        WorkRequest,
+        Command, Ended, JobRequest, RecordDetails, Reply, StopCommand, SubscribeStart, WorkCommand,
+        WorkReply, WorkRequest,
     },
 };
 
-use super::{GroupOptions, MemberEvent, deliveries::Deliveries, lease::Leases};
+use super::{GroupOptions, MemberEvent, deliveries::Deliveries, holding::Holding, lease::Leases};
 use crate::{
-    Detailed, Inner, Meter,
+    Detailed, Inner, Meter, WorkerInfo,
     connection_error::ConnectionError,
     detailed::Queued,
     dialer::Use,
@@ -28,6 +28,17 @@ use crate::{
     reasons::Reasons,
     wire::{Intake, Wire},
 };
+
+/// The end of the reason with which the member of a deleted group ends.
+pub(super) const GROUP_DELETED: &str = "the group was deleted";
+
+/// What the member of a worker loop has beyond another member.
+#[derive(Default)]
+pub(super) struct WorkerTerms {
+    /// It is cancelled when the worker takes no further records.
+    pub(super) drain: CancellationToken,
+    pub(super) holding: Option<Holding>,
+}
 
 /// Which records the program gives back.
 #[derive(Debug)]
@@ -54,10 +65,12 @@ pub(super) struct MemberTask {
     pub(super) is_worker: bool,
     /// It is cancelled when the member wants no further records.
     pub(super) drain: CancellationToken,
+    pub(super) holding: Option<Holding>,
     /// Whether the member has ever joined the group.
     pub(super) was_member: bool,
     pub(super) events: mpsc::Sender<Queued<MemberEvent>>,
     pub(super) meter: Option<Arc<dyn Meter>>,
+    pub(super) worker: Option<Arc<WorkerInfo>>,
     pub(super) nacks: mpsc::Receiver<Nack>,
     /// The nacks of the connection that have no answer yet, oldest first.
     pub(super) unanswered: VecDeque<Waiter>,
@@ -267,6 +280,11 @@ impl MemberTask {
         revoked.map_err(|reason| ConnectionError::Refused(reason.to_string()))?;
         wire.intake = self.meter.as_ref().map(Intake::for_records);
         self.check_origin(&mut wire, &spec.id).await?;
+        if let Some(worker) = &self.worker {
+            wire.queue_with(|line| JobRequest::Worker((**worker).clone()).write(line))?;
+            // An older node refuses the name. Any other cause of a refusal also fails the join.
+            wire.next().await?;
+        }
         let mut drain = Some(self.drain.clone());
         let max_in_flight = self.options.in_flight() as u64;
         wire.queue(&if self.is_worker {
@@ -274,6 +292,9 @@ impl MemberTask {
         } else {
             self.options.command(&self.topic, &self.group)
         })?;
+        if let Some(holding) = &self.holding {
+            holding.begin(&mut wire)?;
+        }
         loop {
             let line = tokio::select! {
                 biased;
@@ -282,6 +303,7 @@ impl MemberTask {
                     wire.queue(&self.work_command(WorkRequest::Drain))?;
                     continue;
                 }
+                Some(()) = OptionFuture::from(self.holding.as_ref().map(Holding::tick)) => continue,
                 line = wire.next() => line,
                 Some(nack) = self.nacks.recv() => {
                     self.nack(&mut wire, nack)?;
@@ -307,6 +329,9 @@ impl MemberTask {
                     (self.options.ack_timeout, self.options.max_deliveries) = (None, None);
                 }
                 if let Detailed::Record(record) = &event {
+                    if let Some(holding) = &self.holding {
+                        holding.confirm(&mut wire).await?;
+                    }
                     self.origin.note_record(record);
                     self.options.limit = self.options.limit.map(|left| left.saturating_sub(1));
                     if self.leases.renew(record) {
@@ -367,7 +392,7 @@ impl MemberTask {
                 self.answered(matches!(reply, Reply::Nacked { .. }));
                 return Ok(None);
             }
-            // The releases do not know `STOP`.
+            // The releases do not all know `STOP`, `HOLD` and `TAKEN`.
             _ if *joined && line == "ERR unknown" => {
                 self.answered(false);
                 return Ok(None);
@@ -379,7 +404,7 @@ impl MemberTask {
                     ..
                 }
                 | Reply::NoSuchGroup { .. },
-            ) => return Err(Disconnect::Ended("the group was deleted".to_owned())),
+            ) => return Err(Disconnect::Ended(GROUP_DELETED.to_owned())),
             Some(Reply::TooManyGroups { .. } | Reply::Refused { .. })
                 if !*joined && !denial::is_of_connection(line) =>
             {

@@ -5,6 +5,8 @@
 mod error;
 mod jobs;
 mod obstacle;
+mod outcome;
+mod parts;
 mod queue;
 mod setup;
 mod slow;
@@ -21,17 +23,19 @@ use wiber_protocol::{
     work_op::Verdict,
 };
 
+use self::parts::Parts;
 pub use self::{
     error::WorkError,
+    outcome::{JobFailure, JobValue},
     queue::QueueHandle,
     setup::GroupSetup,
     worker::{DEFAULT_MAX_RUN, JobError, JobResults, Worker, WorkerEvent},
 };
 use crate::{
-    Client, DEFAULT_ACK_DEADLINE, Publish, Published,
+    BatchError, Client, DEFAULT_ACK_DEADLINE, Publish, Published,
     attempts::{Outcome, Repeat},
     batch::with_messages,
-    link::Answer,
+    link::{Answer, JobVerbs},
 };
 
 /// A consumer group of a topic; made by [`Client::group`]. Clones are cheap.
@@ -52,8 +56,8 @@ use crate::{
 /// ```
 #[derive(Clone, Debug)]
 pub struct Group {
-    client: Client,
-    topic: Arc<str>,
+    pub(super) client: Client,
+    pub(super) topic: Arc<str>,
     name: Arc<str>,
     deadline: Duration,
 }
@@ -187,8 +191,31 @@ impl Group {
             receipt: receipt.to_owned(),
             count: messages.len(),
         })?;
+        let mut parts = Parts::new(&self.client, messages, self.deadline);
+        loop {
+            match self
+                .send_finish(line.clone(), parts.verbs(), receipt, &parts.messages)
+                .await
+            {
+                Err(WorkError::Message(refused)) => Box::pin(parts.remedy(refused)).await?,
+                Err(refusal) if refusal.needs_upgrade() && parts.verbs() == JobVerbs::Preferred => {
+                    Box::pin(parts.make_plain()).await.map_err(BatchError::from)?;
+                }
+                answered => return answered,
+            }
+        }
+    }
+
+    /// Sends the command `head`, which acknowledges the job, and its messages.
+    async fn send_finish(
+        &self,
+        head: Vec<u8>,
+        verbs: JobVerbs,
+        receipt: &str,
+        messages: &[Publish],
+    ) -> Result<Vec<Published>, WorkError> {
         let command = with_messages(
-            line,
+            head,
             messages.iter().map(|message| (message, message.id.as_deref())),
         )?;
         let ids: Vec<_> = (1..)
@@ -209,9 +236,11 @@ impl Group {
                 Some((WorkRefusal::ReceiptExpired | WorkRefusal::Cancelled | WorkRefusal::NeedsUpgrade, _)),
                 _,
             ) => self.judge_refusal(&answer.reply, may_be_stored),
-            _ if answer.parts.is_empty() => self.judge_refusal(&answer.reply, may_be_stored),
+            _ if answer.parts.is_empty() || self.is_missing(&answer.reply) => {
+                self.judge_refusal(&answer.reply, may_be_stored)
+            }
             // An earlier attempt may still arrive when the cause of the refusal is gone.
-            (_, Outcome::Done(Err(error))) if may_be_stored => {
+            (_, Outcome::Done(Err(error))) if may_be_stored && !error.error.lacks_queue() => {
                 Outcome::Done(Err(WorkError::Unknown(error.to_string())))
             }
             (_, Outcome::Done(result)) => Outcome::Done(result.map_err(WorkError::Message)),
@@ -219,8 +248,13 @@ impl Group {
             (_, Outcome::Unknown { reason }) => Outcome::Unknown { reason },
         };
         // A repeat finds the first offsets, unless the duplicate window has lost them.
-        self.send_answer(&command, receipt, LastAnswer::Acked, None, judge)
+        self.send_answer(&command, verbs, receipt, LastAnswer::Acked, None, judge)
             .await
+    }
+
+    /// Returns whether a line says that this group does not exist, as opposed to the queue of a job in a finish.
+    fn is_missing(&self, line: &str) -> bool {
+        matches!(Reply::parse(line), Some(Reply::NoSuchGroup { topic, group }) if topic == &*self.topic && group == &*self.name)
     }
 
     /// Sends an answer that makes its receipt expire.
@@ -229,6 +263,16 @@ impl Group {
             receipt: receipt.to_owned(),
             verdict,
         })?);
+        self.send_verdict(&command, JobVerbs::Unused, receipt, own).await
+    }
+
+    async fn send_verdict(
+        &self,
+        command: &Bytes,
+        verbs: JobVerbs,
+        receipt: &str,
+        own: LastAnswer,
+    ) -> Result<(), WorkError> {
         let judge = |answer: &Answer, may_be_done| {
             if answer.reply.starts_with("OK ") {
                 Outcome::Done(Ok(()))
@@ -236,7 +280,8 @@ impl Group {
                 self.judge_refusal(&answer.reply, may_be_done)
             }
         };
-        self.send_answer(&command, receipt, own, Some(()), judge).await
+        self.send_answer(command, verbs, receipt, own, Some(()), judge)
+            .await
     }
 
     /// Sends the answer `own` with retries. If the receipt has expired after an attempt without a reply, asks whether that
@@ -244,6 +289,7 @@ impl Group {
     async fn send_answer<T>(
         &self,
         command: &Bytes,
+        verbs: JobVerbs,
         receipt: &str,
         own: LastAnswer,
         if_own: Option<T>,
@@ -252,10 +298,7 @@ impl Group {
         let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
         let judge =
             |answer: &Answer, may_be_done| judge(answer, may_be_done).map(|result| (result, may_be_done));
-        let expired = match inner
-            .retry_until(command, Repeat::Idempotent, until, judge)
-            .await?
-        {
+        let expired = match inner.retry_verbs(command, verbs, until, judge).await? {
             (Err(expired), true) if expired.ends_receipt() => expired,
             (result, _) => return result,
         };
@@ -331,7 +374,7 @@ impl Group {
     }
 
     /// A refusal says nothing about an earlier attempt that `may_be_done`. For an expired receipt, the caller finds out.
-    fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
+    pub(super) fn judge_refusal<T>(&self, line: &str, may_be_done: bool) -> Outcome<Result<T, WorkError>> {
         match WorkError::of(line) {
             Some(error) if may_be_done && !error.ends_receipt() => {
                 Outcome::Done(Err(after_lost_attempt(&error)))

@@ -15,8 +15,20 @@ const SMALL_PAGE_BYTES: usize = 1 << 20;
 const ROOM_TIMEOUT: Duration = Duration::from_secs(15);
 /// A strong read gives up its room, or its place in the queue for it, when no strong read has got a record for this long.
 const MAJORITY_PATIENCE: Duration = Duration::from_millis(200);
+const NO_ROOM: &str = "other reads and slow clients use up the memory for pages; try again later";
 
 impl Inner {
+    /// Waits until `meter` has room for the record of a job, or for a page of jobs.
+    pub(crate) async fn room_for_jobs(&self, meter: &dyn Meter) -> Result<impl Send, &'static str> {
+        let room = async {
+            (
+                self.job_read_turns.acquire().await,
+                meter.room(Need::Record).await,
+            )
+        };
+        timeout(ROOM_TIMEOUT, room).await.map_err(|_| NO_ROOM)
+    }
+
     /// A strong read waits for a missing majority without room, which local reads need then.
     pub(super) async fn read_metered(
         &self,
@@ -77,8 +89,7 @@ impl Read {
 }
 
 async fn await_room(meter: &dyn Meter, need: Need) -> Result<Room, ReadError> {
-    let reason = "other reads and slow clients use up the memory for pages; try again later";
     timeout(ROOM_TIMEOUT, meter.room(need))
         .await
-        .map_err(|_| ReadError::Unavailable(reason.to_owned()))
+        .map_err(|_| ReadError::Unavailable(NO_ROOM.to_owned()))
 }

@@ -3,6 +3,7 @@
 mod answers;
 mod clusters;
 mod group;
+mod jobs;
 mod metered;
 mod ordered;
 mod publish;

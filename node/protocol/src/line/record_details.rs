@@ -47,6 +47,14 @@ pub struct RecordDetails {
 }
 
 impl RecordDetails {
+    /// Returns the name with which this job was enqueued.
+    pub fn job_name(&self) -> Option<&str> {
+        self.line
+            .headers
+            .get(crate::job::HEADER_JOB_NAME)
+            .map(String::as_str)
+    }
+
     /// Parses a `RECORD` line without its line end.
     pub fn parse(line: &str) -> Result<Self, RecordLineError> {
         // Two passes are quicker than `flatten`, which buffers all fields. Most records need only one.

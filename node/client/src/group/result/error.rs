@@ -31,6 +31,9 @@ pub enum ResultError {
         "the job is done without a result: it has not asked for one, its worker stores none, or the result has expired or found no room"
     )]
     Missing,
+    /// The job is done, and its record lacks the result for this reason.
+    #[error("the job is done without its result: {0}")]
+    NotKept(String),
     /// The request is invalid, or the right to read the results is missing.
     #[error("{0}")]
     Rejected(String),

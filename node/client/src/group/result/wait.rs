@@ -1,9 +1,14 @@
-//! Waits for the result of a job: reads what is stored under its id, and then subscribes to that key.
+//! Waits for the result of a job: reads what is stored under its id, and then waits for the job's end. Where no node pushes
+//! that end, it subscribes to the result's key.
 
 mod fate;
+mod pushed;
 
 use std::{
-    sync::{Mutex, OnceLock, PoisonError},
+    sync::{
+        Mutex, OnceLock, PoisonError,
+        atomic::{AtomicBool, Ordering::Relaxed},
+    },
     time::Duration,
 };
 
@@ -32,6 +37,8 @@ pub struct AwaitedResult {
     group: OnceLock<String>,
     /// What the error of a timeout says.
     known: Mutex<String>,
+    /// Whether a node is to push the job's end. Such a wait learns nothing of the job meanwhile.
+    is_pushed: AtomicBool,
 }
 
 impl Client {
@@ -54,6 +61,7 @@ impl Client {
             id: id.to_owned(),
             offset: None,
             group: OnceLock::new(),
+            is_pushed: AtomicBool::new(false),
             known: Mutex::new("no node has answered".to_owned()),
         }
     }
@@ -76,17 +84,23 @@ impl AwaitedResult {
     }
 
     /// Returns the result as soon as it is stored. Its body is the handler's value. A failover delays it, but does not lose it.
-    /// Each wait has a connection of its own, like a subscription.
+    /// From log format 5 on, the waits for the jobs of queues share one connection. Any other wait has its own.
     pub async fn wait(&self, timeout: Duration) -> Result<RecordDetails, ResultError> {
         Client::check_result_topic(&self.topic)?;
         check_id(&self.id)
             .and(self.group.get().map_or(Ok(()), |group| check_group(group)))
             .map_err(|error| ResultError::rejected(&error.to_string()))?;
         let waited = tokio::time::timeout(timeout, Box::pin(self.receive())).await;
-        let result = waited.unwrap_or_else(|_| {
-            let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
-            Err(ResultError::TimedOut(known.clone()))
-        })?;
+        let result = match waited {
+            Ok(result) => result,
+            Err(_) if self.is_pushed.load(Relaxed) => {
+                self.as_message(Box::pin(self.job().last_question()).await?)
+            }
+            Err(_) => {
+                let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
+                Err(ResultError::TimedOut(known.clone()))
+            }
+        }?;
         if result.headers.contains_key(HEADER_RESULT_ERROR) {
             return Err(ResultError::Missing);
         }
@@ -103,6 +117,9 @@ impl AwaitedResult {
             return Ok(result);
         }
         self.note("the job may still be done".to_owned());
+        if let Some(job) = self.pushed_end().await {
+            return Box::pin(self.result_after(job)).await;
+        }
         let end = tokio::select! {
             biased;
             result = self.follow(next_offset) => return result,

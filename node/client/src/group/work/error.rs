@@ -2,7 +2,7 @@
 
 use wiber_protocol::line::{LineError, Reply, WorkRefusal};
 
-use crate::{BatchError, Refusal, attempts::GaveUp};
+use crate::{BatchError, Refusal, attempts::GaveUp, link::OLDER_FORMAT};
 
 /// Why a call of a [`crate::Group`] failed. Only after [`Self::Unknown`] can it have had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -41,13 +41,24 @@ pub enum WorkError {
 }
 
 impl WorkError {
+    pub(crate) fn needs_upgrade(&self) -> bool {
+        matches!(self, Self::Refused(WorkRefusal::NeedsUpgrade, _))
+    }
+
+    /// Adds the way out to the refusal of a request that needs log format 5. An older node does not know it.
+    pub(crate) fn naming_the_switch(self) -> Self {
+        Self::of(OLDER_FORMAT)
+            .filter(|_| self.needs_upgrade())
+            .unwrap_or(self)
+    }
+
     /// Whether the delivery of the receipt is over.
     pub(super) fn ends_receipt(&self) -> bool {
         matches!(self, Self::ReceiptExpired(_) | Self::Cancelled)
     }
 
     /// Returns the error for a definite refusal.
-    pub(super) fn of(line: &str) -> Option<Self> {
+    pub(crate) fn of(line: &str) -> Option<Self> {
         // The client checks each command before it sends it. So only an older node does not understand one.
         if line == "ERR unknown" || line == "ERR n_must_be_int" || line.starts_with("ERR usage: ") {
             return Some(Self::Refused(

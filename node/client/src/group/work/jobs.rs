@@ -166,10 +166,22 @@ impl Client {
         command: &JobsCommand,
         result: impl Fn(WorkReply) -> Option<T>,
     ) -> Result<T, WorkError> {
+        self.read_line(&line_of(command)?, |line| {
+            WorkReply::parse(line).and_then(&result)
+        })
+        .await
+    }
+
+    /// Like [`Self::list`], for any read whose answer is one line.
+    pub(crate) async fn read_line<T>(
+        &self,
+        command: &Bytes,
+        result: impl Fn(&str) -> Option<T>,
+    ) -> Result<T, WorkError> {
         // During an upgrade, another node may know the command.
         let mut too_old = None;
         let judge = |Answer { reply, .. }| {
-            if let Some(list) = WorkReply::parse(&reply).and_then(&result) {
+            if let Some(list) = result(&reply) {
                 return Ok(Ok(Ok(list)));
             }
             match WorkError::of(&reply) {
@@ -179,8 +191,7 @@ impl Client {
             }
             Ok(Err(Reason::said(&reply)))
         };
-        let command = line_of(command)?;
-        let asked = self.inner.ask_in_turn(&command, Consistency::Strong, judge).await;
+        let asked = self.inner.ask_in_turn(command, Consistency::Strong, judge).await;
         asked.map_err(|error| match error {
             ReadError::Unavailable(reasons) => too_old.unwrap_or(WorkError::Unavailable(reasons)),
             other => WorkError::Rejected(other.to_string()),

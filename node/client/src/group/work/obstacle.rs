@@ -17,9 +17,10 @@ pub(super) enum Obstacle {
     Outage,
     /// A message is larger than this cluster's `max_message`.
     AboveLimit,
-    /// It is too large for the default limits or higher ones, or the job asks for a result that this user may not store. Other jobs may fare better.
+    /// A message is invalid or too large for the default limits, or the job asks for a result that this user may not store. Another
+    /// attempt would only repeat the job's effects.
     Hopeless,
-    /// A message is invalid, or its condition does not hold.
+    /// A message's condition does not hold, or the refusal is unknown.
     OfJob,
 }
 
@@ -36,7 +37,7 @@ impl Obstacle {
                 PublishError::TooLarge { max_bytes } if *max_bytes < MAX_BODY_BYTES as u64 => {
                     Self::AboveLimit
                 }
-                PublishError::TooLarge { .. } => Self::Hopeless,
+                PublishError::TooLarge { .. } | PublishError::IdExpired { .. } => Self::Hopeless,
                 PublishError::Rejected(text) => Self::of_text(text),
                 _ => Self::OfJob,
             },
@@ -46,11 +47,16 @@ impl Obstacle {
 
     fn of_text(text: &str) -> Self {
         match Refusal::of(text) {
-            Some(Refusal::TopicFull | Refusal::TooManyTracked { .. } | Refusal::TooManyDelayed { .. }) => {
-                Self::NoRoom
-            }
+            Some(
+                Refusal::Unsupported
+                | Refusal::TopicFull
+                | Refusal::TooManyTracked { .. }
+                | Refusal::TooManyDelayed { .. },
+            ) => Self::NoRoom,
             _ if text.starts_with("ERR forbidden") && text.contains("results.") => Self::Hopeless,
             _ if text.starts_with("ERR forbidden") => Self::NoRoom,
+            _ if text.starts_with("ERR too_many_") || text.starts_with("ERR needs_upgrade") => Self::NoRoom,
+            _ if text.starts_with("ERR usage") || text.starts_with("ERR bad_") => Self::Hopeless,
             _ if text.contains(InputLimits::LARGE_BATCH) => Self::Hopeless,
             _ => Self::OfJob,
         }

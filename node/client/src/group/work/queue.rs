@@ -9,13 +9,15 @@ use std::{
 };
 
 use bytes::Bytes;
+use tokio::time::Instant;
 use wiber_protocol::{
+    job::keep_result_ms,
     jobs::{QUEUE_GROUP, Queue, QueueChanges},
     line::{JobsCommand, MAX_LISTED, WorkReply},
 };
 
 use super::{Group, WorkError, Worker, jobs::line_of};
-use crate::{AwaitedResult, Client, Publish, PublishError, Published, attempts::Repeat};
+use crate::{AwaitedResult, Client, NewJob, Publish, PublishError, Published, Refusal, attempts::Repeat};
 
 /// A handle for a queue; made by [`Client::queue`]. It declares the queue before its first job. Keep it or clone it, because
 /// each new handle declares again.
@@ -133,6 +135,7 @@ impl QueueHandle {
     }
 
     /// Adds a job. The errors are those of [`Client::send`]; if the declaration fails, the job is not sent.
+    /// [`Self::add`] has more options, and returns a handle.
     pub async fn enqueue(&self, body: impl Into<Bytes>) -> Result<Published, PublishError> {
         self.enqueue_with(body, |job| job).await
     }
@@ -145,22 +148,49 @@ impl QueueHandle {
     ) -> Result<Published, PublishError> {
         let job = options(Publish::new(&*self.group.topic, body));
         self.declare_once().await?;
-        self.group.client.send(&job).await
+        let (client, until) = (&self.group.client, Instant::now() + job.deadline);
+        let (id, mut enqueued) = (job.id_or_new(client), NewJob::from(job.clone()));
+        if keep_result_ms(&job.headers).is_none() {
+            enqueued = enqueued.keep_result(Duration::ZERO);
+        }
+        let enqueued = enqueued.to(&job.topic);
+        loop {
+            match client.inner.send_one(&enqueued, &id, until).await {
+                Err(error) if error.lacks_queue() && *job.topic == *self.group.topic => {
+                    self.declare_for_jobs(until).await?;
+                }
+                Err(error) if matches!(error.refusal(), Some(Refusal::OlderFormat | Refusal::NoQueue)) => {
+                    return client.inner.send_one(&job, &id, until).await;
+                }
+                answered => return answered,
+            }
+        }
+    }
+
+    pub(crate) fn has_settings(&self) -> bool {
+        *self.changes != QueueChanges::default()
     }
 
     /// Without a declaration, the first job would create a topic that keeps its done jobs.
-    async fn declare_once(&self) -> Result<(), PublishError> {
+    pub(crate) async fn declare_once(&self) -> Result<(), PublishError> {
         if self.is_declared.load(Relaxed) {
             return Ok(());
         }
-        let queue = self.declare().await.map_err(|error| match error {
-            WorkError::Unknown(reason) | WorkError::Unavailable(reason) => PublishError::Unavailable(reason),
-            refusal => PublishError::Rejected(format!("cannot declare the queue: {refusal}")),
-        })?;
+        let queue = Box::pin(self.declare_for_jobs(Instant::now() + self.group.deadline)).await?;
         if let Some(notice) = queue.notice {
             tracing::warn!("{notice}");
         }
         Ok(())
+    }
+
+    pub(super) async fn declare_for_jobs(&self, until: Instant) -> Result<Queue, PublishError> {
+        let handle = self
+            .clone()
+            .deadline(until.saturating_duration_since(Instant::now()));
+        handle.declare().await.map_err(|error| match error {
+            WorkError::Unknown(reason) | WorkError::Unavailable(reason) => PublishError::Unavailable(reason),
+            refusal => PublishError::Rejected(format!("cannot declare the queue: {refusal}")),
+        })
     }
 
     /// Returns a worker that declares the queue and runs one job at a time.

@@ -7,7 +7,7 @@ use futures_util::FutureExt as _;
 use tokio::time::{Instant, sleep_until, timeout};
 use wiber_protocol::{
     group_op::nats_consumer,
-    line::{Command, RecordDetails, WorkCommand, WorkReply, WorkRequest},
+    line::{Command, JobRequest, RecordDetails, WorkCommand, WorkReply, WorkRequest},
     work::{Letters, Settled},
 };
 
@@ -197,8 +197,9 @@ impl Group {
         let attempt = move |at, may_be_done: bool| async move {
             let may_be_done = may_be_done && !is_pull;
             let node = inner.nodes.get(at);
+            let fits = |wire: &Wire| wire.puller.is_none() || self.client.worker.is_some();
             // A connection that has ended while it was idle looks like a lost attempt.
-            let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take()).flatten() {
+            let mut wire: Box<Wire> = match is_pull.then(|| node.spare.take(fits)).flatten() {
                 Some(wire) => wire,
                 None => match Wire::connect(inner, &node, Use::Changes).await {
                     Ok(wire) => wire.into(),
@@ -246,6 +247,13 @@ impl Group {
         give_up: impl Future,
     ) -> Result<(Vec<RecordDetails>, String), ConnectionError> {
         wire.intake = self.client.meter.as_ref().map(Intake::for_answer);
+        let mut introduces = false;
+        if wire.puller != self.client.worker
+            && let Some(worker) = &self.client.worker
+        {
+            wire.queue_with(|line| JobRequest::Worker((**worker).clone()).write(line))?;
+            (wire.puller, introduces) = (Some(worker.clone()), true);
+        }
         wire.queue(command)?;
         let (mut records, mut give_up) = (Vec::new(), pin!(give_up.map(drop).fuse()));
         loop {
@@ -257,6 +265,11 @@ impl Group {
             (self.client.inner.dialer.lost).note_unless_decided(wire.name, line.as_deref().ok());
             let line = line?;
             let line = String::from_utf8_lossy(&line);
+            // An older node refuses the name. Any other cause of a refusal also fails the command behind it.
+            if std::mem::take(&mut introduces) {
+                wire.intake = self.client.meter.as_ref().map(Intake::for_answer);
+                continue;
+            }
             if !line.starts_with("RECORD ") {
                 wire.intake = None;
                 return Ok((records, line.into_owned()));

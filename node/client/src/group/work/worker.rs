@@ -1,160 +1,28 @@
 //! The worker loop: runs a handler for each job, extends its deadline meanwhile, and answers with its result.
 
-use std::{fmt, pin::pin, sync::Arc, time::Duration};
+mod attempt;
+mod finish;
+mod handler;
 
-use bytes::Bytes;
+use std::{pin::pin, sync::Arc, time::Duration};
+
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
-use tokio::{
-    sync::Semaphore,
-    time::{Instant, sleep, timeout},
-};
-use tokio_util::{sync::CancellationToken, task::AbortOnDropHandle};
-use wiber_protocol::{
-    jobs::{DeferScope, QueueChanges},
-    line::WorkRefusal,
-    work::{DEFAULT_BACKOFF_MS, MAX_DELAY_MS, backoff_after},
-};
+use tokio::sync::Semaphore;
+use tokio_util::sync::CancellationToken;
+use wiber_protocol::{jobs::QueueChanges, work::MAX_DELAY_MS};
 
-use super::{Group, GroupSetup, WorkError, obstacle::Obstacle};
+pub use self::handler::{JobError, JobResults};
+use super::{Group, GroupSetup, WorkError, millis};
 use crate::{
-    Detailed, GroupChanges, GroupOptions, Lease, MemberEvent, Publish, RecordDetails, SubscribeStart,
+    Detailed, GroupChanges, GroupOptions, MemberEvent, RecordDetails, SubscribeStart, WorkerInfo,
+    group::{
+        holding::Holding,
+        member::{GROUP_DELETED, WorkerTerms},
+    },
 };
 
 /// How long a job may run by default: one hour.
 pub const DEFAULT_MAX_RUN: Duration = Duration::from_hours(1);
-/// The pause between two attempts to store a result in a full topic.
-const FULL_PAUSE: Duration = Duration::from_millis(500);
-/// When a job runs again whose result has waited for room in vain.
-const NO_ROOM_DELAY: Duration = Duration::from_mins(1);
-/// The same for a result that is larger than the cluster's limit, which only a person can raise.
-const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
-/// The loop waits this long for a handler that it has stopped. Only one that blocks its thread takes longer.
-const STOP_TIME: Duration = Duration::from_secs(1);
-
-/// Why a handler has not done its job. Any error converts to a retry, so a handler can use `?`.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct JobError {
-    text: String,
-    then: Then,
-}
-
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Then {
-    Retry(Option<Duration>),
-    Defer(Duration, DeferScope),
-    Reject,
-}
-
-impl JobError {
-    /// Asks for another attempt after the group's backoff. In a group without one, the delays are 1 s, 5 s, 30 s, 2 min, 10 min,
-    /// 30 min, and then an hour. After the last attempt, the dead letter has this text.
-    pub fn retry(text: impl fmt::Display) -> Self {
-        Self {
-            text: text.to_string(),
-            then: Then::Retry(None),
-        }
-    }
-
-    /// Like [`Self::retry`], after this delay.
-    pub fn retry_after(delay: Duration, text: impl fmt::Display) -> Self {
-        Self {
-            text: text.to_string(),
-            then: Then::Retry(Some(delay)),
-        }
-    }
-
-    /// Runs the job again after `delay`, at most 30 days, without costing an attempt. This is the answer to a `Retry-After`.
-    pub fn defer(delay: Duration) -> Self {
-        Self::deferred(delay, DeferScope::Job)
-    }
-
-    /// Like [`Self::defer`], and no other job of the group starts until then.
-    pub fn defer_group(delay: Duration) -> Self {
-        Self::deferred(delay, DeferScope::Group)
-    }
-
-    /// Like [`Self::defer`], and no other job of its lane starts until then.
-    pub fn defer_lane(delay: Duration) -> Self {
-        Self::deferred(delay, DeferScope::Lane)
-    }
-
-    fn deferred(delay: Duration, scope: DeferScope) -> Self {
-        Self {
-            text: "deferred".to_owned(),
-            then: Then::Defer(delay.min(Duration::from_millis(MAX_DELAY_MS)), scope),
-        }
-    }
-
-    /// Makes the job a dead letter now.
-    pub fn reject(text: impl fmt::Display) -> Self {
-        Self {
-            text: text.to_string(),
-            then: Then::Reject,
-        }
-    }
-}
-
-impl<E: std::error::Error> From<E> for JobError {
-    fn from(error: E) -> Self {
-        Self::retry(error)
-    }
-}
-
-/// What is stored together with a job's acknowledgement. A handler returns `()`, one message, a list of messages, or a value as
-/// `String` or [`Bytes`]. The value is stored only if the job [asks for its result](Publish::ask_result); the default is empty.
-#[derive(Clone, Debug, Default)]
-pub struct JobResults {
-    messages: Vec<Publish>,
-    value: Bytes,
-}
-
-impl JobResults {
-    /// Sets the value, beside the messages.
-    #[must_use]
-    pub fn value(mut self, value: impl Into<Bytes>) -> Self {
-        self.value = value.into();
-        self
-    }
-
-    /// Returns the messages of the finish. `result` is the job's result without its value, if the job asks for one.
-    fn with_result(mut self, result: Option<Publish>) -> Vec<Publish> {
-        self.messages.extend(result.map(|result| result.body(self.value)));
-        self.messages
-    }
-}
-
-impl From<String> for JobResults {
-    fn from(value: String) -> Self {
-        Self::default().value(value)
-    }
-}
-
-impl From<Bytes> for JobResults {
-    fn from(value: Bytes) -> Self {
-        Self::default().value(value)
-    }
-}
-
-impl From<()> for JobResults {
-    fn from((): ()) -> Self {
-        Self::default()
-    }
-}
-
-impl From<Publish> for JobResults {
-    fn from(message: Publish) -> Self {
-        vec![message].into()
-    }
-}
-
-impl From<Vec<Publish>> for JobResults {
-    fn from(messages: Vec<Publish>) -> Self {
-        Self {
-            messages,
-            value: Bytes::new(),
-        }
-    }
-}
 
 /// What a [`Worker`] reports while it runs.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -186,6 +54,9 @@ pub struct Worker {
     setup: GroupSetup,
     /// The declaration, if the group is that of a queue.
     queue: Option<QueueChanges>,
+    name: Option<String>,
+    version: Option<String>,
+    holds: bool,
     parallel: u32,
     max_run: Duration,
     /// Whether the group had no backoff at the start. Its jobs say if it has one by now, unless their node is of a release.
@@ -206,6 +77,9 @@ impl Group {
             group: self.clone(),
             setup: GroupSetup::new(),
             queue: None,
+            name: None,
+            version: None,
+            holds: true,
             parallel: 1,
             max_run: DEFAULT_MAX_RUN,
             has_own_backoff: false,
@@ -238,6 +112,28 @@ impl Worker {
         Self { max_run, ..self }
     }
 
+    /// Sets the worker's name in the records of its jobs: 1 to 256 bytes. The default is `<host>:<pid>`.
+    pub fn name(self, name: impl Into<String>) -> Self {
+        Self {
+            name: Some(name.into()),
+            ..self
+        }
+    }
+
+    /// Sets the worker's version in the records of its jobs, such as a commit.
+    pub fn version(self, version: impl Into<String>) -> Self {
+        Self {
+            version: Some(version.into()),
+            ..self
+        }
+    }
+
+    /// Sets whether the node extends the running jobs, for up to [`Self::max_run`], so that a handler may block its thread. That
+    /// is the default. Without it, a blocked or frozen process loses its jobs at their deadlines.
+    pub fn hold(self, holds: bool) -> Self {
+        Self { holds, ..self }
+    }
+
     /// Passes the events to a function instead of `tracing`.
     pub fn on_event(self, report: impl Fn(WorkerEvent) + Send + Sync + 'static) -> Self {
         Self {
@@ -249,8 +145,8 @@ impl Worker {
     /// Runs `handler` for each job, in a task of its own. `Ok` finishes the job with its results. An error or a panic nacks it.
     /// Within a few seconds after a job is cancelled, its handler is dropped.
     ///
-    /// Returns only if the group is deleted or cannot be joined. Dropping the future cancels the running jobs, which counts as
-    /// a crash.
+    /// Returns only if the group is deleted or cannot be joined; the worker of a [`crate::QueueHandle`] declares a deleted queue
+    /// again. Dropping the future cancels the running jobs, which counts as a crash.
     pub async fn run<R, F>(self, handler: impl Fn(RecordDetails) -> F) -> Result<(), WorkError>
     where
         R: Into<JobResults> + Send + 'static,
@@ -270,6 +166,13 @@ impl Worker {
         F: Future<Output = Result<R, JobError>> + Send + 'static,
     {
         let (drain, mut stop) = (self.drain.clone(), pin!(stop));
+        let mut info = WorkerInfo::default();
+        info.name = self
+            .name
+            .take()
+            .unwrap_or_else(|| self.group.client.inner.outside.worker_name());
+        info.version = self.version.take();
+        let client = self.group.client.as_worker(info)?;
         self.setup.start.get_or_insert(SubscribeStart::Beginning);
         let backoff_ms = tokio::select! {
             biased;
@@ -277,19 +180,20 @@ impl Worker {
             set_up = self.set_up() => set_up?,
         };
         self.has_own_backoff = backoff_ms.is_empty();
-        let (
-            Group {
-                client, topic, name, ..
-            },
-            options,
-        ) = (&self.group, GroupOptions::new().max_in_flight(self.parallel));
-        let mut member = client.join_as(topic, name, options, Some(drain.clone()))?;
+        let (Group { topic, name, .. }, options) =
+            (&self.group, GroupOptions::new().max_in_flight(self.parallel));
+        let holding = self
+            .holds
+            .then(|| Holding::new(topic, name, millis(self.max_run).min(MAX_DELAY_MS)));
+        let join = || {
+            let (drain, holding) = (drain.clone(), holding.clone());
+            client.join_as(topic, name, options, Some(WorkerTerms { drain, holding }))
+        };
+        let mut member = join()?;
         // After a lost connection, the new node does not count the jobs that still run.
-        let (handle, places, mut jobs) = (
-            member.handle(),
-            Semaphore::new(options.in_flight()),
-            FuturesUnordered::new(),
-        );
+        let (mut handle, places) = (member.handle(), Semaphore::new(options.in_flight()));
+        let (mut jobs, mut declarations, mut is_deleted) =
+            (FuturesUnordered::new(), FuturesUnordered::new(), false);
         loop {
             let event = tokio::select! {
                 biased;
@@ -298,33 +202,61 @@ impl Worker {
                     continue;
                 }
                 Some(()) = jobs.next() => continue,
-                event = member.next_detailed() => event,
+                Some(declared) = declarations.next() => {
+                    match (declared, std::mem::take(&mut is_deleted)) {
+                        (Ok(_), true) => {
+                            member = join()?;
+                            handle = member.handle();
+                        }
+                        (Ok(_), false) => {}
+                        (Err(error), true) => return Err(error),
+                        (Err(error), false) => self.problem(format!("cannot declare the queue {topic} again: {error}")),
+                    }
+                    continue;
+                }
+                event = member.next_detailed(), if declarations.is_empty() => event,
                 () = std::future::ready(()), if drain.is_cancelled() && jobs.is_empty() => return Ok(()),
             };
-            match event {
-                Some(Detailed::Record(job)) => jobs.extend(
-                    handle
-                        .lease(&job)
-                        .map(|lease| self.run_job(&handler, &places, lease, *job)),
-                ),
-                Some(Detailed::Other(MemberEvent::Joined { node })) => {
-                    (self.report)(WorkerEvent::Joined(node));
+            match event.ok_or(WorkError::NoSuchGroup)? {
+                Detailed::Record(job) => {
+                    let may_be_stale = holding.as_ref().is_some_and(Holding::has_stalled);
+                    let lease = handle.lease(&job);
+                    jobs.extend(
+                        lease.map(|lease| self.run_job(&handler, &places, lease, *job, may_be_stale)),
+                    );
                 }
-                Some(Detailed::Other(MemberEvent::Disconnected { reason })) => {
-                    (self.report)(WorkerEvent::Disconnected(reason));
-                }
-                Some(Detailed::Other(MemberEvent::Skipped { first, last })) => {
+                Detailed::Other(MemberEvent::Ended { reason })
+                    if self.queue.is_some() && reason.ends_with(GROUP_DELETED) =>
+                {
                     self.problem(format!(
-                        "offsets {first} to {last} were deleted before their delivery"
+                        "the queue {topic} is gone, so the worker declares it again"
                     ));
+                    is_deleted = true;
                 }
-                Some(Detailed::Other(MemberEvent::Ended { reason })) => {
-                    return Err(WorkError::Rejected(reason));
-                }
-                Some(_) => {}
-                None => return Err(WorkError::NoSuchGroup),
+                Detailed::Other(event) => self.pass_on(event)?,
+                Detailed::Live => {}
+            }
+            // After a restart, the queue can exist with older settings, or with those of a producer.
+            if is_deleted || (self.queue.is_some() && member.restart().is_some()) {
+                declarations.push(self.set_up());
             }
         }
+    }
+
+    /// Reports an event of the member. Fails if that was its last one.
+    fn pass_on(&self, event: MemberEvent) -> Result<(), WorkError> {
+        match event {
+            MemberEvent::Joined { node } => (self.report)(WorkerEvent::Joined(node)),
+            MemberEvent::Disconnected { reason } => (self.report)(WorkerEvent::Disconnected(reason)),
+            MemberEvent::Skipped { first, last } => {
+                self.problem(format!(
+                    "offsets {first} to {last} were deleted before their delivery"
+                ));
+            }
+            MemberEvent::Ended { reason } => return Err(WorkError::Rejected(reason)),
+            MemberEvent::Record(_) => unreachable!("`Detailed::Other` contains no record"),
+        }
+        Ok(())
     }
 
     /// Sets up the group, and returns its backoff. A worker may start before its cluster, so this waits for it.
@@ -352,129 +284,6 @@ impl Worker {
             self.problem(notice);
         }
         Ok(queue.settings.backoff_ms)
-    }
-
-    async fn run_job<R, F>(
-        &self,
-        handler: &impl Fn(RecordDetails) -> F,
-        places: &Semaphore,
-        lease: Lease,
-        job: RecordDetails,
-    ) where
-        R: Into<JobResults> + Send + 'static,
-        F: Future<Output = Result<R, JobError>> + Send + 'static,
-    {
-        let (offset, asked) = (job.offset, Publish::result_of(&job));
-        let own_delay = backoff_after(job.delivery.unwrap_or(1).into(), &DEFAULT_BACKOFF_MS)
-            .filter(|_| self.has_own_backoff && job.backoff_ms.is_none())
-            .map(Duration::from_millis);
-        let mut task = None;
-        let running = async {
-            let _place = places.acquire().await;
-            let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(job))));
-            match timeout(self.max_run, task).await {
-                Ok(Ok(Ok(results))) => {
-                    self.store(&lease, offset, results.into().with_result(asked))
-                        .await
-                }
-                Ok(Ok(Err(error))) => Err(error),
-                Ok(Err(panic)) => Err(JobError::retry(panic)),
-                Err(_) => Err(JobError::retry(format_args!(
-                    "the job ran for more than {:?}",
-                    self.max_run
-                ))),
-            }
-        };
-        let result = lease.unless_cancelled(running).await;
-        // The answer lets the next job of the key start, so the handler must end first.
-        if let Some(task) = task.filter(|task| !task.is_finished()) {
-            task.abort();
-            drop(timeout(STOP_TIME, task).await);
-        }
-        let receipt = lease.end();
-        let answered = match result {
-            Some(Ok(finished)) => finished,
-            Some(Err(error)) => self.give_back(&receipt, offset, error, own_delay).await,
-            None => match self.group.nack(&receipt, None, None).await {
-                // The deadline has freed the key already.
-                Ok(()) | Err(WorkError::ReceiptExpired(_)) => Err(WorkError::Cancelled),
-                refused => refused,
-            },
-        };
-        match answered {
-            Ok(()) => {}
-            Err(WorkError::Cancelled) => (self.report)(WorkerEvent::Cancelled(offset)),
-            Err(error) => self.problem(format!(
-                "the answer for offset {offset} may not be stored: {error}"
-            )),
-        }
-    }
-
-    /// Answers for a job that its handler has not done.
-    async fn give_back(
-        &self,
-        receipt: &str,
-        offset: u64,
-        JobError { text, then }: JobError,
-        own_delay: Option<Duration>,
-    ) -> Result<(), WorkError> {
-        if !matches!(then, Then::Defer(..)) {
-            self.problem(format!("offset {offset} failed: {text}"));
-        }
-        match then {
-            Then::Retry(delay) => self.group.nack(receipt, delay.or(own_delay), Some(&text)).await,
-            Then::Reject => self.group.reject(receipt, Some(&text)).await,
-            Then::Defer(delay, scope) => match self.group.defer(receipt, delay, scope).await {
-                Err(error @ WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => {
-                    self.problem(format!(
-                        "offset {offset} cannot be deferred, so it loses an attempt: {error}"
-                    ));
-                    self.group.nack(receipt, Some(delay), Some(&text)).await
-                }
-                deferred => deferred,
-            },
-        }
-    }
-
-    /// Finishes a job. While the cluster cannot store the results, they wait, so that the job need not run again.
-    async fn store(
-        &self,
-        lease: &Lease,
-        offset: u64,
-        messages: Vec<Publish>,
-    ) -> Result<Result<(), WorkError>, JobError> {
-        let mut waits_since = None;
-        loop {
-            let receipt = lease.receipt();
-            let Err(error) = self.group.finish(&receipt, &messages).await else {
-                return Ok(Ok(()));
-            };
-            let refused = format!("the result was refused: {error}");
-            let may_wait = !self.drain.is_cancelled()
-                && waits_since.is_none_or(|since: Instant| since.elapsed() < self.max_run);
-            let delay = match Obstacle::of(&error) {
-                Some(Obstacle::OfJob) => return Err(JobError::retry(refused)),
-                Some(Obstacle::Hopeless) => return Err(JobError::reject(refused)),
-                // Waiting would keep the other jobs from this worker.
-                Some(Obstacle::AboveLimit) => ABOVE_LIMIT_DELAY,
-                Some(Obstacle::NoRoom | Obstacle::Outage) if may_wait => {
-                    if waits_since.is_none() {
-                        self.problem(format!("the result of offset {offset} waits for room: {error}"));
-                        waits_since = Some(Instant::now());
-                    }
-                    sleep(FULL_PAUSE).await;
-                    continue;
-                }
-                Some(Obstacle::NoRoom) => NO_ROOM_DELAY,
-                // The job has come back to this worker meanwhile, and need not run again.
-                _ if lease.receipt() != receipt => continue,
-                _ => return Ok(Err(error)),
-            };
-            self.problem(format!(
-                "offset {offset} runs again in {delay:?}, because {refused}"
-            ));
-            return Err(JobError::defer(delay));
-        }
     }
 
     fn problem(&self, text: String) {

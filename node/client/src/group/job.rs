@@ -1,0 +1,232 @@
+//! Single jobs of a queue: enqueue them, read their records, wait for them, retry and cancel them (`docs/jobs.md`).
+
+mod enqueue;
+mod older;
+mod requests;
+mod waits;
+
+use std::{sync::Arc, time::Duration};
+
+use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
+use bytes::Bytes;
+use tokio::time::{Instant, timeout};
+use wiber_protocol::{
+    job::{JobRecord, JobRef, JobStatus, Steered, Steering, WorkerInfo},
+    line::{JobReply, JobRequest, LineError},
+};
+
+pub use self::enqueue::EnqueueError;
+pub(crate) use self::waits::Waits;
+use self::waits::Wanted;
+use crate::{Client, DEFAULT_ACK_DEADLINE, Published, ResultError, WorkError};
+
+/// A wait whose time is over asks for the job's state for up to this long.
+const LAST_QUESTION_TIME: Duration = Duration::from_millis(250);
+
+/// Names one job of a queue; made by [`Client::enqueue`] or [`Client::job`].
+///
+/// ```no_run
+/// # use std::time::Duration;
+/// # async fn example(client: &wiber_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// let job = client.enqueue("words", wiber_client::NewJob::new("hello").name("shout")).await?;
+/// println!("{:?}", job.result(Duration::from_secs(30)).await?);
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug)]
+pub struct JobHandle {
+    client: Client,
+    queue: String,
+    job: JobRef,
+    /// Names the job below log format 5.
+    offset: Option<u64>,
+    duplicate: bool,
+    is_ahead: bool,
+    deadline: Duration,
+}
+
+impl Client {
+    /// Returns a handle for the newest job with this id.
+    pub fn job(&self, queue: &str, id: &str) -> JobHandle {
+        JobHandle {
+            client: self.clone(),
+            queue: queue.to_owned(),
+            job: JobRef {
+                id: id.to_owned(),
+                serial: None,
+            },
+            offset: None,
+            duplicate: false,
+            is_ahead: false,
+            deadline: DEFAULT_ACK_DEADLINE,
+        }
+    }
+
+    /// Returns a handle for a job that was a part of a batch or a finish.
+    pub fn job_of(&self, queue: &str, stored: &Published) -> JobHandle {
+        let handle = JobHandle {
+            offset: stored.offset,
+            duplicate: stored.duplicate,
+            ..self.job(queue, &stored.id)
+        };
+        handle.with_serial(stored.serial())
+    }
+
+    /// Returns a clone whose members and pulls have this name and version in the records of their jobs.
+    pub fn as_worker(&self, worker: WorkerInfo) -> Result<Self, LineError> {
+        JobRequest::Worker(worker.clone()).check()?;
+        Ok(Self {
+            worker: Some(Arc::new(worker)),
+            ..self.clone()
+        })
+    }
+}
+
+impl JobHandle {
+    /// Returns the job's id. For a duplicate, this is the id of the job that was kept.
+    pub fn id(&self) -> &str {
+        &self.job.id
+    }
+
+    /// Returns the name of the job's queue.
+    pub fn queue(&self) -> &str {
+        &self.queue
+    }
+
+    /// Returns whether the enqueue has stored nothing, because another job had the id or the unique name.
+    pub fn duplicate(&self) -> bool {
+        self.duplicate
+    }
+
+    /// Returns the number by which the handle keeps to its job when the id is used again.
+    pub fn serial(&self) -> Option<u64> {
+        self.job.serial
+    }
+
+    /// Sets the [serial](Self::serial).
+    #[must_use]
+    pub fn with_serial(mut self, serial: Option<u64>) -> Self {
+        self.job.serial = serial;
+        self
+    }
+
+    /// Lets a wait begin before the job or its queue exists. Otherwise it fails with [`ResultError::NoSuchJob`].
+    #[must_use]
+    pub fn ahead(self) -> Self {
+        Self {
+            is_ahead: true,
+            ..self
+        }
+    }
+
+    /// Sets how long [`Self::retry`] and [`Self::cancel`] look for a node. The default is [`DEFAULT_ACK_DEADLINE`].
+    #[must_use]
+    pub fn deadline(self, deadline: Duration) -> Self {
+        Self { deadline, ..self }
+    }
+
+    /// Returns the job's record with a strong read, or `None` if the cluster does not know the job. It needs log format 5.
+    pub async fn get(&self) -> Result<Option<JobRecord>, WorkError> {
+        let request = JobRequest::Get {
+            queue: self.queue.clone(),
+            job: self.job.clone(),
+        };
+        let result = |reply| match reply {
+            JobReply::Job(record) => Some(record.map(|record| *record)),
+            _ => None,
+        };
+        self.client.read_jobs(&request, result).await
+    }
+
+    /// Runs a delayed or retrying job now, and a dead one again. It needs log format 5.
+    ///
+    /// It is not repeated if a node may already have done it, because a job that has failed again would get another attempt.
+    pub async fn retry(&self) -> Result<Steered, WorkError> {
+        self.steer(Steering::Retry).await
+    }
+
+    /// Cancels the job. The answer has the count 0 if the job is over, and no state if the cluster does not know it.
+    ///
+    /// Below log format 5, the job must be delayed, or the handle must come from its enqueue.
+    pub async fn cancel(&self) -> Result<Steered, WorkError> {
+        match self.steer(Steering::Cancel).await {
+            Err(refusal) if refusal.needs_upgrade() => Box::pin(self.cancel_in_older()).await?.ok_or(refusal),
+            answered => answered,
+        }
+    }
+
+    async fn steer(&self, steering: Steering) -> Result<Steered, WorkError> {
+        let request = JobRequest::Steer {
+            queue: self.queue.clone(),
+            job: self.job.clone(),
+            steering,
+        };
+        self.client
+            .change_jobs(&self.queue, &request, self.deadline)
+            .await
+    }
+
+    /// Waits until the job is done, dead, cancelled or lost. The record may lack the job's data, key and attempts.
+    ///
+    /// A node pushes the job's end, and a failover only delays it. Up to 65,536 waits of a client share one connection.
+    pub async fn wait(&self, time: Duration) -> Result<JobRecord, ResultError> {
+        let began = Instant::now();
+        match timeout(time, self.client.waits.wait(self, Wanted::Record)).await {
+            Ok(Ok(Some(record))) => Ok(*record),
+            Ok(Ok(None) | Err(WorkError::NoSuchGroup)) => Err(ResultError::NoSuchJob),
+            Ok(Err(refusal)) if refusal.needs_upgrade() => {
+                Box::pin(self.wait_in_older(time.saturating_sub(began.elapsed()))).await
+            }
+            Ok(Err(refusal)) => Err(ResultError::Rejected(refusal.to_string())),
+            Err(_) => Box::pin(self.last_question()).await,
+        }
+    }
+
+    /// Like [`Self::wait`], and returns the value of a done job. It is empty if the handler has returned nothing.
+    pub async fn result(&self, time: Duration) -> Result<Bytes, ResultError> {
+        value_of(self.wait(time).await?)
+    }
+
+    /// Waits for the job's end without a timeout, and returns `None` for an unknown job. Unlike in [`Self::wait`], the record
+    /// has only the id, the serial and the state, so a crowd of waits holds little memory. It needs log format 5.
+    pub async fn ended(&self) -> Result<Option<JobRecord>, WorkError> {
+        let record = self.client.waits.wait(self, Wanted::State).await?;
+        Ok(record.map(|record| *record))
+    }
+
+    /// Returns the record if the job has ended after all, or else the error of a timeout, which says what is known of the job.
+    pub(super) async fn last_question(&self) -> Result<JobRecord, ResultError> {
+        Err(ResultError::TimedOut(
+            match timeout(LAST_QUESTION_TIME, self.get()).await {
+                Ok(Ok(Some(record))) => match (record.state, &record.error) {
+                    (state, _) if state.has_ended() => return Ok(record),
+                    (JobStatus::Waiting, _) => "the job is waiting for a worker".to_owned(),
+                    (JobStatus::Retrying, Some(error)) => {
+                        format!("the job is retrying after this error: {error}")
+                    }
+                    (state, _) => format!("the job is {}", state.word()),
+                },
+                Ok(Ok(None) | Err(WorkError::NoSuchGroup)) => "the job is not stored".to_owned(),
+                Ok(Err(error)) => format!("the state of the job is unknown: {error}"),
+                Err(_) => "no node has answered".to_owned(),
+            },
+        ))
+    }
+}
+
+/// Returns the result of a job that has ended.
+pub(super) fn value_of(record: JobRecord) -> Result<Bytes, ResultError> {
+    match (record.state, record.result_missing, record.result_base64) {
+        (JobStatus::Dead, ..) => Err(ResultError::Dead(record.error)),
+        (JobStatus::Cancelled, ..) => Err(ResultError::Cancelled),
+        (JobStatus::Lost, ..) => Err(ResultError::Lost),
+        (_, Some(cause), _) => Err(ResultError::NotKept(cause)),
+        (_, None, None) => Ok(record.result.unwrap_or_default().into()),
+        (_, None, Some(encoded)) => match BASE64.decode(encoded) {
+            Ok(value) => Ok(value.into()),
+            Err(error) => Err(ResultError::NotKept(format!(
+                "the node has sent invalid base64: {error}"
+            ))),
+        },
+    }
+}

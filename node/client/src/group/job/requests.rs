@@ -1,0 +1,155 @@
+//! Reads, retries and cancels the jobs of a queue, also by a filter. All of it needs log format 5.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::{Instant, sleep};
+use wiber_protocol::{
+    job::{JobFilter, JobPage, JobStatus, Steered, Steering},
+    line::{JobReply, JobRequest},
+};
+
+use crate::{
+    Client, DEFAULT_ACK_DEADLINE, QUEUE_GROUP, WorkError,
+    attempts::{Outcome, Repeat},
+    link::Answer,
+};
+
+impl Client {
+    /// Returns up to `limit` jobs that the filter selects, newest first. `limit` is 1 to 1,000.
+    ///
+    /// One call looks at a bounded number of jobs. Repeat it with [`JobPage::next`] until that is `None`.
+    pub async fn search_jobs(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        limit: u64,
+    ) -> Result<JobPage, WorkError> {
+        let request = JobRequest::Search {
+            queue: queue.to_owned(),
+            filter: filter.clone(),
+            limit,
+        };
+        let result = |reply| match reply {
+            JobReply::Page(page) => Some(page),
+            _ => None,
+        };
+        self.read_jobs(&request, result).await
+    }
+
+    /// [Retries](super::JobHandle::retry) the jobs that the filter selects. After a failure half way, the error is
+    /// [`WorkError::Unknown`], and its text has the count so far.
+    pub async fn retry_matching(&self, queue: &str, filter: &JobFilter) -> Result<Steered, WorkError> {
+        self.steer_all(queue, filter.clone(), Steering::Retry).await
+    }
+
+    /// Like [`Self::retry_matching`], but cancels the jobs.
+    pub async fn cancel_matching(&self, queue: &str, filter: &JobFilter) -> Result<Steered, WorkError> {
+        self.steer_all(queue, filter.clone(), Steering::Cancel).await
+    }
+
+    /// Does one step of [`Self::retry_matching`] or [`Self::cancel_matching`]. [`Steered::next`] continues the work.
+    pub async fn steer_step(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        steering: Steering,
+    ) -> Result<Steered, WorkError> {
+        let request = JobRequest::SteerAll {
+            queue: queue.to_owned(),
+            filter: filter.clone(),
+            steering,
+        };
+        self.change_jobs(queue, &request, DEFAULT_ACK_DEADLINE).await
+    }
+
+    async fn steer_all(
+        &self,
+        queue: &str,
+        mut filter: JobFilter,
+        steering: Steering,
+    ) -> Result<Steered, WorkError> {
+        let mut total = Steered::default();
+        loop {
+            let step =
+                self.steer_step(queue, &filter, steering)
+                    .await
+                    .map_err(|error| match total.count {
+                        0 => error,
+                        count => WorkError::Unknown(format!(
+                            "the request has failed after at least {count} jobs: {error}"
+                        )),
+                    })?;
+            total.count += step.count;
+            total.skipped += step.skipped;
+            filter.next = step.next;
+            if filter.next.is_none() {
+                return Ok(total);
+            }
+        }
+    }
+
+    /// Sends a strong read, and repeats it for as long as an election normally takes.
+    pub(super) async fn read_jobs<T>(
+        &self,
+        request: &JobRequest,
+        result: impl Fn(JobReply) -> Option<T>,
+    ) -> Result<T, WorkError> {
+        let (command, mut backoff) = (line_of(request)?, self.inner.backoff());
+        let until = Instant::now() + self.inner.options.attempt_timeout;
+        let _room = match &self.meter {
+            Some(meter) => {
+                let room = self.inner.room_for_jobs(&**meter).await;
+                Some(room.map_err(|reason| WorkError::Unavailable(reason.to_owned()))?)
+            }
+            None => None,
+        };
+        loop {
+            match self
+                .read_line(&command, |line| JobReply::parse(line).and_then(&result))
+                .await
+            {
+                Err(WorkError::Unavailable(_)) if Instant::now() < until => sleep(backoff.next()).await,
+                answered => return answered.map_err(WorkError::naming_the_switch),
+            }
+        }
+    }
+
+    /// Only the cancellation of one job is repeated after a lost attempt, because its answer shows what that attempt has done.
+    pub(super) async fn change_jobs(
+        &self,
+        queue: &str,
+        request: &JobRequest,
+        deadline: Duration,
+    ) -> Result<Steered, WorkError> {
+        let repeat = match request {
+            JobRequest::Steer {
+                steering: Steering::Cancel,
+                ..
+            } => Repeat::Idempotent,
+            _ => Repeat::NotIdempotent,
+        };
+        let judge = |answer: &Answer, may_be_done| match JobReply::parse(&answer.reply) {
+            Some(JobReply::Steered(mut steered)) => {
+                if may_be_done && steered.state == Some(JobStatus::Cancelled) {
+                    steered.count = 1;
+                }
+                Outcome::Done(Ok(steered))
+            }
+            _ => self
+                .group(queue, QUEUE_GROUP)
+                .judge_refusal(&answer.reply, may_be_done),
+        };
+        let answered = self
+            .inner
+            .retry_until(&line_of(request)?, repeat, Instant::now() + deadline, judge)
+            .await?;
+        answered.map_err(WorkError::naming_the_switch)
+    }
+}
+
+pub(super) fn line_of(request: &JobRequest) -> Result<Bytes, WorkError> {
+    let mut line = Vec::new();
+    request.write(&mut line)?;
+    Ok(line.into())
+}

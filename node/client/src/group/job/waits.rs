@@ -1,0 +1,252 @@
+//! The connection on which a node pushes the ends of jobs. All waits of a client share it.
+//!
+//! A wait ends with its connection, so a task sends the open ones again to the next node. It also leaves a node that is silent or
+//! does not receive the newest entries.
+
+use std::{
+    collections::{BTreeMap, BTreeSet, VecDeque},
+    convert::Infallible,
+    pin::pin,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+    time::Duration,
+};
+
+use bytes::Bytes;
+use tokio::{
+    sync::{Notify, oneshot},
+    time::sleep,
+};
+use tokio_util::task::AbortOnDropHandle;
+use wiber_protocol::{
+    denial,
+    job::JobRecord,
+    line::{JobReply, JobRequest},
+};
+
+use super::{JobHandle, requests::line_of};
+use crate::{
+    Inner, WorkError, backoff::Backoff, connection_error::ConnectionError, dialer::Use, link::ENDED,
+    reasons::Reasons, wire::Wire,
+};
+
+/// Further waits are sent when the node has answered some of this many commands.
+const MAX_UNANSWERED: usize = 1024;
+/// The connection is closed after this time without a wait.
+const IDLE_TIME: Duration = Duration::from_secs(30);
+
+/// The end of a wait. `None` stands for a job that the cluster does not know.
+type Ended = Result<Option<Box<JobRecord>>, WorkError>;
+
+/// What a waiter needs of the job's record.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Wanted {
+    Record,
+    State,
+}
+
+/// The waits of a client. It must not be a field of [`Inner`], which its task keeps alive.
+#[derive(Debug, Default)]
+pub(crate) struct Waits {
+    shared: Arc<Shared>,
+    task: OnceLock<AbortOnDropHandle<Infallible>>,
+}
+
+#[derive(Debug, Default)]
+struct Shared {
+    table: Mutex<Table>,
+    changed: Notify,
+}
+
+#[derive(Debug, Default)]
+struct Table {
+    /// The waits by their tags. Each has a caller, and the node refuses those beyond its limit.
+    open: BTreeMap<u64, Wait>,
+    last_tag: u64,
+    /// The connection has got the open waits up to this tag.
+    sent_tag: u64,
+    /// The waits that the connection has got, and whose callers have left.
+    abandoned: BTreeSet<u64>,
+}
+
+#[derive(Debug)]
+struct Wait {
+    queue: String,
+    line: Bytes,
+    wanted: Wanted,
+    caller: oneshot::Sender<Ended>,
+}
+
+impl Waits {
+    pub(super) async fn wait(&self, handle: &JobHandle, wanted: Wanted) -> Ended {
+        let (caller, ended) = oneshot::channel();
+        let _registered = {
+            let mut table = self.shared.table();
+            table.last_tag += 1;
+            let (tag, queue) = (table.last_tag, handle.queue.clone());
+            let line = line_of(&JobRequest::Wait {
+                queue: queue.clone(),
+                job: handle.job.clone(),
+                tag,
+                is_ahead: handle.is_ahead,
+            })?;
+            table.open.insert(
+                tag,
+                Wait {
+                    queue,
+                    line,
+                    wanted,
+                    caller,
+                },
+            );
+            Registered(&self.shared, tag)
+        };
+        self.task.get_or_init(|| {
+            let client = Arc::clone(&handle.client.inner);
+            let task = Task {
+                shared: Arc::clone(&self.shared),
+                backoff: client.backoff(),
+                reasons: Reasons::default(),
+                client,
+            };
+            AbortOnDropHandle::new(tokio::spawn(task.run()))
+        });
+        self.shared.changed.notify_one();
+        ended
+            .await
+            .unwrap_or_else(|_| Err(WorkError::Unavailable(ENDED.to_owned())))
+    }
+}
+
+/// Removes the wait with this tag when its caller leaves.
+struct Registered<'a>(&'a Shared, u64);
+
+impl Drop for Registered<'_> {
+    fn drop(&mut self) {
+        let (mut table, tag) = (self.0.table(), self.1);
+        if table.open.remove(&tag).is_some() && tag <= table.sent_tag {
+            table.abandoned.insert(tag);
+            self.0.changed.notify_one();
+        }
+    }
+}
+
+impl Shared {
+    fn table(&self) -> MutexGuard<'_, Table> {
+        self.table.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn end(&self, tag: u64, mut ended: Ended) {
+        let Some(wait) = self.table().open.remove(&tag) else {
+            return;
+        };
+        if let (Wanted::State, Ok(Some(record))) = (wait.wanted, &mut ended) {
+            let whole = std::mem::take(&mut **record);
+            (record.id, record.serial, record.state) = (whole.id, whole.serial, whole.state);
+        }
+        // The caller may be leaving just now.
+        let _ = wait.caller.send(ended);
+    }
+
+    /// Queues the commands that the connection lacks, and notes their tags. Returns whether any wait is open.
+    fn send(&self, wire: &mut Wire, unanswered: &mut VecDeque<u64>) -> Result<bool, ConnectionError> {
+        let table = &mut *self.table();
+        while unanswered.len() < MAX_UNANSWERED {
+            if let Some(tag) = table.abandoned.pop_first() {
+                wire.queue_with(|line| JobRequest::Unwait { tag }.write(line))?;
+                unanswered.push_back(tag);
+            } else if let Some((tag, wait)) = table.open.range(table.sent_tag + 1..).next() {
+                wire.queue_line(&wait.line);
+                unanswered.push_back(*tag);
+                table.sent_tag = *tag;
+            } else {
+                break;
+            }
+        }
+        Ok(!table.open.is_empty())
+    }
+}
+
+struct Task {
+    client: Arc<Inner>,
+    shared: Arc<Shared>,
+    backoff: Backoff,
+    /// Why the connections since the last accepted wait have ended.
+    reasons: Reasons,
+}
+
+impl Task {
+    async fn run(mut self) -> Infallible {
+        let mut node = self.client.preferred();
+        loop {
+            let queue = {
+                let mut table = self.shared.table();
+                table.sent_tag = 0;
+                table.abandoned.clear();
+                table.open.values().next().map(|wait| wait.queue.clone())
+            };
+            let Some(queue) = queue else {
+                self.shared.changed.notified().await;
+                node = self.client.preferred();
+                continue;
+            };
+            let Err(reason) = self.serve(node, &queue).await else {
+                continue;
+            };
+            tracing::debug!(
+                "the connection for waits has ended: {}",
+                self.client.named(node, &reason.to_string())
+            );
+            if let Some(denial) = self.reasons.note_end(node, &reason, self.client.nodes.count()) {
+                self.reasons.clear();
+                let tags: Vec<_> = self.shared.table().open.keys().copied().collect();
+                for tag in tags {
+                    self.shared.end(tag, Err(WorkError::Rejected(denial.clone())));
+                }
+            }
+            // The reads that follow a wait must not try the failed node first.
+            if self.client.preferred() == node {
+                self.client.prefer(self.client.after(node));
+            }
+            node = self.client.after(node);
+            sleep(self.backoff.next()).await;
+        }
+    }
+
+    /// Uses one node until it fails or no wait is left. Reads of `queue` show whether the node is current.
+    async fn serve(&mut self, node: usize, queue: &str) -> Result<(), ConnectionError> {
+        let client = Arc::clone(&self.client);
+        let mut wire = Wire::connect(&client, &client.nodes.get(node), Use::Reads).await?;
+        let mut behind = pin!(client.await_newer_node(node, queue, None, false));
+        let mut unanswered = VecDeque::new();
+        loop {
+            let is_needed = self.shared.send(&mut wire, &mut unanswered)?;
+            tokio::select! {
+                biased;
+                line = wire.next() => self.take(str::from_utf8(&line?)?, &mut unanswered)?,
+                (reason, _) = &mut behind => return Err(ConnectionError::Refused(reason.to_string())),
+                () = self.shared.changed.notified() => {}
+                () = sleep(IDLE_TIME), if !is_needed => return Ok(()),
+            }
+        }
+    }
+
+    fn take(&mut self, line: &str, unanswered: &mut VecDeque<u64>) -> Result<(), ConnectionError> {
+        match JobReply::parse(line) {
+            Some(JobReply::Ended(tag, record)) => self.shared.end(tag, Ok(record)),
+            Some(JobReply::Waiting(tag) | JobReply::Unwaited(tag)) if unanswered.front() == Some(&tag) => {
+                unanswered.pop_front();
+                self.backoff.reset();
+                self.reasons.clear();
+            }
+            _ => {
+                let refusal = WorkError::of(line).filter(|_| !denial::is_of_connection(line));
+                let (tag, refusal) = unanswered
+                    .pop_front()
+                    .zip(refusal)
+                    .ok_or_else(|| ConnectionError::of_answer(line))?;
+                self.shared.end(tag, Err(refusal.naming_the_switch()));
+            }
+        }
+        Ok(())
+    }
+}

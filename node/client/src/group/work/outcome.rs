@@ -1,0 +1,198 @@
+//! Ends an attempt with its result or its whole error, which a queue keeps in the job's record from log format 5 on.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use wiber_protocol::{
+    job::MAX_NAME_BYTES,
+    jobs::{HEADER_RESULT_ERROR, QUEUE_GROUP},
+    line::{DoneCommand, FailCommand, JobWrite},
+    record::LARGEST_BODY_BYTES,
+    work::{LastAnswer, stored_error},
+};
+
+use super::{Group, WorkError, millis, parts::Parts};
+use crate::{Publish, Published, link::JobVerbs};
+
+/// The result of a job, for [`Group::done`]. The default says that the handler has returned nothing.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[must_use]
+pub struct JobValue {
+    body: Bytes,
+    content_type: Option<String>,
+    missing: Option<String>,
+}
+
+impl JobValue {
+    /// Creates a result of any bytes. If it is too large for the cluster, the job is done without it.
+    pub fn new(body: impl Into<Bytes>) -> Self {
+        let body: Bytes = body.into();
+        if body.len() > LARGEST_BODY_BYTES {
+            return Self::missing(format!("the result is too large: it has {} bytes", body.len()));
+        }
+        Self {
+            body,
+            ..Self::default()
+        }
+    }
+
+    /// Says why the worker cannot send the result.
+    pub fn missing(cause: impl Into<String>) -> Self {
+        Self {
+            missing: Some(cause.into()),
+            ..Self::default()
+        }
+    }
+
+    /// Sets the content type, such as `application/json`.
+    pub fn content_type(mut self, content_type: impl Into<String>) -> Self {
+        self.content_type = self.missing.is_none().then(|| content_type.into());
+        self
+    }
+
+    /// Fills in the message of [`Publish::result_of`].
+    fn fill(&self, result: Publish) -> Publish {
+        let result = result.body(self.body.clone());
+        match (&self.missing, &self.content_type) {
+            (Some(cause), _) => result.header(HEADER_RESULT_ERROR, stored_error(cause)),
+            (None, Some(content_type)) => result.header("content-type", content_type),
+            (None, None) => result,
+        }
+    }
+}
+
+/// The error of an attempt, for [`Group::fail`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct JobFailure(FailCommand);
+
+impl JobFailure {
+    /// Asks for another attempt after the group's backoff. An error of more than 16 KiB loses its middle.
+    pub fn new(error: impl Into<String>) -> Self {
+        Self(FailCommand {
+            error: error.into(),
+            ..FailCommand::default()
+        })
+    }
+
+    /// Names the kind of the error, such as its type. It is cut to 256 bytes, so that a bad kind cannot lose the answer.
+    pub fn kind(mut self, kind: Option<&str>) -> Self {
+        let cut =
+            |kind: &str| kind[..kind.floor_char_boundary(MAX_NAME_BYTES)].replace(char::is_control, " ");
+        self.0.kind = kind.filter(|kind| !kind.is_empty()).map(cut);
+        self
+    }
+
+    /// Replaces the group's backoff.
+    pub fn delay(mut self, delay: Option<Duration>) -> Self {
+        self.0.delay_ms = delay.map(millis);
+        self
+    }
+
+    /// Makes the job dead without further attempts.
+    pub fn reject(mut self) -> Self {
+        (self.0.rejects, self.0.delay_ms) = (true, None);
+        self
+    }
+}
+
+impl Group {
+    /// Like [`Self::finish`], and stores the job's result.
+    ///
+    /// Pass [`Publish::result_of`] as `older`. Below log format 5, and in a group that is no queue, the value is stored as that
+    /// message. Without it, the call is refused there, and the receipt stays current.
+    pub async fn done(
+        &self,
+        receipt: &str,
+        value: &JobValue,
+        messages: &[Publish],
+        older: Option<&Publish>,
+    ) -> Result<Vec<Published>, WorkError> {
+        let refusal = if &*self.name == QUEUE_GROUP {
+            let verbs = older.map_or(JobVerbs::Required, |_| JobVerbs::Preferred);
+            match self.send_done(receipt, value, messages, verbs).await {
+                Err(refusal) if refusal.needs_upgrade() => refusal,
+                answered => return answered,
+            }
+        } else {
+            WorkError::Rejected(format!(
+                "only the group `{QUEUE_GROUP}` of a queue keeps the results of its jobs"
+            ))
+        };
+        let all = [messages, &[value.fill(older.ok_or(refusal)?.clone())]].concat();
+        let mut stored = Box::pin(self.finish(receipt, &all)).await?;
+        stored.pop();
+        Ok(stored)
+    }
+
+    async fn send_done(
+        &self,
+        receipt: &str,
+        value: &JobValue,
+        messages: &[Publish],
+        verbs: JobVerbs,
+    ) -> Result<Vec<Published>, WorkError> {
+        let mut head = Vec::with_capacity(value.body.len() + 256);
+        let done = DoneCommand {
+            queue: self.topic.to_string(),
+            receipt: receipt.to_owned(),
+            result_bytes: value.body.len() as u64,
+            content_type: value.content_type.clone(),
+            missing: value.missing.clone(),
+            with: Some(messages.len()).filter(|count| *count > 0),
+        };
+        JobWrite::Done(done).write(&mut head)?;
+        head.extend_from_slice(&value.body);
+        head.push(b'\n');
+        if messages.is_empty() {
+            let acked = self
+                .send_verdict(&head.into(), verbs, receipt, LastAnswer::Acked)
+                .await;
+            return acked.map(|()| Vec::new());
+        }
+        let mut parts = Parts::new(&self.client, messages, self.deadline);
+        loop {
+            match self.send_finish(head.clone(), verbs, receipt, messages).await {
+                Err(WorkError::Message(refused)) => Box::pin(parts.remedy(refused)).await?,
+                answered => return answered,
+            }
+        }
+    }
+
+    /// Like [`Self::nack`] or [`Self::reject`], with a longer error and its kind. Below log format 5, and in a group that is no
+    /// queue, only the last 1,024 bytes of the error are kept.
+    pub async fn fail(&self, receipt: &str, failure: &JobFailure) -> Result<(), WorkError> {
+        let mut fail = FailCommand {
+            queue: self.topic.to_string(),
+            receipt: receipt.to_owned(),
+            ..failure.0.clone()
+        };
+        if fail.error.is_empty() {
+            fail.error = fail.kind.clone().unwrap_or_default();
+        }
+        let needs_record = fail.kind.is_some() || stored_error(&fail.error) != fail.error;
+        if &*self.name == QUEUE_GROUP && needs_record {
+            let own = if fail.rejects {
+                LastAnswer::Rejected
+            } else {
+                LastAnswer::Nacked
+            };
+            let mut line = Vec::new();
+            JobWrite::Fail(fail.clone()).write(&mut line)?;
+            match self
+                .send_verdict(&line.into(), JobVerbs::Preferred, receipt, own)
+                .await
+            {
+                Err(refusal) if refusal.needs_upgrade() => {}
+                answered => return answered,
+            }
+        }
+        let error = Some(&*fail.error).filter(|error| !error.is_empty());
+        if fail.rejects {
+            self.reject(receipt, error).await
+        } else {
+            self.nack(receipt, fail.delay_ms.map(Duration::from_millis), error)
+                .await
+        }
+    }
+}

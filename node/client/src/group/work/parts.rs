@@ -1,0 +1,152 @@
+//! Sends jobs, alone or beside messages. It declares a missing queue, and falls back to plain messages below log format 5.
+
+use std::{borrow::Cow, collections::BTreeSet, time::Duration};
+
+use futures_util::future::join_all;
+use tokio::time::Instant;
+
+use super::QueueHandle;
+use crate::{
+    BatchError, Client, Publish, PublishError, Published, QUEUE_GROUP, Refusal, link::JobVerbs,
+    refusal::explained,
+};
+
+/// The messages and jobs of one commit, in the form in which they are sent next.
+pub(super) struct Parts<'a> {
+    client: &'a Client,
+    /// The handle whose settings a missing queue gets.
+    queue: Option<&'a QueueHandle>,
+    pub(super) messages: Cow<'a, [Publish]>,
+    until: Instant,
+}
+
+impl<'a> Parts<'a> {
+    pub(super) fn new(client: &'a Client, messages: &'a [Publish], deadline: Duration) -> Self {
+        Self {
+            client,
+            queue: None,
+            messages: messages.into(),
+            until: Instant::now() + deadline,
+        }
+    }
+
+    pub(super) fn verbs(&self) -> JobVerbs {
+        self.messages
+            .iter()
+            .map(Publish::job_verbs)
+            .max()
+            .unwrap_or(JobVerbs::Unused)
+    }
+
+    /// Removes the cause of a refusal, so that the parts can be sent again. Returns the refusal if that is impossible.
+    pub(super) async fn remedy(&mut self, refused: BatchError) -> Result<(), BatchError> {
+        match refused.error.refusal() {
+            Some(Refusal::NoQueue)
+                if let Some(job) = self
+                    .messages
+                    .get(refused.index.unwrap_or(0))
+                    .filter(|part| part.job.is_some()) =>
+            {
+                self.create(&job.topic)
+                    .await
+                    .map_err(|error| BatchError { error, ..refused })
+            }
+            Some(Refusal::OlderFormat) if self.verbs() == JobVerbs::Preferred => {
+                Ok(self.make_plain().await?)
+            }
+            _ => Err(refused),
+        }
+    }
+
+    /// A plain message would create a topic that is no queue, so the queue is looked up before each of them.
+    pub(super) async fn make_plain(&mut self) -> Result<(), PublishError> {
+        let jobs = self.messages.iter().filter(|part| part.job.is_some());
+        let names: BTreeSet<_> = jobs.map(|job| &job.topic).collect();
+        for name in names {
+            match self.client.find_queue(name).await {
+                Ok(Some(_)) => {}
+                Err(error) if !self.client.creates_queues => {
+                    return Err(PublishError::Unavailable(error.to_string()));
+                }
+                // A declaration outlasts a failover, and reports a cause that stays.
+                Ok(None) | Err(_) => self.create(name).await?,
+            }
+        }
+        self.messages.to_mut().iter_mut().for_each(Publish::make_plain);
+        Ok(())
+    }
+
+    async fn create(&self, name: &str) -> Result<(), PublishError> {
+        if !self.client.creates_queues {
+            return Err(PublishError::Rejected(explained(&format!(
+                "ERR no_group {name} {QUEUE_GROUP}"
+            ))));
+        }
+        let queue = self.queue.cloned().unwrap_or_else(|| self.client.queue(name));
+        queue.declare_for_jobs(self.until).await.map(drop)
+    }
+
+    async fn send(&self, ids: &[String]) -> Result<Vec<Published>, BatchError> {
+        let inner = &self.client.inner;
+        let ([job], [id]) = (&*self.messages, ids) else {
+            return inner
+                .send_all(&self.messages, ids, self.verbs(), self.until)
+                .await;
+        };
+        match inner.send_one(job, id, self.until).await {
+            Ok(published) => Ok(vec![published]),
+            Err(error @ (PublishError::Unknown(_) | PublishError::Unavailable(_))) => Err(error.into()),
+            Err(error) => Err(BatchError::at(0, error)),
+        }
+    }
+
+    /// Sends the parts without a batch, which an older format refuses if only some of them are duplicates.
+    async fn send_each(&self, ids: &[String]) -> Result<Vec<Published>, BatchError> {
+        let sends = self
+            .messages
+            .iter()
+            .zip(ids)
+            .map(|(job, id)| self.client.inner.send_one(job, id, self.until));
+        let sent: Result<_, _> = join_all(sends).await.into_iter().collect();
+        sent.map_err(|error| PublishError::Unknown(format!("some of the jobs are stored: {error}")).into())
+    }
+}
+
+impl Client {
+    /// Like [`Self::send_batch`], for parts among which are jobs.
+    pub(crate) async fn send_jobs(
+        &self,
+        messages: &[Publish],
+        queue: Option<&QueueHandle>,
+        deadline: Duration,
+    ) -> Result<Vec<Published>, BatchError> {
+        let mut parts = Parts {
+            queue,
+            ..Parts::new(self, messages, deadline)
+        };
+        let ids: Vec<_> = messages.iter().map(|message| message.id_or_new(self)).collect();
+        let are_independent = || {
+            messages
+                .iter()
+                .all(|part| part.job.is_some() && !part.has_expectation())
+        };
+        let mut stored = loop {
+            match parts.send(&ids).await {
+                Ok(stored) => break stored,
+                Err(refused)
+                    if refused.error.refusal() == Some(Refusal::AlreadyStored) && are_independent() =>
+                {
+                    break parts.send_each(&ids).await?;
+                }
+                Err(refused) => Box::pin(parts.remedy(refused)).await?,
+            }
+        };
+        for ((published, part), id) in stored.iter_mut().zip(messages).zip(&ids) {
+            // Only an earlier attempt of this call can have used an id that the call has made.
+            if part.job.is_some() && part.id.is_none() && published.id == *id {
+                published.duplicate = false;
+            }
+        }
+        Ok(stored)
+    }
+}

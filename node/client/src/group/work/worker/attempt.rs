@@ -1,0 +1,211 @@
+//! One attempt of a job in the worker loop: runs the handler, and answers with its outcome.
+
+use std::time::Duration;
+
+use tokio::{
+    sync::Semaphore,
+    time::{Instant, sleep, timeout},
+};
+use tokio_util::task::AbortOnDropHandle;
+use wiber_protocol::work::{DEFAULT_BACKOFF_MS, backoff_after};
+
+use super::{
+    Worker, WorkerEvent,
+    finish::Finish,
+    handler::{JobError, JobResults, Then},
+};
+use crate::{JobFailure, Lease, Publish, RecordDetails, WorkError, group::work::obstacle::Obstacle};
+
+/// The pause before an answer that was not stored is sent again.
+const ANSWER_PAUSE: Duration = Duration::from_millis(500);
+/// When a job runs again whose messages have waited for room in vain.
+const NO_ROOM_DELAY: Duration = Duration::from_mins(1);
+/// The same for a message that is larger than the cluster's limit, which only a person can raise.
+const ABOVE_LIMIT_DELAY: Duration = Duration::from_hours(1);
+/// The loop waits this long for a handler that it has stopped. Only one that blocks its thread takes longer.
+const STOP_TIME: Duration = Duration::from_secs(1);
+
+/// How the work on a job has ended.
+enum Ending {
+    /// The delivery with this receipt needs no further answer.
+    Over(String, Result<(), WorkError>),
+    Failed(JobError),
+    Cancelled,
+}
+
+impl Worker {
+    /// With `may_be_stale`, the node may have given the job to another worker while it was on its way.
+    pub(super) async fn run_job<R, F>(
+        &self,
+        handler: &impl Fn(RecordDetails) -> F,
+        places: &Semaphore,
+        lease: Lease,
+        job: RecordDetails,
+        may_be_stale: bool,
+    ) where
+        R: Into<JobResults> + Send + 'static,
+        F: Future<Output = Result<R, JobError>> + Send + 'static,
+    {
+        let (offset, asked) = (job.offset, Publish::result_of(&job));
+        let own_delay = backoff_after(job.delivery.unwrap_or(1).into(), &DEFAULT_BACKOFF_MS)
+            .filter(|_| self.has_own_backoff && job.backoff_ms.is_none())
+            .map(Duration::from_millis);
+        let mut task = None;
+        let running = async {
+            if may_be_stale && let Some(ending) = self.check_receipt(&lease).await {
+                return ending;
+            }
+            let _place = places.acquire().await;
+            let task = task.insert(AbortOnDropHandle::new(tokio::spawn(handler(job))));
+            Ending::Failed(match timeout(self.max_run, task).await {
+                Ok(Ok(Ok(results))) => {
+                    return self
+                        .store(&lease, offset, Finish::new(results.into(), asked))
+                        .await;
+                }
+                Ok(Ok(Err(error))) => error,
+                Ok(Err(panic)) => JobError::retry(panic).kind("Panic"),
+                Err(_) => JobError::retry(format_args!("the job ran for more than {:?}", self.max_run))
+                    .kind("TimedOut"),
+            })
+        };
+        let ending = lease.unless_cancelled(Box::pin(running)).await;
+        // The answer lets the next job of the key start, so the handler must end first.
+        if let Some(task) = task.filter(|task| !task.is_finished()) {
+            task.abort();
+            drop(timeout(STOP_TIME, task).await);
+        }
+        let receipt = &lease.end();
+        let release = || self.until_answered(|| self.group.nack(receipt, None, None));
+        let answered = match ending.unwrap_or(Ending::Cancelled) {
+            Ending::Over(answered, result) if answered == *receipt => result,
+            // The lease has taken a new delivery at the last moment.
+            Ending::Over(..) => release().await,
+            Ending::Failed(error) => {
+                if !matches!(error.then, Then::Defer(..)) {
+                    self.problem(format!("offset {offset} failed: {}", error.text));
+                }
+                self.until_answered(|| self.give_back(receipt, offset, &error, own_delay))
+                    .await
+            }
+            Ending::Cancelled => match release().await {
+                // The deadline has freed the key already.
+                Ok(()) | Err(WorkError::ReceiptExpired(_)) => Err(WorkError::Cancelled),
+                refused => refused,
+            },
+        };
+        match answered {
+            Ok(()) => {}
+            Err(WorkError::Cancelled) => (self.report)(WorkerEvent::Cancelled(offset)),
+            Err(error) => self.problem(format!(
+                "the answer for offset {offset} may not be stored: {error}"
+            )),
+        }
+    }
+
+    /// Returns `None` unless the cluster says that the job is no longer this worker's.
+    async fn check_receipt(&self, lease: &Lease) -> Option<Ending> {
+        let receipt = lease.receipt();
+        match self.group.extend(&receipt).await.err()? {
+            WorkError::Cancelled => Some(Ending::Cancelled),
+            WorkError::ReceiptExpired(_) | WorkError::NoSuchGroup if lease.receipt() == receipt => {
+                Some(Ending::Over(receipt, Ok(())))
+            }
+            error => {
+                tracing::debug!("cannot extend a job before its start: {error}");
+                None
+            }
+        }
+    }
+
+    /// Repeats an answer through an outage, if the node would otherwise hold the job for `max_run`.
+    async fn until_answered<F>(&self, answer: impl Fn() -> F) -> Result<(), WorkError>
+    where
+        F: Future<Output = Result<(), WorkError>>,
+    {
+        let since = Instant::now();
+        loop {
+            match Box::pin(answer()).await {
+                Err(WorkError::Unavailable(_) | WorkError::Unknown(_))
+                    if self.holds && self.may_wait(since) =>
+                {
+                    sleep(ANSWER_PAUSE).await;
+                }
+                answered => return answered,
+            }
+        }
+    }
+
+    fn may_wait(&self, since: Instant) -> bool {
+        !self.drain.is_cancelled() && since.elapsed() < self.max_run
+    }
+
+    /// Answers for a job that its handler has not done.
+    async fn give_back(
+        &self,
+        receipt: &str,
+        offset: u64,
+        error: &JobError,
+        own_delay: Option<Duration>,
+    ) -> Result<(), WorkError> {
+        let failure = JobFailure::new(&*error.text).kind(error.kind.as_deref());
+        let failure = match error.then {
+            Then::Retry(delay) => failure.delay(delay.or(own_delay)),
+            Then::Reject => failure.reject(),
+            Then::Defer(delay, scope) => match self.group.defer(receipt, delay, scope).await {
+                Err(error @ WorkError::Refused(..)) => {
+                    self.problem(format!(
+                        "offset {offset} cannot be deferred, so it loses an attempt: {error}"
+                    ));
+                    failure.delay(Some(delay))
+                }
+                deferred => return deferred,
+            },
+        };
+        self.group.fail(receipt, &failure).await
+    }
+
+    /// Finishes a job. While the cluster has no room for its messages, they wait, so that the job need not run again.
+    async fn store(&self, lease: &Lease, offset: u64, mut finish: Finish) -> Ending {
+        let mut waits_since = None;
+        loop {
+            let receipt = lease.receipt();
+            let Err(error) = finish.send(&self.group, &receipt).await else {
+                return Ending::Over(receipt, Ok(()));
+            };
+            if let Some(part) = finish.leave_out(&error) {
+                self.problem(format!("offset {offset} ends without {part}: {error}"));
+                continue;
+            }
+            let refused = format!("the result was refused: {error}");
+            let delay = match Obstacle::of(&error) {
+                Some(Obstacle::OfJob) => {
+                    return Ending::Failed(JobError::retry(refused).kind("OutputRefused"));
+                }
+                Some(Obstacle::Hopeless) => {
+                    return Ending::Failed(JobError::reject(refused).kind("OutputRefused"));
+                }
+                // Waiting would keep the other jobs from this worker.
+                Some(Obstacle::AboveLimit) => ABOVE_LIMIT_DELAY,
+                Some(Obstacle::NoRoom | Obstacle::Outage)
+                    if self.may_wait(waits_since.unwrap_or_else(Instant::now)) =>
+                {
+                    if waits_since.is_none() {
+                        self.problem(format!("the result of offset {offset} waits for room: {error}"));
+                        waits_since = Some(Instant::now());
+                    }
+                    sleep(ANSWER_PAUSE).await;
+                    continue;
+                }
+                Some(Obstacle::NoRoom) => NO_ROOM_DELAY,
+                // The job has come back to this worker meanwhile, and need not run again.
+                _ if lease.receipt() != receipt => continue,
+                _ => return Ending::Over(receipt, Err(error)),
+            };
+            self.problem(format!(
+                "offset {offset} runs again in {delay:?}, because {refused}"
+            ));
+            return Ending::Failed(JobError::defer(delay));
+        }
+    }
+}

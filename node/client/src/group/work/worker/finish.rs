@@ -1,0 +1,64 @@
+//! What the worker loop stores with a job's acknowledgement, and which parts it can leave out if they are refused.
+//!
+//! For a queue in log format 5, the node decides about the result. Elsewhere the result is the last message of the finish.
+
+use super::handler::JobResults;
+use crate::{Group, JobValue, Publish, PublishError, Refusal, WorkError, group::work::obstacle::Obstacle};
+
+pub(super) struct Finish {
+    messages: Vec<Publish>,
+    /// `None` if the job asks for no result, or if not even the cause of its absence can be stored.
+    result: Option<AskedResult>,
+}
+
+struct AskedResult {
+    /// See [`Publish::result_of`].
+    message: Publish,
+    value: JobValue,
+    was_refused: bool,
+}
+
+impl Finish {
+    pub(super) fn new(JobResults { messages, value }: JobResults, asked: Option<Publish>) -> Self {
+        let result = asked.map(|message| AskedResult {
+            message,
+            value: JobValue::new(value),
+            was_refused: false,
+        });
+        Self { messages, result }
+    }
+
+    pub(super) async fn send(&self, group: &Group, receipt: &str) -> Result<(), WorkError> {
+        let stored = match &self.result {
+            Some(result) => {
+                group
+                    .done(receipt, &result.value, &self.messages, Some(&result.message))
+                    .await
+            }
+            None => group.finish(receipt, &self.messages).await,
+        };
+        stored.map(drop)
+    }
+
+    /// Removes the part that has caused `error`, if the job can end without it, and names that part.
+    pub(super) fn leave_out(&mut self, error: &WorkError) -> Option<String> {
+        if let WorkError::Message(refused) = error
+            && let Some(at) = refused.index.filter(|at| *at < self.messages.len())
+        {
+            let is_id_taken = matches!(refused.error, PublishError::IdConflict { .. })
+                || refused.error.refusal() == Some(Refusal::AlreadyStored);
+            return is_id_taken.then(|| format!("a message to {}", self.messages.remove(at).topic));
+        }
+        let is_final = matches!(Obstacle::of(error)?, Obstacle::Hopeless | Obstacle::AboveLimit);
+        let result = self.result.take_if(|_| is_final)?;
+        if result.was_refused {
+            return Some("a record for its waiters".to_owned());
+        }
+        self.result = Some(AskedResult {
+            value: JobValue::missing(error.to_string()),
+            was_refused: true,
+            ..result
+        });
+        Some("its result".to_owned())
+    }
+}

@@ -1,0 +1,155 @@
+//! What a handler of the worker loop returns.
+
+use std::{fmt, time::Duration};
+
+use bytes::Bytes;
+use wiber_protocol::{jobs::DeferScope, work::MAX_DELAY_MS};
+
+use crate::Publish;
+
+/// Why a handler has not done its job. Any error converts to a retry, so a handler can use `?`. The error's type is
+/// then its [kind](Self::kind).
+#[derive(Clone, Debug, Eq)]
+pub struct JobError {
+    pub(super) text: String,
+    pub(super) kind: Option<String>,
+    pub(super) then: Then,
+}
+
+/// The kind does not count, so a converted error equals the retry with its text.
+impl PartialEq for JobError {
+    fn eq(&self, other: &Self) -> bool {
+        self.text == other.text && self.then == other.then
+    }
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(super) enum Then {
+    Retry(Option<Duration>),
+    Defer(Duration, DeferScope),
+    Reject,
+}
+
+impl JobError {
+    /// Asks for another attempt after the group's backoff. In a group without one, the delays are 1 s, 5 s, 30 s, 2 min, 10 min,
+    /// 30 min, and then an hour. After the last attempt, the dead letter has this text.
+    pub fn retry(text: impl fmt::Display) -> Self {
+        Self {
+            text: text.to_string(),
+            kind: None,
+            then: Then::Retry(None),
+        }
+    }
+
+    /// Like [`Self::retry`], after this delay, at most 30 days.
+    pub fn retry_after(delay: Duration, text: impl fmt::Display) -> Self {
+        Self {
+            text: text.to_string(),
+            kind: None,
+            then: Then::Retry(Some(delay.min(Duration::from_millis(MAX_DELAY_MS)))),
+        }
+    }
+
+    /// Runs the job again after `delay`, at most 30 days, without costing an attempt. This is the answer to a `Retry-After`.
+    pub fn defer(delay: Duration) -> Self {
+        Self::deferred(delay, DeferScope::Job)
+    }
+
+    /// Like [`Self::defer`], and no other job of the group starts until then.
+    pub fn defer_group(delay: Duration) -> Self {
+        Self::deferred(delay, DeferScope::Group)
+    }
+
+    /// Like [`Self::defer`], and no other job of its lane starts until then.
+    pub fn defer_lane(delay: Duration) -> Self {
+        Self::deferred(delay, DeferScope::Lane)
+    }
+
+    fn deferred(delay: Duration, scope: DeferScope) -> Self {
+        Self {
+            text: "deferred".to_owned(),
+            kind: None,
+            then: Then::Defer(delay.min(Duration::from_millis(MAX_DELAY_MS)), scope),
+        }
+    }
+
+    /// Makes the job a dead letter now.
+    pub fn reject(text: impl fmt::Display) -> Self {
+        Self {
+            text: text.to_string(),
+            kind: None,
+            then: Then::Reject,
+        }
+    }
+
+    /// Names the kind of the error in the job's record, such as `NotFound`. Only its first 256 bytes are kept.
+    #[must_use]
+    pub fn kind(mut self, kind: impl fmt::Display) -> Self {
+        self.kind = Some(kind.to_string());
+        self
+    }
+}
+
+impl<E: std::error::Error> From<E> for JobError {
+    fn from(error: E) -> Self {
+        let path = std::any::type_name::<E>().split('<').next().unwrap_or_default();
+        // Many types have the name `Error`, and only their paths tell them apart.
+        Self::retry(error).kind(
+            path.rsplit("::")
+                .next()
+                .filter(|name| *name != "Error")
+                .unwrap_or(path),
+        )
+    }
+}
+
+/// What is stored together with a job's acknowledgement. A handler returns `()`, one message, a list of messages, or a value as
+/// `String` or [`Bytes`]. The value is stored only if the job [asks for its result](Publish::ask_result); the default is empty.
+/// If the value is too large, the job is done without it.
+#[derive(Clone, Debug, Default)]
+pub struct JobResults {
+    pub(super) messages: Vec<Publish>,
+    pub(super) value: Bytes,
+}
+
+impl JobResults {
+    /// Sets the value, beside the messages.
+    #[must_use]
+    pub fn value(mut self, value: impl Into<Bytes>) -> Self {
+        self.value = value.into();
+        self
+    }
+}
+
+impl From<String> for JobResults {
+    fn from(value: String) -> Self {
+        Self::default().value(value)
+    }
+}
+
+impl From<Bytes> for JobResults {
+    fn from(value: Bytes) -> Self {
+        Self::default().value(value)
+    }
+}
+
+impl From<()> for JobResults {
+    fn from((): ()) -> Self {
+        Self::default()
+    }
+}
+
+impl From<Publish> for JobResults {
+    fn from(message: Publish) -> Self {
+        vec![message].into()
+    }
+}
+
+impl From<Vec<Publish>> for JobResults {
+    fn from(messages: Vec<Publish>) -> Self {
+        Self {
+            messages,
+            value: Bytes::new(),
+        }
+    }
+}

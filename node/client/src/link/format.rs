@@ -1,0 +1,53 @@
+//! What a connection knows of the cluster's log format.
+//!
+//! An older node would read the body of an `ENQUEUE` or a `DONE` as commands. So a connection holds such a request back until
+//! the node has answered `FORMAT`, and refuses it itself if the format is too old.
+
+use std::time::Duration;
+
+use tokio::time::Instant;
+use wiber_protocol::{job::JOBS_FORMAT, line::JobReply};
+
+/// The refusal of a request that needs log format 5.
+pub(crate) const OLDER_FORMAT: &str = "ERR needs_upgrade this request needs log format 5; upgrade all nodes, and then run `wiber switch-format`";
+
+/// An older format is believed for this long by the requests that have a fallback.
+const OLDER_LIFETIME: Duration = Duration::from_secs(2);
+
+/// How a request depends on log format 5.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum JobVerbs {
+    Unused,
+    /// After a refusal, the caller sends older verbs.
+    Preferred,
+    /// A refusal reaches the user, so it must be current.
+    Required,
+}
+
+#[derive(Clone, Copy)]
+pub(super) enum Format {
+    Unknown,
+    /// The format was below 5 at this time.
+    Older(Instant),
+    HasJobs,
+}
+
+impl Format {
+    pub(super) fn of_answer(line: &str) -> Self {
+        match JobReply::parse(line) {
+            Some(JobReply::Format(JOBS_FORMAT..)) => Self::HasJobs,
+            Some(JobReply::Format(_)) => Self::Older(Instant::now()),
+            _ if line == "ERR unknown" => Self::Older(Instant::now()),
+            _ => Self::Unknown,
+        }
+    }
+
+    /// Returns whether a request may be sent, or `None` if the node must be asked first.
+    pub(super) fn allows(self, verbs: JobVerbs) -> Option<bool> {
+        match (self, verbs) {
+            (Self::HasJobs, _) | (_, JobVerbs::Unused) => Some(true),
+            (Self::Older(at), JobVerbs::Preferred) if at.elapsed() < OLDER_LIFETIME => Some(false),
+            _ => None,
+        }
+    }
+}

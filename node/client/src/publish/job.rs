@@ -1,0 +1,155 @@
+//! A job that is not enqueued yet, and its form for a cluster below log format 5.
+
+use std::time::{Duration, SystemTime};
+
+use bytes::Bytes;
+use wiber_protocol::job::{
+    DEFAULT_KEEP_RESULT_MS, HEADER_JOB_NAME, HEADER_RESULT_TTL, JobOptions, OnDuplicate, keep_result_ms,
+};
+
+use super::{Publish, options::millis};
+use crate::link::JobVerbs;
+
+/// A job for [`crate::Client::enqueue`]. Its data may be any bytes.
+///
+/// A priority, a unique name and a limit of attempts need log format 5.
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct NewJob {
+    message: Publish,
+    options: JobOptions,
+}
+
+/// Takes everything of the message but its topic.
+impl From<Publish> for NewJob {
+    fn from(mut message: Publish) -> Self {
+        let options = *message.job.take().unwrap_or_default();
+        Self { message, options }
+    }
+}
+
+impl NewJob {
+    /// Creates a job that asks for its result.
+    pub fn new(data: impl Into<Bytes>) -> Self {
+        Publish::new("", data).into()
+    }
+
+    fn with(self, change: impl FnOnce(Publish) -> Publish) -> Self {
+        Self {
+            message: change(self.message),
+            ..self
+        }
+    }
+
+    /// Sets the id, which guards against sending the job twice, like [`Publish::id`].
+    pub fn id(self, id: impl Into<String>) -> Self {
+        self.with(|message| message.id(id))
+    }
+
+    /// Sets the key, by which a queue can order its jobs and choose their lanes.
+    pub fn key(self, key: impl Into<String>) -> Self {
+        self.with(|message| message.key(key))
+    }
+
+    /// Adds a header, like [`Publish::header`].
+    pub fn header(self, key: impl Into<String>, value: impl Into<String>) -> Self {
+        self.with(|message| message.header(key, value))
+    }
+
+    /// Lets the job start only after this much of the cluster's running time.
+    pub fn delay(self, delay: Duration) -> Self {
+        self.with(|message| message.delay(delay))
+    }
+
+    /// Like [`Self::delay`], but until this cluster time.
+    pub fn at(self, time: SystemTime) -> Self {
+        self.with(|message| message.at(time))
+    }
+
+    /// Sets how long the client retries the enqueue, like [`Publish::deadline`].
+    pub fn deadline(self, deadline: Duration) -> Self {
+        self.with(|message| message.deadline(deadline))
+    }
+
+    /// Names the kind of the job. Its worker finds the name in the header `job-name`.
+    pub fn name(mut self, name: impl Into<String>) -> Self {
+        self.options.name = Some(name.into());
+        self
+    }
+
+    /// Sets the priority within the job's lane: -2 to 2, by default 0. Higher priorities start first.
+    pub fn priority(mut self, priority: i8) -> Self {
+        self.options.priority = priority;
+        self
+    }
+
+    /// Replaces the queue's limit of attempts for this job.
+    pub fn max_deliveries(mut self, deliveries: u32) -> Self {
+        self.options.max_deliveries = Some(deliveries.into());
+        self
+    }
+
+    /// Sets a name that the job holds until it has ended. See [`Self::on_duplicate`].
+    pub fn unique(mut self, name: impl Into<String>) -> Self {
+        self.options.unique = Some(name.into());
+        self
+    }
+
+    /// Sets what happens if another job holds the unique name. By default, that job is kept and this one is not stored.
+    pub fn on_duplicate(mut self, then: OnDuplicate) -> Self {
+        self.options.on_duplicate = then;
+        self
+    }
+
+    /// Makes a replacement due at most this long after the first job of its series was enqueued.
+    pub fn max_delay(mut self, delay: Duration) -> Self {
+        self.options.max_delay_ms = Some(millis(delay));
+        self
+    }
+
+    /// Sets how long the result is kept, by default an hour. With zero, the job does not ask for its result.
+    pub fn keep_result(mut self, time: Duration) -> Self {
+        self.options.keep_result_ms = Some(millis(time));
+        self
+    }
+
+    /// Replaces all options from [`Self::name`] to [`Self::keep_result`] at once.
+    pub fn options(self, options: JobOptions) -> Self {
+        Self { options, ..self }
+    }
+
+    /// Returns the job as a part of a [batch](crate::Client::send_batch) or a [finish](crate::Group::finish). These declare
+    /// `queue` if it does not exist.
+    #[must_use]
+    pub fn to(self, queue: impl Into<String>) -> Publish {
+        Publish {
+            topic: queue.into(),
+            job: Some(Box::new(self.options)),
+            ..self.message
+        }
+    }
+}
+
+impl Publish {
+    pub(crate) fn job_verbs(&self) -> JobVerbs {
+        match &self.job {
+            None => JobVerbs::Unused,
+            Some(job) if job.priority == 0 && job.unique.is_none() && job.max_deliveries.is_none() => {
+                JobVerbs::Preferred
+            }
+            Some(_) => JobVerbs::Required,
+        }
+    }
+
+    /// Turns a job into a message with the headers that a node would add. So a repeat after the switch has the same content.
+    pub(crate) fn make_plain(&mut self) {
+        let Some(job) = self.job.take() else { return };
+        self.headers
+            .extend(job.name.map(|name| (HEADER_JOB_NAME.to_owned(), name)));
+        let keep_ms = job.keep_result_ms.unwrap_or(DEFAULT_KEEP_RESULT_MS);
+        if keep_ms > 0 && keep_result_ms(&self.headers).is_none() {
+            self.headers
+                .push((HEADER_RESULT_TTL.to_owned(), keep_ms.to_string()));
+        }
+    }
+}

@@ -1,0 +1,138 @@
+//! What the client sends for jobs, with scripted nodes.
+
+use wiber_client::{JobFailure, JobStatus, JobValue, NewJob, Publish, Refusal};
+
+use crate::support::{DEADLINE, FakeNode, NodeConnection, client, options, soon};
+
+async fn answer(connection: &mut NodeConnection, command: &str, reply: &str) {
+    connection.expect(command).await;
+    connection.send(reply).await;
+}
+
+#[tokio::test]
+async fn an_older_node_gets_no_body_of_a_new_verb_and_each_refusal_is_current() {
+    let node = FakeNode::start("n1").await;
+    let client = client(&[&node.spec], options());
+    let calls = async {
+        let job = NewJob::new("x").id("j").priority(1);
+        for _ in 0..2 {
+            let refused = client
+                .enqueue("q", job.clone())
+                .await
+                .expect_err("an older format");
+            assert_eq!(refused.refusal(), Some(Refusal::OlderFormat));
+            assert!(refused.to_string().contains("wiber switch-format"));
+        }
+        assert_eq!(client.enqueue("q", job).await.expect("a job").serial(), Some(2));
+    };
+    let script = async {
+        let mut connection = node.accept().await;
+        for format in ["ERR unknown", "OK format 4", "OK format 5"] {
+            answer(&mut connection, "FORMAT", format).await;
+        }
+        connection.expect("ENQUEUE q 1 --id j --priority 1").await;
+        answer(
+            &mut connection,
+            "x",
+            r#"OK enqueued {"id":"j","duplicate":false,"serial":2}"#,
+        )
+        .await;
+    };
+    soon(async { tokio::join!(calls, script) }).await;
+}
+
+#[tokio::test]
+async fn the_repeat_of_a_lost_enqueue_is_no_duplicate() {
+    let node = FakeNode::start("n1").await;
+    let client = client(&[&node.spec], options());
+    let script = async {
+        for is_lost in [true, false] {
+            let mut connection = node.accept().await;
+            answer(&mut connection, "FORMAT", "OK format 5").await;
+            let line = connection.receive().await.expect("the enqueue");
+            let id = line.rsplit(' ').next().expect("an id");
+            if !is_lost {
+                answer(
+                    &mut connection,
+                    "x",
+                    &format!(r#"OK enqueued {{"id":"{id}","duplicate":true}}"#),
+                )
+                .await;
+            }
+        }
+    };
+    let (job, ()) = soon(async { tokio::join!(client.enqueue("q", NewJob::new("x")), script) }).await;
+    assert!(!job.expect("a job").duplicate());
+}
+
+#[tokio::test]
+async fn a_result_and_an_error_reach_an_older_node_by_its_own_verbs() {
+    let node = FakeNode::start("n1").await;
+    let group = || client(&[&node.spec], options()).group("q", "workers");
+    let calls = async {
+        let older = Publish::new("results.q", "");
+        group()
+            .done("r", &JobValue::new("x"), &[], Some(&older))
+            .await
+            .expect("done");
+        group()
+            .fail("r", &JobFailure::new("bad").kind(Some("Kind")))
+            .await
+            .expect("failed");
+    };
+    let script = async {
+        let mut connection = node.accept().await;
+        answer(&mut connection, "FORMAT", "ERR unknown").await;
+        answer(
+            &mut connection,
+            "BATCH 1 --ack q workers --receipt r",
+            "OK batch 1",
+        )
+        .await;
+        connection.expect("PUBLISH results.q 1").await;
+        answer(&mut connection, "x", "OK published r.1 1 1").await;
+        let mut connection = node.accept().await;
+        answer(&mut connection, "FORMAT", "ERR unknown").await;
+        answer(
+            &mut connection,
+            "NACK q workers --receipt r --error bad",
+            "OK nacked q workers 1",
+        )
+        .await;
+    };
+    soon(async { tokio::join!(calls, script) }).await;
+}
+
+#[tokio::test]
+async fn waits_share_a_connection_and_only_the_open_ones_are_sent_again() {
+    let node = FakeNode::start("n1").await;
+    let client = client(&[&node.spec], options());
+    let [kept, refused, left] = ["a", "b", "c"].map(|id| client.job("q", id));
+    let script = async {
+        let accept = async {
+            let mut connection = node.accept().await;
+            answer(&mut connection, "WAIT q a --tag 1", "OK waiting 1").await;
+            answer(&mut connection, "WAIT q b --tag 2", "ERR too_many_waits").await;
+            answer(&mut connection, "WAIT q c --tag 3", "OK waiting 3").await;
+            connection
+        };
+        let mut connection = tokio::select! {
+            connection = accept => connection,
+            ended = left.ended() => panic!("{ended:?}"),
+        };
+        answer(&mut connection, "UNWAIT 3", "ERR unavailable shutting down").await;
+        let mut connection = node.accept().await;
+        answer(&mut connection, "WAIT q a --tag 1", "OK waiting 1").await;
+        connection
+            .send(r#"JOBEND 1 {"id":"a","state":"dead","attempts":[]}"#)
+            .await;
+    };
+    let (kept, refused, ()) = tokio::join!(biased; kept.wait(DEADLINE), refused.wait(DEADLINE), script);
+    assert_eq!(kept.expect("an end").state, JobStatus::Dead);
+    assert!(
+        refused
+            .expect_err("a refusal")
+            .to_string()
+            .contains("too_many_waits")
+    );
+}
