@@ -30,6 +30,7 @@ mod overview;
 mod page;
 mod page_data;
 mod prefix;
+mod queue_jobs;
 mod queue_schedules;
 mod queues;
 mod records;
@@ -96,6 +97,7 @@ pub(crate) fn router(
         .merge(lanes::routes())
         .merge(board::routes(gateway.clone()))
         .merge(queues::routes())
+        .merge(queue_jobs::routes())
         .merge(overview::routes(gateway.clone()))
         .merge(topics::routes())
         .merge(rest::routes())

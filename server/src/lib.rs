@@ -57,6 +57,7 @@ mod supervisor;
 mod tail;
 mod trace;
 mod trends;
+mod worker;
 mod ws;
 
 pub use program::main;

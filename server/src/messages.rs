@@ -87,6 +87,11 @@ impl Messages {
         Self::new(self.client.metered(meter), self.cluster.clone())
     }
 
+    /// Returns a clone whose members and pulls have the name of this worker.
+    pub(crate) fn as_worker(&self, worker: wiber_client::WorkerInfo) -> Result<Self, LineError> {
+        Ok(Self::new(self.client.as_worker(worker)?, self.cluster.clone()))
+    }
+
     /// Publishes a message to a conversation.
     pub(crate) async fn publish(
         &self,

@@ -35,6 +35,7 @@ const ROUTINE: &[&str] = &[
     "/api/groups/{topic}/{group}/pull",
     "/api/groups/{topic}/{group}/reject",
     "/api/nats/tail",
+    "/api/queues/{queue}/jobs",
     "/api/topics/{topic}/records",
     "/api/topics/{topic}/republish",
     "/api/topics/{topic}/request",
@@ -43,6 +44,8 @@ const ROUTINE: &[&str] = &[
     "/login",
     "/logout",
 ];
+/// The functions whose argument `id` is a part of a message, which no line shows.
+const JOB_FUNCTIONS: [&str; 2] = ["/api/fn/cancel_job", "/api/fn/retry_job"];
 /// The socket whose parameters can change the settings of a group.
 const MEMBER_SOCKET: &str = "/live/records/{pattern}";
 /// The arguments in a larger body are not shown.
@@ -136,6 +139,12 @@ pub(super) async fn log(
         Some((start, _)) if route.ends_with("{message_id}") || route.ends_with("{lane}") => {
             format!("{start}/…")
         }
+        Some((start, verb))
+            if route.contains("/jobs/{id}/")
+                && let Some((jobs, _)) = start.rsplit_once('/') =>
+        {
+            format!("{jobs}/…/{verb}")
+        }
         _ => path.to_owned(),
     };
     let mut entry = audited.audit.begin(actor, action, &object);
@@ -169,6 +178,7 @@ pub(super) fn note_arguments(request: Request) -> Request {
         line: line.clone(),
         query: listed_query(&request),
         body: Vec::new(),
+        names_job: JOB_FUNCTIONS.contains(&request.uri().path()),
     };
     request.map(|body| {
         Body::new(body.map_frame(move |frame| {
@@ -183,6 +193,7 @@ struct Arguments {
     line: AuditLine,
     query: String,
     body: Vec<u8>,
+    names_job: bool,
 }
 
 impl Arguments {
@@ -194,6 +205,12 @@ impl Arguments {
 
 impl Drop for Arguments {
     fn drop(&mut self) {
+        if self.names_job {
+            let arguments: Value = serde_json::from_slice(&self.body).unwrap_or_default();
+            return self
+                .line
+                .edit(|entry| entry.describe(&listed([("queue", &arguments["queue"])])));
+        }
         // The page's own functions also take forms. Anything else may be a message.
         let is_form = self.body.contains(&b'=') && !self.body.contains(&b'"');
         let body = listed_json(&self.body).or_else(|| is_form.then(|| listed_form(&self.body)));

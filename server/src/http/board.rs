@@ -29,7 +29,7 @@ use crate::{
 };
 
 /// A search for matching jobs begins no further page after this time. Its client then sends the next request.
-const SEARCH_TIME: Duration = Duration::from_millis(700);
+pub(super) const SEARCH_TIME: Duration = Duration::from_millis(700);
 /// NATS has no pause without an end.
 const FAR_FUTURE: &str = "2200-01-01T00:00:00Z";
 pub(super) const FIND: TextRule = ("a text of 1 to 256 bytes", |text| {

@@ -8,6 +8,7 @@ use serde::Serialize;
 use wiber_client::{RecordDetails, WorkError};
 use wiber_protocol::{
     jobs::DeferScope,
+    line::check_name,
     work::{MAX_DELAY_MS, MAX_PULL_RECORDS, MAX_PULL_WAIT_MS, receipt_offset},
 };
 
@@ -21,6 +22,7 @@ use crate::{
     messages::CHANGE_TIMEOUT,
     openapi::{Routes, Section},
     request::{ApiError, GatewayState, NoParams, PathOf, QueryOf, from_params},
+    worker,
 };
 
 pub(super) fn routes() -> Routes<GatewayState> {
@@ -61,11 +63,17 @@ struct Pull {
     /// How long to wait for the first record. The default is 0.
     #[schemars(with = "Option<u64>", range(max = "MAX_PULL_WAIT_MS"))]
     wait_ms: u64,
+    /// The name of the worker in the records of a queue's jobs.
+    worker: Option<String>,
+    /// With `worker`, the version of its program.
+    worker_version: Option<String>,
 }
 
 from_params!(Pull {
     max: number_in(1..=MAX_PULL_RECORDS).unwrap_or(1),
     wait_ms: number_in(0..=MAX_PULL_WAIT_MS).unwrap_or(0),
+    worker: checked(check_name),
+    worker_version: checked(check_name),
 } with IS_OPTIONAL);
 
 #[derive(Serialize, JsonSchema)]
@@ -79,12 +87,15 @@ async fn pull(
     Extension(connection): Extension<Arc<Connection>>,
     PathOf((topic, group)): GroupPath,
     _: QueryOf<NoParams>,
-    JsonBody(Pull { max, wait_ms }): JsonBody<Pull>,
+    JsonBody(Pull {
+        max,
+        wait_ms,
+        worker,
+        worker_version,
+    }): JsonBody<Pull>,
 ) -> Result<Json<Pulled>, ApiError> {
-    let group = gateway
-        .messages
-        .metered(connection.clone())
-        .group(&topic, &group)?;
+    let messages = gateway.messages.metered(connection.clone());
+    let group = worker::named(messages, worker, worker_version)?.group(&topic, &group)?;
     let place = (wait_ms > 0)
         .then(|| connection.wait_for(Waiting::Pull))
         .transpose();
@@ -106,7 +117,14 @@ async fn pull(
 struct Ack {
     /// The receipt that came with the record.
     receipt: Option<String>,
-    /// With `receipt`, up to 1,000 results of the job, as in `/api/batch`.
+    /// With `receipt`, the result of a queue's job. It needs log format 5.
+    result: Option<String>,
+    /// The result in base64, instead of `result`.
+    #[schemars(with = "Option<String>")]
+    result_base64: Option<Vec<u8>>,
+    /// The content type of the result, such as `application/json`.
+    result_type: Option<String>,
+    /// With `receipt`, up to 1,000 messages for the same commit, as in `/api/batch`.
     messages: Option<Vec<BatchMessage>>,
     /// Instead of `receipt`, the offset to acknowledge. This also counts after the record was delivered again.
     offset: Option<u64>,
@@ -116,6 +134,9 @@ struct Ack {
 
 from_params!(Ack {
     receipt: text(),
+    result: text(),
+    result_base64: base64(),
+    result_type: checked(check_name),
     messages: optional_objects(),
     offset: number(),
     through: number(),
@@ -125,15 +146,21 @@ async fn ack(
     State(gateway): State<GatewayState>,
     PathOf(names): GroupPath,
     _: QueryOf<NoParams>,
-    JsonBody(ack): JsonBody<Ack>,
+    JsonBody(mut ack): JsonBody<Ack>,
 ) -> Result<Json<Changed>, ApiError> {
     let (topic, group) = &names;
+    let value = worker::value(
+        ack.result.take(),
+        ack.result_base64.take(),
+        ack.result_type.take(),
+    )?;
     match ack {
         Ack {
             receipt: Some(receipt),
             messages,
             offset: None,
             through: None,
+            ..
         } => {
             let is_finish = messages.is_some();
             let results: Vec<_> = messages
@@ -141,11 +168,8 @@ async fn ack(
                 .flatten()
                 .map(BatchMessage::into_publish)
                 .collect();
-            let stored = gateway
-                .messages
-                .group(topic, group)?
-                .finish(&receipt, &results)
-                .await?;
+            let stored =
+                worker::finish(&gateway.messages.group(topic, group)?, &receipt, value, &results).await?;
             let mut answer = Changed::new(names, "acked", receipt_offset(&receipt));
             answer.messages = is_finish.then(|| stored.into_iter().map(Into::into).collect());
             Ok(answer)
@@ -155,7 +179,8 @@ async fn ack(
             messages: None,
             offset: Some(first),
             through,
-        } => {
+            ..
+        } if value.is_none() => {
             let last = through.unwrap_or(first);
             gateway
                 .messages
@@ -168,11 +193,11 @@ async fn ack(
             receipt: None,
             messages: None,
             ..
-        } => Err(ApiError::invalid(
+        } if value.is_none() => Err(ApiError::invalid(
             "`offset` is missing: it must be a whole number of at least 0. Or give `receipt`.",
         )),
         _ => Err(ApiError::invalid(
-            "Expected either `receipt`, perhaps with `messages`, or `offset`, perhaps with `through`.",
+            "Expected either `receipt`, perhaps with `messages` and `result`, or `offset`, perhaps with `through`.",
         )),
     }
 }
@@ -183,14 +208,17 @@ struct Nack {
     /// The time until the next attempt. Without it, the group's `backoff_ms` applies.
     #[schemars(range(max = "MAX_DELAY_MS"))]
     delay_ms: Option<u64>,
-    /// What went wrong, for the dead letter. The last 1,024 bytes are kept.
+    /// What went wrong, for people. The record of a queue's job keeps 16 KiB of it, and a dead letter 1,024 bytes.
     error: Option<String>,
+    /// The kind of the error, such as the name of its class.
+    error_kind: Option<String>,
 }
 
 from_params!(Nack {
     receipt: required_text(),
     delay_ms: number_in(0..=MAX_DELAY_MS),
     error: text(),
+    error_kind: text(),
 });
 
 async fn nack(
@@ -201,12 +229,12 @@ async fn nack(
         receipt,
         delay_ms,
         error,
+        error_kind,
     }): JsonBody<Nack>,
 ) -> Result<Json<Changed>, ApiError> {
     let group = gateway.messages.group(&names.0, &names.1)?;
-    group
-        .nack(&receipt, delay_ms.map(Duration::from_millis), error.as_deref())
-        .await?;
+    let failure = worker::failure(error, error_kind.as_deref()).delay(delay_ms.map(Duration::from_millis));
+    group.fail(&receipt, &failure).await?;
     Ok(Changed::new(names, "nacked", receipt_offset(&receipt)))
 }
 
@@ -270,25 +298,32 @@ async fn extend(
 #[derive(JsonSchema)]
 struct Reject {
     receipt: String,
-    /// What went wrong, for the dead letter. The last 1,024 bytes are kept.
+    /// What went wrong, for people. The record of a queue's job keeps 16 KiB of it, and a dead letter 1,024 bytes.
     error: Option<String>,
+    /// The kind of the error, such as the name of its class.
+    error_kind: Option<String>,
 }
 
 from_params!(Reject {
     receipt: required_text(),
     error: text(),
+    error_kind: text(),
 });
 
 async fn reject(
     State(gateway): State<GatewayState>,
     PathOf(names): GroupPath,
     _: QueryOf<NoParams>,
-    JsonBody(Reject { receipt, error }): JsonBody<Reject>,
+    JsonBody(Reject {
+        receipt,
+        error,
+        error_kind,
+    }): JsonBody<Reject>,
 ) -> Result<Json<Changed>, ApiError> {
     gateway
         .messages
         .group(&names.0, &names.1)?
-        .reject(&receipt, error.as_deref())
+        .fail(&receipt, &worker::failure(error, error_kind.as_deref()).reject())
         .await?;
     Ok(Changed::new(names, "rejected", receipt_offset(&receipt)))
 }

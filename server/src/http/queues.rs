@@ -1,4 +1,4 @@
-//! The routes that declare and list queues. Everything else about a queue is a request to its topic or its group.
+//! The routes that declare and list queues.
 
 use axum::{Extension, Json, extract::State, http::StatusCode};
 use schemars::{JsonSchema, SchemaGenerator, schema::Schema};

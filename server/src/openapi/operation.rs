@@ -32,14 +32,14 @@ impl<'a> Operation<'a> {
     /// Returns the operation object of `route`. `generator` collects the schemas that it refers to.
     pub(super) fn build(route: &'a Route, generator: &'a mut SchemaGenerator) -> Value {
         let rest = route.rest.as_ref();
-        let variables = rest
-            .map_or(&route.path, |(_, path)| path)
+        let path = rest.map_or(&route.path, |(_, path)| path);
+        let variables = path
             .split('/')
             .filter_map(|part| part.strip_prefix('{')?.strip_suffix('}'));
         let mut operation = Self {
             route,
             parameters: variables
-                .map(|name| schemas::path_variable(name, generator))
+                .map(|name| schemas::path_variable(path, name, generator))
                 .collect(),
             generator,
             json: json!({"operationId": route.id, "tags": [route.section.title()], "summary": route.summary}),

@@ -36,8 +36,8 @@ impl<const MAX_BYTES: usize> JsonSchema for Word<MAX_BYTES> {
     }
 }
 
-/// Returns the parameter object for a variable of a path. A name means the same in all paths.
-pub(super) fn path_variable(name: &str, generator: &mut SchemaGenerator) -> Value {
+/// Returns the parameter object for a variable of a path. Except for `id`, a name means the same in all paths.
+pub(super) fn path_variable(path: &str, name: &str, generator: &mut SchemaGenerator) -> Value {
     let topic = TopicName::json_schema(generator);
     let (schema, example, description) = match name {
         "topic" => (topic, "lobby", "The name of the topic."),
@@ -64,6 +64,7 @@ pub(super) fn path_variable(name: &str, generator: &mut SchemaGenerator) -> Valu
         ),
         "name" | "queue" => (topic, "mail", "The name of the queue or the schedule."),
         "message_id" => (MessageId::json_schema(generator), "m-1", "The id of the message."),
+        "id" if path.contains("/jobs/") => (MessageId::json_schema(generator), "m-1", "The id of the job."),
         "id" => (
             String::json_schema(generator),
             "n1",
@@ -94,6 +95,7 @@ pub(super) fn error() -> Value {
             "id": text("With `outcome_unknown`: the id with which to repeat the request. After a wait for a result: the id of the job."),
             "ids": {"type": "array", "items": {"type": "string"}, "description": "With `outcome_unknown`: the ids of a batch."},
             "index": number("The position of the message that caused a batch to fail, from 0."),
+            "count": number("After a retry or a cancellation by a filter: the number of jobs before the failed step."),
             "start": number("With `offset_out_of_range`: the oldest offset of the topic."),
             "end": number("With `offset_out_of_range` and `offset_mismatch`: the newest offset of the topic."),
             "offset": number("With `not_delivered`: the offset that the group never delivered. \

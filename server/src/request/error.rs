@@ -168,7 +168,9 @@ impl From<Refusal> for ApiError {
                 .code("key_mismatch")
                 .with("offset", offset),
             Refusal::AlreadyStored => Self::new(StatusCode::CONFLICT, detail).code("already_stored"),
-            Refusal::TopicFull => Self::new(StatusCode::INSUFFICIENT_STORAGE, detail),
+            Refusal::NoQueue => Self::new(StatusCode::NOT_FOUND, "There is no such queue. Declare it with a token of the role operate.").code("no_queue"),
+Refusal::OlderFormat => Self::new(StatusCode::SERVICE_UNAVAILABLE, "Refused: `priority`, `unique` and `max_deliveries` need log format 5. Upgrade all nodes, and then run `wiber switch-format`.").code("needs_upgrade"),
+Refusal::TopicFull => Self::new(StatusCode::INSUFFICIENT_STORAGE, detail),
             Refusal::TooManyTracked { max } => at_limit("too_many_tracked", max, detail),
             Refusal::TooManyDelayed { max } => at_limit("too_many_delayed", max, detail),
             _ => Self::new(StatusCode::SERVICE_UNAVAILABLE, detail),
@@ -200,6 +202,12 @@ fn unknown(detail: String) -> ApiError {
 fn rejected(reason: &str) -> ApiError {
     if let Some(refusal) = Refusal::of(reason) {
         return refusal.into();
+    }
+    if let Some((refusal @ WorkRefusal::TooManyCancelled, cause)) = WorkRefusal::parse(reason) {
+        return WorkError::Refused(refusal, cause.to_owned()).into();
+    }
+    if let Some(cause) = reason.strip_prefix("ERR bad_priority ") {
+        return ApiError::invalid(format!("`priority`: {cause}."));
     }
     crate::node_login::denied(reason)
         .map_or_else(|| ApiError::invalid(with_parameter_names(reason)), ApiError::from)

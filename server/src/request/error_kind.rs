@@ -33,7 +33,7 @@ impl ErrorKind {
         kind(
             404,
             "not_found",
-            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_queue`, `no_schedule`, `no_result`, `no_value`, `no_dead_letter` and `not_delayed`.",
+            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_queue`, `no_job`, `no_schedule`, `no_result`, `no_value`, `no_dead_letter` and `not_delayed`.",
         ),
         kind(405, "method_not_allowed", "The path does not accept this method."),
         kind(

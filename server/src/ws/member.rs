@@ -35,6 +35,7 @@ use crate::{
     connections::Connection,
     messages::{CHANGE_TIMEOUT, Messages},
     request::ApiError,
+    worker,
 };
 
 /// Maximum number of messages from the client that wait in the queue.
@@ -312,17 +313,16 @@ async fn nack(handle: MemberHandle, by_receipt: Option<(Group, String)>, offset:
 
 async fn send(group: &Group, receipt: &str, offset: u64, answer: Answer) -> Result<Frame, WorkError> {
     Ok(match answer {
-        Answer::Finish(results) => {
-            let stored = group
-                .finish(receipt, results.as_deref().unwrap_or_default())
-                .await?;
+        Answer::Finish(results, value) => {
+            let stored =
+                worker::finish(group, receipt, value, results.as_deref().unwrap_or_default()).await?;
             Frame::Acked {
                 offset,
                 messages: results.map(|_| stored.into_iter().map(Into::into).collect()),
             }
         }
-        Answer::Nack(delay, error) => {
-            group.nack(receipt, delay, error.as_deref()).await?;
+        Answer::Nack(failure) => {
+            group.fail(receipt, &failure).await?;
             Frame::Nacked { offset }
         }
         Answer::Defer(delay, scope) => {
@@ -341,8 +341,8 @@ async fn send(group: &Group, receipt: &str, offset: u64, answer: Answer) -> Resu
                 ack_timeout_ms,
             }
         }
-        Answer::Reject(error) => {
-            group.reject(receipt, error.as_deref()).await?;
+        Answer::Reject(failure) => {
+            group.fail(receipt, &failure.reject()).await?;
             Frame::Rejected { offset }
         }
     })

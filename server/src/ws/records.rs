@@ -15,7 +15,7 @@ use wiber_api::role::UserRole;
 use wiber_client::{
     Detailed, GroupOptions, RecordDetails, Restart, Subscribe, SubscribeStart, SubscriptionEvent,
 };
-use wiber_protocol::line::{Keys, LineError, MAX_ORDER_MS, check_group, check_key};
+use wiber_protocol::line::{Keys, LineError, MAX_ORDER_MS, check_group, check_key, check_name};
 
 use super::{LiveState, Upgrade, json, member};
 use crate::{
@@ -23,6 +23,7 @@ use crate::{
     connections::Waiting,
     messages::{CLUSTER_REPLACED, Messages},
     request::{ApiError, IsRoutine, PathOf, QueryOf, from_params},
+    worker,
 };
 
 /// A socket must open also while the nodes do not answer.
@@ -64,6 +65,10 @@ pub(super) struct RecordsQuery {
     max_in_flight: Option<u32>,
     /// Maximum number of records that this member receives in all.
     limit: Option<u64>,
+    /// With `group`, the name of the worker in the records of a queue's jobs.
+    worker: Option<String>,
+    /// With `worker`, the version of its program.
+    worker_version: Option<String>,
 }
 
 from_params!(RecordsQuery {
@@ -80,6 +85,8 @@ from_params!(RecordsQuery {
     max_deliveries: count(),
     max_in_flight: count(),
     limit: number(),
+    worker: checked(check_name),
+    worker_version: checked(check_name),
 });
 
 pub(super) fn start_of(
@@ -164,6 +171,9 @@ impl RecordsQuery {
     /// Returns the group to join and the options for it. Returns `None` if the request names no group.
     fn membership(&self) -> Result<Option<(&str, GroupOptions)>, ApiError> {
         let Some(group) = &self.group else {
+            if self.worker.is_some() {
+                return Err(ApiError::invalid("`worker` needs a `group`."));
+            }
             let counts = self.max_deliveries.or(self.max_in_flight).is_some();
             if counts || self.ack_timeout.or(self.limit).is_some() {
                 let reason = "`ack_timeout`, `max_deliveries`, `max_in_flight` and `limit` need a `group`.";
@@ -288,6 +298,7 @@ pub(super) async fn open(
         query.start()?,
         gateway.messages.metered(upgrade.connection.clone()),
     );
+    let messages = worker::named(messages, query.worker.clone(), query.worker_version.clone())?;
     if role < UserRole::Operate {
         query.keep_group_settings(&messages, &pattern).await?;
     }

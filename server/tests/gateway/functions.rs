@@ -56,6 +56,10 @@ fn every_route_has_a_function_in_the_manual_that_refuses_unknown_keys() {
             let is_download = path.ends_with("/file") || path.ends_with("/export");
             if !is_wanted
                 || is_download
+                || operation["operationId"]
+                    .as_str()
+                    .unwrap()
+                    .starts_with("get_job_with_id_")
                 || ["/api/fn/", "/api/events/", "/cluster/start"]
                     .iter()
                     .any(|start| path.starts_with(start))

@@ -27,6 +27,7 @@ mod members;
 mod monitoring;
 mod openapi;
 mod processes;
+mod queue_jobs;
 mod queues;
 mod reach;
 mod records;

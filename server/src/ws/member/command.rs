@@ -3,13 +3,17 @@
 use std::{ops::RangeInclusive, time::Duration};
 
 use serde_json::Value;
-use wiber_client::{DeferScope, Publish};
-use wiber_protocol::work::{MAX_DELAY_MS, receipt_offset};
+use wiber_client::{DeferScope, JobFailure, JobValue, Publish};
+use wiber_protocol::{
+    line::check_name,
+    work::{MAX_DELAY_MS, receipt_offset},
+};
 
 use super::running::About;
 use crate::{
     batch_message::BatchMessage,
     request::{ApiError, Params, from_params},
+    worker,
 };
 
 /// How a command names its record.
@@ -23,12 +27,12 @@ pub(super) enum Target {
 /// What a member says about a delivery.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Answer {
-    /// An acknowledgement, perhaps with the job's results.
-    Finish(Option<Vec<Publish>>),
-    Nack(Option<Duration>, Option<String>),
+    /// An acknowledgement, perhaps with messages and the job's result.
+    Finish(Option<Vec<Publish>>, Option<JobValue>),
+    Nack(JobFailure),
     Defer(Duration, DeferScope),
     Extend,
-    Reject(Option<String>),
+    Reject(JobFailure),
 }
 
 /// A valid command.
@@ -62,6 +66,10 @@ struct MemberMessage {
     delay_ms: Option<u64>,
     error: Option<String>,
     drain: bool,
+    error_kind: Option<String>,
+    result: Option<String>,
+    result_base64: Option<Vec<u8>>,
+    result_type: Option<String>,
 }
 
 const TARGET: &str = "an offset or a receipt";
@@ -87,6 +95,10 @@ from_params!(MemberMessage {
     delay_ms: number_in(0..=MAX_DELAY_MS),
     error: text(),
     drain: flag(),
+    error_kind: text(),
+    result: text(),
+    result_base64: base64(),
+    result_type: checked(check_name),
 });
 
 impl MemberCommand {
@@ -121,7 +133,17 @@ impl MemberCommand {
             delay_ms,
             error,
             drain,
+            error_kind,
+            result,
+            result_base64,
+            result_type,
         } = Params::read_json(text)?;
+        let value = worker::value(result, result_base64, result_type)?;
+        if value.is_some() && (ack.is_none() || through.is_some()) {
+            return Err(ApiError::invalid("A result needs `ack`, without `through`."));
+        }
+        let error = error.or_else(|| error_kind.clone());
+        let failure = |error| worker::failure(error, error_kind.as_deref());
         if defer.is_some() || scope.is_some() {
             return match (
                 defer,
@@ -149,24 +171,29 @@ impl MemberCommand {
         }
         Ok(
             match ([ack, nack, extend, reject], through, results, delay_ms, error) {
-                ([Some(Target::Offset(first)), None, None, None], through, None, None, None) => Self::Ack {
-                    first,
-                    last: through.unwrap_or(first),
-                },
+                ([Some(Target::Offset(first)), None, None, None], through, None, None, None)
+                    if value.is_none() =>
+                {
+                    Self::Ack {
+                        first,
+                        last: through.unwrap_or(first),
+                    }
+                }
                 ([None, Some(Target::Offset(offset)), None, None], None, None, None, None) => {
                     Self::Nack { offset }
                 }
                 ([Some(target), None, None, None], None, results, None, None) => {
-                    Self::Answer(target, Answer::Finish(results))
+                    Self::Answer(target, Answer::Finish(results, value))
                 }
-                ([None, Some(target), None, None], None, None, delay_ms, error) => {
-                    Self::Answer(target, Answer::Nack(delay_ms.map(Duration::from_millis), error))
-                }
+                ([None, Some(target), None, None], None, None, delay_ms, error) => Self::Answer(
+                    target,
+                    Answer::Nack(failure(error).delay(delay_ms.map(Duration::from_millis))),
+                ),
                 ([None, None, Some(target), None], None, None, None, None) => {
                     Self::Answer(target, Answer::Extend)
                 }
                 ([None, None, None, Some(target)], None, None, None, error) => {
-                    Self::Answer(target, Answer::Reject(error))
+                    Self::Answer(target, Answer::Reject(failure(error)))
                 }
                 _ => {
                     return Err(ApiError::invalid(
@@ -211,6 +238,8 @@ mod tests {
             r#"{"drain":false}"#,
             r#"{"nack":3,"through":4}"#,
             r#"{"through":4}"#,
+            r#"{"nack":3,"result":"x"}"#,
+            r#"{"ack":3,"error_kind":"x"}"#,
             r#"{"defer":3}"#,
             r#"{"defer":3,"delay_ms":1,"ack":4}"#,
             r#"{"nack":3,"delay_ms":1,"scope":"job"}"#,

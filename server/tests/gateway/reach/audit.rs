@@ -32,7 +32,10 @@ fn lines(home: &Home, count: usize) -> Vec<Value> {
 #[test]
 fn every_request_for_operators_and_every_deletion_leaves_one_line() {
     let changes = |method: &str, path: &str, cells: &[bool]| {
-        !cells[2] || method == "DELETE" || path.contains("cancel") || path.contains("queue") && !cells[1]
+        !cells[2]
+            || method == "DELETE"
+            || path.contains("cancel")
+            || path.contains("queue") && !cells[1] && !path.ends_with("/jobs") && !path.ends_with("/enqueue")
     };
     let mut requests = table();
     requests.retain(|(method, ..)| !matches!(*method, "GET" | "WS"));
@@ -44,7 +47,10 @@ fn every_request_for_operators_and_every_deletion_leaves_one_line() {
         part.sort_by_key(|(method, path, cells)| changes(method, path, cells));
         for (method, path, cells) in part {
             ask(home.port, method, &path, &[("authorization", &look)], "");
-            let object = path.replace("message_id", "…").replace("lanes/lane", "lanes/…");
+            let object = path
+                .replace("message_id", "…")
+                .replace("lanes/lane", "lanes/…")
+                .replace("jobs/n1", "jobs/…");
             expected.extend(changes(method, &path, &cells).then(|| json!([object, "look", "refused"])));
         }
         ask(home.port, "DELETE", "/api/topics/last", &[], "");

@@ -23,6 +23,7 @@ const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 /// Stores the marker in the [`TOPICS`]. The group `group` gets a dead letter, a parked key and a locked key. Returns the
 /// receipt of a pending job.
 fn plant(home: &Home) -> String {
+    plant_job(home);
     let settings = r#"{"start":true,"order":"key","on_exhausted":"hold","ack_timeout_ms":600000}"#;
     call(home, "PUT /api/groups/topic/group", settings, 200);
     let filter = json!({"keys": MARKER, "lanes": 1}).to_string();
@@ -105,6 +106,37 @@ fn plant(home: &Home) -> String {
     receipt
 }
 
+/// Stores the marker in all parts of a failed job of the queue `queue`.
+fn plant_job(home: &Home) {
+    let job = json!({"id": MARKER, "name": MARKER, "key": MARKER, "text": MARKER, "unique": MARKER});
+    call(home, "POST /api/queues/queue/jobs", &job.to_string(), 200);
+    let pulled = call(
+        home,
+        "POST /api/groups/queue/workers/pull",
+        r#"{"wait_ms":20000}"#,
+        200,
+    );
+    let failure = json!({"receipt": pulled["records"][0]["receipt"], "error": MARKER, "error_kind": MARKER});
+    call(
+        home,
+        "POST /api/groups/queue/workers/nack",
+        &failure.to_string(),
+        200,
+    );
+    call(
+        home,
+        &format!("POST /api/queues/queue/jobs/{MARKER}/retry"),
+        "",
+        200,
+    );
+    call(
+        home,
+        "POST /api/fn/retry_job",
+        &json!({"queue": "queue", "id": MARKER}).to_string(),
+        200,
+    );
+}
+
 /// Sends a request with the arguments that lead to each of the [`TOPICS`]. A function refuses some of them.
 fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
     let mut requests = BTreeSet::new();
@@ -113,11 +145,14 @@ fn answers(home: &Home, role: &str, method: &str, path: &str) -> Vec<Answer> {
         let path = path
             .replace("/topics/topic", &format!("/topics/{topic}"))
             .replace("/groups/topic/", &format!("/groups/{topic}/"));
+        let queue = if topic == "open" { topic } else { "queue" };
+        let path = path.replace("/queues/queue/", &format!("/queues/{queue}/"));
         if method == "POST" {
             let arguments = [
                 json!({}),
                 json!({"id": "n1"}),
                 json!({"name": "name"}),
+                json!({"queue": queue}),
                 json!({"topic": topic}),
                 json!({"topic": topic, "group": "group"}),
             ];
@@ -197,6 +232,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
     // Without a user, a gateway on the node's machine has all rights.
     home.start_real_nodes(&[]);
     call(&home, "PUT /api/groups/open/group", "", 200);
+    call(&home, "PUT /api/queues/open", "", 200);
     call(&home, "POST open/records", "hello", 200);
     let receipt = plant(&home);
     home.end_gateway(Signal::KILL);
@@ -223,6 +259,7 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
         "GET topic/delayed",
         "GET topic/export",
         "GET /api/history/topic",
+        "GET /api/queues/queue/jobs",
         "GET /api/groups/topic/group/jobs",
         "GET /api/trace/message?topic=topic",
         "POST /api/groups/topic/group/pull",

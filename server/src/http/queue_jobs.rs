@@ -1,0 +1,148 @@
+//! The routes below `/api/queues/{queue}/jobs`, which name jobs by their ids. This file has those for one stored job.
+
+mod enqueue;
+mod filtered;
+
+use std::{sync::Arc, time::Duration};
+
+use axum::{Extension, Json, extract::State, http::StatusCode};
+use schemars::JsonSchema;
+use tokio::time::timeout;
+use wiber_client::{JobHandle, JobRecord, Steered, WorkError};
+
+use super::body::JsonBody;
+use crate::{
+    connections::{Connection, Waiting},
+    messages::CHANGE_TIMEOUT,
+    openapi::{Routes, Section},
+    request::{ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, from_params},
+};
+
+const MAX_WAIT_MS: u64 = 300_000;
+
+pub(super) fn routes() -> Routes<GatewayState> {
+    let mut routes = Routes::new(Section::Groups)
+        .for_publish("GET /api/queues/{queue}/jobs/{id}", show)
+        .summary("get_job", "Get a job, or wait for its end")
+        .details("The id names its newest job. When `wait_ms` is over, the answer has the job as it is then.")
+        .for_operate("POST /api/queues/{queue}/jobs/{id}/retry", retry)
+        .summary("retry_job", "Retry a job")
+        .details("Runs a delayed or retrying job now, and a dead one again.")
+        .errors(&[409, 504])
+        .for_operate("POST /api/queues/{queue}/jobs/{id}/cancel", cancel)
+        .summary("cancel_job", "Cancel a job")
+        .errors(&[409, 504]);
+    // The paths of the filtered requests would hide the jobs with these ids.
+    for id in ["retry", "cancel"] {
+        let show_it = move |gateway, connection, PathOf(queue), query| {
+            show(gateway, connection, PathOf((queue, id.to_owned())), query)
+        };
+        routes = routes
+            .for_publish(&format!("GET /api/queues/{{queue}}/jobs/{id}"), show_it)
+            .summary(
+                &format!("get_job_with_id_{id}"),
+                "Get the job that has this word as its id",
+            )
+            .function(None);
+    }
+    enqueue::routes().merge(filtered::routes()).merge(routes)
+}
+
+fn queue_error(error: WorkError) -> ApiError {
+    match error {
+        WorkError::NoSuchGroup => {
+            ApiError::new(StatusCode::NOT_FOUND, "There is no such queue.").code("no_queue")
+        }
+        other => other.into(),
+    }
+}
+
+fn no_job() -> ApiError {
+    let detail = "The queue has no job with this id. An ended job stays for the queue's `keep_done_ms`, or as long as its result.";
+    ApiError::new(StatusCode::NOT_FOUND, detail).code("no_job")
+}
+
+#[derive(JsonSchema)]
+struct ShowQuery {
+    /// How long to wait for the job's end. The job need not be stored yet. The default is 0.
+    #[schemars(with = "Option<u64>", range(max = "MAX_WAIT_MS"))]
+    wait_ms: u64,
+}
+
+from_params!(ShowQuery {
+    wait_ms: number_in(0..=MAX_WAIT_MS).unwrap_or(0)
+});
+
+async fn show(
+    State(gateway): State<GatewayState>,
+    Extension(connection): Extension<Arc<Connection>>,
+    PathOf((queue, id)): PathOf<(String, String)>,
+    QueryOf(ShowQuery { wait_ms }): QueryOf<ShowQuery>,
+) -> Result<Json<JobRecord>, ApiError> {
+    let messages = gateway.messages.metered(connection.clone());
+    let job = messages.running_client()?.job(&queue, &id).ahead();
+    let place = (wait_ms > 0)
+        .then(|| connection.wait_for(Waiting::JobResult))
+        .transpose();
+    let mut ended = None;
+    if matches!(place, Ok(Some(_)))
+        && let Ok(end) = timeout(Duration::from_millis(wait_ms), job.ended()).await
+    {
+        ended = end.map_err(queue_error)?;
+    }
+    let job = job.with_serial(ended.as_ref().and_then(|ended| ended.serial));
+    let found = match Box::pin(job.get()).await {
+        // The job has gone with its queue.
+        Ok(None) | Err(WorkError::NoSuchGroup) if ended.is_some() => Ok(ended),
+        found => found,
+    };
+    // Without a place to wait, a client still gets a job that has ended.
+    if !matches!(&found, Ok(Some(record)) if record.state.has_ended()) {
+        place?;
+    }
+    found.map_err(queue_error)?.map(Json).ok_or_else(no_job)
+}
+
+/// An empty body, or `{}`.
+#[derive(JsonSchema)]
+struct NoKeys {}
+
+impl FromParams for NoKeys {
+    const NAMES: &'static [&'static str] = &[];
+    const IS_OPTIONAL: bool = true;
+
+    fn from_params(_: &Params) -> Result<Self, ApiError> {
+        Ok(Self {})
+    }
+}
+
+async fn retry(
+    State(gateway): State<GatewayState>,
+    PathOf(names): PathOf<(String, String)>,
+    _: QueryOf<NoParams>,
+    _: JsonBody<NoKeys>,
+) -> Result<Json<Steered>, ApiError> {
+    answer(handle(&gateway, &names)?.retry().await)
+}
+
+async fn cancel(
+    State(gateway): State<GatewayState>,
+    PathOf(names): PathOf<(String, String)>,
+    _: QueryOf<NoParams>,
+    _: JsonBody<NoKeys>,
+) -> Result<Json<Steered>, ApiError> {
+    answer(handle(&gateway, &names)?.cancel().await)
+}
+
+fn handle(gateway: &GatewayState, (queue, id): &(String, String)) -> Result<JobHandle, ApiError> {
+    Ok(gateway
+        .messages
+        .running_client()?
+        .job(queue, id)
+        .deadline(CHANGE_TIMEOUT))
+}
+
+fn answer(steered: Result<Steered, WorkError>) -> Result<Json<Steered>, ApiError> {
+    let steered = steered.map_err(queue_error)?;
+    steered.state.map(|_| Json(steered)).ok_or_else(no_job)
+}

@@ -1,0 +1,63 @@
+//! What a worker says about itself and about its attempts, over HTTP and on a WebSocket.
+
+use wiber_client::{Group, JobFailure, JobValue, Publish, Published, WorkError, WorkerInfo};
+
+use crate::{messages::Messages, request::ApiError};
+
+/// Returns `messages` for the worker that the parameters `worker` and `worker_version` name.
+pub(crate) fn named(
+    messages: Messages,
+    name: Option<String>,
+    version: Option<String>,
+) -> Result<Messages, ApiError> {
+    let mut worker = WorkerInfo::default();
+    (worker.name, worker.version) = match name {
+        Some(name) => (name, version),
+        None if version.is_none() => return Ok(messages),
+        None => return Err(ApiError::invalid("`worker_version` needs `worker`.")),
+    };
+    Ok(messages.as_worker(worker)?)
+}
+
+/// Combines the keys `result`, `result_base64` and `result_type`.
+pub(crate) fn value(
+    text: Option<String>,
+    bytes: Option<Vec<u8>>,
+    content_type: Option<String>,
+) -> Result<Option<JobValue>, ApiError> {
+    let (body, usual_type) = match (text, bytes) {
+        (Some(text), None) => (text.into_bytes(), "text/plain"),
+        (None, Some(bytes)) => (bytes, "application/octet-stream"),
+        (None, None) if content_type.is_none() => return Ok(None),
+        _ => {
+            return Err(ApiError::invalid(
+                "Expected either `result` or `result_base64`, perhaps with `result_type`.",
+            ));
+        }
+    };
+    // Without a type, an empty result would say that there is none.
+    let content_type = content_type.or_else(|| body.is_empty().then(|| usual_type.to_owned()));
+    Ok(Some(
+        content_type
+            .into_iter()
+            .fold(JobValue::new(body), JobValue::content_type),
+    ))
+}
+
+/// Combines the keys `error` and `error_kind`.
+pub(crate) fn failure(error: Option<String>, kind: Option<&str>) -> JobFailure {
+    JobFailure::new(error.unwrap_or_default()).kind(kind)
+}
+
+/// Acknowledges a job, with its result and its messages.
+pub(crate) async fn finish(
+    group: &Group,
+    receipt: &str,
+    value: Option<JobValue>,
+    messages: &[Publish],
+) -> Result<Vec<Published>, WorkError> {
+    match value {
+        Some(value) => group.done(receipt, &value, messages, None).await,
+        None => group.finish(receipt, messages).await,
+    }
+}

@@ -1,0 +1,301 @@
+//! Tests the routes that name the jobs of a queue by their ids, with a real node.
+
+use serde_json::{Value, json};
+
+use crate::{
+    home::{Home, real_node},
+    http::ask,
+    reach::bearer,
+    socket::Socket,
+    topics::call,
+};
+
+#[track_caller]
+fn post(home: &Home, path: &str, body: &Value, status: u16) -> Value {
+    call(
+        home,
+        &format!("POST /api/queues/q/jobs{path}"),
+        &body.to_string(),
+        status,
+    )
+}
+
+#[track_caller]
+fn get(home: &Home, path: &str, status: u16) -> Value {
+    call(home, &format!("GET /api/queues/q/jobs{path}"), "", status)
+}
+
+/// Pulls a job as `worker`, and answers it.
+fn attempt(home: &Home, worker: Option<&str>, verb: &str, mut answer: Value) {
+    let pull = json!({"wait_ms": 20_000, "worker": worker}).to_string();
+    answer["receipt"] =
+        call(home, "POST /api/groups/q/workers/pull", &pull, 200)["records"][0]["receipt"].take();
+    call(
+        home,
+        &format!("POST /api/groups/q/workers/{verb}"),
+        &answer.to_string(),
+        200,
+    );
+}
+
+/// Returns the value of `key` in each object of a list.
+fn each(list: &Value, key: &str) -> Value {
+    list.as_array()
+        .unwrap()
+        .iter()
+        .map(|item| item[key].clone())
+        .collect()
+}
+
+#[test]
+fn a_wait_begins_before_its_queue_and_gets_the_whole_record() {
+    let (home, error) = (real_node(""), "trace\n".repeat(1_000));
+    let job = std::thread::scope(|scope| {
+        let waiting = scope.spawn(|| get(&home, "/j?wait_ms=25000", 200));
+        assert_eq!(get(&home, "/j?wait_ms=100", 404)["code"], "no_queue");
+        post(
+            &home,
+            "",
+            &json!({"id": "j", "name": "n", "key": "k", "text": "hi"}),
+            200,
+        );
+        assert_eq!(get(&home, "/j?wait_ms=10", 200)["state"], "waiting");
+        attempt(
+            &home,
+            Some("first one"),
+            "nack",
+            json!({"error": error, "error_kind": "Bad", "delay_ms": 0}),
+        );
+        attempt(
+            &home,
+            Some("second"),
+            "nack",
+            json!({"error": "short", "delay_ms": 0}),
+        );
+        attempt(&home, None, "ack", json!({"result": "HI"}));
+        waiting.join().unwrap()
+    });
+    assert_eq!(
+        ["state", "name", "key", "text", "result"].map(|key| &job[key]),
+        ["done", "n", "k", "hi", "HI"]
+    );
+    assert_eq!(
+        each(&job["attempts"], "worker"),
+        json!(["first one", "second", "pull"])
+    );
+    assert_eq!(each(&job["attempts"], "error"), json!([error, "short", null]));
+    assert_eq!(job["attempts"][0]["error_kind"], "Bad");
+    assert_eq!(call(&home, "GET q/result/j", "", 200)["text"], "HI");
+    assert_eq!(get(&home, "/other?wait_ms=10", 404)["code"], "no_job");
+}
+
+#[test]
+fn a_socket_names_its_worker_and_sends_errors_and_results() {
+    let home = real_node("");
+    post(&home, "", &json!({"id": "j", "base64": "/w=="}), 200);
+    let mut socket = Socket::open(
+        home.port,
+        "/live/records/q?group=workers&worker=w&worker_version=2",
+    );
+    socket.json_where(|frame| frame["event"] == "record");
+    socket.send(r#"{"reject":1,"error":"no","error_kind":"Bad"}"#);
+    let job = get(&home, "/j?wait_ms=20000", 200);
+    assert_eq!(
+        ["state", "error", "error_kind", "base64"].map(|key| &job[key]),
+        ["dead", "no", "Bad", "/w=="]
+    );
+    assert_eq!(post(&home, "/retry", &json!({"state": "dead"}), 200)["count"], 1);
+    socket.json_where(|frame| frame["event"] == "record");
+    socket.send(r#"{"ack":1,"result":""}"#);
+    let job = get(&home, "/j?wait_ms=20000", 200);
+    assert_eq!(job["result"], "");
+    assert_eq!(each(&job["attempts"], "worker_version"), json!(["2", "2"]));
+}
+
+#[test]
+fn any_id_names_its_job() {
+    let home = real_node("");
+    for id in ["retry", "cancel", "a/cancel", "--retry", "ü%?"] {
+        let path = format!(
+            "/{}",
+            percent_encoding::utf8_percent_encode(id, percent_encoding::NON_ALPHANUMERIC)
+        );
+        post(&home, "", &json!({"id": id, "delay_ms": 600_000}), 200);
+        let job = get(&home, &path, 200);
+        assert_eq!([&job["id"], &job["state"]], [id, "delayed"]);
+        assert_eq!(
+            call(
+                &home,
+                "POST /api/fn/get_job",
+                &json!({"queue": "q", "id": id}).to_string(),
+                200
+            )["id"],
+            id
+        );
+        assert_eq!(post(&home, &format!("{path}/retry"), &json!({}), 200)["count"], 1);
+        assert_eq!(
+            post(&home, &format!("{path}/cancel"), &json!({}), 200)["state"],
+            "cancelled"
+        );
+    }
+    assert_eq!(post(&home, "/other/cancel", &json!({}), 404)["code"], "no_job");
+}
+
+#[test]
+fn a_duplicate_does_not_refuse_a_batch_but_an_unmet_expectation_does() {
+    let home = real_node("");
+    post(&home, "", &json!({"id": "a"}), 200);
+    let position = json!([{"topic": "relay", "key": "k", "expect_key": 0}]);
+    let added = post(
+        &home,
+        "",
+        &json!({"jobs": [{"id": "a"}, {"id": "b"}, {"id": "b"}], "messages": position}),
+        200,
+    );
+    assert_eq!(each(&added["jobs"], "duplicate"), json!([true, false, true]));
+    let refused = post(
+        &home,
+        "",
+        &json!({"jobs": [{"id": "c"}], "messages": position}),
+        409,
+    );
+    assert_eq!(
+        json!([refused["code"], refused["index"]]),
+        json!(["key_mismatch", 1])
+    );
+    get(&home, "/c", 404);
+}
+
+#[test]
+fn a_filter_lists_by_pages_and_cancels_only_its_jobs() {
+    let home = real_node("");
+    let jobs = json!([{"id": "a", "name": "x"}, {"id": "b", "key": "k"}, {"id": "c", "name": "x"}]);
+    post(&home, "", &json!({"jobs": jobs}), 200);
+    post(
+        &home,
+        "",
+        &json!({"id": "d", "name": "x", "delay_ms": 600_000}),
+        200,
+    );
+    let page = get(&home, "?name=x&limit=2", 200);
+    assert_eq!(each(&page["jobs"], "id"), json!(["d", "c"]));
+    let page = get(
+        &home,
+        &format!("?name=x&next={}", page["next"].as_str().unwrap()),
+        200,
+    );
+    assert_eq!(
+        json!([each(&page["jobs"], "id"), page["next"]]),
+        json!([["a"], null])
+    );
+    assert_eq!(post(&home, "/cancel?name=x", &json!({}), 200)["count"], 3);
+    assert_eq!(
+        call(
+            &home,
+            "POST /api/fn/cancel_matching_jobs",
+            r#"{"queue":"q","all":true}"#,
+            200
+        )["count"],
+        1
+    );
+}
+
+#[test]
+fn a_bad_request_names_its_cause_and_stores_nothing() {
+    let home = real_node("");
+    call(&home, "PUT /api/queues/q", r#"{"order":"key"}"#, 200);
+    for (path, body, cause) in [
+        ("", json!({"priority": 3}), "-2 to 2"),
+        ("", json!({"priority": 1}), "order"),
+        ("", json!({"on_duplicate": "keep"}), "unique"),
+        ("", json!({"unique": "u", "max_delay_ms": 1}), "replace"),
+        ("", json!({"max_deliveries": 0}), "max_deliveries"),
+        ("", json!({"text": "", "base64": ""}), "exclude"),
+        ("", json!({"jobs": [{}], "key": "k"}), "each"),
+        ("", json!({"jobs": vec![json!({}); 1_001]}), "1000"),
+        ("", json!({"jobs": [{}, {"unique": ""}]}), r#""index":1"#),
+        ("/cancel", json!({}), "filter"),
+        ("/cancel?key=k", json!({"state": "dead"}), "either"),
+        ("/cancel", json!({"all": true, "next": "x"}), "previous answer"),
+    ] {
+        let refusal = post(&home, path, &body, 422).to_string();
+        assert!(refusal.contains(cause), "{refusal}");
+    }
+    assert_eq!(get(&home, "", 200)["jobs"], json!([]));
+}
+
+#[test]
+fn publish_creates_no_queue_and_look_cannot_search_contents() {
+    let home = real_node("");
+    let ask = |role, method, query: &str, body| {
+        ask(
+            home.port,
+            method,
+            &format!("/api/queues/q/jobs{query}"),
+            &[("authorization", &bearer(&home, role))],
+            body,
+        )
+    };
+    assert_eq!(ask("publish", "POST", "", "{}").json()["code"], "no_queue");
+    call(&home, "GET q", "", 404);
+    for role in ["operate", "publish"] {
+        assert_eq!(ask(role, "POST", "", "{}").status, 200);
+    }
+    attempt(&home, None, "ack", json!({"result": "secret"}));
+    assert_eq!(
+        each(&ask("look", "GET", "?state=done", "").json()["jobs"], "result"),
+        json!([null])
+    );
+    for query in ["?find=secret", "?key=k", "?name=n"] {
+        assert_eq!(ask("look", "GET", query, "").status, 403);
+    }
+}
+
+#[test]
+fn a_wait_by_topic_gets_the_result_of_each_kind_of_worker() {
+    let home = real_node("");
+    call(&home, "PUT /api/queues/q", "", 200);
+    let message = json!({"topic": "results.q", "key": "a", "text": "HI"});
+    for (id, answer) in [
+        ("a", json!({"messages": [message]})),
+        ("b", json!({"result": "HI"})),
+    ] {
+        std::thread::scope(|scope| {
+            let waiting = scope.spawn(|| call(&home, &format!("POST q/result?id={id}"), "hi", 200));
+            attempt(&home, None, "ack", answer);
+            assert_eq!(waiting.join().unwrap()["text"], "HI");
+        });
+        assert_eq!(get(&home, &format!("/{id}"), 200)["result"], "HI");
+    }
+}
+
+#[test]
+fn an_older_format_takes_plain_jobs_and_names_the_switch_for_the_rest() {
+    let mut home = Home::without_gateway(1);
+    home.use_real_nodes();
+    home.cluster.start_node_with(0, &["--first-log-format", "4"]);
+    home.cluster.wait_for_leader();
+    home.start_real_nodes(&[]);
+    let publisher = [("authorization", &*bearer(&home, "publish"))];
+    assert_eq!(
+        ask(home.port, "POST", "/api/queues/q/jobs", &publisher, "{}").json()["code"],
+        "no_queue"
+    );
+    post(&home, "", &json!({"id": "a", "name": "n"}), 200);
+    let added = post(&home, "", &json!({"jobs": [{"id": "a", "name": "n"}, {}]}), 200);
+    assert_eq!(each(&added["jobs"], "duplicate"), json!([true, false]));
+    attempt(
+        &home,
+        Some("w"),
+        "reject",
+        json!({"error": "no", "error_kind": "Bad"}),
+    );
+    for refusal in [
+        post(&home, "", &json!({"unique": "u"}), 503),
+        get(&home, "/a?wait_ms=20000", 503),
+        get(&home, "", 503),
+    ] {
+        assert_eq!(refusal["code"], "needs_upgrade");
+        assert!(refusal.to_string().contains("wiber switch-format"));
+    }
+}
