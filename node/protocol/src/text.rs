@@ -77,6 +77,27 @@ impl Decoder {
         }
     }
 
+    /// Returns whether [`Self::detect`] guesses UTF-16 for bytes that may as well be UTF-8 items with NUL between them, as
+    /// `xargs -0` takes them.
+    pub fn is_in_doubt(start: &[u8]) -> bool {
+        let guess = Self::detect(start);
+        // The last character may be incomplete.
+        let may_be_items = str::from_utf8(start)
+            .err()
+            .is_none_or(|error| error.error_len().is_none())
+            && start
+                .iter()
+                .all(|byte| *byte >= b' ' || b"\0\t\r\n".contains(byte));
+        if guess.unit_bytes == 1 || !may_be_items {
+            return false;
+        }
+        // Text in UTF-16 would be items of one character each, and some of these only white space.
+        let (high, (units, _)) = (usize::from(!guess.is_big_endian), start.as_chunks::<2>());
+        let mut narrow = units.iter().filter(|unit| unit[high] == 0);
+        narrow.clone().count() * 4 < units.len() * 3
+            || !narrow.any(|unit| unit[1 - high].is_ascii_whitespace())
+    }
+
     /// Converts the next piece of the text. `is_last` says that no piece follows.
     pub fn decode(&mut self, piece: &[u8], is_last: bool) -> Vec<u8> {
         if self.unit_bytes == 1 {

@@ -8,6 +8,7 @@ use wiber_client::MAX_TOGETHER;
 use wiber_protocol::line::{InputLimits, Line, LineSplitter};
 
 use super::plain_text::{self, PlainText};
+use crate::output::warn;
 
 pub(super) const TOO_LONG: &str = "the message has more than 8 MiB; by default, a cluster takes 1 MiB";
 const NOT_TEXT: &str =
@@ -20,14 +21,14 @@ const CHUNK_BYTES: usize = 64 << 10;
 const BATCH_BYTES: usize = 256 << 10;
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) struct NumberedLine {
+pub(crate) struct NumberedLine {
     /// The line's number in the input, counted from 1.
-    pub(super) number: u64,
+    pub(crate) number: u64,
     /// The line's text, or why the line cannot be a message.
-    pub(super) text: Result<String, &'static str>,
+    pub(crate) text: Result<String, &'static str>,
 }
 
-pub(super) struct Lines {
+pub(crate) struct Lines {
     chunks: mpsc::Receiver<io::Result<Vec<u8>>>,
     plain: PlainText,
     splitter: LineSplitter,
@@ -35,13 +36,15 @@ pub(super) struct Lines {
     number: u64,
     read_bytes: u64,
     has_ended: bool,
+    /// Whether the next line with a NUL gets a warning.
+    warns_of_nul: bool,
     /// The errors for a line that is too long, and for one that is no text.
     errors: [&'static str; 2],
 }
 
 impl Lines {
     /// Starts to read `source` on a thread of its own, because reads from files and terminals block.
-    pub(super) fn read(source: impl Read + Send + 'static, is_file: bool) -> Self {
+    pub(crate) fn read(source: impl Read + Send + 'static, is_file: bool) -> Self {
         let (sender, chunks) = mpsc::channel(MAX_WAITING_CHUNKS);
         tokio::task::spawn_blocking(move || read_all(source, &sender));
         Self {
@@ -51,6 +54,7 @@ impl Lines {
             number: 0,
             read_bytes: 0,
             has_ended: false,
+            warns_of_nul: true,
             errors: [TOO_LONG, NOT_TEXT],
         }
     }
@@ -58,6 +62,8 @@ impl Lines {
     /// Allows lines with the largest message in JSON, where a byte can take six.
     pub(super) fn of_json(self) -> Self {
         Self {
+            plain: PlainText::of_json(),
+            warns_of_nul: false,
             splitter: LineSplitter::new(8 * InputLimits::LARGEST.line_bytes()),
             errors: [
                 "the line has more than 64 MiB; each record needs a line of its own",
@@ -68,7 +74,7 @@ impl Lines {
     }
 
     /// Returns the number of the last line that was returned; 0 before the first line.
-    pub(super) fn number(&self) -> u64 {
+    pub(crate) fn number(&self) -> u64 {
         self.number
     }
 
@@ -84,7 +90,7 @@ impl Lines {
     }
 
     /// Returns the next batch, at least one line, or `None` at the end of the input. The last line needs no line end.
-    pub(super) async fn next(&mut self) -> io::Result<Option<Vec<NumberedLine>>> {
+    pub(crate) async fn next(&mut self) -> io::Result<Option<Vec<NumberedLine>>> {
         loop {
             let batch = self.next_batch();
             if !batch.is_empty() {
@@ -98,12 +104,12 @@ impl Lines {
                 self.read_bytes += chunk.len() as u64;
                 self.splitter
                     .buffer()
-                    .extend_from_slice(&self.plain.convert(&chunk, false));
+                    .extend_from_slice(&self.plain.convert(&chunk, false)?);
             } else {
                 self.has_ended = true;
                 self.splitter
                     .buffer()
-                    .extend_from_slice(&self.plain.convert(&[], true));
+                    .extend_from_slice(&self.plain.convert(&[], true)?);
                 if !self.splitter.buffer().is_empty() {
                     self.splitter.buffer().extend_from_slice(b"\n");
                 }
@@ -129,6 +135,14 @@ impl Lines {
                     Err(_) => Err(self.errors[1]),
                 },
             };
+            if self.warns_of_nul && text.as_ref().is_ok_and(|text| text.contains('\0')) {
+                self.warns_of_nul = false;
+                warn(&format!(
+                    "line {} is one message with its NUL bytes; {}",
+                    self.number,
+                    plain_text::SPLIT_AT_NUL
+                ));
+            }
             bytes += text.as_ref().map_or(0, String::len);
             batch.push(NumberedLine {
                 number: self.number,

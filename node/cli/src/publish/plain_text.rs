@@ -1,9 +1,17 @@
 //! Converts text as editors save it to UTF-8 in which every line ends with LF.
 
+use std::io;
+
 use wiber_protocol::text::Decoder;
+
+use crate::output::warn;
 
 /// The length of the longest byte order mark.
 const MARK_BYTES: usize = 4;
+/// Input whose encoding is still in doubt after this many bytes is refused.
+const MAX_START_BYTES: usize = 64 << 10;
+
+pub(super) const SPLIT_AT_NUL: &str = r"if NUL separates the messages, pipe them through tr '\0' '\n'";
 
 #[derive(Default)]
 pub(super) struct PlainText {
@@ -13,6 +21,9 @@ pub(super) struct PlainText {
     /// Whether CR alone ends a line, as in Excel's "CSV (Macintosh)". True if the first piece with a line end has no LF.
     cr_ends_lines: Option<bool>,
     is_after_cr: bool,
+    /// Whether an LF has come although CR ends the lines.
+    has_lf: bool,
+    is_json: bool,
 }
 
 impl PlainText {
@@ -24,24 +35,59 @@ impl PlainText {
         }
     }
 
-    /// Converts the next piece of the input. `is_last` says that no piece follows.
-    pub(super) fn convert(&mut self, piece: &[u8], is_last: bool) -> Vec<u8> {
+    /// JSON has no NUL, so its encoding is never in doubt.
+    pub(super) fn of_json() -> Self {
+        Self {
+            is_json: true,
+            ..Self::default()
+        }
+    }
+
+    /// Converts the next piece of the input. `is_last` says that no piece follows. Fails if the encoding is in doubt.
+    pub(super) fn convert(&mut self, piece: &[u8], is_last: bool) -> io::Result<Vec<u8>> {
         let mut text = if let Some(decoder) = &mut self.decoder {
             decoder.decode(piece, is_last)
         } else {
             self.start.extend_from_slice(piece);
             if self.start.len() < MARK_BYTES && !self.start.contains(&b'\n') && !is_last {
-                return Vec::new();
+                return Ok(Vec::new());
+            }
+            if !self.is_json && Decoder::is_in_doubt(&self.start) {
+                if !is_last && self.start.len() < MAX_START_BYTES {
+                    return Ok(Vec::new());
+                }
+                return Err(io::Error::other(format!(
+                    "the input has NUL bytes, and may or may not be UTF-16; {SPLIT_AT_NUL}; convert UTF-16 with iconv; \
+                     --whole stores the bytes unchanged"
+                )));
             }
             let start = std::mem::take(&mut self.start);
-            self.decoder
+            let text = self
+                .decoder
                 .insert(Decoder::detect(&start))
-                .decode(&start, is_last)
+                .decode(&start, is_last);
+            // Two bytes of another encoding become a character from U+2000 up.
+            let decoded = String::from_utf8_lossy(&text);
+            if !self.is_json
+                && text != start
+                && !decoded.starts_with('\u{feff}')
+                && decoded.contains(|c| c >= '\u{2000}')
+            {
+                warn(
+                    "the input is read as UTF-16, although it has no byte order mark; --whole stores its bytes unchanged",
+                );
+            }
+            text
         };
         if self.cr_ends_lines.is_none() && text.iter().any(|byte| b"\r\n".contains(byte)) {
             self.cr_ends_lines = Some(!text.contains(&b'\n'));
         }
         if self.cr_ends_lines == Some(true) {
+            if !self.is_json && text.contains(&b'\n') && !std::mem::replace(&mut self.has_lf, true) {
+                warn(
+                    "the input has both CR and LF, and each of them ends a line; without --file, only LF does",
+                );
+            }
             text.retain_mut(|byte| {
                 let is_rest_of_crlf = self.is_after_cr && *byte == b'\n';
                 self.is_after_cr = *byte == b'\r';
@@ -51,7 +97,7 @@ impl PlainText {
                 !is_rest_of_crlf
             });
         }
-        text
+        Ok(text)
     }
 }
 
@@ -72,10 +118,12 @@ mod tests {
     fn a_pipe_may_deliver_one_byte_at_a_time() {
         let mut plain = PlainText::default();
         let bytes = "\u{feff}a\r\nb\r\n".encode_utf16().flat_map(u16::to_le_bytes);
-        let text: Vec<u8> = bytes.flat_map(|byte| plain.convert(&[byte], false)).collect();
+        let text: Vec<u8> = bytes
+            .flat_map(|byte| plain.convert(&[byte], false).unwrap())
+            .collect();
         assert_eq!(text, "\u{feff}a\nb\n".as_bytes());
         assert_eq!(
-            PlainText::default().convert(b"a\n", false),
+            PlainText::default().convert(b"a\n", false).unwrap(),
             b"a\n",
             "a short line does not wait"
         );

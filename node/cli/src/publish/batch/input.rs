@@ -86,7 +86,7 @@ pub(super) fn read(source: impl Read, batch_id: &str) -> anyhow::Result<Batch> {
         bytes.len() as u64 <= MAX_INPUT_BYTES,
         "a batch has at most 2 MiB of messages, unless limits.max_message is raised; split the input, or use `wiber import`"
     );
-    let text = String::from_utf8(PlainText::new(true).convert(&bytes, true))
+    let text = String::from_utf8(PlainText::of_json().convert(&bytes, true)?)
         .context("save the messages as UTF-8")?;
     let lines: Vec<&str> = text
         .lines()

@@ -88,3 +88,38 @@ fn options_come_before_variables_and_variables_before_the_current_folder() {
     assert!(errors(&[], "", "missing").contains("WIBER_CONFIG names missing"));
     assert!(errors(&[], "", "").contains("config/cluster.yaml:1: the file is empty"));
 }
+
+#[test]
+fn a_doubtful_guess_about_a_file_is_reported() {
+    let cluster = Cluster::start(1);
+    let late_line_feed = format!("a\r{}\n", "b".repeat(70_000));
+    for (bytes, expected) in [
+        (&b"\xe4b\0c\0\nab\0c\0\n"[..], "read as UTF-16"),
+        (late_line_feed.as_bytes(), "both CR and LF"),
+    ] {
+        let (_, _, warning) = cluster.publish_lines(&["t", "--file", "-"], bytes);
+        assert!(warning.contains(expected), "{warning}");
+    }
+}
+
+#[test]
+fn items_with_nul_between_them_are_not_read_as_utf_16() {
+    let cluster = Cluster::start(1);
+    for items in ["a\0b\0c\0", "\0a\0b", "a\0b\0c", "foo\0bar\0\nfoo\0bar\0\n"] {
+        let (code, _, error) = cluster.publish_lines(&["t"], items.as_bytes());
+        assert!(
+            code == Some(1) && error.contains(r"tr '\0' '\n'"),
+            "{items:?}: {error}"
+        );
+    }
+    let (code, _, warning) = cluster.publish_lines(&["t"], b"one\0two\0");
+    assert!(
+        code == Some(0) && warning.contains("line 1 is one message"),
+        "{warning}"
+    );
+    for text in ["a\r\n", "b c", "привет мир\n", "\u{feff}123"] {
+        let bytes: Vec<u8> = text.encode_utf16().flat_map(u16::to_le_bytes).collect();
+        assert_eq!(cluster.publish_lines(&["t"], &bytes).2, "");
+    }
+    assert_eq!(cluster.ok("history t -f %s|"), "one\0two\0|a|b c|привет мир|123|");
+}
