@@ -17,6 +17,7 @@ use crate::{
     exit::{fail, refuse},
     groups::GroupsOptions,
     history::HistoryOptions,
+    jobs::JobsOptions,
     members::MembersOptions,
     publish::{PubOptions, batch::BatchOptions, export::ExportOptions, import::ImportOptions},
     queues::QueuesOptions,
@@ -71,6 +72,8 @@ pub(crate) enum Command {
     Topics(TopicsOptions),
     /// Run a command for each job of a queue or a topic
     Work(WorkOptions),
+    /// Add, show, await, list, retry or cancel the jobs of a queue
+    Jobs(JobsOptions),
     /// List the queues with their jobs by state, or create or change one
     Queues(QueuesOptions),
     /// List consumer groups; create, change, move or delete one; list, pause, run, cancel or redrive its jobs

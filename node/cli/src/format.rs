@@ -304,7 +304,7 @@ impl Format {
 }
 
 /// Removes the characters that a terminal would obey. Tabs stay, and line feeds become `line_feed`.
-fn without_controls(text: &str, line_feed: char) -> String {
+pub(crate) fn without_controls(text: &str, line_feed: char) -> String {
     let shown = |c: char| match c {
         '\n' => Some(line_feed),
         c => (c == '\t' || !controls_terminal(c)).then_some(c),
@@ -331,6 +331,11 @@ pub(crate) fn escaped(json: &str) -> String {
         }
     }
     out
+}
+
+/// Prints a document as one line of JSON, which is safe for a terminal.
+pub(crate) fn print_json(document: &impl serde::Serialize) -> anyhow::Result<()> {
+    crate::output::print(&(escaped(&serde_json::to_string(document)?) + "\n")).map(drop)
 }
 
 /// Formats microseconds since the Unix epoch as local date and time. A number outside the calendar's range is printed

@@ -1,11 +1,13 @@
 //! Runs the command of `wiber work` or `wiber reply` for one job.
 
 mod reaper;
+mod stderr;
 
 use std::{
     ffi::{OsStr, OsString},
     fs::File,
     io::{self, Write as _},
+    os::unix::process::ExitStatusExt as _,
     path::{Path, PathBuf},
     process::Stdio,
     time::Duration,
@@ -22,12 +24,9 @@ use tokio::{
     time::timeout,
 };
 use wiber_client::{RecordDetails, result_ttl_of};
-use wiber_protocol::{
-    record::LARGEST_BODY_BYTES,
-    work::{MAX_ERROR_BYTES, stored_error},
-};
+use wiber_protocol::record::LARGEST_BODY_BYTES;
 
-use self::reaper::Reaper;
+use self::{reaper::Reaper, stderr::Stderr};
 use crate::{
     exit::{UsageError, usage},
     output::warn,
@@ -39,7 +38,7 @@ const OUTPUT_GRACE: Duration = Duration::from_millis(250);
 const RESULT_GRACE: Duration = Duration::from_secs(5);
 
 /// The exit code `EX_TEMPFAIL` of `sysexits.h`.
-const TRY_LATER: i32 = 75;
+pub(crate) const TRY_LATER: i32 = 75;
 
 pub(crate) struct JobCommand {
     words: Vec<OsString>,
@@ -50,10 +49,11 @@ pub(crate) struct JobCommand {
 }
 
 pub(crate) enum Failure {
-    OfJob(String),
+    /// The error, and its kind.
+    OfJob(String, String),
     /// The command has ended with [`TRY_LATER`].
     Temporary(String),
-    /// No cluster can store the result, so another attempt would only repeat the job's effects.
+    /// No cluster can store the output, so another attempt would only repeat the job's effects.
     TooLarge(String),
     /// Every other job would fail, too.
     OfWorker(String),
@@ -112,15 +112,17 @@ impl JobCommand {
         self.keeps_stdout || result_ttl_of(job).is_some()
     }
 
-    /// Returns the command's stdout if it is kept.
+    /// Returns the command's stdout if it is kept. A result that no cluster can store is cut one byte beyond the limit.
     pub(crate) async fn run(&self, job: &RecordDetails) -> Result<Vec<u8>, Failure> {
-        let body = job.body().map_err(|error| Failure::OfJob(error.to_string()))?;
+        let body = job
+            .body()
+            .map_err(|error| Failure::OfJob(error.to_string(), "InvalidData".to_owned()))?;
         let unstartable =
             |error| Failure::OfWorker(format!("cannot run `{}`: {error}", self.words[0].display()));
         let mut child = self.command(job).spawn().map_err(unstartable)?;
         let mut running = self.reaper.watch(&child);
         let (stdin, stdout, stderr) = (child.stdin.take(), child.stdout.take(), child.stderr.take());
-        let (mut result, mut error) = (Vec::new(), Vec::new());
+        let (mut result, mut error) = (Vec::new(), Stderr::default());
         let status = {
             let write = async {
                 if let Some(mut stdin) = stdin {
@@ -129,14 +131,20 @@ impl JobCommand {
                 }
                 std::future::pending::<()>().await;
             };
-            // An endless writer ends when its pipe is closed.
-            let stdout = stdout.map(|stdout| stdout.take(LARGEST_BODY_BYTES as u64 + 1));
-            let read_result = read(stdout, |bytes| result.extend_from_slice(bytes));
+            // An endless writer ends when its pipe is closed. But a job is done without its result, so that pipe stays open.
+            let longest = if self.keeps_stdout {
+                LARGEST_BODY_BYTES as u64 + 1
+            } else {
+                u64::MAX
+            };
+            let read_result = read(stdout.map(|stdout| stdout.take(longest)), |bytes| {
+                result.extend_from_slice(bytes);
+                result.truncate(LARGEST_BODY_BYTES + 1);
+            });
             let read_error = read(stderr, |bytes| {
                 // If the worker's stderr is closed, the error still goes to the group.
                 drop(io::stderr().write_all(bytes));
-                error.extend_from_slice(bytes);
-                error.drain(..error.len().saturating_sub(MAX_ERROR_BYTES));
+                error.push(bytes);
             });
             let mut read_result = std::pin::pin!(maybe_done(read_result));
             let mut read_error = std::pin::pin!(maybe_done(read_error));
@@ -157,39 +165,43 @@ impl JobCommand {
             status.transpose().map_err(unstartable)?
         };
         let Some(status) = status else {
-            error.extend_from_slice(format!("\nthe job ran for more than {:?}", self.max_run).as_bytes());
-            return Err(Failure::OfJob(text_end(error.trim_ascii())));
+            error.push(format!("\nthe job ran for more than {:?}", self.max_run).as_bytes());
+            return Err(Failure::OfJob(error.text(), "TimedOut".to_owned()));
         };
-        match (status.success(), error.trim_ascii()) {
-            _ if result.len() > LARGEST_BODY_BYTES => Err(Failure::TooLarge(format!(
+        let kind = match status.code() {
+            Some(code) => format!("exit {code}"),
+            None => format!("signal {}", status.signal().unwrap_or_default()),
+        };
+        match (status.success(), error.text()) {
+            _ if self.keeps_stdout && result.len() > LARGEST_BODY_BYTES => Err(Failure::TooLarge(format!(
                 "the command wrote more than {LARGEST_BODY_BYTES} bytes"
             ))),
             (true, _) => Ok(result),
             _ if !self.keeps_stdout_of(job) && is_stdout_closed() => {
                 Err(Failure::OfWorker("the worker's stdout is closed".to_owned()))
             }
-            (_, []) => Err(Failure::OfJob(status.to_string())),
-            (_, end) if status.code() == Some(TRY_LATER) => Err(Failure::Temporary(text_end(end))),
-            (_, end) => Err(Failure::OfJob(text_end(end))),
+            (_, text) if text.is_empty() => Err(Failure::OfJob(status.to_string(), kind)),
+            (_, text) if status.code() == Some(TRY_LATER) => Err(Failure::Temporary(text)),
+            (_, text) => Err(Failure::OfJob(text, kind)),
         }
     }
 
     fn command(&self, job: &RecordDetails) -> Command {
+        // With a NUL in a variable, the command would not start.
+        let value = |text: &str| text.replace('\0', "\u{fffd}");
         let mut command = Command::new(&self.words[0]);
         command
             .args(&self.words[1..])
             .env("WIBER_TOPIC", &job.topic)
             .env("WIBER_GROUP", job.group.as_deref().unwrap_or_default())
-            .env("WIBER_ID", &job.id)
+            .env("WIBER_ID", value(&job.id))
             .env("WIBER_OFFSET", job.offset.to_string())
             .env("WIBER_DELIVERY", job.delivery.unwrap_or(1).to_string())
             .env("WIBER_ENDS_KEY", job.ends_key.to_string())
             .env_remove("WIBER_KEY")
-            .envs(
-                job.key
-                    .as_ref()
-                    .map(|key| ("WIBER_KEY", key.replace('\0', "\u{fffd}"))),
-            )
+            .envs(job.key.as_ref().map(|key| ("WIBER_KEY", value(key))))
+            .env_remove("WIBER_JOB_NAME")
+            .envs(job.job_name().map(|name| ("WIBER_JOB_NAME", value(name))))
             .stdin(Stdio::piped())
             .stdout(if self.keeps_stdout_of(job) {
                 Stdio::piped()
@@ -211,18 +223,6 @@ async fn read(pipe: Option<impl AsyncRead + Unpin>, mut take: impl FnMut(&[u8]))
     while let Ok(count @ 1..) = pipe.read(&mut buffer).await {
         take(&buffer[..count]);
     }
-}
-
-/// Returns the end of `bytes` as a text that the cluster stores whole.
-fn text_end(bytes: &[u8]) -> String {
-    // The start may have been cut off inside a character.
-    let rest_of_character = bytes
-        .iter()
-        .take(3)
-        .take_while(|byte| **byte & 0xc0 == 0x80)
-        .count();
-    let text = String::from_utf8_lossy(&bytes[rest_of_character..]);
-    stored_error(&text).to_owned()
 }
 
 fn is_stdout_closed() -> bool {

@@ -25,6 +25,7 @@ mod groups;
 mod history;
 mod interrupt;
 mod job;
+mod jobs;
 mod listing;
 mod members;
 mod nodes;
@@ -73,6 +74,7 @@ pub fn main(commit: &str) -> ExitCode {
         cli::Command::History(options) => history::run(&options),
         cli::Command::Status(options) => status::run(&options),
         cli::Command::Topics(options) => topics::run(&options),
+        cli::Command::Jobs(options) => jobs::run(&options),
         cli::Command::Queues(options) => queues::run(&options),
         cli::Command::Groups(options) => groups::run(&options),
         cli::Command::Schedules(options) => schedules::run(&options),

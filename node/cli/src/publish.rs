@@ -9,7 +9,7 @@
 pub(crate) mod batch;
 pub(crate) mod export;
 pub(crate) mod import;
-mod lines;
+pub(crate) mod lines;
 pub(crate) mod options;
 mod plain_text;
 mod record_options;

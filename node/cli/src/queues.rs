@@ -23,7 +23,7 @@ use crate::{
     disable_help_subcommand = true,
     after_help = concat!(
         "Examples:\n  wiber queues\n  wiber queues set mails --order key --keep-done 1d\n\n\
-         `wiber pub --queue` adds a job, and `wiber work` runs the jobs. `wiber groups` lists, pauses, runs and cancels them.\n\n",
+         `wiber jobs` adds, lists, retries and cancels jobs, and `wiber work` runs them. `wiber groups` pauses a queue.\n\n",
         exit_codes!("if the queues were listed", "if not")
     )
 )]
@@ -167,5 +167,14 @@ async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
         let pattern = Pattern::new(pattern)?;
         queues.retain(|queue| pattern.matches(&queue.name));
     }
-    QUEUES.print_with_rare_column(&queues, options.json, |queue| queue.deferred_until_ms.is_some())
+    QUEUES.print_with_rare_column(&queues, options.json, |queue| queue.deferred_until_ms.is_some())?;
+    for queue in queues.iter().filter(|_| !options.json) {
+        if let Some(kept) = queue.kept_ms.map(units::whole_span) {
+            print(&format!(
+                "{}: ended jobs stay for only {kept}, because of limits.max_ended_jobs, another limit or a full disk\n",
+                one_line(&queue.name)
+            ))?;
+        }
+    }
+    Ok(())
 }

@@ -160,12 +160,15 @@ async fn answer(
         Some(command) => match command.run(request).await {
             Ok(stdout) => Ok(stdout.into()),
             Err(
-                Failure::OfJob(text)
+                Failure::OfJob(text, _)
                 | Failure::Temporary(text)
                 | Failure::TooLarge(text)
                 | Failure::OfWorker(text),
             ) => {
-                bail!("the command failed: {text}")
+                bail!(
+                    "the command failed: {}",
+                    wiber_protocol::work::stored_error(&text)
+                )
             }
         },
         None if options.echo => Ok(request.body()?.into()),

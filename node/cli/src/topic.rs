@@ -37,6 +37,12 @@ pub(crate) fn key(text: &str) -> Result<String, String> {
     Ok(text.to_owned())
 }
 
+/// Parses the name of a job or a worker, or a version.
+pub(crate) fn name(text: &str) -> Result<String, String> {
+    wiber_protocol::line::check_name(text).map_err(in_words)?;
+    Ok(text.to_owned())
+}
+
 pub(crate) fn id(text: &str) -> Result<String, String> {
     check_id(text).map_err(in_words)?;
     Ok(text.to_owned())

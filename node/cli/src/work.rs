@@ -6,16 +6,16 @@ use anyhow::{Context as _, anyhow, bail, ensure};
 use clap::Args;
 use tokio::sync::watch;
 use wiber_client::{
-    Bytes, GroupSetup, JobError, JobResults, Publish, QueueChanges, RecordDetails, SubscribeStart,
+    Bytes, GroupSetup, JobError, JobResults, Publish, QueueChanges, RecordDetails, SubscribeStart, Worker,
     WorkerEvent,
 };
-use wiber_protocol::config::NodeSpec;
+use wiber_protocol::{config::NodeSpec, line::check_key, work::stored_error};
 
 use crate::{
     end::End,
     exit::{Interrupted, usage},
     groups::settings::SettingsOptions,
-    job::{Failure, JobCommand, check_program},
+    job::{Failure, JobCommand, TRY_LATER, check_program},
     nodes::NodesOptions,
     output::warn,
     queues, runtime,
@@ -31,13 +31,13 @@ Examples:
   wiber work words --group shout --parallel 4 --output shouted -- tr a-z A-Z
 
 The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY, WIBER_ENDS_KEY \
-and, if the job has a key, WIBER_KEY. Exit code 0 acknowledges the job. Any other asks for another attempt, with the end of \
+and, if the job has them, WIBER_KEY and WIBER_JOB_NAME. Exit code 0 acknowledges the job. Any other asks for another attempt, with \
 stderr as the error. If the job asks for its result, stdout is that result. The deadline is extended while the command runs. A new group starts with the oldest record. \
-A cancelled job is killed.
+A cancelled job is killed. A deleted queue is declared again.
 
 To run a job later without costing an attempt, end with `echo defer 30s >&2; exit 75`. `defer 30s group` also holds back the other jobs.
 
-Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the group was deleted or cannot be joined, or the command \
+Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if a --group was deleted, the worker cannot join, or the command \
 cannot be started; 2 if the command line or the configuration is wrong; 130 if a second Ctrl-C killed the jobs.")]
 pub(crate) struct WorkOptions {
     /// The queue, which is created if it is missing. With --group, any topic
@@ -58,6 +58,12 @@ pub(crate) struct WorkOptions {
     /// Kill a job that runs longer, and count that as a failure
     #[arg(long, value_name = "TIME", default_value = "1h", value_parser = when::time_span)]
     max_run: Duration,
+    /// The name of this worker in the records of its jobs [default: HOST:PID]
+    #[arg(long, value_name = "NAME", value_parser = topic::name)]
+    worker_name: Option<String>,
+    /// The version of this worker in the records of its jobs, such as a commit
+    #[arg(long, value_name = "VERSION", value_parser = topic::name)]
+    worker_version: Option<String>,
     #[command(flatten)]
     settings: SettingsOptions,
     /// Keep a done job of the queue until it has this age [default: 1h]
@@ -106,7 +112,7 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
         match event {
             WorkerEvent::Joined(node) => connection.connected(&format!("connected to {node}")),
             WorkerEvent::Disconnected(reason) => connection.disconnected(&reason),
-            WorkerEvent::Problem(text) => warn(&text),
+            WorkerEvent::Problem(text) => warn(&shortened(&text)),
             WorkerEvent::Cancelled(offset) => warn(&format!("offset {offset} was cancelled")),
             _ => {}
         }
@@ -124,7 +130,11 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
         Source::Group(name, setup) => client.group(&options.topic, name).worker().setup(setup),
         Source::Queue(changes) => client.queue(&options.topic).settings(changes).worker(),
     };
+    let worker = options.worker_name.iter().fold(worker, Worker::name);
+    let worker = options.worker_version.iter().fold(worker, Worker::version);
     let worker = worker
+        // A command cannot block this process. So if the process falls silent, its jobs should go to other workers.
+        .hold(false)
         .parallel(options.parallel)
         // The command ends its job first, and reports the job's stderr.
         .max_run(options.max_run.saturating_add(Duration::from_secs(5)))
@@ -141,6 +151,16 @@ async fn work(options: &WorkOptions, source: Source<'_>, nodes: Vec<NodeSpec>) -
     fault.map_err(|text| anyhow!(text))
 }
 
+/// Cuts the middle of a long problem. The command's whole stderr is printed already.
+fn shortened(problem: &str) -> String {
+    match problem.split_once(": ") {
+        Some((subject, cause)) if stored_error(cause) != cause => {
+            format!("{subject}: …{}", stored_error(cause))
+        }
+        _ => problem.to_owned(),
+    }
+}
+
 async fn run_job(
     command: Arc<JobCommand>,
     job: RecordDetails,
@@ -149,6 +169,15 @@ async fn run_job(
 ) -> Result<JobResults, JobError> {
     /// Until then, the worker has asked for no further jobs, so it does not get this one back.
     const STOP_TIME: Duration = Duration::from_millis(200);
+    // The subject of a NATS message can be longer than the key of a publish.
+    if let (Some(topic), Some(Err(error))) = (&output, job.key.as_deref().map(check_key)) {
+        let text = format!(
+            "the command was not run, because its output cannot have the job's key in {topic}: {}; shorten the key, or \
+             work without --output",
+            topic::in_words(error)
+        );
+        return Err(JobError::reject(text).kind("OutputRefused"));
+    }
     match command.run(&job).await {
         Ok(stdout) => {
             let stdout = Bytes::from(stdout);
@@ -162,9 +191,9 @@ async fn run_job(
             });
             Ok(JobResults::from(Vec::from_iter(result)).value(stdout))
         }
-        Err(Failure::OfJob(text)) => Err(JobError::retry(text)),
-        Err(Failure::Temporary(text)) => Err(deferral(&text)),
-        Err(Failure::TooLarge(text)) => Err(JobError::reject(text)),
+        Err(Failure::OfJob(text, kind)) => Err(JobError::retry(text).kind(kind)),
+        Err(Failure::Temporary(text)) => Err(deferral(&text).kind(format_args!("exit {TRY_LATER}"))),
+        Err(Failure::TooLarge(text)) => Err(JobError::reject(text).kind("OutputRefused")),
         // Going on would spend the attempts of every job.
         Err(Failure::OfWorker(text)) => {
             stop.send_replace(Some(Err(text)));

@@ -104,7 +104,7 @@ def test_a_handler_that_blocks_for_three_deadlines_runs_once(nodes: Nodes, drive
     assert workers[0].said("start") + workers[1].said("start") == ["a 1"]
 
 
-@pytest.mark.parametrize("language", ["python", "typescript"])
+@pytest.mark.parametrize("language", ["rust", "python", "typescript"])
 def test_a_job_for_a_frozen_worker_runs_once_at_another_one(nodes: Nodes, drive: Drive) -> None:
     frozen = drive("work", "1")
     enqueue(nodes, "a", "sleep 100")

@@ -21,16 +21,22 @@ enum Kind<'a> {
 pub(super) fn prepare(mut root: Command, mut words: Vec<OsString>) -> Result<Vec<OsString>, String> {
     root.build();
     move_command_first(&root, &mut words);
-    let Some(command) = words.get(1).and_then(|name| root.find_subcommand(name)) else {
+    let Some(mut command) = words.get(1).and_then(|name| root.find_subcommand(name)) else {
         return Ok(words);
     };
+    let mut names = 2;
+    if command.get_name() == "jobs"
+        && let Some(action) = move_action_first(command, &mut words)
+    {
+        (command, names) = (action, 3);
+    }
     if command.get_positionals().all(|arg| arg.get_id() != "topic") {
         return Ok(words);
     }
     let takes_message = command.get_positionals().any(|arg| arg.get_id() == "message");
     let hint = if takes_message { TEXT_HINT } else { "see --help" };
     let mut words = words.into_iter().peekable();
-    let mut options: Vec<OsString> = words.by_ref().take(2).collect();
+    let mut options: Vec<OsString> = words.by_ref().take(names).collect();
     let (mut texts, mut help) = (Vec::new(), None);
     while let Some(word) = words.next().filter(|word| word != "--") {
         let shown = word.to_string_lossy().into_owned();
@@ -101,6 +107,23 @@ fn move_command_first(root: &Command, words: &mut [OsString]) {
             _ => return,
         }
     }
+}
+
+/// Puts the action of `wiber jobs` before the options, and returns it. Without an action, it is `list`.
+fn move_action_first<'a>(jobs: &'a Command, words: &mut Vec<OsString>) -> Option<&'a Command> {
+    let mut at = 2;
+    loop {
+        match kind(jobs, &words.get(at)?.to_string_lossy()) {
+            Kind::Help => return None,
+            Kind::Options(valued) => at += 1 + usize::from(valued.is_some()),
+            Kind::Text | Kind::Unknown => break,
+        }
+    }
+    if jobs.find_subcommand(&words[at]).is_none() {
+        words.insert(at, "list".into());
+    }
+    words[2..=at].rotate_right(1);
+    jobs.find_subcommand(&words[2])
 }
 
 fn kind<'a>(command: &'a Command, word: &str) -> Kind<'a> {

@@ -78,6 +78,9 @@ pub(super) struct DeadLetters {
     jobs: Vec<u64>,
     /// The offsets of the dead letters in their topic, `dead.<topic>.<group>`
     #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
+    letters: Vec<u64>,
+    /// The older name of --letters. These are not the offsets of the jobs
+    #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
     offsets: Vec<u64>,
     /// All dead letters of the group that are neither redriven nor dropped
     #[arg(long, group = "chosen")]
@@ -86,7 +89,12 @@ pub(super) struct DeadLetters {
 
 impl DeadLetters {
     async fn letters(&self, client: &Client) -> anyhow::Result<Letters> {
-        let (group, mut offsets) = (self.of.handle(client), self.offsets.clone());
+        if !self.offsets.is_empty() {
+            warn(
+                "here --offsets counts dead letters, not jobs; write --letters or --jobs, or use `wiber jobs`, which takes ids",
+            );
+        }
+        let (group, mut offsets) = (self.of.handle(client), [&*self.letters, &*self.offsets].concat());
         for offset in &self.jobs {
             let mut query = JobQuery::default();
             query.offset = Some(*offset);

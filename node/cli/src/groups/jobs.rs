@@ -69,7 +69,13 @@ pub(super) enum JobsAction {
         #[command(flatten)]
         of: Consumer,
         /// The offsets of the jobs
-        #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
+        #[arg(
+            long,
+            visible_alias = "jobs",
+            value_name = "N,...",
+            value_delimiter = ',',
+            group = "chosen"
+        )]
         offsets: Vec<u64>,
         /// All retrying jobs. This also ends the deferrals of the group and its lanes
         #[arg(long, group = "chosen")]
@@ -84,7 +90,13 @@ pub(super) enum JobsAction {
         #[command(flatten)]
         of: Consumer,
         /// The offsets of the jobs
-        #[arg(long, value_name = "N,...", value_delimiter = ',', group = "chosen")]
+        #[arg(
+            long,
+            visible_alias = "jobs",
+            value_name = "N,...",
+            value_delimiter = ',',
+            group = "chosen"
+        )]
         offsets: Vec<u64>,
         /// All jobs with this key
         #[arg(long, value_parser = topic::key, allow_negative_numbers = true, group = "chosen")]

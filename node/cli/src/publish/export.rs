@@ -93,6 +93,13 @@ async fn export_topic(
         warn(&format!("{}: left out {count} delayed messages", topic.topic));
     }
     if let Some(settings) = &topic.policy {
+        if settings.retention == wiber_protocol::settings::Retention::Done && topic.records > 0 {
+            warn(&format!(
+                "{}: left out the states, results and options of the jobs, so ended jobs run again after an import; \
+                 `wiber backup` keeps them",
+                topic.topic
+            ));
+        }
         print_lines(&[serde_json::json!({"topic": topic.topic, "settings": settings})])?;
     }
     let (name, mut problems) = (&topic.topic, BTreeMap::new());

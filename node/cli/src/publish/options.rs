@@ -148,29 +148,34 @@ impl PubOptions {
         Ok(source)
     }
 
-    /// Reads the whole file, or all of stdin, as one message. Reads at most one byte more than a message may have. This
-    /// is enough for the client to reject the message as too large.
+    /// Returns the message of `--whole`.
     pub(super) async fn read_whole(&self) -> anyhow::Result<Vec<u8>> {
         if let Some(text) = self.text() {
             return Ok(text.into_bytes());
         }
-        let path = self.file().map(Path::to_owned);
-        let read = move || {
-            let read = |source: &mut dyn Read| {
-                let mut bytes = Vec::new();
-                let bound = LARGEST_BODY_BYTES as u64 + 1;
-                source.take(bound).read_to_end(&mut bytes).map(|_| bytes)
-            };
-            match &path {
-                Some(path) => File::open(path)
-                    .and_then(|mut file| read(&mut file))
-                    .with_context(|| format!("cannot read {}", path.display())),
-                None => read(&mut io::stdin()).context("cannot read stdin"),
-            }
-        };
-        // Reading from a terminal or a file blocks the thread, so use another thread.
-        tokio::task::spawn_blocking(read).await?
+        read_whole(self.file()).await
     }
+}
+
+/// Reads the whole file, or all of stdin, as one message. Reads at most one byte more than a message may have. This
+/// is enough for the client to reject the message as too large.
+pub(crate) async fn read_whole(file: Option<&Path>) -> anyhow::Result<Vec<u8>> {
+    let path = file.map(Path::to_owned);
+    let read = move || {
+        let read = |source: &mut dyn Read| {
+            let mut bytes = Vec::new();
+            let bound = LARGEST_BODY_BYTES as u64 + 1;
+            source.take(bound).read_to_end(&mut bytes).map(|_| bytes)
+        };
+        match &path {
+            Some(path) => File::open(path)
+                .and_then(|mut file| read(&mut file))
+                .with_context(|| format!("cannot read {}", path.display())),
+            None => read(&mut io::stdin()).context("cannot read stdin"),
+        }
+    };
+    // Reading from a terminal or a file blocks the thread, so use another thread.
+    tokio::task::spawn_blocking(read).await?
 }
 
 /// Checks that `text` can be published as one line; the error explains why not.

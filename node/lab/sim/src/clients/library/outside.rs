@@ -68,6 +68,10 @@ impl Outside for SimulatedOutside {
     fn random_u64(&self) -> u64 {
         self.dice.word()
     }
+
+    fn worker_name(&self) -> String {
+        "simulated".to_owned()
+    }
 }
 
 /// The receiving side of a client's connection that breaks at the time `at`. Data that the client has not read by then

@@ -1,0 +1,85 @@
+//! `wiber jobs`: adds, shows, awaits, lists, retries and cancels the jobs of a queue, by their ids.
+
+mod add;
+mod filter;
+mod list;
+mod queue;
+mod show;
+mod steer;
+mod wait;
+
+use clap::{Args, Subcommand};
+use wiber_client::Steering;
+
+use crate::{exit_codes, nodes::NodesOptions, topic};
+
+#[derive(Clone, Debug, Args)]
+#[command(
+    disable_help_subcommand = true,
+    after_help = concat!(
+        "Examples:\n  wiber jobs add mails ada@example.com --id welcome-7\n  wiber jobs show mails welcome-7\n  \
+         wiber jobs mails --state dead\n  wiber jobs retry mails welcome-7\n  wiber jobs cancel mails --key ada\n\n",
+        exit_codes!("if the command succeeded", "if not")
+    )
+)]
+pub(crate) struct JobsOptions {
+    #[command(subcommand)]
+    action: Action,
+    /// Print JSON
+    #[arg(long, global = true)]
+    json: bool,
+    #[command(flatten)]
+    nodes: NodesOptions,
+}
+
+#[derive(Clone, Debug, Subcommand)]
+enum Action {
+    /// Add a job, or one for each line of a file or of stdin, and print the ids. Creates the queue if it is missing
+    #[command(after_help = exit_codes!(
+        "if every job is stored or is a duplicate",
+        "if a job was refused, its outcome is unknown, or --wait got no result"
+    ))]
+    Add(Box<add::AddOptions>),
+    /// Show a job with its data, attempts, errors and result
+    #[command(after_help = exit_codes!("if the job was found, in any state", "if not"))]
+    Show(show::ShowOptions),
+    /// Wait until jobs have ended, and print their results
+    #[command(after_help = exit_codes!(
+        "if all jobs are done",
+        "if one is dead, cancelled, lost or unknown, or after --timeout"
+    ))]
+    Wait(wait::WaitOptions),
+    /// List or search the jobs, newest first. The word `list` can be left out
+    #[command(visible_alias = "search", after_help = exit_codes!("if the jobs were listed, even none", "if not"))]
+    List(list::ListOptions),
+    /// Run delayed and retrying jobs now, and dead ones again
+    #[command(after_help = exit_codes!(
+        "if the jobs will run or are running",
+        "if a named job is unknown or cannot run again, or another job has the unique name of a dead one"
+    ))]
+    Retry(steer::SteerOptions),
+    /// Cancel jobs. A running job is stopped, and a dead one is given up
+    #[command(after_help = exit_codes!("if the jobs are cancelled", "if a named job is unknown, done or lost"))]
+    Cancel(steer::SteerOptions),
+}
+
+pub(crate) fn run(options: &JobsOptions) -> anyhow::Result<()> {
+    match &options.action {
+        Action::Add(add) => add.check()?,
+        Action::List(list) => list.check()?,
+        Action::Retry(chosen) | Action::Cancel(chosen) => chosen.check()?,
+        Action::Show(_) | Action::Wait(_) => {}
+    }
+    options.nodes.run(async |nodes| {
+        let nodes = topic::leader_first(nodes.to_vec()).await;
+        let (client, is_json) = (&topic::lasting_client(nodes, &options.nodes), options.json);
+        match &options.action {
+            Action::Add(add) => Box::pin(add.run(client, is_json)).await,
+            Action::Show(show) => show.run(client, is_json).await,
+            Action::Wait(wait) => wait.run(client, is_json).await,
+            Action::List(list) => list.run(client, is_json).await,
+            Action::Retry(chosen) => chosen.run(client, Steering::Retry, is_json).await,
+            Action::Cancel(chosen) => chosen.run(client, Steering::Cancel, is_json).await,
+        }
+    })
+}

@@ -1,0 +1,114 @@
+//! `wiber jobs list`: searches in steps, until it has enough jobs or has reached the oldest one.
+
+use clap::Args;
+use wiber_client::{Client, JobRecord};
+use wiber_protocol::jobs::{LISTED_JOBS, MAX_LISTED_JOBS};
+
+use super::{filter::FilterOptions, queue::QueueName};
+use crate::{
+    exit::{UsageError, one_line},
+    format::{print_json, zoned_time},
+    grid::{Cell, Column},
+    listing::Listing,
+    output::warn,
+};
+
+/// The table shows this many characters of a job's data, result or error.
+const SHOWN_CHARS: usize = 40;
+/// The most jobs that one command holds in memory. `--next` continues a longer list.
+const MAX_LIMIT: u64 = 100_000;
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct ListOptions {
+    #[command(flatten)]
+    queue: QueueName,
+    #[command(flatten)]
+    filter: FilterOptions,
+    /// List up to this many jobs
+    #[arg(short = 'n', long, value_name = "N", default_value_t = LISTED_JOBS, value_parser = clap::value_parser!(u64).range(1..=MAX_LIMIT))]
+    limit: u64,
+    /// Continue the list that has printed this position
+    #[arg(long, value_name = "POSITION")]
+    next: Option<String>,
+}
+
+impl ListOptions {
+    pub(super) fn check(&self) -> Result<(), UsageError> {
+        self.filter.resolve(self.next.clone()).map(drop)
+    }
+
+    pub(super) async fn run(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
+        let (mut filter, mut jobs) = (self.filter.resolve(self.next.clone())?, Vec::new());
+        while let wanted @ 1.. = self.limit.saturating_sub(jobs.len() as u64) {
+            let step = client.search_jobs(&self.queue.name, &filter, wanted.min(MAX_LISTED_JOBS));
+            let page = step.await.map_err(|error| self.queue.explain(error))?;
+            jobs.extend(page.jobs);
+            filter.next = page.next;
+            if filter.next.is_none() {
+                break;
+            }
+        }
+        if is_json {
+            return print_json(&serde_json::json!({"jobs": jobs, "next": filter.next}));
+        }
+        JOBS.print(&jobs, false)?;
+        if let Some(next) = filter.next {
+            warn(&format!(
+                "older jobs may follow: raise --limit, or add --next {next}"
+            ));
+        }
+        Ok(())
+    }
+}
+
+const JOBS: Listing<JobRecord> = Listing {
+    noun: "job",
+    columns: &[
+        Column::text("id"),
+        Column::text("state"),
+        Column::text("name"),
+        Column::text("key"),
+        Column::number("attempt"),
+        Column::text("added"),
+        Column::text("due"),
+        Column::text("data"),
+        Column::text("result or error"),
+    ],
+    row,
+};
+
+fn row(job: &JobRecord) -> Vec<Cell> {
+    vec![
+        Cell::words(&job.id),
+        Cell::new(job.state.word()),
+        Cell::known(job.name.as_deref(), one_line),
+        Cell::known(job.key.as_deref(), one_line),
+        Cell::known(job.attempts.last(), |last| last.attempt.to_string()),
+        Cell::known(job.enqueued_ms, zoned_time),
+        Cell::known(job.due_ms, zoned_time),
+        Cell::known(job.text.as_deref(), start),
+        Cell::known(job.result.as_deref().or(headline(job)), start),
+    ]
+}
+
+/// Returns the line of a job's error that has the cause: the first one if it names the kind, as in JavaScript, or else the last.
+pub(super) fn headline(job: &JobRecord) -> Option<&str> {
+    let error = job.error.as_deref()?.trim();
+    if job
+        .error_kind
+        .as_ref()
+        .is_some_and(|kind| error.starts_with(kind))
+    {
+        error.lines().next()
+    } else {
+        error.lines().next_back()
+    }
+}
+
+fn start(text: &str) -> String {
+    let text = one_line(text);
+    match text.char_indices().nth(SHOWN_CHARS - 1) {
+        Some((at, _)) => format!("{}…", &text[..at]),
+        None => text,
+    }
+}

@@ -1,0 +1,31 @@
+//! The queue on the command line of `wiber jobs`, and the errors that name it.
+
+use anyhow::anyhow;
+use clap::Args;
+use wiber_client::WorkError;
+
+use crate::topic;
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct QueueName {
+    /// The queue
+    #[arg(id = "topic", value_name = "QUEUE", value_parser = topic::topic_name)]
+    pub(super) name: String,
+}
+
+impl QueueName {
+    pub(super) fn explain(&self, error: WorkError) -> anyhow::Error {
+        match error {
+            WorkError::NoSuchGroup => anyhow!("there is no queue {}; `wiber queues` lists them", self.name),
+            other => other.into(),
+        }
+    }
+
+    /// Returns the error message for a job that the cluster does not know.
+    pub(super) fn lacks(&self, id: &str) -> String {
+        format!(
+            "{0} has no job with the id {id}, or keeps it no longer; `wiber jobs list {0}` lists its jobs",
+            self.name
+        )
+    }
+}

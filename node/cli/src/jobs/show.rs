@@ -1,0 +1,116 @@
+//! `wiber jobs show`: prints the record of one job.
+
+use anyhow::Context as _;
+use clap::Args;
+use wiber_client::{Attempt, AttemptOutcome, Client, JobRecord, JobStatus};
+
+use super::queue::QueueName;
+use crate::{
+    format::{print_json, without_controls, zoned_time},
+    output::print,
+    topic, units,
+};
+
+/// The column at which the values begin.
+const INDENT: usize = 16;
+
+#[derive(Clone, Debug, Args)]
+pub(super) struct ShowOptions {
+    #[command(flatten)]
+    queue: QueueName,
+    /// The job's id. An id that was used again names its newest job
+    #[arg(value_parser = topic::id)]
+    id: String,
+}
+
+impl ShowOptions {
+    pub(super) async fn run(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
+        let found = client.job(&self.queue.name, &self.id).get().await;
+        let job = found
+            .map_err(|error| self.queue.explain(error))?
+            .with_context(|| self.queue.lacks(&self.id))?;
+        if is_json {
+            print_json(&job)
+        } else {
+            print(&described(&job)).map(drop)
+        }
+    }
+}
+
+fn described(job: &JobRecord) -> String {
+    let binary = |base64: &Option<String>| {
+        let bytes = base64.as_ref()?.trim_end_matches('=').len() * 3 / 4;
+        Some(format!("({bytes} bytes that are no text; --json has them)"))
+    };
+    let waits_for_name =
+        (job.state == JobStatus::Delayed).then(|| "when the job with its unique name has ended".to_owned());
+    let is_error_shown = job.attempts.iter().any(|attempt| attempt.error == job.error);
+    let fields = [
+        ("id", Some(job.id.clone())),
+        ("state", Some(job.state.word().to_owned())),
+        ("replaced by", job.successor.clone()),
+        ("name", job.name.clone()),
+        ("key", job.key.clone()),
+        ("unique", job.unique.clone()),
+        ("priority", job.priority.map(|priority| priority.to_string())),
+        (
+            "max deliveries",
+            job.max_deliveries.map(|count| count.to_string()),
+        ),
+        ("user", job.user.clone()),
+        ("added", job.enqueued_ms.map(zoned_time)),
+        ("due", job.due_ms.map(zoned_time).or(waits_for_name)),
+        ("ended", job.ended_ms.map(zoned_time)),
+        ("data", job.text.clone().or(binary(&job.base64))),
+        ("result", job.result.clone().or(binary(&job.result_base64))),
+        ("no result", job.result_missing.clone()),
+        ("error", job.error.clone().filter(|_| !is_error_shown)),
+    ];
+    let known = fields
+        .into_iter()
+        .filter_map(|(label, value)| Some(field(label, &value?)));
+    known.chain(job.attempts.iter().map(attempt)).collect()
+}
+
+/// Indents all lines of the value, so that a user's text cannot look like another field.
+fn field(label: &str, value: &str) -> String {
+    let value = without_controls(value, '\n');
+    format!(
+        "{label:INDENT$}{}\n",
+        value.trim_end().replace('\n', &format!("\n{:INDENT$}", ""))
+    )
+}
+
+fn attempt(attempt: &Attempt) -> String {
+    let outcome = match attempt.outcome {
+        None => "running",
+        Some(AttemptOutcome::Done) => "done",
+        Some(AttemptOutcome::Failed) => "failed",
+        Some(AttemptOutcome::Rejected) => "rejected",
+        Some(AttemptOutcome::Deferred) => "deferred",
+        Some(AttemptOutcome::TimedOut) => "timed out",
+        Some(AttemptOutcome::WorkerLost) => "lost its worker",
+        Some(AttemptOutcome::Stopped) => "stopped",
+        Some(_) => "ended",
+    };
+    let took = |ended: i64| units::whole_span(u64::try_from(ended - attempt.started_ms).unwrap_or(0));
+    let parts = [
+        Some(outcome.to_owned()),
+        attempt.error_kind.as_ref().map(|kind| format!(" ({kind})")),
+        attempt.ended_ms.map(|ended| format!(" after {}", took(ended))),
+        Some(format!(
+            ", started {} by {}",
+            zoned_time(attempt.started_ms),
+            attempt.worker
+        )),
+        attempt
+            .worker_version
+            .as_ref()
+            .map(|version| format!(", version {version}")),
+        attempt.error.as_ref().map(|error| format!("\n{error}")),
+    ];
+    field(
+        &format!("attempt {}", attempt.attempt),
+        &parts.into_iter().flatten().collect::<String>(),
+    )
+}

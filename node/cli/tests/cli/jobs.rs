@@ -1,0 +1,277 @@
+//! `wiber jobs`, with `wiber work` and a real node.
+
+use std::fs;
+
+use serde_json::{Value, json};
+
+use crate::cluster::{Cluster, Process, TIMEOUT, numbered, wait_for};
+
+pub(crate) fn cluster_in_format(format: &str) -> Cluster {
+    let mut cluster = Cluster::of(1);
+    cluster.start_node_with(0, &["--first-log-format", format]);
+    cluster.wait_for_leader();
+    cluster
+}
+
+pub(crate) fn document(cluster: &Cluster, line: &str) -> Value {
+    serde_json::from_str(&cluster.ok(&format!("{line} --json"))).expect("JSON")
+}
+
+fn worker(cluster: &Cluster, options: &str, script: &str) -> Process {
+    let mut command = cluster.command(&["work", "q"]);
+    command
+        .args(options.split_whitespace())
+        .args(["--", "sh", "-c", script]);
+    let log = fs::File::create(cluster.path("worker.log")).expect("a file");
+    Process::spawn(command.current_dir(cluster.path("")).stderr(log))
+}
+
+/// Checks the exit code of a command, and a part of its stderr. Returns its stdout.
+#[track_caller]
+fn says(cluster: &Cluster, line: &str, code: i32, expected: &str) -> String {
+    let (found, out, errors) = cluster.run(&line.split(' ').collect::<Vec<_>>());
+    assert!(
+        found == Some(code) && errors.contains(expected),
+        "{line}: {found:?}, {errors}"
+    );
+    out
+}
+
+fn listed(cluster: &Cluster, line: &str, field: &str) -> Vec<Value> {
+    let page = document(cluster, line);
+    page["jobs"]
+        .as_array()
+        .expect("a list")
+        .iter()
+        .map(|job| job[field].clone())
+        .collect()
+}
+
+#[test]
+fn the_record_of_a_job_has_its_worker_both_ends_of_its_error_and_its_result() {
+    let cluster = Cluster::start(1);
+    let script = r#"[ -e mended ] && exec printf %s "$WIBER_JOB_NAME $(cat)"
+        { printf 'first\033[2J\n'; seq 20000; echo last; } >&2; exit 3"#;
+    let _worker = worker(&cluster, "--worker-name w1 --worker-version v7", script);
+    says(
+        &cluster,
+        "jobs add q -5 degrees --id a --name warn --max-deliveries 1 --wait --timeout 1m",
+        1,
+        "the job a is dead: last",
+    );
+    let attempt = &document(&cluster, "jobs show q a")["attempts"][0];
+    assert_eq!(
+        [
+            &attempt["worker"],
+            &attempt["worker_version"],
+            &attempt["error_kind"]
+        ],
+        ["w1", "v7", "exit 3"]
+    );
+    let error = attempt["error"].as_str().unwrap();
+    assert!(error.starts_with("first") && error.ends_with("20000\nlast") && error.len() > 16_000);
+    assert_eq!(error.matches("bytes left out").count(), 1);
+
+    fs::write(cluster.path("mended"), "").unwrap();
+    assert_eq!(cluster.ok("jobs retry q a"), "retried: 1\n");
+    assert_eq!(cluster.ok("jobs wait q a --timeout 1m"), "warn -5 degrees");
+    let shown = cluster.ok("jobs show q a");
+    assert!(
+        shown.contains("first[2J") && shown.contains("result          warn -5 degrees\n"),
+        "{shown}"
+    );
+    says(&cluster, "jobs retry q a", 1, "is done, so it cannot run again");
+    says(&cluster, "jobs cancel q a", 1, "is done already");
+}
+
+#[test]
+fn jobs_are_listed_newest_first_and_steered_by_ids_or_a_filter() {
+    let cluster = Cluster::start(1);
+    for job in [
+        "one --id a --key k",
+        "two --id b --delay 1h --unique u",
+        "three\x1b[2J --id c --name n --priority -1",
+    ] {
+        cluster.ok(&format!("jobs add q {job}"));
+    }
+    assert_eq!(
+        says(
+            &cluster,
+            "jobs add q again --unique u",
+            0,
+            "a duplicate of the job b"
+        ),
+        "b\n"
+    );
+    assert_eq!(
+        document(&cluster, "jobs add q one --id a --key k"),
+        json!({"id": "a", "duplicate": true})
+    );
+    assert_eq!(listed(&cluster, "jobs q", "id"), ["c", "b", "a"]);
+    for (filter, id) in [
+        ("--state delayed", "b"),
+        ("--name n", "c"),
+        ("--key k", "a"),
+        ("--find TWO --since 1h", "b"),
+    ] {
+        assert_eq!(listed(&cluster, &format!("jobs search q {filter}"), "id"), [id]);
+    }
+    assert!(!says(&cluster, "jobs list q -n 1", 0, "add --next").contains('\x1b'));
+    let page = document(&cluster, "jobs q -n 1");
+    assert_eq!(
+        listed(
+            &cluster,
+            &format!("jobs q --next {}", page["next"].as_str().unwrap()),
+            "id"
+        ),
+        ["b", "a"]
+    );
+
+    cluster.ok("jobs add q four --id d --delay 1h --unique u --on-duplicate replace --max-delay 2h");
+    says(&cluster, "jobs wait q b", 1, "was replaced by d");
+    says(&cluster, "jobs wait q a --timeout 200ms", 1, "in time");
+    assert_eq!(cluster.ok("jobs retry q --state delayed"), "retried: 1\n");
+    assert_eq!(
+        says(&cluster, "jobs cancel q 2 a", 1, "no job with the id 2"),
+        "cancelled: 1\n"
+    );
+    assert_eq!(cluster.ok("jobs cancel q a"), "cancelled: 0\n");
+    assert_eq!(cluster.ok("jobs cancel q --all"), "cancelled: 2\n");
+    says(&cluster, "jobs wait q nobody", 1, "no job with the id nobody");
+}
+
+#[test]
+fn a_wrong_command_line_changes_nothing() {
+    let cluster = Cluster::start(1);
+    for line in [
+        "cancel q",
+        "cancel q a --all",
+        "retry q a --state dead",
+        "add q --id a",
+        "add q x --priority 3",
+        "add q x --dealy 1h",
+        "add q x --unique u --on-duplicate keep --max-delay 1s",
+        "add q.* x",
+        "q --next x",
+    ] {
+        says(&cluster, &format!("jobs {line}"), 2, "");
+    }
+    says(&cluster, "jobs show q a", 1, "there is no queue q");
+}
+
+#[test]
+fn lines_are_added_in_order_up_to_the_first_bad_one() {
+    let cluster = Cluster::start(1);
+    let file = cluster.path("lines");
+    fs::write(&file, [numbered(2_500).as_bytes(), b"\xff\nlater\n"].concat()).unwrap();
+    let ids = says(
+        &cluster,
+        &format!("jobs add many --file {}", file.display()),
+        1,
+        "from 2501 on are not stored",
+    );
+    assert_eq!(ids.lines().count(), 2_500);
+    assert_eq!(
+        listed(&cluster, "jobs many -n 5000", "id"),
+        ids.lines().rev().collect::<Vec<_>>()
+    );
+
+    let _worker = worker(&cluster, "--parallel 3", "tr a-z A-Z");
+    fs::write(&file, "a\n b \nc").unwrap();
+    assert_eq!(
+        cluster.ok(&format!(
+            "jobs add q --wait --timeout 1m --file {}",
+            file.display()
+        )),
+        "A\n B \nC\n"
+    );
+}
+
+#[test]
+fn a_result_that_is_too_large_leaves_its_job_done_in_any_format() {
+    for format in ["4", "5"] {
+        let cluster = cluster_in_format(format);
+        let _worker = worker(&cluster, "", "echo >> runs; head -c $(cat) /dev/zero");
+        for bytes in [1_500_000, 2 << 20, 9 << 20] {
+            says(
+                &cluster,
+                &format!("jobs add q {bytes} --wait --timeout 1m"),
+                1,
+                "done without its result",
+            );
+        }
+        says(&cluster, "pub q 2097152 --wait-result --timeout 1m", 1, "done");
+        assert_eq!(cluster.ok("pub q 2 --wait-result --timeout 1m"), "\0\0");
+        assert_eq!(document(&cluster, "groups jobs q")["counts"]["done"], 5);
+        assert_eq!(fs::read(cluster.path("runs")).unwrap().len(), 5);
+    }
+}
+
+#[test]
+fn an_older_format_runs_named_jobs_and_a_worker_goes_on_through_the_switch() {
+    let cluster = cluster_in_format("4");
+    let _worker = worker(&cluster, "", "printf %s $WIBER_JOB_NAME");
+    assert_eq!(cluster.ok("jobs add q x --name old --wait --timeout 1m"), "old");
+    says(&cluster, "jobs add q x --unique u", 1, "wiber switch-format");
+    assert!(cluster.ok("switch-format").contains("from log format 4"));
+    assert_eq!(
+        cluster.ok("jobs add q x --name new --unique u --wait --timeout 1m"),
+        "new"
+    );
+}
+
+#[test]
+fn a_worker_declares_its_queue_again_after_a_deletion_and_after_a_restore() {
+    let mut cluster = Cluster::start(1);
+    let backup = cluster.path("backup").display().to_string();
+    cluster.ok("pub other x");
+    cluster.ok(&format!("backup {backup}"));
+    let _worker = worker(&cluster, "--order key --keep-done 2d", "cat");
+    let check = |cluster: &Cluster| {
+        let queue = wait_for("the queue", TIMEOUT, || {
+            document(cluster, "queues")["queues"].get(0).cloned()
+        });
+        assert_eq!(queue["keep_done_ms"], 172_800_000);
+        assert!(queue.to_string().contains(r#""order":"key""#), "{queue}");
+        assert_eq!(cluster.ok("jobs add q hi --wait --timeout 1m"), "hi");
+    };
+    check(&cluster);
+    cluster.ok("topics delete q --yes");
+    check(&cluster);
+    restore(&mut cluster, &backup);
+    check(&cluster);
+}
+
+fn restore(cluster: &mut Cluster, backup: &str) {
+    cluster.kill(0);
+    cluster.ok(&format!(
+        "restore {backup} --replace --data-root {}",
+        cluster.data_root().display()
+    ));
+    cluster.start_node(0);
+    cluster.wait_for_leader();
+}
+
+#[test]
+fn a_backup_has_the_records_of_jobs_and_an_export_says_that_it_lacks_them() {
+    let mut cluster = Cluster::start(1);
+    let _worker = worker(&cluster, "--backoff 0", "[ $WIBER_DELIVERY = 2 ] && tr a-z A-Z");
+    cluster.ok("jobs add q secret --id a --name n --wait --timeout 1m");
+    let record = document(&cluster, "jobs show q a");
+    let export = says(&cluster, "export >", 0, "ended jobs run again");
+    assert!(
+        !export.contains("SECRET") && !export.contains(wiber_protocol::job_op::NOTES_TOPIC),
+        "{export}"
+    );
+    let other = Cluster::start(1);
+    fs::write(other.path("export"), export).unwrap();
+    other.ok(&format!("import {}", other.path("export").display()));
+    other.ok("queues set q");
+    assert_eq!(listed(&other, "jobs q --state waiting", "name"), ["n"]);
+
+    let backup = cluster.path("backup").display().to_string();
+    cluster.ok(&format!("backup {backup}"));
+    cluster.ok(&format!("backup --verify {backup}"));
+    restore(&mut cluster, &backup);
+    assert_eq!(document(&cluster, "jobs show q a"), record);
+}
