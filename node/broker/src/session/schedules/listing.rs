@@ -162,7 +162,10 @@ fn has_declaring_worker(state: &State, queue: &str, name: &str) -> bool {
     state
         .consumers
         .get(&Key::group(queue, QUEUE_GROUP))
-        .is_some_and(|group| let mut workers = group.members().filter_map(|member| member.worker.as_ref()); workers.any(|worker| worker.schedules.iter().any(|declared| declared == name)))
+        .is_some_and(|group| {
+            let mut workers = group.members().filter_map(|member| member.worker.as_ref());
+            workers.any(|worker| worker.schedules.iter().any(|declared| declared == name))
+        })
 }
 
 fn run_details(state: &State, topic: &Arc<str>, name: &str, run: &PastRun) -> ScheduleRun {
