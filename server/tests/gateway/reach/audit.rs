@@ -35,7 +35,8 @@ fn every_request_for_operators_and_every_deletion_leaves_one_line() {
         !cells[2]
             || method == "DELETE"
             || path.contains("cancel")
-            || path.contains("queue") && !cells[1] && !path.ends_with("/jobs") && !path.ends_with("/enqueue")
+            || path.ends_with("declare_queue")
+            || path == "/api/queues/name"
     };
     let mut requests = table();
     requests.retain(|(method, ..)| !matches!(*method, "GET" | "WS"));
