@@ -32,7 +32,7 @@ struct Queue {
 
 fn job(key: Option<&str>, priority: i8, max_deliveries: Option<u64>) -> Record {
     record("t", |extras| {
-        (extras.key, extras.job_op) = (key.map(Into::into), terms(priority, max_deliveries))
+        (extras.key, extras.job_op) = (key.map(Into::into), terms(priority, max_deliveries));
     })
 }
 
@@ -107,7 +107,7 @@ impl Queue {
 
     fn purge(&mut self, before: Option<u64>, key: Option<String>) {
         self.commit(vec![record("t", |extras| {
-            extras.topic_op = Some(TopicAction::Purge { before, key })
+            extras.topic_op = Some(TopicAction::Purge { before, key });
         })]);
     }
 
@@ -156,7 +156,7 @@ fn lanes_take_turns_whatever_their_priorities() {
 fn all_priorities_share_the_limits() {
     let (count, per_ms) = (2, 100);
     let mut queue = Queue::new(|group| {
-        (group.rate, group.max_running) = (Some(Some(Rate { count, per_ms })), Some(Some(3)))
+        (group.rate, group.max_running) = (Some(Some(Rate { count, per_ms })), Some(Some(3)));
     });
     queue.fill(None, &[0, -1, 1]);
     assert_eq!(queue.pull(9), [3, 1]);
