@@ -215,6 +215,7 @@ counts! {
     LanesChanged "queues: lanes changed with a backlog",
     JobHeldByLimit "queues: a limit holds back a job beside a free member",
     LaneAwaitsTurn "queues: a lane with nothing running waits for its turn",
+    UrgentJobFirst "queues: a job starts before an older one of a lower priority",
     JobPurged "queues: job purged",
     JobLost "queues: job deleted by a limit, a time to live or retention",
     RunningJobDeleted "queues: job deleted while a worker has it",

@@ -158,6 +158,8 @@ pub enum Broken {
     NewLaneWaitsRounds,
     /// After a change of its lanes, a group forgets which jobs the earlier ones have delivered.
     NewLanesRepeatJobs,
+    /// A queue starts the oldest job of a lane, whatever its priority.
+    PriorityIgnored,
     /// A key stays locked after its record is done.
     KeyStaysLocked,
     /// A record that its holder gives back enters no schedule.
@@ -223,6 +225,7 @@ impl Broken {
             | Self::RateWakesNobody
             | Self::NewLaneWaitsRounds
             | Self::NewLanesRepeatJobs
+            | Self::PriorityIgnored
             | Self::CancelledJobDelivered
             | Self::RecordNotScheduled
             | Self::LocksNotInCheckpoint
@@ -266,6 +269,7 @@ impl Broken {
             workers_after: None,
             queues_after: None,
             has_lanes: false,
+            has_priorities: false,
             nodes: 3,
             has_latecomer: false,
             clocks_are_ahead: false,
@@ -299,13 +303,15 @@ impl Broken {
                 settings.use_workers(Duration::ZERO);
                 settings.first_log_format = wiber_protocol::upkeep::NEWEST_LOG_FORMAT;
             }
-            Self::GroupRunsTooMany
+            Self::PriorityIgnored
+            | Self::GroupRunsTooMany
             | Self::LaneRunsTooMany
             | Self::RateInFixedWindows
             | Self::RateNotInCheckpoint
             | Self::RateWakesNobody
             | Self::NewLaneWaitsRounds
             | Self::NewLanesRepeatJobs => {
+                settings.has_priorities = self == Self::PriorityIgnored;
                 settings.use_queues(Duration::ZERO);
                 (settings.first_log_format, settings.has_lanes) =
                     (wiber_protocol::upkeep::NEWEST_LOG_FORMAT, true);
@@ -420,6 +426,7 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::RateWakesNobody) => Some(Mutant::RateWakesNobody),
         Some(Broken::NewLaneWaitsRounds) => Some(Mutant::NewLaneWaitsRounds),
         Some(Broken::NewLanesRepeatJobs) => Some(Mutant::NewLanesRepeatJobs),
+        Some(Broken::PriorityIgnored) => Some(Mutant::PriorityIgnored),
         Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),
         Some(Broken::RecordNotScheduled) => Some(Mutant::Breaks(Invariant::Schedules)),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,

@@ -52,6 +52,8 @@ pub(crate) struct Settings {
     pub queues_after: Option<Duration>,
     /// Whether their groups get lanes and limits.
     pub has_lanes: bool,
+    /// Whether jobs have priorities and their own limits of attempts, from log format 5 on.
+    pub has_priorities: bool,
     /// Whether leaders crash at the steps of cleaning.
     pub interrupts_cleaning: bool,
 }
@@ -75,6 +77,7 @@ impl Settings {
                 let dice = Dice::new(seed, "queues", 0);
                 settings.use_queues(dice.pause(1_000, 6_000));
                 settings.has_lanes = dice.permille(600);
+                settings.has_priorities = dice.permille(500);
             }
             _ => {}
         }
@@ -145,6 +148,7 @@ impl Settings {
             workers_after: None,
             queues_after: None,
             has_lanes: false,
+            has_priorities: false,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),
             clocks_are_ahead: dice.permille(150),

@@ -308,6 +308,11 @@ fn a_job_that_new_lanes_repeat_is_detected() {
 }
 
 #[test]
+fn an_ignored_priority_is_detected() {
+    is_detected_as(Broken::PriorityIgnored, "higher priority");
+}
+
+#[test]
 fn a_deferral_that_costs_an_attempt_is_detected() {
     is_detected_as(Broken::DeferCostsAttempt, "attempt");
 }

@@ -9,9 +9,9 @@ use std::{
 use tokio::time::{sleep, timeout};
 use wiber_client::{
     DeferScope, Detailed, Group, GroupChanges, GroupOptions, GroupSetup, JobError, JobQuery, JobState,
-    JobsToCancel, JobsToRun, LaneChanges, Letters, OnExhausted, Order, Publish, PublishError, QUEUE_GROUP,
-    QueueChanges, Rate, RecordDetails, SubscribeStart, TopicAction, TopicChange, TopicChanges, TopicError,
-    WorkError, WorkRefusal,
+    JobsToCancel, JobsToRun, LaneChanges, Letters, NewJob, OnExhausted, Order, Publish, PublishError,
+    QUEUE_GROUP, QueueChanges, Rate, RecordDetails, SubscribeStart, TopicAction, TopicChange, TopicChanges,
+    TopicError, WorkError, WorkRefusal,
 };
 use wiber_protocol::settings::Retention;
 
@@ -72,6 +72,11 @@ impl Program {
                 (job, 25..35) => job.key(self.dice.pick(&KEYS)).ttl(self.dice.pause(1, 600)),
                 (job, _) => job.key(self.dice.pick(&KEYS)),
             };
+            if let Some(topic) = self.queue_for_terms() {
+                self.enqueue_with_terms(topic, options(Publish::new(topic, body)))
+                    .await;
+                continue;
+            }
             let (topic, sent) = if self.oracle().has_queue_group(NEW, QUEUE_GROUP) && self.dice.permille(500)
             {
                 (NEW, queue.enqueue_with(body, options).await)
@@ -85,6 +90,32 @@ impl Program {
             }
         }
         self.clients.busy.fetch_sub(1, Relaxed);
+    }
+
+    fn has_priorities(&self) -> bool {
+        self.world().settings().has_priorities && self.oracle().log_format() >= 5
+    }
+
+    /// Sometimes returns a queue whose next job gets a priority.
+    fn queue_for_terms(&self) -> Option<&'static str> {
+        let topic =
+            (self.has_priorities() && self.dice.permille(600)).then(|| self.dice.pick(&[NEW, OLD]))?;
+        self.oracle().has_queue_group(topic, QUEUE_GROUP).then_some(topic)
+    }
+
+    async fn enqueue_with_terms(&self, topic: &str, message: Publish) {
+        let mut job = NewJob::from(message)
+            .keep_result(Duration::ZERO)
+            .priority(self.dice.pick(&[-2, -1, 0, 1, 2]));
+        if self.dice.permille(400) {
+            job = job.max_deliveries(self.dice.pick(&[1, 4, 7]));
+        }
+        match self.client.enqueue(topic, job).await {
+            Ok(_) | Err(PublishError::Unknown(_) | PublishError::Unavailable(_)) => {}
+            // This queue has its order by key at times.
+            Err(error) if topic == OLD && error.to_string().contains("bad_priority") => {}
+            Err(error) => self.fail(&format!("a job with a priority: {error}")),
+        }
     }
 
     /// Takes turns as a pulling worker, a member and the library's worker loop, and drops each in the middle of its jobs.
@@ -280,8 +311,21 @@ impl Program {
     async fn declare(&self, topic: &str) {
         let mut changes = QueueChanges::default();
         (changes.group, changes.keep_done_ms) = (self.group_settings(), Some(self.keep_done_ms()));
-        changes.group.order = Some(Order::Key);
-        changes.group.on_exhausted = Some(self.dice.pick(&[OnExhausted::DeadLetter, OnExhausted::Hold]));
+        // With priorities, one queue never has an order, and that of the other comes and goes.
+        let is_unordered = if topic == NEW {
+            self.world().settings().has_priorities
+        } else {
+            self.has_priorities() && self.dice.permille(600)
+        };
+        let (order, on_exhausted) = if is_unordered {
+            (Order::None, OnExhausted::DeadLetter)
+        } else {
+            (
+                Order::Key,
+                self.dice.pick(&[OnExhausted::DeadLetter, OnExhausted::Hold]),
+            )
+        };
+        (changes.group.order, changes.group.on_exhausted) = (Some(order), Some(on_exhausted));
         while self
             .allow(self.client.declare_queue(topic, changes.clone()).await)
             .is_none()

@@ -60,6 +60,8 @@ struct Stored {
     key: Option<String>,
     clock_ms: u64,
     ttl_ms: Option<u64>,
+    priority: i8,
+    max_deliveries: Option<u64>,
     /// Whether any group has ended it.
     is_ended: bool,
 }
@@ -133,10 +135,13 @@ impl Queue {
                 .fail(format!("{} is stored twice, or not at the end", record.id));
         }
         self.ids.insert(offset, record.id.clone());
+        let terms = record.extras().terms();
         let stored = Stored {
             key: record.extras().key.clone(),
             clock_ms: step.state.clock_ms,
             ttl_ms: record.extras().ttl_ms,
+            priority: terms.map_or(0, |terms| terms.priority),
+            max_deliveries: terms.and_then(|terms| terms.max_deliveries),
             is_ended: false,
         };
         for jobs in self.groups.values_mut() {

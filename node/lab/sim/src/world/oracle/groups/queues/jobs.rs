@@ -46,6 +46,10 @@ struct Job {
     /// Empty if it has ended before the counts began.
     states: States,
     key: Option<String>,
+    priority: i8,
+    max_deliveries: Option<u64>,
+    /// Whether the current entry has stored it. A group sorts it into its lane at the end of that entry.
+    is_new: bool,
     attempts: u64,
     /// Whether the last attempt may have reached no worker, so that it does not count.
     may_be_unsent: bool,
@@ -73,6 +77,10 @@ struct Hold {
 impl Job {
     fn is_open(&self) -> bool {
         self.states.first().is_some_and(|state| *state < Dead)
+    }
+
+    fn max_attempts(&self, settings: &GroupPolicy) -> u64 {
+        self.max_deliveries.unwrap_or(settings.max_deliveries)
     }
 
     fn end(&mut self, states: States) {
@@ -119,6 +127,9 @@ impl Jobs {
     }
 
     pub(super) fn begin(&mut self, state: &State) {
+        for job in self.all.values_mut() {
+            job.is_new = false;
+        }
         let (now_ms, spares_neighbours) = (state.clock_ms, state.log_format() >= 5);
         let holds: Vec<_> = self.all.values().filter_map(|job| job.hold).collect();
         let overdue = holds
@@ -134,7 +145,10 @@ impl Jobs {
 
     pub(super) fn add(&mut self, offset: u64, record: &Stored) {
         let job = self.all.entry(offset).or_default();
-        (job.states, job.key) = (&[Waiting], record.key.clone());
+        (job.states, job.key, job.is_new) = (&[Waiting], record.key.clone(), true);
+        if self.key.is_queue() {
+            (job.priority, job.max_deliveries) = (record.priority, record.max_deliveries);
+        }
     }
 
     fn fail(&self, world: &World, offset: u64, fault: &str) {
@@ -254,7 +268,7 @@ impl Jobs {
             Verdict::Ack => job.end(&[Done]),
             Verdict::Nack { delay_ms, .. } => job.due_ms = now_ms + delay_ms.unwrap_or(0),
             Verdict::Reject { .. } => {
-                (job.attempts, job.may_be_unsent) = (self.settings.max_deliveries, false);
+                (job.attempts, job.may_be_unsent) = (job.max_attempts(&self.settings), false);
             }
             Verdict::Defer { delay_ms, scope } => {
                 (job.attempts, job.due_ms, job.receipt) = (job.attempts - 1, now_ms + delay_ms, 0);
@@ -345,7 +359,7 @@ impl Jobs {
     /// Notes the dead letter of the job at `offset`.
     pub(super) fn bury(&mut self, world: &World, offset: u64, letter: u64) {
         match self.all.get_mut(&offset) {
-            Some(job) if job.is_open() && job.attempts >= self.settings.max_deliveries => {
+            Some(job) if job.is_open() && job.attempts >= job.max_attempts(&self.settings) => {
                 (job.letter, job.hold) = (Some(letter), None);
                 job.end(&[Dead]);
             }
@@ -406,9 +420,40 @@ impl Jobs {
                     &format!("waits for more than a round, at the delivery of offset {offset}"),
                 );
             }
+            if in_turn && sequence == self.checked + 1 {
+                self.check_priority(step.world, offset, records);
+            }
             self.checked = sequence;
             self.deliveries
                 .push((offset, u32::try_from(attempt).unwrap_or(u32::MAX)));
+        }
+    }
+
+    /// Checks that the job at `offset` has not started before a higher one of its lane. Retrying jobs do not count as
+    /// overtaken, because the account does not know their backoff.
+    fn check_priority(&self, world: &World, offset: u64, records: &Records) {
+        let (job, parts) = (&self.all[&offset], self.settings.lanes);
+        let may_be_locked = |job: &Job| self.has_had_order && job.key.is_some();
+        if self.settings.order == Order::Key || may_be_locked(job) {
+            return;
+        }
+        let rivals = self.all.iter().filter(|(at, other)| {
+            other.states == [Waiting]
+                && other.fate.is_none()
+                && !(other.is_new || may_be_locked(other) || records.may_lack(**at))
+                && lane_of(other.key.as_deref(), parts) == lane_of(job.key.as_deref(), parts)
+        });
+        for (&at, other) in rivals {
+            if other.priority > job.priority {
+                return self.fail(
+                    world,
+                    at,
+                    &format!("has a higher priority than offset {offset}, which starts first"),
+                );
+            }
+            if other.priority < job.priority && at < offset {
+                world.count(Count::UrgentJobFirst);
+            }
         }
     }
 
@@ -433,7 +478,10 @@ impl Jobs {
             ),
             (job.letter.is_some() && job.fate.is_some(), "it is purged"),
             (!attempts.contains(&attempt), "another attempt is next"),
-            (attempt > self.settings.max_deliveries, "it has no attempts left"),
+            (
+                attempt > job.max_attempts(&self.settings),
+                "it has no attempts left",
+            ),
             (
                 has_order && self.all.range(..offset).any(is_overtaken),
                 "it overtakes a job of its key",
