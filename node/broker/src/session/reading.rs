@@ -131,10 +131,10 @@ impl Session {
             write(&result, &mut line);
             let charge = account.charge(line.capacity());
             newest.take_if(|_| query.limit == 1);
-            newest
-                .get_or_insert((newest::Pages::new(), end))
-                .0
-                .push_back((line, charge));
+            let (pages, end) = newest.get_or_insert((newest::Pages::new(), end));
+            pages.push_back((line, charge));
+            // The Rust library refuses a page whose next offset is not behind its records.
+            end.next_offset = result.offset + 1;
         }
         Ok(Reading {
             key,
