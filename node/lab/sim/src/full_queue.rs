@@ -20,7 +20,9 @@ use wiber_client::{
     Client, Group, GroupChanges, JobsToCancel, JobsToRun, LaneChanges, Letters, OnExhausted, Order, Publish,
     QUEUE_GROUP, QueueChanges, Rate, Read, ReadFrom, Schedule, TopicAction, TopicChange,
 };
-use wiber_protocol::{config::Retention, jobs::HEADER_RESULT_ERROR, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::{
+    config::Retention, job::JOBS_FORMAT, jobs::HEADER_RESULT_ERROR, upkeep::NEWEST_LOG_FORMAT,
+};
 use wiber_state::WindowLimits;
 
 use self::worker::{Results, Shift};
@@ -295,6 +297,15 @@ impl Scenario<'_> {
         let schedule = Schedule::every(QUEUE, Duration::from_hours(24));
         let set = async || self.client.set_schedule(QUEUE, &schedule).await;
         insist("set the schedule of a full queue", set).await?;
+        if self.cluster.world.oracle().log_format() >= JOBS_FORMAT {
+            let schedules = self.client.queue_schedules(QUEUE);
+            let steer = async || {
+                schedules.declare(QUEUE, &schedule).await?;
+                schedules.pause(QUEUE).await?;
+                schedules.resume(QUEUE).await
+            };
+            insist("steer the schedule of a full queue", steer).await?;
+        }
         if has_lanes {
             let (mut lane, mut limit) = (LaneChanges::default(), GroupChanges::default());
             (lane.weight, limit.lane_max_running) = (Some(3), Some(Some(2)));
