@@ -71,7 +71,11 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
         lines.expect(request, parts).await;
         if !is_routine {
             // The refusals of one user are limited.
-            let user = if port == "client" { "metrics" } else { "shop" };
+            let user = match port {
+                "client" if request.starts_with("SCHEDULE") => "billing",
+                "client" => "metrics",
+                _ => "shop",
+            };
             assert!(!may(&cluster, user, port, request).await);
             lines
                 .expect(

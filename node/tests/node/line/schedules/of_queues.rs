@@ -122,7 +122,7 @@ fn a_schedule_is_abandoned_when_its_last_worker_has_gone() {
                 .ask(&format!("WORKER w --schedule {name}"))
                 .starts_with("OK ")
         );
-        assert!(worker.ask("SUB a --group workers").starts_with("OK "));
+        assert!(worker.ask("SUBSCRIBE a --group workers").starts_with("OK "));
         worker
     });
     await_schedule(conn, "s", |of| of.declared && !of.abandoned);
