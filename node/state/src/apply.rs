@@ -332,11 +332,11 @@ impl State {
     }
 
     fn store(&mut self, record: &Record) -> PublishOutcome {
-        self.store_as(record, self.is_light(record))
+        self.store_as(record, false)
     }
 
-    /// See [`crate::Row::is_light`].
-    fn store_as(&mut self, record: &Record, is_light: bool) -> PublishOutcome {
+    /// A released result gets a light row on any topic. See [`crate::Row::is_light`].
+    fn store_as(&mut self, record: &Record, is_result: bool) -> PublishOutcome {
         let now = self.now();
         let log_index = now.log_index;
         if let Command::DeadLetter { topic, group, offset } = Command::of(record) {
@@ -365,7 +365,7 @@ impl State {
             is_unsure: self.streams.time.is_unsure(),
             is_out_of_work: self.format.at_least(3) && self.sweeps.work.0 == 0,
             sweeps_key: swept_key.is_some(),
-            is_light,
+            is_light: is_result || self.is_light(record),
             age_ms: match record.extras().imported() {
                 Some(Imported::Message { age_ms }) => age_ms,
                 _ => 0,
