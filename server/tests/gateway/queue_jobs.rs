@@ -209,7 +209,7 @@ fn a_bad_request_names_its_cause_and_stores_nothing() {
         ("", json!({"priority": 1}), "order"),
         ("", json!({"on_duplicate": "keep"}), "unique"),
         ("", json!({"unique": "u", "max_delay_ms": 1}), "replace"),
-        ("", json!({"max_deliveries": 0}), "max_deliveries"),
+        ("", json!({"max_deliveries": 0}), "deliveries"),
         ("", json!({"text": "", "base64": ""}), "exclude"),
         ("", json!({"jobs": [{}], "key": "k"}), "each"),
         ("", json!({"jobs": vec![json!({}); 1_001]}), "1000"),
@@ -265,7 +265,7 @@ fn a_wait_by_topic_gets_the_result_of_each_kind_of_worker() {
             attempt(&home, None, "ack", answer);
             assert_eq!(waiting.join().unwrap()["text"], "HI");
         });
-        assert_eq!(get(&home, &format!("/{id}"), 200)["result"], "HI");
+        assert_eq!(get(&home, &format!("/{id}"), 200)["result"], "HI", "{id}");
     }
 }
 

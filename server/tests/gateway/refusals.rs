@@ -94,7 +94,7 @@ fn an_error_in_a_body_names_the_key_and_the_accepted_values() {
         (
             "groups/t/g/ack",
             r#"{"offset":3,"to":9}"#,
-            "Unknown key `to`: expected `receipt`, `messages`, `offset` or `through`.".to_owned(),
+            "Unknown key `to`: expected `receipt`, `result`, `result_base64`, `result_type`, `messages`, `offset` or `through`.".to_owned(),
         ),
         (
             "groups/t/g/ack",

@@ -137,11 +137,12 @@ async fn a_deleted_queue_comes_back_with_its_settings() -> Checked {
     changes.group.max_deliveries = Some(7);
     let queue = client.queue("q").settings(changes);
     queue.add(NewJob::new("")).await?;
-    for way in 0..3 {
+    for way in 0..4 {
         client.delete_topic("q").await?;
         match way {
             0 => drop(queue.add(NewJob::new("")).await?),
             1 => drop(queue.add_many([NewJob::new(""), NewJob::new("")]).await?),
+            2 => drop(queue.enqueue_with("", Publish::ask_result).await?),
             _ => drop(queue.enqueue("").await?),
         }
         assert_eq!(

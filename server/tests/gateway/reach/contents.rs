@@ -106,9 +106,9 @@ fn plant(home: &Home) -> String {
     receipt
 }
 
-/// Stores the marker in all parts of a failed job of the queue `queue`.
+/// Stores the marker in a failed job of the queue `queue`, and names it as an id in requests that are audited.
 fn plant_job(home: &Home) {
-    let job = json!({"id": MARKER, "name": MARKER, "key": MARKER, "text": MARKER, "unique": MARKER});
+    let job = json!({"id": "j", "name": MARKER, "key": MARKER, "text": MARKER, "unique": MARKER});
     call(home, "POST /api/queues/queue/jobs", &job.to_string(), 200);
     let pulled = call(
         home,
@@ -127,13 +127,13 @@ fn plant_job(home: &Home) {
         home,
         &format!("POST /api/queues/queue/jobs/{MARKER}/retry"),
         "",
-        200,
+        404,
     );
     call(
         home,
         "POST /api/fn/retry_job",
         &json!({"queue": "queue", "id": MARKER}).to_string(),
-        200,
+        404,
     );
 }
 

@@ -9,7 +9,7 @@ use std::{
 };
 
 use bytes::Bytes;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout};
 use wiber_protocol::{
     job::keep_result_ms,
     jobs::{QUEUE_GROUP, Queue, QueueChanges},
@@ -149,11 +149,18 @@ impl QueueHandle {
         let job = options(Publish::new(&*self.group.topic, body));
         self.declare_once().await?;
         let (client, until) = (&self.group.client, Instant::now() + job.deadline);
-        let (id, mut enqueued) = (job.id_or_new(client), NewJob::from(job.clone()));
-        if keep_result_ms(&job.headers).is_none() {
-            enqueued = enqueued.keep_result(Duration::ZERO);
+        let id = job.id_or_new(client);
+        // Programs expect such a job's result in `results.<queue>`, where only a plain message gets it.
+        if keep_result_ms(&job.headers).is_some() {
+            // If the queue cannot be looked up, the publish retries and reports the cause.
+            if let Ok(Ok(None)) = timeout(job.deadline / 2, client.find_queue(&self.group.topic)).await {
+                self.declare_for_jobs(until).await?;
+            }
+            return client.inner.send_one(&job, &id, until).await;
         }
-        let enqueued = enqueued.to(&job.topic);
+        let enqueued = NewJob::from(job.clone())
+            .keep_result(Duration::ZERO)
+            .to(&job.topic);
         loop {
             match client.inner.send_one(&enqueued, &id, until).await {
                 Err(error) if error.lacks_queue() && *job.topic == *self.group.topic => {
