@@ -255,7 +255,7 @@ fn publish_creates_no_queue_and_look_cannot_search_contents() {
 fn a_wait_by_topic_gets_the_result_of_each_kind_of_worker() {
     let home = real_node("");
     call(&home, "PUT /api/queues/q", "", 200);
-    let message = json!({"topic": "results.q", "key": "a", "text": "HI"});
+    let message = json!({"topic": "results.q", "key": "a", "ttl_ms": 600_000, "text": "HI"});
     for (id, answer) in [
         ("a", json!({"messages": [message]})),
         ("b", json!({"result": "HI"})),
