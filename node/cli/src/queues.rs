@@ -171,8 +171,9 @@ async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
     for queue in queues.iter().filter(|_| !options.json) {
         if let Some(kept) = queue.kept_ms.map(units::whole_span) {
             print(&format!(
-                "{}: ended jobs stay for only {kept}, because of limits.max_ended_jobs, another limit or a full disk\n",
-                one_line(&queue.name)
+                "{}: ended jobs stay for only {}, because of limits.max_ended_jobs, another limit or a full disk\n",
+                one_line(&queue.name),
+                kept.trim_end()
             ))?;
         }
     }

@@ -280,10 +280,13 @@ impl Loaded {
 }
 
 /// Returns an error from the line on that names its kind. A traceback begins with frames, which say little in a list.
+/// If no line names the kind, a long error has its cause in the last line.
 fn cause_of<'a>(error: &'a str, kind: Option<&str>) -> &'a str {
-    let named = kind
-        .filter(|kind| !error.starts_with(kind))
-        .and_then(|kind| error.rfind(kind));
+    if kind.is_some_and(|kind| error.starts_with(kind)) {
+        return error;
+    }
+    let end = (error.len() > PREVIEW_CHARS).then(|| error.trim_end().len());
+    let named = kind.and_then(|kind| error.rfind(kind)).or(end);
     &error[named
         .and_then(|at| error[..at].rfind('\n'))
         .map_or(0, |end| end + 1)..]

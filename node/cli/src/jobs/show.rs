@@ -97,7 +97,9 @@ fn attempt(attempt: &Attempt) -> String {
     let parts = [
         Some(outcome.to_owned()),
         attempt.error_kind.as_ref().map(|kind| format!(" ({kind})")),
-        attempt.ended_ms.map(|ended| format!(" after {}", took(ended))),
+        attempt
+            .ended_ms
+            .map(|ended| format!(" after {}", took(ended).trim_end())),
         Some(format!(
             ", started {} by {}",
             zoned_time(attempt.started_ms),

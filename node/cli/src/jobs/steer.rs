@@ -86,7 +86,7 @@ impl SteerOptions {
             filter.next = step.next;
             if filter.next.is_none() {
                 let problem = format!(
-                    "{} jobs stay dead, because other jobs have their unique names",
+                    "skipped {} of the dead jobs, because other jobs have their unique names",
                     total.skipped
                 );
                 return Ok(Vec::from_iter((total.skipped > 0).then_some(problem)));

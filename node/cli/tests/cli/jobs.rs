@@ -1,6 +1,6 @@
 //! `wiber jobs`, with `wiber work` and a real node.
 
-use std::fs;
+use std::{fs, io::Write as _, net::TcpStream};
 
 use serde_json::{Value, json};
 
@@ -71,6 +71,7 @@ fn the_record_of_a_job_has_its_worker_both_ends_of_its_error_and_its_result() {
     let error = attempt["error"].as_str().unwrap();
     assert!(error.starts_with("first") && error.ends_with("20000\nlast") && error.len() > 16_000);
     assert_eq!(error.matches("bytes left out").count(), 1);
+    assert_eq!(listed(&cluster, "jobs q", "error"), ["last"]);
 
     fs::write(cluster.path("mended"), "").unwrap();
     assert_eq!(cluster.ok("jobs retry q a"), "retried: 1\n");
@@ -138,6 +139,42 @@ fn jobs_are_listed_newest_first_and_steered_by_ids_or_a_filter() {
     assert_eq!(cluster.ok("jobs cancel q a"), "cancelled: 0\n");
     assert_eq!(cluster.ok("jobs cancel q --all"), "cancelled: 2\n");
     says(&cluster, "jobs wait q nobody", 1, "no job with the id nobody");
+}
+
+#[test]
+fn the_list_of_queues_says_when_ended_jobs_go_early() {
+    let cluster = Cluster::start_with(1, "limits: { max_ended_jobs: 1000 }\n");
+    cluster.publish_lines(&["q", "--queue"], numbered(3_000).as_bytes());
+    assert!(!cluster.ok("queues").contains("stay"));
+    assert_eq!(cluster.ok("jobs cancel q --all"), "cancelled: 3000\n");
+    wait_for("the note", TIMEOUT, || {
+        cluster
+            .ok("queues")
+            .contains("q: ended jobs stay for only")
+            .then_some(())
+    });
+}
+
+#[test]
+fn a_job_whose_key_its_output_cannot_have_is_dead_without_running() {
+    let mut cluster = Cluster::of(1);
+    cluster.open_nats_ports();
+    cluster.start();
+    let mut nats = TcpStream::connect(cluster.nats_address(0)).unwrap();
+    let stream = r#"{"name":"q","subjects":["q.>"]}"#;
+    write!(
+        nats,
+        "CONNECT {{}}\r\nPUB $JS.API.STREAM.CREATE.q inbox {}\r\n{stream}\r\n",
+        stream.len()
+    )
+    .unwrap();
+    wait_for("the stream", TIMEOUT, || {
+        (document(&cluster, "topics q")["topic_count"] == 1).then_some(())
+    });
+    write!(nats, "PUB q.{} inbox 3\r\njob\r\n", "n".repeat(300)).unwrap();
+    let _worker = worker(&cluster, "--group g --output out", "touch ran");
+    cluster.await_output("history dead.q.g -f %s", "job");
+    assert!(!cluster.path("ran").exists());
 }
 
 #[test]
