@@ -27,10 +27,13 @@ from .handle import JobHandle
 from .job import Job
 from .message import Message, Record
 from .queues import Queue
+from .records import Attempt, JobRecord, JobSummary, Steered
+from .schedules import Schedule, ScheduleRun
 from .subscription import Subscription
 from .worker import Worker, run
 
 __all__ = [
+    "Attempt",
     "Client",
     "Conflict",
     "Defer",
@@ -40,6 +43,8 @@ __all__ = [
     "JobFailed",
     "JobHandle",
     "JobLost",
+    "JobRecord",
+    "JobSummary",
     "Message",
     "OutcomeUnknown",
     "Published",
@@ -50,7 +55,10 @@ __all__ = [
     "Restarted",
     "ResultMissing",
     "Retry",
+    "Schedule",
+    "ScheduleRun",
     "Skipped",
+    "Steered",
     "Subscription",
     "TimedOut",
     "Unavailable",

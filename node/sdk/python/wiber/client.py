@@ -13,9 +13,10 @@ from typing import TYPE_CHECKING, Any, Literal
 
 from . import threads
 from .cluster import Cluster
-from .errors import OutcomeUnknown, Refused, Seconds, seconds
+from .errors import Seconds, seconds
 from .login import Secret
-from .message import Message, Options, Record, escaped, line, new_id, one_topic, required, word
+from .message import Message, Options, Record, escaped, line, one_topic, required, word
+from .store import store
 from .subscription import Subscription
 from .threads import blocking, on_loop
 
@@ -24,7 +25,6 @@ if TYPE_CHECKING:
 
 VARIABLES = ("WIBER_ADDR", "WIBER_TLS_CA", "WIBER_USER", "WIBER_PASSWORD", "WIBER_PASSWORD_FILE")
 _DEFAULT_ADDRESSES = "127.0.0.1:9101,127.0.0.1:9102,127.0.0.1:9103"
-_MAX_BATCH = 1_000
 
 
 @dataclass(frozen=True)
@@ -33,6 +33,8 @@ class Published:
 
     id: str
     offset: int | None
+    #: Set for a job that `Client.batch` has left out. The id is then that of the job that was kept.
+    duplicate: bool = False
 
 
 def _addresses(given: str | Sequence[str]) -> list[str]:
@@ -60,16 +62,6 @@ def _address(text: str) -> str:
     if not found or not 0 < int(found[2] or 9101) < 65_536:
         raise ValueError(f"an address is host:port, such as 127.0.0.1:9101, not {text!r}")
     return f"{found[1]}:{found[2] or 9101}"
-
-
-def batch_of(first: bytes, messages: Sequence[Message], ids: Iterable[str | None]) -> bytes:
-    if len(messages) > _MAX_BATCH:
-        raise Refused(f"too_large: a batch has at most {_MAX_BATCH} messages, not {len(messages)}")
-    return first + b"".join(map(Message.encode, messages, ids))
-
-
-def needs_of(messages: Iterable[Message]) -> set[bytes]:
-    return {message.declaration for message in messages if message.declaration}
 
 
 class Client:
@@ -112,7 +104,10 @@ class Client:
     publish = blocking(apublish)
 
     async def abatch(self, messages: Iterable[Message]) -> list[Published]:
-        """Stores up to 1,000 messages or jobs, of any topics: all or none."""
+        """Stores up to 1,000 messages or jobs, of any topics: all or none.
+
+        A duplicate refuses the batch, except that a job with `unique`, `priority` or `max_deliveries` is only left out.
+        """
         return await self._store(list(messages))
 
     def batch(self, messages: Iterable[Message]) -> list[Published]:
@@ -123,16 +118,8 @@ class Client:
     async def _store(self, messages: list[Message]) -> list[Published]:
         if not messages:
             return []
-        ids = tuple(message.id or new_id() for message in messages)
-        first = line("BATCH", len(ids)) if len(ids) > 1 else b""
-        commands, count = batch_of(first, messages, ids), len(ids) + bool(first)
-        try:
-            answer = await self._cluster.ask(commands, count, changes=True, needs=needs_of(messages))
-        except OutcomeUnknown as error:
-            error.ids = ids
-            raise
-        offsets = (int(f"{text} 0".split()[3]) or None for text in answer.lines[bool(first) :])
-        return list(map(Published, ids, offsets))
+        answers = zip(await store(self._cluster, messages, True), messages, strict=True)
+        return [Published(stored.id, stored.offset, stored.duplicate and bool(of.terms)) for stored, of in answers]
 
     @on_loop
     async def aread(self, topic: str, *, start: int | None = None, limit: int = 100) -> list[Record]:

@@ -16,17 +16,31 @@ import ssl
 import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
-from typing import TypeVar
+from typing import Literal, TypeVar
 
 from . import threads
 from .connection import Answer, Connection, NodeFailed
+from .declarations import Declarations
 from .errors import Denied, OutcomeUnknown, Refused, Unavailable
+from .waits import Waits
 
 T = TypeVar("T")
 log = logging.getLogger("wiber")
 _REFRESH_SECONDS = 5
-_READS = (b"READ ", b"FIND ", b"JOBS ", b"LANES ", b"QUEUES ")
+_READS = (b"READ ", b"FIND ", b"JOBS ", b"LANES ", b"QUEUES ", b"DELAYED ", b"SCHEDULES")
+#: Before log format 5, a producer checks so often that its queue still exists.
+_TRUST_SECONDS = 0.1
 _MAX_REVOKED_NAMES = 1000
+#: Commands, and the number of their final lines.
+Request = tuple[bytes, int]
+
+
+def no_older_form() -> None:
+    return None
+
+
+def needs_upgrade(what: str) -> Refused:
+    return Refused(f"needs_upgrade: {what} needs log format 5; upgrade all nodes, and run `wiber switch-format`")
 
 
 class Cluster:
@@ -34,6 +48,9 @@ class Cluster:
         self.id = ""
         self.timeout = timeout
         self.subscriptions: set[asyncio.Task[None]] = set()
+        self.declarations, self.waits = Declarations(self), Waits(self)
+        #: Whether the cluster was before log format 5 when it was last asked.
+        self.is_older = False
         self._given, self._tls, self._login = given, tls, login
         #: The given addresses, and those of further members that have answered. `_next` is the one in use.
         self._addresses = list(given)
@@ -42,58 +59,104 @@ class Cluster:
         self._connections: set[Connection] = set()
         self._link: asyncio.Task[Connection] | None = None
         self._census: asyncio.Task[None] | None = None
-        self._declared: dict[bytes, asyncio.Task[Answer]] = {}
         #: The names of the lost connections. No change is sent before they are revoked, so there are few.
         self._lost: set[str] = set()
 
+    async def has_records(self, asks_again: bool = False) -> bool:
+        """Returns whether the cluster keeps the records of jobs. Unless it `asks_again`, a no can be some seconds old."""
+        link = await self.retry(self._shared_link)
+        try:
+            return link.has_records or (
+                asks_again and bool(await self.ask(b"FORMAT\n", reads=True, older=no_older_form))
+            )
+        except Refused as error:
+            if error.code != "needs_upgrade":
+                raise
+            return False
+
     async def ask(
         self,
-        commands: bytes,
+        commands: bytes | Callable[[str], bytes],
         count: int = 1,
         *,
         changes: bool = False,
         needs: Collection[bytes] = (),
         cluster: str = "",
         final: Collection[str] = (),
+        stores: Literal["enqueued", "published"] | None = None,
+        reads: bool = False,
+        older: Callable[[], Request | None] | None = None,
     ) -> Answer:
         """Sends commands that are safe to repeat. First declares the queues that they need.
 
         If they make `changes`, an attempt without an answer may still take effect. Only the refusals in `final` rule
-        that out. With `cluster`, no other one gets the commands.
+        that out. `reads` says that they change nothing, although their verb can. With `cluster`, no other one gets the
+        commands; a function makes them for the id of the cluster that gets them.
+
+        With `stores`, they add jobs to the needed queues, so a deleted one is declared again. A published job would not
+        tell of that. `older` returns what a cluster before log format 5 gets instead. Without such a form, the request
+        fails there.
         """
-        is_open, is_read = False, commands.startswith(_READS)
+        is_open, may_declare_again = False, stores is not None
+        is_read = reads or (isinstance(commands, bytes) and commands.startswith(_READS))
 
         async def attempt() -> Answer:
             nonlocal is_open
-            try:
-                for declaration in needs:
-                    await self.declare(declaration)
-            except OutcomeUnknown as error:
-                raise Unavailable(f"cannot declare the queue: {error}") from None
-            link = await self._shared_link()
+            link, is_sent = await self._link_for(needs, stores), False
             if cluster not in ("", link.cluster):
                 raise Unavailable("the cluster was replaced during this request")
-            if any(declaration not in self._declared for declaration in needs):
-                raise NodeFailed("the cluster was replaced")
             try:
+                request = await self._older_form(link, older) if older and not link.has_records else None
                 if self._lost and not is_read:
                     await self.revoke_lost(link)
-                return await link.ask(commands, count)
+                is_sent = True
+                return await link.ask(*request or (commands(link.cluster) if callable(commands) else commands, count))
             except NodeFailed as failure:
-                is_open |= changes and failure.may_be_done
-                if not is_read:
+                is_open |= is_sent and changes and failure.may_be_done
+                if is_sent and not is_read:
                     self.note_failure(link, failure)
                 self.avoid(link.address)
                 link.is_retired = True
                 raise
 
+        while True:
+            try:
+                return await self.retry(attempt)
+            except (Refused, Unavailable) as error:
+                code = error.code if isinstance(error, Refused) else ""
+                if may_declare_again and code == "no_group":
+                    may_declare_again = False
+                    for declaration in needs:
+                        self.declarations.forget_queue(declaration)
+                elif (is_open and code not in final) or code == "id_expired":
+                    raise OutcomeUnknown(f"the request may or may not have taken effect: {error}") from None
+                else:
+                    raise
+
+    async def _link_for(self, needs: Collection[bytes], stores: str | None) -> Connection:
+        """Declares the queues that a request needs, and returns the shared connection."""
+        trust = _TRUST_SECONDS if stores and self.is_older else 0 if stores == "published" else None
         try:
-            return await self.retry(attempt)
-        except (Refused, Unavailable) as error:
-            code = error.code if isinstance(error, Refused) else ""
-            if (is_open and code not in final) or code == "id_expired":
-                raise OutcomeUnknown(f"the request may or may not have taken effect: {error}") from None
-            raise
+            for declaration in needs:
+                await self.declarations.ensure(declaration, trust)
+        except OutcomeUnknown as error:
+            raise Unavailable(f"cannot declare the queue: {error}") from None
+        link = await self._shared_link()
+        if not all(map(self.declarations.has, needs)):
+            raise NodeFailed("the cluster was replaced, or the queue was deleted")
+        return link
+
+    async def _older_form(self, link: Connection, older: Callable[[], Request | None]) -> Request | None:
+        """Returns `None` if there is no such form, but the cluster has switched meanwhile."""
+        if not (request := older()):
+            await self._ask_format(link)
+            if not link.has_records:
+                raise needs_upgrade("this call, or one of its options,")
+        return request
+
+    async def _ask_format(self, link: Connection) -> None:
+        await link.ask_format()
+        self.is_older = not link.has_records
 
     def note_failure(self, connection: Connection, failure: NodeFailed) -> None:
         """Notes the connection as lost if the change that has failed on it may still take effect."""
@@ -128,27 +191,7 @@ class Cluster:
             if rest == 0:
                 await asyncio.sleep(min(0.5, 0.01 * 2 ** min(rounds, 6)) * random.uniform(0.5, 1))
 
-    async def declare(self, declaration: bytes) -> None:
-        """Declares a queue once in each cluster. Otherwise its first job would create a topic that keeps done jobs."""
-
-        async def send() -> Answer:
-            try:
-                answer = await self.ask(declaration, changes=True)
-            except BaseException:
-                self._declared.pop(declaration, None)
-                raise
-            if notice := answer.document.get("notice"):
-                log.warning("%s", notice)
-            return answer
-
-        if declaration not in self._declared:
-            self._declared[declaration] = threads.shared(send())
-        await asyncio.shield(self._declared[declaration])
-
-    def forget(self, declaration: bytes) -> None:
-        self._declared.pop(declaration, None)
-
-    async def open(self) -> Connection:
+    async def open(self, asks_format: bool = False) -> Connection:
         """Makes one attempt to open a connection of its own."""
         if not self.id:
             await self._count_votes()
@@ -161,6 +204,8 @@ class Cluster:
                 if connection.cluster != self.id:
                     raise NodeFailed(f"{address}: it is in the cluster {connection.cluster}, not in {self.id}")
                 await connection.take_name()
+                if asks_format:
+                    await self._ask_format(connection)
             except BaseException:
                 connection.close()
                 raise
@@ -192,7 +237,7 @@ class Cluster:
         return link.result() if link.done() else await asyncio.shield(link)
 
     async def _open_link(self) -> Connection:
-        link = await self.open()
+        link = await self.open(asks_format=True)
         threads.spawn(self._follow_members(link))
         return link
 
@@ -207,6 +252,11 @@ class Cluster:
                         self._addresses.append(address)
                 await asyncio.wait([link.closed], timeout=_REFRESH_SECONDS)
                 await link.ask_members()
+                try:
+                    if not link.has_records:
+                        await self._ask_format(link)
+                except NodeFailed as failure:
+                    log.debug("cannot ask for the log format: %s", failure)
                 if not self._has_majority:
                     await self._count_votes()
         except (NodeFailed, Refused) as error:
@@ -255,6 +305,6 @@ class Cluster:
             return
         if self.id:
             log.warning("the cluster %s was replaced by %s, which may lack earlier messages", self.id, voter.cluster)
-            self._declared.clear()
+            self.declarations.clear()
             self.close("the cluster was replaced")
         self.id, self._next = voter.cluster, voter.address

@@ -74,6 +74,8 @@ class Connection:
         #: The turn of the call that revokes the lost connections for all calls that wait here.
         self.revocation_turn = asyncio.Lock()
         self.members: list[str] = []
+        #: Whether the cluster keeps the records of jobs, as it does from log format 5 on. `ask_format` sets it.
+        self.has_records = False
         #: Takes the lines of a subscription or a membership. Nothing is read while it waits.
         self.on_push: Callable[[str], Awaitable[None]] | None = None
         self.closes_when_silent = True
@@ -85,6 +87,7 @@ class Connection:
         self._is_pushing = False
         self.closed: asyncio.Future[str] = asyncio.get_running_loop().create_future()
         self._waiting: deque[tuple[int, int, Answer, asyncio.Future[Answer | None]]] = deque()
+        self._unwritten: list[bytes] = []
         self._socket = writer.get_extra_info("socket")
         threads.process.sockets.add(self._socket)
         self._tasks = threads.spawn(self._read(reader)), threads.spawn(self._watch())
@@ -135,41 +138,65 @@ class Connection:
         if await self.ask_if_known(f"CONNECTION {name}\n".encode()):
             self.name = name
 
-    async def ask_if_known(self, command: bytes) -> bool:
-        """Returns `False` if the node is too old for the command."""
+    async def ask_format(self) -> None:
+        answer = await self.ask_if_known(b"FORMAT\n")
+        self.has_records = answer is not None and int(answer.words[2]) >= 5
+
+    async def ask_if_known(self, command: bytes) -> Answer | None:
+        """Returns `None` if the node is too old for the command."""
         try:
-            await self.ask(command)
+            return await self.ask(command)
         except Refused as error:
             if error.code != "unknown":
                 raise
-            return False
-        return True
+            return None
 
     async def ask_members(self) -> None:
         _, _, self.cluster, *members = (await self.ask(b"NODES\n")).words
         self.members = [member.partition("=")[2] for member in members]
 
     def send(self, commands: bytes, count: int = 1) -> asyncio.Future[Answer | None]:
-        """Writes commands at once. The result is None if the connection ends before their answer."""
-        answered: asyncio.Future[Answer | None] = asyncio.get_running_loop().create_future()
+        """Sends commands. The result is None if the connection ends before their answer.
+
+        While earlier commands wait for their answers, those of one turn of the loop leave in one write.
+        """
+        loop = self.closed.get_loop()
+        answered: asyncio.Future[Answer | None] = loop.create_future()
+        if self.closed.done():
+            answered.set_result(None)
+            return answered
         self._waiting.append((count, len(commands), Answer(), answered))
-        self._writer.write(commands)
+        self._unwritten.append(commands)
+        if len(self._waiting) == 1:
+            self.write()
+        elif len(self._unwritten) == 1:
+            loop.call_soon(self.write)
         return answered
+
+    def write(self) -> None:
+        if self._unwritten and not self.closed.done():
+            self._writer.write(b"".join(self._unwritten))
+        self._unwritten.clear()
 
     async def ask(self, commands: bytes, count: int = 1) -> Answer:
         """Sends commands that get `count` final lines. Raises the first of them that is no success."""
         if self.closed.done():
             raise NodeFailed(self.closed.result())
-        answer = await self.send(commands, count)
+        return self.checked(await self.send(commands, count))
+
+    def checked(self, answer: Answer | None) -> Answer:
         if answer is None:
             raise NodeFailed(self.closed.result(), may_be_done=True)
         failures = [text for text in answer.lines if not text.startswith(("OK ", "PONG"))]
-        causes = [text for text in failures if not text.startswith("ERR batch_refused")]
         if not failures:
             return answer
+        causes = [text for text in failures if not text.startswith("ERR batch_refused")]
         if not causes:
-            duplicate = next((text for text in answer.lines[1:] if text.startswith("OK ")), "OK duplicate -")
-            raise refusal(f"already_stored {duplicate.split()[2]} is a duplicate, so the batch was not stored")
+            at = next((at for at, text in enumerate(answer.lines) if re.match("OK (duplicate|delayed) ", text)), 0)
+            id = answer.lines[at].split()[2] if at else "-"
+            error = refusal(f"already_stored {id} is a duplicate, so the batch was not stored")
+            error.index = at - 1 if at else None
+            raise error
         if causes[0].startswith(_PASSING):
             raise NodeFailed(f"{self.address}: {causes[0]}")
         if causes[0].startswith("ERR timeout_waiting_commit") or not causes[0].startswith("ERR "):
@@ -214,8 +241,8 @@ class Connection:
         if text.startswith("RECORD "):
             return answer.records.append(Record(json.loads(text[7:])))
         answer.lines.append(text)
-        # After a refused `BATCH` line, the node ends the connection.
-        if len(answer.lines) == count or (len(answer.lines) == 1 and text.startswith("ERR usage: BATCH")):
+        # After a refused line that begins a batch, the node ends the connection.
+        if len(answer.lines) == count or (len(answer.lines) == 1 and re.match("ERR usage: (BATCH|DONE)", text)):
             self._waiting.popleft()
             if not answered.done():
                 answered.set_result(answer)

@@ -5,8 +5,7 @@ from __future__ import annotations
 import time
 
 from .connection import Connection
-from .handle import GROUP
-from .message import line
+from .message import GROUP, line
 
 #: For 5 ms after a confirmation, the node takes further jobs for confirmed.
 _CONFIRMED_SECONDS = 0.004
@@ -26,6 +25,7 @@ class Contact:
         if now - self._confirmed >= _CONFIRMED_SECONDS:
             self._confirmed = now
             self._connection.send(self._command)
+            self._connection.write()
 
     def has_stalled(self) -> bool:
         """Returns whether the worker has just been frozen or blocked, so that a job may have gone to another one."""

@@ -1,7 +1,13 @@
 """What can go wrong, and the exceptions with which a handler steers its job."""
 
+from __future__ import annotations
+
+from collections.abc import Sequence
 from datetime import timedelta
-from typing import Literal
+from typing import TYPE_CHECKING, Literal
+
+if TYPE_CHECKING:
+    from .handle import JobHandle
 
 Seconds = float | timedelta
 
@@ -15,6 +21,9 @@ def seconds(time: Seconds) -> float:
 
 class WiberError(Exception):
     """The base of all errors."""
+
+    #: After `enqueue_many`, the first jobs, which were stored before the error.
+    enqueued: Sequence[JobHandle] = ()
 
 
 class Unavailable(WiberError):
@@ -58,9 +67,15 @@ class Skipped(WiberError):
 class JobFailed(WiberError):
     """The job is a dead letter. The text is its last error."""
 
+    #: The kind of that error, such as `KeyError`, if the worker has named it.
+    kind: str | None = None
+
 
 class JobCancelled(WiberError):
-    """The job was cancelled or purged."""
+    """The job was cancelled, replaced or purged."""
+
+    #: The id of the job that has replaced it.
+    successor: str | None = None
 
 
 class JobLost(WiberError):

@@ -1,129 +1,137 @@
-"""A job as its producer sees it: its state, its result and its cancellation."""
+"""A job as its producer sees it: its record, its result, its retry and its cancellation."""
 
 from __future__ import annotations
 
-import asyncio
 import time
-from typing import Any, Literal
-from weakref import WeakKeyDictionary
+from typing import Any
 
+from . import compat
 from .client import Client
-from .cluster import Cluster
-from .errors import JobCancelled, JobFailed, JobLost, Refused, ResultMissing, Seconds, TimedOut, Unavailable, seconds
-from .message import Record, escaped, line, new_id
+from .cluster import no_older_form
+from .errors import JobCancelled, JobFailed, JobLost, Refused, ResultMissing, Seconds, seconds
+from .message import decoded
+from .records import JobFields, JobRecord, JobRef, State, record_of
 from .threads import blocking, on_loop
 
-State = Literal["delayed", "waiting", "running", "retrying", "dead", "done", "cancelled", "lost"]
-GROUP = "workers"
-#: The headers of the convention for results.
-RESULT_TTL, RESULT_GROUP, RESULT_OFFSET, RESULT_ERROR = "result-ttl-ms", "job-group", "job-offset", "result-error"
-_OPEN = ("delayed", "waiting", "running", "retrying")
-#: The waits of one client ask in turn, so that thousands of them do not delay its other requests.
-_turns: WeakKeyDictionary[Cluster, asyncio.Semaphore] = WeakKeyDictionary()
+__all__ = ["JobHandle", "State"]
 
 
 class JobHandle:
     """Names a job. Another program gets the same with `Queue.job(id)`."""
 
-    def __init__(self, client: Client, queue: str, id: str, offset: int | None = None, cluster: str = "") -> None:
+    def __init__(
+        self,
+        client: Client,
+        queue: str,
+        id: str,
+        offset: int | None = None,
+        cluster: str = "",
+        serial: int | None = None,
+        duplicate: bool = False,
+    ) -> None:
         self.queue, self.id = queue, id
-        self._client, self._offset, self._cluster_id = client, offset, cluster
+        #: Whether the enqueue has stored nothing, because this job already had the id or the unique name.
+        self.duplicate = duplicate
+        self._client, self._job = client, JobRef(queue, id, cluster, serial, offset)
+
+    @on_loop
+    async def aget(self) -> JobRecord | None:
+        """Returns the job's record, or `None` for a job that the cluster does not know, or no longer."""
+        job = await self._ask("")
+        return record_of(job) if job else None
+
+    get = blocking(aget)
 
     @on_loop
     async def astate(self) -> State | None:
         """Returns `None` for a job that the cluster does not know, or no longer."""
-        state: State | None = (await self._look()).get("state")
-        return state
+        cluster = self._client._cluster
+        job = await (self._ask("") if await cluster.has_records() else compat.look(cluster, self._job))
+        return job.get("state")
 
     state = blocking(astate)
 
     @on_loop
-    async def aresult(self, timeout: Seconds | None = None) -> Any:
-        """Waits for the job's end, and returns the value of its handler.
+    async def aresult(self, timeout: Seconds | None = None, *, ahead: bool = False) -> Any:
+        """Waits for the job's end, and returns the value of its handler. With `ahead`, it need not be stored yet.
 
         Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
         """
-        known = ["no node has answered yet"]
-        try:
-            return await asyncio.wait_for(self._wait(known), None if timeout is None else seconds(timeout))
-        except asyncio.TimeoutError:
-            raise TimedOut(f"the job {self.id} of {self.queue} has no result yet: {known[0]}") from None
+        cluster, until = self._client._cluster, None if timeout is None else time.monotonic() + seconds(timeout)
+
+        def left() -> float | None:
+            return until and max(until - time.monotonic(), 0)
+
+        while True:
+            try:
+                if not cluster.is_older:
+                    return self._outcome(await cluster.waits.ended(self._job, ahead, left()))
+            except Refused as error:
+                if error.code not in ("unknown", "needs_upgrade"):
+                    raise
+            if (job := await compat.poll(cluster, self._job, ahead, left())) is not None:
+                return self._outcome(job)
 
     result = blocking(aresult)
 
     @on_loop
+    async def aretry(self) -> bool:
+        """Runs a delayed or retrying job now, and a dead one again. Returns whether it has done so."""
+        if not await self._client._cluster.has_records(asks_again=True):
+            return await compat.retry(self._client._cluster, self._job)
+        return bool((await self._ask(" --retry")).get("count"))
+
+    retry = blocking(aretry)
+
+    @on_loop
     async def acancel(self) -> bool:
         """Ends the job, also if it is delayed or runs. Returns whether it is cancelled now."""
-        cluster = self._client._cluster
-        job = await self._look()
-        if job.get("state") == "delayed":
-            try:
-                command = line("CANCEL", self.queue, self.id, id=new_id())
-                return bool(await cluster.ask(command, changes=True, final=["not_delayed"]))
-            except Refused as error:
-                if error.code != "not_delayed":
-                    raise
-            job = await self._look()
-        if job.get("state") in (*_OPEN, "dead") and self._offset:
-            command = line("CANCEL", self.queue, GROUP, offsets=self._offset)
-            if (await cluster.ask(command, changes=True, cluster=self._cluster_id)).document:
-                return True
-            job = await self._look()
-        return job.get("state") == "cancelled"
+        if not await self._client._cluster.has_records(asks_again=True):
+            return await compat.cancel(self._client._cluster, self._job)
+        steered = await self._ask(" --cancel")
+        return bool(steered.get("count")) or steered.get("state") == "cancelled"
 
     cancel = blocking(acancel)
 
-    async def _wait(self, known: list[str]) -> Any:
-        began, turns = time.monotonic(), _turns.setdefault(self._client._cluster, asyncio.Semaphore(4))
-        while True:
-            try:
-                async with turns:
-                    job = await self._look()
-                    # A job that is deleted while it runs can still be finished.
-                    if job.get("state") not in _OPEN and not (job.get("state") == "lost" and job["worker"]):
-                        return self._outcome(job, await self._stored_result())
-                known[0] = f"it is {job['state']}" + (f" after {job['error']}" if job.get("error") else "")
-            except Unavailable as error:
-                known[0] = str(error)
-            await asyncio.sleep(min(0.5, 0.002 + (time.monotonic() - began) / 8))
+    async def _ask(self, steering: str) -> JobFields:
+        try:
+            answer = await self._client._cluster.ask(
+                lambda cluster: f"JOB {self._job.words(cluster)}{steering}\n".encode(),
+                changes=bool(steering),
+                reads=not steering,
+                older=no_older_form,
+            )
+        except Refused as error:
+            if error.code != "no_group":
+                raise
+            return {}
+        job: JobFields = answer.document or {}
+        self._keep_to(job)
+        return job
 
-    def _outcome(self, job: dict[str, Any], result: Record | None) -> Any:
-        name, state = f"the job {self.id} of {self.queue}", job.get("state")
+    def _keep_to(self, job: JobFields) -> None:
+        """Makes the handle name this job, also when its id is used again."""
+        if "serial" in job:
+            self._job = JobRef(self.queue, self.id, self._client._cluster.id, job["serial"], job.get("offset"))
+
+    def _outcome(self, job: JobFields) -> Any:
+        self._keep_to(job)
+        name, state, successor = f"the job {self.id} of {self.queue}", job.get("state"), job.get("successor")
+        if state == "done" and not job.get("result_missing"):
+            return decoded(job.get("result_type"), job.get("result"), job.get("result_base64"))
+        if state == "done":
+            raise ResultMissing(f"{name} is done, but has no result: {job['result_missing']}")
         if state == "dead":
-            raise JobFailed(f"{name} is dead: {job['error'] or 'its workers have crashed or timed out'}")
+            failed = JobFailed(f"{name} is dead: {job['error'] or 'its workers have crashed or timed out'}")
+            failed.kind = job.get("error_kind")
+            raise failed
         if state == "cancelled":
-            raise JobCancelled(f"{name} was cancelled")
-        if result and RESULT_ERROR in result.headers:
-            raise ResultMissing(f"{name} is done, but its result could not be stored: {result.headers[RESULT_ERROR]}")
-        if result:
-            return result.data
+            cancelled = JobCancelled(f"{name} was cancelled" + (f", and replaced by {successor}" if successor else ""))
+            cancelled.successor = successor
+            raise cancelled
         if state == "lost":
             raise JobLost(f"{name} was deleted before its end, by a limit or its time to live")
-        raise ResultMissing(f"{name} is {state or 'unknown or has ended'}, and its result has expired or was not kept")
-
-    async def _stored_result(self) -> Record | None:
-        command = line("READ", f"results.{self.queue}", key=escaped(self.id, "an id"), last=16)
-        for result in reversed((await self._client._cluster.ask(command)).records):
-            offset = result.headers.get(RESULT_OFFSET)
-            is_of_job = offset is None or self._offset is None or offset == str(self._offset)
-            is_deletion = result.ends_key and RESULT_ERROR not in result.headers
-            if is_of_job and result.headers.get(RESULT_GROUP, GROUP) == GROUP and not is_deletion:
-                return result
-        return None
-
-    async def _look(self) -> dict[str, Any]:
-        """Returns the job as the queue lists it, or nothing."""
-        cluster, before = self._client._cluster, None
-        while True:
-            while self._offset is None or self._cluster_id != cluster.id:
-                found = (await cluster.ask(line("FIND", self.queue, self.id, before=before))).document
-                self._offset, self._cluster_id = found["offset"] if found["is"] == "stored" else None, cluster.id
-                if found["is"] not in ("stored", "earlier"):
-                    return {} if found["is"] == "unknown" else {"state": found["is"]}
-                before = found["offset"] if found["is"] == "earlier" else None
-            jobs = (await cluster.ask(line("JOBS", self.queue, GROUP, offset=self._offset))).document["jobs"]
-            if self._cluster_id == cluster.id:
-                return next((job for job in jobs if job["id"] in (None, self.id)), {})
+        raise ResultMissing(f"{name} is unknown or has ended, and its result has expired or was not kept")
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.queue} {self.id}>"

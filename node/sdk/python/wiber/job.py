@@ -7,7 +7,7 @@ from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
 from .errors import Seconds, WiberError, seconds
-from .message import Message, Options, Record
+from .message import JOB_NAME, JobOptions, Message, Options, Record
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -22,6 +22,8 @@ class Job(Record):
         super().__init__(fields)
         #: The number of this attempt, from 1.
         self.attempt: int = fields["delivery"]
+        #: The name that the job was enqueued with.
+        self.name: str | None = self.headers.get(JOB_NAME)
         #: Why the handler should stop: `JobCancelled`, `JobLost` or `TimedOut`. An `async` handler is also cancelled.
         self.stopped: WiberError | None = None
         self._stopping = threading.Event()
@@ -38,8 +40,11 @@ class Job(Record):
         self._stopping.wait(seconds(time))
         self.check()
 
-    def enqueue(self, queue: Queue, data: Any = None, **options: Unpack[Options]) -> None:
-        """Adds a further job when the handler returns, in one commit with the end of this one."""
+    def enqueue(self, queue: Queue, data: Any = None, **options: Unpack[JobOptions]) -> None:
+        """Adds a further job when the handler returns, in one commit with the end of this one.
+
+        It can have the same unique name.
+        """
         self._messages.append(queue.message(data, **options))
 
     def publish(self, topic: str, data: Any = None, **options: Unpack[Options]) -> None:

@@ -8,19 +8,23 @@ import json
 import math
 import os
 import re
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping, Sequence
 from datetime import datetime, timezone
 from functools import cached_property
-from typing import TYPE_CHECKING, Any, TypedDict
+from typing import TYPE_CHECKING, Any, Literal, TypedDict
 from urllib.parse import quote
 
 from . import tracing
-from .errors import Seconds, seconds
+from .errors import Refused, Seconds, seconds
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-TYPE = "content-type"
+GROUP = "workers"
+TYPE, RESULT_TTL, JOB_NAME = "content-type", "result-ttl-ms", "job-name"
+MAX_BATCH = 1_000
+#: A content type and a body.
+Encoded = tuple[str, bytes]
 _NO_NAMES = (type(None), bytes, dict, list, tuple, set)
 _producers: dict[int, tuple[str, itertools.count[int]]] = {}
 
@@ -38,6 +42,19 @@ def word(value: object, what: str) -> str:
     if isinstance(value, _NO_NAMES) or not re.fullmatch(r"[^\s\x00-\x1f\x7f-\x9f]{1,256}", str(value)):
         raise ValueError(f"{what} has 1 to 256 characters, without white space or control characters: {value!r}")
     return str(value)
+
+
+def label(text: object, what: str) -> str | None:
+    """Checks the name of a job or a worker, or a version."""
+    if text is None:
+        return None
+    if (
+        isinstance(text, _NO_NAMES)
+        or not re.fullmatch(r"[^\x00-\x1f\x7f-\x9f]+", str(text))
+        or len(str(text).encode()) > 256
+    ):
+        raise ValueError(f"{what} has 1 to 256 bytes, without control characters: {text!r}")
+    return str(text)
 
 
 def is_pattern(topic: str) -> bool:
@@ -76,6 +93,16 @@ def line(*words: object, **options: object) -> bytes:
     return " ".join(map(str, words)).encode() + b"\n"
 
 
+def settings(**values: object) -> dict[str, str]:
+    given = {name: value for name, value in values.items() if value is not None}
+    return {name: word(str(value).replace(" ", ""), name) for name, value in given.items()}
+
+
+def refuse_others(options: Mapping[str, object], known: frozenset[str], what: str) -> None:
+    if unknown := options.keys() - known:
+        raise TypeError(f"{what} has no option {unknown.pop()!r}, only {sorted(known)}")
+
+
 class Options(TypedDict, total=False):
     """The options of a message."""
 
@@ -96,38 +123,133 @@ class Options(TypedDict, total=False):
     ends_key: bool
 
 
+class JobOptions(Options, total=False):
+    """The options of a job."""
+
+    #: Says what kind of job this is. Handlers see it, and searches select by it.
+    name: str | None
+    #: Until this job has ended, another one with the same unique name is a duplicate.
+    unique: str | int | None
+    #: By default a duplicate is not stored. With "replace", it cancels the other job, or follows it if that has started.
+    on_duplicate: Literal["keep", "replace"] | None
+    #: A replacement is due at most this long after the first job of its series.
+    max_delay: Seconds | None
+    #: From -2 to 2, by default 0. Within a lane, higher priorities start first.
+    priority: int | None
+    #: Replaces the queue's limit of attempts.
+    max_deliveries: int | None
+
+
+def encoded(data: Any) -> Encoded:
+    if isinstance(data, bytes | bytearray | memoryview):
+        return "application/octet-stream", bytes(data)
+    if isinstance(data, str):
+        return "text/plain", data.encode()
+    return "application/json", json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+
+
+def decoded(content_type: str | None, text: str | None, binary: str | None) -> Any:
+    """Returns the value that a body stands for, and `None` without a body."""
+    kind, body = (content_type or "").split(";")[0], text if binary is None else base64.b64decode(binary)
+    if body is not None and kind.endswith("json"):
+        return json.loads(body.encode() if isinstance(body, str) else body)
+    if not isinstance(body, str):
+        return body
+    if not (kind == "" or kind.startswith("text/")):
+        return body.encode()
+    try:
+        return json.loads(body) if kind == "" and body.lstrip().startswith(("{", "[")) else body
+    except ValueError:
+        return body
+
+
+def type_of(headers: Mapping[str, str]) -> str | None:
+    return next((value for name, value in headers.items() if name.lower() == TYPE), None)
+
+
+def joined(first: bytes, parts: Sequence[bytes]) -> bytes:
+    """Returns `first`, followed by the commands of a batch's messages."""
+    if len(parts) > MAX_BATCH:
+        raise Refused(f"too_large: a batch has at most {MAX_BATCH} messages, not {len(parts)}")
+    return first + b"".join(parts)
+
+
+def needs_of(messages: Iterable[Message]) -> set[bytes]:
+    return {message.declaration for message in messages if message.declaration}
+
+
+def _terms_of(options: JobOptions) -> bytes:
+    """Returns the options of `ENQUEUE` that need log format 5."""
+    unique, on_duplicate = escaped(options.get("unique"), "a unique name"), options.get("on_duplicate")
+    max_delay, priority, limit = ms(options.get("max_delay")), options.get("priority"), options.get("max_deliveries")
+    if on_duplicate not in (None, "keep", "replace"):
+        raise ValueError(f"on_duplicate is keep or replace, not {on_duplicate!r}")
+    if on_duplicate == "replace" and not unique:
+        raise ValueError("on_duplicate needs a unique name")
+    if max_delay is not None and on_duplicate != "replace":
+        raise ValueError('max_delay needs on_duplicate="replace"')
+    if priority not in (None, -2, -1, 0, 1, 2):
+        raise ValueError(f"a priority is a whole number from -2 to 2, not {priority!r}")
+    if limit is not None and not (isinstance(limit, int) and limit >= 1):
+        raise ValueError(f"max_deliveries is a whole number from 1 up, not {limit!r}")
+    return line(
+        "",
+        unique=unique,
+        on_duplicate=on_duplicate == "replace" and "replace",
+        max_delay=max_delay,
+        priority=int(priority) if priority else None,
+        max_deliveries=limit and int(limit),
+    )[:-1]
+
+
 class Message:
     """A message for a batch. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
 
     def __init__(self, topic: str, data: Any = None, **options: Unpack[Options]) -> None:
-        if unknown := options.keys() - Options.__optional_keys__:
-            raise TypeError(f"a message has no option {unknown.pop()!r}, only {sorted(Options.__optional_keys__)}")
-        if isinstance(data, bytes | bytearray | memoryview):
-            kind, self.body = "application/octet-stream", bytes(data)
-        elif isinstance(data, str):
-            kind, self.body = "text/plain", data.encode()
-        else:
-            text = json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":"))
-            kind, self.body = "application/json", text.encode()
+        refuse_others(options, Options.__optional_keys__, "a message")
+        kind, self.body = encoded(data)
         self.topic = word(topic, "a topic")
         self.id = None if options.get("id") is None else word(options["id"], "an id")
         self.headers = {TYPE: kind, **tracing.headers(), **(options.get("headers") or {})}
         #: The command that declares the message's queue, if it is a job.
         self.declaration: bytes | None = None
-        self._options = {
-            "key": escaped(options.get("key"), "a key"),
-            "end_key": bool(options.get("ends_key")),
-            "delay": ms(options.get("delay")) or None,
-            "at": unix(options.get("at")),
-            "ttl": ms(options.get("ttl")),
-            "expect": None if options.get("expect") is None else word(options["expect"], "an offset"),
-            "expect_key": None if options.get("expect_key") is None else word(options["expect_key"], "an offset"),
-        }
-        self._header_options = header_options(self.headers)
+        #: The options of a job that need log format 5.
+        self.terms = b""
+        self._options = line(
+            *header_options(self.headers),
+            key=escaped(options.get("key"), "a key"),
+            end_key=bool(options.get("ends_key")),
+            delay=ms(options.get("delay")) or None,
+            at=unix(options.get("at")),
+            ttl=ms(options.get("ttl")),
+            expect=None if options.get("expect") is None else word(options["expect"], "an offset"),
+            expect_key=None if options.get("expect_key") is None else word(options["expect_key"], "an offset"),
+        )[:-1]
 
-    def encode(self, id: str | None) -> bytes:
-        command = line("PUBLISH", self.topic, len(self.body), *self._header_options, id=id, **self._options)
-        return command + self.body + b"\n"
+    @property
+    def size(self) -> int:
+        """About the bytes that it takes in a batch, without its id."""
+        return len(self.body) + len(self._options) + len(self.terms)
+
+    def encode(self, id: str | None, is_published: bool = False) -> bytes:
+        """Returns its command. That of a job is `ENQUEUE`, unless it `is_published`."""
+        words = f"{self.topic} {len(self.body)}{f' --id {id}' if id else ''} ".encode() + self._options
+        if is_published or not self.declaration:
+            return b"PUBLISH %b\n%b\n" % (words, self.body)
+        keeping = b"" if RESULT_TTL in self.headers else b" --keep-result 0"
+        return b"ENQUEUE %b%b%b\n%b\n" % (words, self.terms, keeping, self.body)
+
+
+def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data: Any, options: JobOptions) -> Message:
+    """Its headers are the same on each log format, so that a repeat after the switch is a duplicate."""
+    refuse_others(options, JobOptions.__optional_keys__, "a job")
+    rest: dict[str, Any] = {name: value for name, value in options.items() if name in Options.__optional_keys__}
+    rest["headers"] = {**({RESULT_TTL: str(keep_result_ms)} if keep_result_ms else {}), **(rest.get("headers") or {})}
+    if name := label(options.get("name"), "the name of a job"):
+        rest["headers"][JOB_NAME] = name
+    message = Message(queue, data, **rest)
+    message.declaration, message.terms = declaration, _terms_of(options) if options else b""
+    return message
 
 
 def header_options(headers: Mapping[str, str]) -> list[str]:
@@ -163,15 +285,7 @@ class Record:
     @cached_property
     def data(self) -> Any:
         """The value that was sent. A message without a `content-type` is text, unless it is a JSON object or array."""
-        kind = next((value for name, value in self.headers.items() if name.lower() == TYPE), "").split(";")[0]
-        if kind.endswith("json"):
-            return json.loads(self.body)
-        if "data" in self._fields or not (kind == "" or kind.startswith("text/")):
-            return self.body
-        try:
-            return json.loads(self.text) if kind == "" and self.text.lstrip().startswith(("{", "[")) else self.text
-        except ValueError:
-            return self.text
+        return decoded(type_of(self.headers), self.text, self._fields.get("data"))
 
     def __repr__(self) -> str:
         return f"<{type(self).__name__} {self.topic} {self.offset} id={self.id!r} key={self.key!r}>"

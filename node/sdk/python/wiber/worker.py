@@ -8,6 +8,7 @@ import inspect
 import json
 import os
 import signal
+import socket
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from queue import SimpleQueue
@@ -18,10 +19,10 @@ from .cluster import log
 from .connection import PATIENT_TICKS, Connection, NodeFailed
 from .contact import Contact
 from .errors import Defer, Refused, Seconds, WiberError, seconds
-from .handle import GROUP
 from .job import Job
 from .lease import Ended, Lease
-from .message import line, ms
+from .message import GROUP, escaped, label, line, ms
+from .schedules import Schedules
 from .threads import blocking, on_loop
 
 if TYPE_CHECKING:
@@ -33,6 +34,8 @@ Handler = Callable[[Job], Any]
 #: The workers that `Queue.worker` has made.
 DECORATED: list[Worker] = []
 _PING_SECONDS = 0.5
+#: A job gets its timers at most this long after its arrival.
+_WATCH_SECONDS = 0.05
 
 
 def _running_loop() -> asyncio.AbstractEventLoop | None:
@@ -47,6 +50,9 @@ class Worker:
 
     A job that runs for `max_run` is stopped and has failed. With `cron` and `zone`, the worker also sets a schedule with
     the name of the queue. Use it in `with` or `async with`, or pass it to `run`.
+
+    The record of a job has the `name` of each attempt's worker, by default `<host>:<pid>`, and the `version` of your
+    program.
     """
 
     def __init__(
@@ -58,6 +64,8 @@ class Worker:
         max_run: Seconds = 3600,
         cron: str | None = None,
         zone: str | None = None,
+        name: str | None = None,
+        version: str | None = None,
     ) -> None:
         if not callable(handler) or inspect.isgeneratorfunction(handler) or inspect.isasyncgenfunction(handler):
             raise TypeError(f"a handler is a function that returns, not {handler!r}")
@@ -66,6 +74,7 @@ class Worker:
         functools.update_wrapper(self, handler, updated=())
         self.queue, self.handler, self.concurrency, self.max_run = queue, handler, concurrency, seconds(max_run)
         self.cron, self.zone = cron, zone
+        self.name, self.version = label(name, "the name of a worker"), label(version, "a version")
         self._shifts: dict[object, _Shift] = {}
 
     def __call__(self, job: Job) -> Any:
@@ -116,6 +125,15 @@ class _Shift:
         self.leases: dict[tuple[int, str], Lease] = {}
         self.tasks: set[asyncio.Task[None]] = set()
         self.has_joined = False
+        #: The cluster in which the worker has last set its schedule.
+        self.scheduled_in = ""
+        self.watch: asyncio.TimerHandle | None = None
+        self.introduction = line(
+            "WORKER",
+            escaped(worker.name or f"{socket.gethostname()[:64]}:{os.getpid()}", "a name"),
+            version=escaped(worker.version, "a version"),
+            schedule=escaped(self.name, "a name") if worker.cron else None,
+        )
         self.ended = threads.submit(self._run())
 
     async def _run(self) -> None:
@@ -137,14 +155,14 @@ class _Shift:
         cluster, problem = self.client._cluster, ""
         while True:
             try:
-                await cluster.declare(self.worker.queue._declaration)
-                if self.worker.cron and not self.has_joined:
-                    await self.worker.queue.aschedule(self.name, cron=self.worker.cron, zone=self.worker.zone)
-                await cluster.retry(self._be_member)
+                await cluster.declarations.ensure(self.worker.queue._declaration)
+                if self.worker.cron:
+                    await self._schedule()
+                await cluster.retry(functools.partial(self._be_member, cluster.id))
                 problem = ""
             except WiberError as error:
                 if isinstance(error, Refused) and error.code == "no_group":
-                    cluster.forget(self.worker.queue._declaration)
+                    cluster.declarations.forget_queue(self.worker.queue._declaration)
                 elif isinstance(error, Refused) and not self.has_joined:
                     log.error("the worker of %s cannot start: %s", self.name, error)
                     raise
@@ -152,10 +170,26 @@ class _Shift:
                     log.warning("the worker of %s waits: %s", self.name, problem := str(error))
                 await asyncio.sleep(_PING_SECONDS)
 
-    async def _be_member(self) -> None:
-        """Joins at one node, and returns when that is lost."""
+    async def _schedule(self) -> None:
+        """Sets the schedule once in each cluster, and later only if it is missing: a newer worker may have changed it."""
+        cluster, worker = self.client._cluster, self.worker
+        schedules = Schedules(cluster, self.name, worker.queue._declaration)
+        try:
+            exists = self.has_joined and any(schedule["name"] == self.name for schedule in await schedules.list())
+            if not exists or self.scheduled_in != cluster.id:
+                await schedules.set(self.name, cron=worker.cron, zone=worker.zone, declared=True)
+            self.scheduled_in = cluster.id
+        except Refused as error:
+            if not self.has_joined:
+                raise
+            log.warning("the worker of %s cannot set its schedule again: %s", self.name, error)
+
+    async def _be_member(self, prepared: str) -> None:
+        """Joins at one node of the cluster that is `prepared`, and returns when that is lost."""
         cluster, worker, last_receipt = self.client._cluster, self.worker, None
         connection, is_member = await cluster.open(), True
+        if connection.cluster != prepared:
+            return connection.close()
         contact = Contact(connection, self.name)
 
         async def take(text: str) -> None:
@@ -166,6 +200,8 @@ class _Shift:
                 contact.confirm()
                 self._take(Job(fields), connection, contact.has_stalled())
             elif text.startswith("ENDED "):
+                if text.split()[2] == "no_group":
+                    cluster.declarations.forget_queue(worker.queue._declaration)
                 connection.close(text)
             elif text.startswith("SKIPPED "):
                 log.warning("the jobs %s to %s of %s were deleted before they ran", *text.split()[3:5], self.name)
@@ -174,6 +210,7 @@ class _Shift:
         hold = line("HOLD", self.name, GROUP, **{"for": ms(worker.max_run)})
         try:
             await cluster.revoke_lost(connection)
+            await connection.ask_if_known(self.introduction)
             # The end of this connection counts as a crash, so only `_leave` closes it.
             connection.on_push, connection.closes_when_silent = take, False
             try:
@@ -222,6 +259,14 @@ class _Shift:
             self._keep(lease.task)
         connection.leases.add(lease.task)
         lease.task.add_done_callback(connection.leases.discard)
+        if not self.watch:
+            delay = min(_WATCH_SECONDS, job._fields["ack_timeout_ms"] / 3000, self.worker.max_run)
+            self.watch = asyncio.get_running_loop().call_later(delay, self._watch_leases)
+
+    def _watch_leases(self) -> None:
+        self.watch = None
+        for lease in self.leases.values():
+            lease.watch()
 
     def _call(self, job: Job) -> Future[Ended]:
         """Starts the handler outside of the library's loop."""

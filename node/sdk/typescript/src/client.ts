@@ -2,9 +2,10 @@
 
 import { readFileSync } from "node:fs";
 import { Cluster } from "./cluster.js";
-import { milliseconds, OutcomeUnknown } from "./errors.js";
-import { line, newId, oneTopic, refuseOthers, required, word } from "./line.js";
+import { milliseconds } from "./errors.js";
+import { line, oneTopic, refuseOthers, required, word } from "./line.js";
 import { Message, type MessageOptions, StoredRecord } from "./message.js";
+import { store } from "./store.js";
 import { type SubscribeOptions, Subscription } from "./subscription.js";
 
 /** @internal */
@@ -28,6 +29,8 @@ export interface ClientOptions {
 export interface Published {
   id: string;
   offset: number | undefined;
+  /** Present for a job that `Client.batch` has left out. The id is then that of the job that was kept. */
+  duplicate?: true;
 }
 
 function addressOf(text: string): string {
@@ -72,16 +75,15 @@ export class Client {
     return published as Published;
   }
 
-  /** Stores up to 1,000 messages or jobs, of any topics: all or none. */
+  /**
+   * Stores up to 1,000 messages or jobs, of any topics: all or none. A duplicate refuses the batch, except that a job with
+   * `unique`, `priority` or `maxDeliveries` is only left out.
+   */
   async batch(messages: Message[]): Promise<Published[]> {
     if (messages.length === 0) return [];
-    const ids = messages.map((message) => message.id ?? newId());
-    const first = ids.length > 1 ? line(["BATCH", ids.length]) : "";
-    const asking = { count: ids.length + (first ? 1 : 0), changes: true, needs: messages.map((of) => of.declaration) };
-    const { lines } = await this.cluster.ask(Message.batch(first, messages, ids), asking).catch((error) => {
-      throw error instanceof OutcomeUnknown ? Object.assign(error, { ids }) : error;
-    });
-    return ids.map((id, at) => ({ id, offset: Number(lines.at(at - ids.length)?.split(" ")[3]) || undefined }));
+    return (await store(this.cluster, messages, true)).map(({ id, offset, duplicate }, at) =>
+      duplicate && messages[at]?.terms ? { id, offset, duplicate } : { id, offset },
+    );
   }
 
   /** Returns up to `limit` records from the offset `start` on, or else the newest. Large ones end a page early. */

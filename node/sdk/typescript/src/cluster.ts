@@ -9,13 +9,32 @@
  */
 
 import { type Access, type Answer, Connection, NodeFailed } from "./connection.js";
+import { Declarations } from "./declarations.js";
 import { codeOf, Denied, OutcomeUnknown, Refused, Unavailable } from "./errors.js";
 import { log } from "./log.js";
+import type { Commands } from "./message.js";
 import { sleep } from "./time.js";
 
 const REFRESH_MS = 5_000;
-const READS = /^(READ|FIND|JOBS|LANES|QUEUES) /;
+/** Before log format 5, a producer checks so often that its queue still exists. */
+const TRUST_MS = 100;
+const READS = /^(READ|FIND|JOBS|LANES|QUEUES|DELAYED|SCHEDULES)\s/;
 const MAX_REVOKED_NAMES = 1_000;
+
+export type Request = [commands: Commands, count: number];
+
+export const NO_OLDER_FORM = () => undefined;
+
+export function needsUpgrade(what: string): Refused {
+  return new Refused(`needs_upgrade: ${what} needs log format 5; upgrade all nodes, and run \`wiber switch-format\``);
+}
+
+/** The failed attempts of one request. */
+interface Attempts {
+  beganMs: number;
+  count: number;
+  reasons?: Set<string>;
+}
 
 export interface Asking {
   /** The number of final lines. */
@@ -25,6 +44,12 @@ export interface Asking {
   final?: string[];
   /** The declarations of the queues that the commands need. */
   needs?: (string | undefined)[];
+  /** The commands add jobs to these queues, so a deleted one is declared again. A published job would not tell of that. */
+  stores?: "enqueued" | "published";
+  /** The commands change nothing, although their verb can. */
+  reads?: boolean;
+  /** Returns what a cluster before log format 5 gets instead. Without such a form, the request fails there. */
+  older?: () => Request | undefined;
   /** No other cluster gets the commands. */
   cluster?: string;
 }
@@ -32,6 +57,7 @@ export interface Asking {
 export class Cluster {
   id = "";
   readonly subscriptions = new Set<{ close(): void }>();
+  readonly declarations = new Declarations(this);
   /** The given addresses, and those of further members that have answered. `#next` is the one in use. */
   #addresses: string[];
   #next: string;
@@ -40,7 +66,6 @@ export class Cluster {
   #link: Connection | undefined;
   #opening: Promise<Connection> | undefined;
   #census: Promise<void> | undefined;
-  readonly #declared = new Map<string, Promise<void>>();
   /** It has the password, which `inspect` and `JSON.stringify` would show in any other kind of field. */
   readonly #access: Access;
   /** The names of the lost connections. No change is sent before they are revoked, so there are few. */
@@ -56,38 +81,81 @@ export class Cluster {
     this.#next = given[Math.floor(Math.random() * given.length)] ?? "";
   }
 
-  /** Sends commands that are safe to repeat. */
-  async ask(commands: string | Buffer, { count, changes, final, needs, cluster }: Asking = {}): Promise<Answer> {
-    const declarations = [...new Set(needs)].filter((declaration) => declaration !== undefined);
-    const isRead = typeof commands === "string" && READS.test(commands);
+  /** Whether the cluster was before log format 5 when it was last asked. */
+  get isOlder(): boolean {
+    return this.#link?.hasRecords === false;
+  }
+
+  /** Returns whether the cluster keeps the records of jobs. Unless it `asksAgain`, a no can be some seconds old. */
+  async hasRecords(asksAgain = false): Promise<boolean> {
+    if (this.#link && !this.#link.isRetired && (this.#link.hasRecords || !asksAgain)) return this.#link.hasRecords;
+    try {
+      return Boolean(await this.ask("FORMAT\n", { reads: true, older: NO_OLDER_FORM }));
+    } catch (error) {
+      if (codeOf(error) !== "needs_upgrade") throw error;
+      return false;
+    }
+  }
+
+  /** Sends commands that are safe to repeat. A function makes them for the id of the cluster that gets them. */
+  async ask(commands: Commands | ((cluster: string) => string), asking: Asking = {}): Promise<Answer> {
+    const attempts = { beganMs: performance.now(), count: 0 };
+    const isRead = () => asking.reads || (typeof commands === "string" && READS.test(commands));
     let isOpen = false;
-    const attempt = async () => {
-      for (const declaration of declarations) {
-        await this.declare(declaration).catch((error) => {
-          throw error instanceof OutcomeUnknown ? new Unavailable(`cannot declare the queue: ${error.message}`) : error;
-        });
-      }
-      const link = await this.#sharedLink();
-      if (cluster && cluster !== link.cluster) throw new Unavailable("the cluster was replaced during this request");
-      if (declarations.some((declaration) => !this.#declared.has(declaration)))
-        throw new NodeFailed("the cluster was replaced");
-      try {
-        if (this.#lost.size > 0 && !isRead) await this.revokeLost(link);
-        return await link.ask(commands, count);
-      } catch (error) {
-        if (error instanceof NodeFailed) {
-          isOpen ||= Boolean(changes) && error.mayBeDone;
-          if (!isRead) this.noteFailure(link, error);
-          this.avoid(link.address);
-          link.isRetired = true;
+    let mayDeclareAgain = asking.stores !== undefined;
+    try {
+      for (;;) {
+        let link: Connection | undefined;
+        let isSent = false;
+        try {
+          const ready = this.#linkFor(asking);
+          link = ready instanceof Connection ? ready : await ready;
+          if (asking.cluster && asking.cluster !== link.cluster)
+            throw new Unavailable("the cluster was replaced during this request");
+          const older = link.hasRecords ? undefined : asking.older?.();
+          if (!link.hasRecords && asking.older && !older) {
+            await link.askFormat();
+            if (!link.hasRecords) throw needsUpgrade("this call, or one of its options,");
+          }
+          if (this.#lost.size > 0 && !isRead()) await this.revokeLost(link);
+          isSent = true;
+          if (older) return await link.ask(...older);
+          return await link.ask(typeof commands === "function" ? commands(link.cluster) : commands, asking.count);
+        } catch (error) {
+          if (mayDeclareAgain && codeOf(error) === "no_group") {
+            mayDeclareAgain = false;
+            for (const needed of new Set(asking.needs)) if (needed) this.declarations.forgetQueue(needed);
+            continue;
+          }
+          if (link && error instanceof NodeFailed) {
+            isOpen ||= isSent && Boolean(asking.changes) && error.mayBeDone;
+            if (isSent && !isRead()) this.noteFailure(link, error);
+            this.avoid(link.address);
+            link.isRetired = true;
+          }
+          await this.#pause(attempts, error);
         }
-        throw error;
       }
+    } catch (error) {
+      if (!((isOpen && !asking.final?.includes(codeOf(error))) || codeOf(error) === "id_expired")) throw error;
+      throw new OutcomeUnknown(`the request may or may not have taken effect: ${(error as Error).message}`);
+    }
+  }
+
+  /** Declares the queues that a request needs, and returns the shared connection. Usually both are ready. */
+  #linkFor({ needs = [], stores }: Asking): Connection | Promise<Connection> {
+    const trustMs = stores && this.isOlder ? TRUST_MS : stores === "published" ? 0 : undefined;
+    const pending = needs.map((needed) => needed && this.declarations.ensure(needed, trustMs));
+    if (this.#link && !this.#link.isRetired && !pending.some(Boolean)) return this.#link;
+    const prepare = async () => {
+      await Promise.all(new Set<unknown>(pending)).catch((error) => {
+        throw error instanceof OutcomeUnknown ? new Unavailable(`cannot declare the queue: ${error.message}`) : error;
+      });
+      const link = await this.#sharedLink();
+      if (needs.every((needed) => !needed || this.declarations.has(needed))) return link;
+      throw new NodeFailed("the cluster was replaced, or the queue was deleted");
     };
-    return this.retry(attempt).catch((error) => {
-      if (!((isOpen && !final?.includes(codeOf(error))) || codeOf(error) === "id_expired")) throw error;
-      throw new OutcomeUnknown(`the request may or may not have taken effect: ${error.message}`);
-    });
+    return prepare();
   }
 
   /** Notes the connection as lost if the change that has failed on it may still take effect. */
@@ -115,47 +183,31 @@ export class Cluster {
     }
   }
 
-  /** Repeats `attempt` until the timeout. After each round of the nodes, pauses a little longer. */
+  /** Repeats `attempt` until the timeout. */
   async retry<T>(attempt: () => Promise<T>): Promise<T> {
-    const [until, reasons] = [performance.now() + this.timeoutMs, new Set<string>()];
-    for (let count = 1; ; count++) {
+    for (const attempts = { beganMs: performance.now(), count: 0 }; ; ) {
       try {
         return await attempt();
       } catch (error) {
-        if (!(error instanceof NodeFailed)) throw error;
-        reasons.add(error.message);
+        await this.#pause(attempts, error);
       }
-      if (performance.now() > until) {
-        const hint = this.id ? "" : ". Start a cluster with `wiber up`, or set WIBER_ADDR";
-        throw new Unavailable(`no node could serve the request: ${[...reasons].join("; ")}${hint}`);
-      }
-      const rounds = count / this.#addresses.length;
-      if (Number.isInteger(rounds)) await sleep(Math.min(500, 10 * 2 ** rounds) * (0.5 + Math.random() / 2));
     }
   }
 
-  /** Declares a queue once in each cluster. Otherwise its first job would create a topic that keeps done jobs. */
-  declare(declaration: string): Promise<void> {
-    const send = async () => {
-      try {
-        const { notice } = (await this.ask(declaration, { changes: true })).document<{ notice?: string }>();
-        if (notice) log.warn(notice);
-      } catch (error) {
-        this.forget(declaration);
-        throw error;
-      }
-    };
-    const declared = this.#declared.get(declaration) ?? send();
-    this.#declared.set(declaration, declared);
-    return declared;
-  }
-
-  forget(declaration: string): void {
-    this.#declared.delete(declaration);
+  /** Throws unless another attempt may follow. After each round of the nodes, pauses a little longer. */
+  async #pause(attempts: Attempts, error: unknown): Promise<void> {
+    if (!(error instanceof NodeFailed)) throw error;
+    attempts.reasons = (attempts.reasons ?? new Set<string>()).add(error.message);
+    if (performance.now() - attempts.beganMs > this.timeoutMs) {
+      const hint = this.id ? "" : ". Start a cluster with `wiber up`, or set WIBER_ADDR";
+      throw new Unavailable(`no node could serve the request: ${[...attempts.reasons].join("; ")}${hint}`);
+    }
+    const rounds = ++attempts.count / this.#addresses.length;
+    if (Number.isInteger(rounds)) await sleep(Math.min(500, 10 * 2 ** rounds) * (0.5 + Math.random() / 2));
   }
 
   /** Makes one attempt to open a connection of its own. */
-  async open(): Promise<Connection> {
+  async open(asksFormat = false): Promise<Connection> {
     if (!this.id) await this.#countVotes();
     const address = this.#next;
     let connection: Connection | undefined;
@@ -165,6 +217,7 @@ export class Cluster {
       if (connection.cluster !== this.id)
         throw new NodeFailed(`${address}: it is in the cluster ${connection.cluster}, not in ${this.id}`);
       await connection.takeName();
+      if (asksFormat) await connection.askFormat();
     } catch (error) {
       connection?.close();
       this.avoid(address);
@@ -190,7 +243,7 @@ export class Cluster {
     if (this.#link && !this.#link.isRetired) return this.#link;
     const opening = async () => {
       try {
-        this.#link = await this.open();
+        this.#link = await this.open(true);
         void this.#followMembers(this.#link);
         return this.#link;
       } finally {
@@ -213,6 +266,8 @@ export class Cluster {
         }
         await link.closed.wait(REFRESH_MS, false);
         await link.askMembers();
+        if (!link.hasRecords)
+          await link.askFormat().catch((error) => log.info(`cannot ask for the log format: ${error}`));
         if (!this.#hasMajority) await this.#countVotes();
       }
     } catch (error) {
@@ -273,7 +328,7 @@ export class Cluster {
     if (this.id === voter.cluster) return;
     if (this.id) {
       log.warn(`the cluster ${this.id} was replaced by ${voter.cluster}, which may lack earlier messages`);
-      this.#declared.clear();
+      this.declarations.clear();
       this.close("the cluster was replaced");
     }
     [this.id, this.#next] = [voter.cluster, voter.address];

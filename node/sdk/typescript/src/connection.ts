@@ -5,7 +5,7 @@ import net from "node:net";
 import tls from "node:tls";
 import { Conflict, codeOf, Denied, Refused } from "./errors.js";
 import { openPlain } from "./login.js";
-import type { Fields } from "./message.js";
+import type { Commands, Fields } from "./message.js";
 import { Latch } from "./time.js";
 
 /** Silence is counted in ticks and not by the clock, so that a blocked event loop is not blamed on the node. */
@@ -13,6 +13,8 @@ const TICK_MS = 250;
 export const PATIENT_TICKS = 8;
 const BYTES_PER_TICK = 25_000;
 const MAX_LINE_LENGTH = 32 << 20;
+/** The commands of one tick leave in one write. They are joined to texts of about this length. */
+const WRITE_LENGTH = 1 << 16;
 const HINTS: Record<string, string> = {
   unknown: "the node does not know this command; upgrade the cluster",
   id_conflict: "within the last ten minutes, this id was used for another message, or cancelled",
@@ -55,6 +57,37 @@ function refusal(text: string): Refused {
   return new Type(HINTS[code] ? `${text}: ${HINTS[code]}` : text);
 }
 
+function isSuccess(text: string): boolean {
+  return text.startsWith("OK ") || text.startsWith("PONG");
+}
+
+/** Returns the error for an answer of which some line is no success. */
+function failureOf(address: string, { lines }: Answer): Error {
+  const cause = lines.find((text) => !isSuccess(text) && !text.startsWith("ERR batch_refused"));
+  if (cause === undefined) {
+    const at = lines.findIndex((text) => /^OK (duplicate|delayed) /.test(text));
+    const error = refusal(
+      `already_stored ${lines[at]?.split(" ")[2] ?? "-"} is a duplicate, so the batch was not stored`,
+    );
+    return Object.assign(error, { index: at > 0 ? at - 1 : undefined });
+  }
+  if (/^(ERR (not_leader|unavailable|cannot_read)|REDIRECT )/.test(cause))
+    return new NodeFailed(`${address}: ${cause}`);
+  const index = lines[0]?.startsWith("OK batch") ? lines.indexOf(cause) - 1 : undefined;
+  if (/^ERR (?!timeout_waiting_commit)/.test(cause)) return Object.assign(refusal(cause.slice(4)), { index });
+  return new NodeFailed(`${address}: ${cause.slice(0, 200)}`, true);
+}
+
+/** Commands that wait for their answer, in a linked list. */
+interface Waiting {
+  count: number;
+  bytes: number;
+  answer: Answer;
+  resolve: ((answer: Answer) => void) | undefined;
+  reject: ((error: Error) => void) | undefined;
+  next: Waiting | undefined;
+}
+
 export interface Access {
   tls: tls.ConnectionOptions | undefined;
   login: string;
@@ -80,6 +113,10 @@ export class Connection {
   /** The revocation of the lost connections, which all calls that wait here share. */
   revoking: Promise<void> | undefined;
   members: string[] = [];
+  /** Whether the cluster keeps the records of jobs, as it does from log format 5 on. `askFormat` sets it. */
+  hasRecords = false;
+  /** Whether a waiting command keeps the process alive. Nothing else of a connection does. */
+  keepsProcess = true;
   /** Takes the lines of a subscription or a membership. Nothing is read while it waits. */
   onPush: ((text: string) => Promise<void> | undefined) | undefined;
   closesWhenSilent = true;
@@ -90,8 +127,9 @@ export class Connection {
   #failure: NodeFailed | Denied | undefined;
   #isPushing = false;
   readonly #socket: net.Socket;
-  readonly #waiting = new Set<{ count: number; bytes: number; answer: Answer; end(isWhole: boolean): void }>();
-  // Only a waiting command keeps the process alive.
+  #first: Waiting | undefined;
+  #last: Waiting | undefined;
+  #unwritten = "";
   readonly #watch = setInterval(() => this.#tick(), TICK_MS).unref();
 
   private constructor(
@@ -130,14 +168,17 @@ export class Connection {
     if (await this.askIfKnown(`CONNECTION ${name}\n`)) this.name = name;
   }
 
-  /** Returns `false` if the node is too old for the command. */
-  async askIfKnown(command: string): Promise<boolean> {
+  async askFormat(): Promise<void> {
+    this.hasRecords = Number((await this.askIfKnown("FORMAT\n"))?.word(2)) >= 5;
+  }
+
+  /** Returns nothing if the node is too old for the command. */
+  async askIfKnown(command: string): Promise<Answer | undefined> {
     try {
-      await this.ask(command);
-      return true;
+      return await this.ask(command);
     } catch (error) {
       if (codeOf(error) !== "unknown") throw error;
-      return false;
+      return undefined;
     }
   }
 
@@ -148,46 +189,63 @@ export class Connection {
   }
 
   /** Sends commands that get `count` final lines. Throws the first of them that is no success. */
-  async ask(commands: string | Buffer, count = 1): Promise<Answer> {
-    if (this.#failure) throw new NodeFailed(this.#failure.message);
-    const answer = new Answer();
+  ask(commands: Commands, count = 1): Promise<Answer> {
+    return new Promise((resolve, reject) => this.send(commands, count, resolve, reject));
+  }
+
+  /** Like `ask`, without a promise. */
+  send(commands: Commands, count = 1, resolve?: Waiting["resolve"], reject?: Waiting["reject"]): void {
+    if (this.#failure) return void reject?.(new NodeFailed(this.#failure.message));
+    const waiting = {
+      count,
+      bytes: Buffer.byteLength(commands),
+      answer: new Answer(),
+      resolve,
+      reject,
+      next: undefined,
+    };
+    if (this.#last) this.#last.next = waiting;
+    else this.#first = waiting;
+    this.#last = waiting;
+    if (this.keepsProcess) this.#watch.ref();
     if (!this.#socket.writableCorked) {
       this.#socket.cork();
-      process.nextTick(() => this.#socket.uncork());
+      process.nextTick(() => {
+        this.#write();
+        this.#socket.uncork();
+      });
     }
-    this.#socket.write(commands);
-    this.#watch.ref();
-    if (!(await new Promise((end) => this.#waiting.add({ count, bytes: commands.length, answer, end }))))
-      throw this.#failure;
-    const failures = answer.lines.filter((text) => !/^(OK |PONG)/.test(text));
-    if (failures.length === 0) return answer;
-    const cause = failures.find((text) => !text.startsWith("ERR batch_refused"));
-    if (!cause) {
-      const id = answer.lines.findLast((text) => text.startsWith("OK "))?.split(" ")[2];
-      throw refusal(`already_stored ${id} is a duplicate, so the batch was not stored`);
+    if (typeof commands !== "string") {
+      this.#write();
+      this.#socket.write(commands);
+    } else {
+      if (this.#unwritten.length > WRITE_LENGTH) this.#write();
+      this.#unwritten += commands;
     }
-    if (/^(ERR (not_leader|unavailable|cannot_read)|REDIRECT )/.test(cause))
-      throw new NodeFailed(`${this.address}: ${cause}`);
-    const index = answer.word(1) === "batch" ? answer.lines.indexOf(cause) - 1 : undefined;
-    if (/^ERR (?!timeout_waiting_commit)/.test(cause)) throw Object.assign(refusal(cause.slice(4)), { index });
-    throw new NodeFailed(`${this.address}: ${cause.slice(0, 200)}`, true);
+  }
+
+  #write(sent?: () => void): void {
+    if (this.#unwritten && !this.#failure) this.#socket.write(this.#unwritten, sent);
+    this.#unwritten = "";
   }
 
   /** Sends a command whose answer does not matter. Resolves when it has left the process, or the connection has ended. */
   tell(command: string): Promise<void> {
     if (this.#failure) return Promise.resolve();
-    this.#waiting.add({ count: 1, bytes: command.length, answer: new Answer(), end: () => undefined });
-    return new Promise((sent) => this.#socket.write(command, () => sent()));
+    this.send(command);
+    return new Promise((sent) => this.#write(() => sent()));
   }
 
   close(reason = "closed"): void {
+    if (this.closed.isSet) return;
     this.#failure ??= new NodeFailed(`${this.address}: ${reason}`, true);
     this.isRetired = true;
     clearInterval(this.#watch);
     this.#socket.destroy();
     this.closed.set();
-    for (const { end } of this.#waiting) end(false);
-    this.#waiting.clear();
+    let waiting = this.#first;
+    this.#first = this.#last = undefined;
+    for (; waiting; waiting = waiting.next) waiting.reject?.(this.#failure);
   }
 
   async #read(chunks: AsyncIterable<string>): Promise<void> {
@@ -221,23 +279,27 @@ export class Connection {
 
   #take(text: string): Promise<void> | undefined {
     if (this.onPush && /^(RECORD|LIVE|LAG|ENDED|SKIPPED) /.test(text)) return this.onPush(text);
-    const [first] = this.#waiting;
+    const first = this.#first;
     if (!first) {
       this.close(text.slice(0, 200));
     } else if (text.startsWith("RECORD ")) {
       first.answer.records.push(JSON.parse(text.slice(7)));
     } else {
       const count = first.answer.lines.push(text);
-      // After a refused `BATCH` line, the node ends the connection.
-      if (count < first.count && !(count === 1 && text.startsWith("ERR usage: BATCH"))) return;
-      this.#waiting.delete(first);
-      if (this.#waiting.size === 0) this.#watch.unref();
-      first.end(true);
+      // After a refused line that begins a batch, the node ends the connection.
+      if (count < first.count && !(count === 1 && /^ERR usage: (BATCH|DONE)/.test(text))) return;
+      this.#first = first.next;
+      if (!first.next) {
+        this.#last = undefined;
+        this.#watch.unref();
+      }
+      if (first.answer.lines.every(isSuccess)) first.resolve?.(first.answer);
+      else first.reject?.(failureOf(this.address, first.answer));
     }
   }
 
   #tick(): void {
-    const [first] = this.#waiting;
+    const first = this.#first;
     this.silentTicks = first && !this.#isPushing ? this.silentTicks + 1 : 0;
     if (this.closesWhenSilent && this.silentTicks > PATIENT_TICKS + (first?.bytes ?? 0) / BYTES_PER_TICK)
       this.close("no answer");

@@ -1,13 +1,17 @@
 /** What can go wrong, and the errors with which a handler steers its job. */
 
 import { inspect } from "node:util";
+import type { JobHandle } from "./handle.js";
 
 class Named extends Error {
   override name = this.constructor.name;
 }
 
 /** The base of all errors. */
-export class WiberError extends Named {}
+export class WiberError extends Named {
+  /** After `enqueueMany`, the first jobs, which were stored before the error. */
+  declare enqueued?: JobHandle[];
+}
 
 /** No node has served the request in time. It has had no effect. */
 export class Unavailable extends WiberError {}
@@ -38,10 +42,16 @@ export class Restarted extends WiberError {}
 export class Skipped extends WiberError {}
 
 /** The job is a dead letter. The message has its last error. */
-export class JobFailed extends WiberError {}
+export class JobFailed extends WiberError {
+  /** The kind of that error, such as `TypeError`, if the worker has named it. */
+  declare kind?: string;
+}
 
-/** The job was cancelled or purged. */
-export class JobCancelled extends WiberError {}
+/** The job was cancelled, replaced or purged. */
+export class JobCancelled extends WiberError {
+  /** The id of the job that has replaced it. */
+  declare successor?: string;
+}
 
 /** A limit has deleted the job. In a handler: the job is no longer this worker's, and may run elsewhere. */
 export class JobLost extends WiberError {}

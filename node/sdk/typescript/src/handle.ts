@@ -1,145 +1,119 @@
-/** A job as its producer sees it: its state, its result and its cancellation. */
+/** A job as its producer sees it: its record, its result, its retry and its cancellation. */
 
-import type { Cluster } from "./cluster.js";
-import {
-  codeOf,
-  JobCancelled,
-  JobFailed,
-  JobLost,
-  milliseconds,
-  ResultMissing,
-  TimedOut,
-  Unavailable,
-} from "./errors.js";
-import { escaped, GROUP, line, newId, refuseOthers } from "./line.js";
-import { StoredRecord } from "./message.js";
-import type { ListedJob } from "./queue.js";
-import { Latch, Places } from "./time.js";
+import { type Cluster, NO_OLDER_FORM } from "./cluster.js";
+import * as compat from "./compat.js";
+import { codeOf, JobCancelled, JobFailed, JobLost, milliseconds, ResultMissing } from "./errors.js";
+import { refuseOthers } from "./line.js";
+import { decoded } from "./message.js";
+import { type JobFields, type JobRecord, type JobRef, type JobState, recordOf, wordsOf } from "./records.js";
+import type { Stored } from "./store.js";
+import { Waits } from "./waits.js";
 
-export type JobState = "delayed" | "waiting" | "running" | "retrying" | "dead" | "done" | "cancelled" | "lost";
-
-/** @internal The headers of the convention for results. */
-export const [RESULT_TTL, RESULT_GROUP, RESULT_OFFSET, RESULT_ERROR] = [
-  "result-ttl-ms",
-  "job-group",
-  "job-offset",
-  "result-error",
-] as const;
-const OPEN: unknown[] = ["delayed", "waiting", "running", "retrying"];
-/** The waits of one client ask in turn, so that thousands of them do not delay its other requests. */
-const turns = new WeakMap<Cluster, Places>();
+export interface WaitOptions {
+  timeoutMs?: number;
+  /** The job need not be stored yet. Otherwise an unknown id throws `ResultMissing` at once. */
+  ahead?: boolean;
+}
 
 /** Names a job. Another program gets the same with `Queue.job(id)`. */
 export class JobHandle<Result = unknown> {
   readonly queue: string;
   readonly id: string;
+  /** Whether the enqueue has stored nothing, because this job already had the id or the unique name. */
+  readonly duplicate: boolean;
   readonly #cluster: Cluster;
-  #offset: number | undefined;
-  /** The cluster in which the job has that offset. */
-  #clusterId: string;
+  readonly #job: JobRef;
 
   /** @internal */
-  constructor(cluster: Cluster, queue: string, id: string, offset: number | undefined) {
-    [this.queue, this.id, this.#cluster, this.#offset, this.#clusterId] = [queue, id, cluster, offset, cluster.id];
+  constructor(cluster: Cluster, queue: string, { id, duplicate, serial, offset }: Stored) {
+    this.queue = queue;
+    this.id = id;
+    this.duplicate = duplicate;
+    this.#cluster = cluster;
+    this.#job = { queue, id, cluster: cluster.id, serial, offset };
+  }
+
+  /** Returns the job's record, or `undefined` for a job that the cluster does not know, or no longer. */
+  async get(): Promise<JobRecord<Result> | undefined> {
+    const job = await this.#ask("");
+    return job ? recordOf(job) : undefined;
   }
 
   /** Returns `undefined` for a job that the cluster does not know, or no longer. */
   async state(): Promise<JobState | undefined> {
-    return (await this.#look()).state;
+    if (!(await this.#cluster.hasRecords())) return (await compat.look(this.#cluster, this.#job)).state;
+    return (await this.#ask(""))?.state;
   }
 
   /**
    * Waits for the job's end, and returns the value of its handler. Throws `JobFailed`, `JobCancelled`, `JobLost` or
    * `ResultMissing`, and after `timeoutMs`, `TimedOut`.
    */
-  async result(options: { timeoutMs?: number } | number = {}): Promise<Result> {
-    const { timeoutMs, ...others } = typeof options === "number" ? { timeoutMs: options } : options;
+  async result(options: WaitOptions | number = {}): Promise<Result> {
+    const { timeoutMs, ahead = false, ...others } = typeof options === "number" ? { timeoutMs: options } : options;
     refuseOthers(others, "a wait");
-    const [over, progress] = [new Latch(), { known: "no node has answered yet" }];
-    const timeout = over.wait(milliseconds(timeoutMs)).then(() => {
-      throw new TimedOut(`the job ${this.id} of ${this.queue} has no result yet: ${progress.known}`);
-    });
-    return Promise.race([this.#wait(over, progress), timeout]).finally(() => over.set()) as Promise<Result>;
+    const cluster = this.#cluster;
+    const untilMs = timeoutMs === undefined ? undefined : performance.now() + milliseconds(timeoutMs);
+    const leftMs = () => untilMs && Math.max(Math.ceil(untilMs - performance.now()), 0);
+    for (;;) {
+      try {
+        if (!cluster.isOlder) return this.#outcome((await Waits.of(cluster).ended(this.#job, ahead, leftMs())) ?? {});
+      } catch (error) {
+        if (!["unknown", "needs_upgrade"].includes(codeOf(error))) throw error;
+      }
+      const job = await compat.poll(cluster, this.#job, ahead, leftMs());
+      if (job) return this.#outcome(job);
+    }
+  }
+
+  /** Runs a delayed or retrying job now, and a dead one again. Returns whether it has done so. */
+  async retry(): Promise<boolean> {
+    if (!(await this.#cluster.hasRecords(true))) return compat.retry(this.#cluster, this.#job);
+    return Boolean((await this.#ask(" --retry"))?.count);
   }
 
   /** Ends the job, also if it is delayed or runs. Returns whether it is cancelled now. */
   async cancel(): Promise<boolean> {
-    let state = await this.state();
-    if (state === "delayed") {
-      try {
-        await this.#cluster.ask(line(["CANCEL", this.queue, this.id], { id: newId() }), {
-          changes: true,
-          final: ["not_delayed"],
-        });
-        return true;
-      } catch (error) {
-        if (codeOf(error) !== "not_delayed") throw error;
-      }
-      state = await this.state();
-    }
-    if ((OPEN.includes(state) || state === "dead") && this.#offset) {
-      const command = line(["CANCEL", this.queue, GROUP], { offsets: this.#offset });
-      if ((await this.#cluster.ask(command, { changes: true, cluster: this.#clusterId })).document()) return true;
-      state = await this.state();
-    }
-    return state === "cancelled";
+    if (!(await this.#cluster.hasRecords(true))) return compat.cancel(this.#cluster, this.#job);
+    const steered = await this.#ask(" --cancel");
+    return Boolean(steered?.count) || steered?.state === "cancelled";
   }
 
-  async #wait(over: Latch, progress: { known: string }): Promise<unknown> {
-    const [began, places] = [performance.now(), turns.get(this.#cluster) ?? new Places(4)];
-    turns.set(this.#cluster, places);
-    do {
-      try {
-        const job = await places.during(async () => (over.isSet ? { state: "waiting" as const } : this.#look()));
-        // A job that is deleted while it runs can still be finished.
-        if (!OPEN.includes(job.state) && !(job.state === "lost" && job.worker)) {
-          return this.#outcome(job, await places.during(() => this.#storedResult()));
-        }
-        progress.known = `it is ${job.state}${"error" in job && job.error ? ` after ${job.error}` : ""}`;
-      } catch (error) {
-        if (!(error instanceof Unavailable)) throw error;
-        progress.known = error.message;
-      }
-    } while (!(await over.wait(Math.min(500, 2 + (performance.now() - began) / 8))));
+  async #ask(steering: string): Promise<(JobFields & { count?: number }) | null> {
+    try {
+      const command = (cluster: string) => `JOB ${wordsOf(this.#job, cluster)}${steering}\n`;
+      const asking = { changes: steering !== "", reads: steering === "", older: NO_OLDER_FORM };
+      const job = (await this.#cluster.ask(command, asking)).document<JobFields | null>();
+      if (job) this.#keepTo(job);
+      return job;
+    } catch (error) {
+      if (codeOf(error) !== "no_group") throw error;
+      return null;
+    }
   }
 
-  #outcome({ state, error }: Partial<ListedJob>, result: StoredRecord | undefined): unknown {
-    const [name, problem] = [`the job ${this.id} of ${this.queue}`, result?.headers[RESULT_ERROR]];
-    if (state === "dead") throw new JobFailed(`${name} is dead: ${error ?? "its workers have crashed or timed out"}`);
-    if (state === "cancelled") throw new JobCancelled(`${name} was cancelled`);
-    if (problem) throw new ResultMissing(`${name} is done, but its result could not be stored: ${problem}`);
-    if (result) return result.data;
+  /** Makes the handle name this job, also when its id is used again. */
+  #keepTo({ serial, offset }: JobFields): void {
+    if (serial !== undefined && (serial !== this.#job.serial || this.#job.cluster !== this.#cluster.id))
+      Object.assign(this.#job, { cluster: this.#cluster.id, serial, offset });
+  }
+
+  #outcome(job: JobFields): Result {
+    this.#keepTo(job);
+    const { state, successor } = job;
+    if (state === "done" && !job.result_missing)
+      return decoded(job.result_type, job.result, job.result_base64) as Result;
+    const name = `the job ${this.id} of ${this.queue}`;
+    if (state === "done") throw new ResultMissing(`${name} is done, but has no result: ${job.result_missing}`);
+    if (state === "dead") {
+      const error = new JobFailed(`${name} is dead: ${job.error ?? "its workers have crashed or timed out"}`);
+      throw Object.assign(error, { kind: job.error_kind });
+    }
+    if (state === "cancelled") {
+      const error = new JobCancelled(`${name} was cancelled${successor ? `, and replaced by ${successor}` : ""}`);
+      throw Object.assign(error, { successor });
+    }
     if (state === "lost") throw new JobLost(`${name} was deleted before its end, by a limit or its time to live`);
-    throw new ResultMissing(
-      `${name} is ${state ?? "unknown or has ended"}, and its result has expired or was not kept`,
-    );
-  }
-
-  async #storedResult(): Promise<StoredRecord | undefined> {
-    const command = line(["READ", `results.${this.queue}`], { key: escaped(this.id, "an id"), last: 16 });
-    const results = (await this.#cluster.ask(command)).records.map((fields) => new StoredRecord(fields));
-    return results.findLast(({ headers, endsKey }) => {
-      const isOfJob = !headers[RESULT_OFFSET] || !this.#offset || Number(headers[RESULT_OFFSET]) === this.#offset;
-      const isDeletion = endsKey && !headers[RESULT_ERROR];
-      return isOfJob && (headers[RESULT_GROUP] ?? GROUP) === GROUP && !isDeletion;
-    });
-  }
-
-  /** Returns the job as the queue lists it, or nothing. */
-  async #look(): Promise<Partial<ListedJob>> {
-    const cluster = this.#cluster;
-    for (let before: number | undefined; ; ) {
-      if (this.#offset === undefined || this.#clusterId !== cluster.id) {
-        const answer = await cluster.ask(line(["FIND", this.queue, this.id], { before }));
-        const { is, offset } = answer.document<{ is: "stored" | "earlier" | "unknown" | JobState; offset?: number }>();
-        [this.#offset, this.#clusterId] = [is === "stored" ? offset : undefined, cluster.id];
-        if (is !== "stored" && is !== "earlier") return is === "unknown" ? {} : { state: is };
-        before = is === "earlier" ? offset : undefined;
-      } else {
-        const answer = await cluster.ask(line(["JOBS", this.queue, GROUP], { offset: this.#offset }));
-        const { jobs } = answer.document<{ jobs: ListedJob[] }>();
-        if (this.#clusterId === cluster.id) return jobs.find((job) => (job.id ?? this.id) === this.id) ?? {};
-      }
-    }
+    throw new ResultMissing(`${name} is unknown or has ended, and its result has expired or was not kept`);
   }
 }

@@ -2,17 +2,19 @@
 
 export { Client, type ClientOptions, defaultClient, type Published } from "./client.js";
 export * from "./errors.js";
-export { JobHandle, type JobState } from "./handle.js";
+export { JobHandle, type WaitOptions } from "./handle.js";
 export { Job } from "./job.js";
 export { type Logger, setLogger } from "./log.js";
-export { Message, type MessageOptions, StoredRecord } from "./message.js";
+export { type JobOptions, Message, type MessageOptions, StoredRecord } from "./message.js";
 export {
+  type DelayedJob,
   type Lane,
   type LaneSettings,
   type ListedJob,
   Queue,
   type QueueOptions,
-  type ScheduleOptions,
 } from "./queue.js";
+export type { Attempt, JobFilter, JobRecord, JobState, JobSummary, Steered } from "./records.js";
+export type { Schedule, ScheduleOptions, ScheduleRun } from "./schedules.js";
 export { type SubscribeOptions, Subscription } from "./subscription.js";
 export { type Handler, Worker, type WorkerOptions } from "./worker.js";

@@ -1,6 +1,6 @@
 /** A job as its handler sees it. */
 
-import { type Fields, Message, type MessageOptions, StoredRecord } from "./message.js";
+import { type Fields, JOB_NAME, type JobOptions, Message, type MessageOptions, StoredRecord } from "./message.js";
 import { Queue } from "./queue.js";
 
 /** A delivered job. It runs at least once, so make its effects idempotent, for example by its `id`. */
@@ -18,13 +18,18 @@ export class Job<Data = unknown> extends StoredRecord<Data> {
     this.#messages = messages;
   }
 
+  /** The name that the job was enqueued with. */
+  get name(): string | undefined {
+    return this.headers[JOB_NAME];
+  }
+
   /** It aborts when the handler should stop. Its reason is `JobCancelled`, `JobLost` or `TimedOut`. */
   get signal(): AbortSignal {
     return this.#stop.signal;
   }
 
-  /** Adds a further job when the handler returns, in one commit with the end of this one. */
-  enqueue<Next>(queue: Queue<Next> | string, data: Next, options?: MessageOptions): void {
+  /** Adds a further job when the handler returns, in one commit with the end of this one. It can have the same unique name. */
+  enqueue<Next>(queue: Queue<Next> | string, data: Next, options?: JobOptions): void {
     this.#messages.push((typeof queue === "string" ? new Queue(queue) : queue).message(data, options));
   }
 

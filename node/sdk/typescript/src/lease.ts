@@ -1,25 +1,23 @@
 /** One job in a worker: extends its deadline while the handler runs, and answers with the handler's outcome. */
 
-import { inspect } from "node:util";
-import type { Cluster } from "./cluster.js";
+import { inspect, types } from "node:util";
+import type { Asking, Cluster } from "./cluster.js";
+import * as compat from "./compat.js";
 import type { Connection } from "./connection.js";
-import {
-  Conflict,
-  codeOf,
-  Defer,
-  Denied,
-  JobCancelled,
-  JobLost,
-  Reject,
-  Retry,
-  TimedOut,
-  Unavailable,
-} from "./errors.js";
-import { RESULT_ERROR, RESULT_GROUP, RESULT_OFFSET, RESULT_TTL } from "./handle.js";
+import { Conflict, codeOf, Defer, JobCancelled, JobLost, Reject, Retry, TimedOut, Unavailable } from "./errors.js";
 import { Job } from "./job.js";
-import { escaped, GROUP, line } from "./line.js";
+import { escaped, GROUP, line, option } from "./line.js";
 import { log } from "./log.js";
-import { type Fields, Message } from "./message.js";
+import {
+  type Commands,
+  type Encoded,
+  encoded,
+  type Fields,
+  framed,
+  joined,
+  type Message,
+  RESULT_TTL,
+} from "./message.js";
 import { after, Latch, type Places, sleep } from "./time.js";
 import { inSpan } from "./tracing.js";
 
@@ -29,6 +27,10 @@ const [EXTEND_MS, HURRIED_MS] = [3_000, 500];
 const STOP_MS = 5_000;
 const NO_ROOM_MS = 60_000;
 const MAX_DELAY_MS = 30 * 86_400_000;
+/** A node reads no larger result. It decides itself about a smaller one. */
+const MAX_RESULT_BYTES = 8 << 20;
+/** So many characters of an error's start, and of its end, fit into a line. The node cuts it further. */
+const ERROR_HALF = 32_768;
 const OVER = ["receipt_expired", "cancelled", "no_group"];
 
 /** What a lease needs of its worker. */
@@ -42,10 +44,26 @@ export interface Shift {
 
 type Ended = { value: unknown } | { error: unknown };
 
+/** Returns the text of an error, and its kind. The cluster shows the start of a text that begins with its kind. */
+function described(error: unknown): [text: string, kind: string | undefined] {
+  const whole =
+    inspect(error, { depth: 2, breakLength: 120, maxStringLength: ERROR_HALF }) || "an error without a text";
+  const text = whole.length > 2 * ERROR_HALF ? `${whole.slice(0, ERROR_HALF)}…${whole.slice(-ERROR_HALF)}` : whole;
+  const isError = error instanceof Error || types.isNativeError(error);
+  const kind = isError && (error.name === "Error" ? error.constructor.name : error.name);
+  if (typeof kind !== "string" || !/^\P{Cc}{1,64}$/u.test(kind)) return [text, undefined];
+  return [text.startsWith(kind) ? text : `${kind}: ${text}`, kind];
+}
+
 export class Lease {
   /** It ends before any answer but a finish, because such an answer can bring the job back at once. */
   takesReceipts = true;
   readonly ended = new Latch();
+  readonly #takenMs = performance.now();
+  #isWatched = false;
+  /** It exists while the handler runs. */
+  #running: { startedMs: number; end(ended: Ended): void } | undefined;
+  #cancelDeadline: (() => void) | undefined;
   /** Node makes the signal at its first use, which takes longer than the rest of a short job. */
   readonly #stop = new AbortController();
   #isStopped = false;
@@ -90,10 +108,13 @@ export class Lease {
       this.takesReceipts = false;
       return this.ended.set();
     }
-    const pauseMs = Math.min(HURRIED_MS, this.delivery.ack_timeout_ms / 3);
-    const firstPause = setTimeout(() => void this.#extend(pauseMs), pauseMs);
     try {
-      const ended = await this.shift.places.during(() => this.#call());
+      const turn = this.shift.places.take();
+      if (turn) await turn;
+      const ended = await this.#call();
+      this.#running = undefined;
+      this.#cancelDeadline?.();
+      this.shift.places.leave();
       const failure = "value" in ended ? await this.#finish(ended.value) : ended;
       this.takesReceipts = false;
       if (failure) await this.#giveBack(failure.error);
@@ -102,27 +123,43 @@ export class Lease {
         log.warn(`${this.#name} may run again, because its answer may not be stored: ${error}`);
     }
     this.takesReceipts = false;
-    clearTimeout(firstPause);
     this.ended.set();
   }
 
+  /** Starts the timers for extensions and for `maxRunMs`. The worker calls it late, so that a short job needs none. */
+  watch(): void {
+    if (this.#isWatched) return;
+    this.#isWatched = true;
+    const pauseMs = Math.min(HURRIED_MS, this.delivery.ack_timeout_ms / 3);
+    const leftMs = Math.max(Math.ceil(this.#takenMs + pauseMs - performance.now()), 0);
+    this.ended.listen(after(leftMs, () => void this.#extend(pauseMs)));
+    this.#setDeadline();
+  }
+
+  #setDeadline(): void {
+    const [running, { maxRunMs }] = [this.#running, this.shift];
+    if (!running) return;
+    this.#cancelDeadline = after(Math.max(Math.ceil(running.startedMs + maxRunMs - performance.now()), 0), () => {
+      this.#abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
+      this.#cancelDeadline = after(STOP_MS, () => running.end({ error: this.#job.signal.reason }));
+    });
+  }
+
   #call(): Promise<Ended> {
-    const { handler, maxRunMs, stopping } = this.shift;
+    const { handler, stopping } = this.shift;
     const job = this.#job;
-    return new Promise((resolve) => {
-      if (stopping.isSet || this.#isStopped) return resolve({ error: new Defer(0) });
-      const end = (ended: Ended) => {
-        cancel();
-        resolve(ended);
-      };
-      inSpan(job.topic, job.id, job.headers, () => handler(job)).then(
-        (value) => end({ value }),
-        (error: unknown) => end({ error }),
-      );
-      let cancel = after(maxRunMs, () => {
-        this.#abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
-        cancel = after(STOP_MS, () => resolve({ error: job.signal.reason }));
-      });
+    return new Promise((end) => {
+      if (stopping.isSet || this.#isStopped) return end({ error: new Defer(0) });
+      this.#running = { startedMs: performance.now(), end };
+      if (this.#isWatched) this.#setDeadline();
+      try {
+        Promise.resolve(inSpan(job.topic, job.id, job.headers, () => handler(job))).then(
+          (value) => end({ value }),
+          (error: unknown) => end({ error }),
+        );
+      } catch (error) {
+        end({ error });
+      }
     });
   }
 
@@ -149,36 +186,49 @@ export class Lease {
     } while (!(await this.ended.wait(pauseMs)));
   }
 
-  /** Returns the job's result, if it asks for one. A value that cannot be stored must not repeat the job. */
-  #result(value: unknown, problem = ""): Message | undefined {
-    const { topic, id, offset, headers: asked } = this.#job;
-    if (!(RESULT_TTL in asked) || topic.startsWith("dead.") || Buffer.byteLength(topic) > 241) return undefined;
-    const ttlMs = Number(/^\d{1,15}$/.exec(asked[RESULT_TTL] ?? "")) || 3_600_000;
-    const headers = {
-      [RESULT_GROUP]: GROUP,
-      [RESULT_OFFSET]: `${offset}`,
-      ...(problem && { [RESULT_ERROR]: problem.slice(0, 200) }),
-    };
-    if (problem) log.warn(`the result of ${this.#name} cannot be stored: ${problem}`);
+  /** Returns the job's result, if it asks for one and has one, or a text that says why the value cannot be sent. */
+  #result(value: unknown): Encoded | string | undefined {
+    if (value === undefined || value === null || !(RESULT_TTL in this.#job.headers)) return undefined;
     try {
-      return new Message(`results.${topic}`, value, { key: id, ttlMs, headers });
+      const result = encoded(value);
+      if (Buffer.byteLength(result[1]) <= MAX_RESULT_BYTES) return result;
+      throw new RangeError(`too_large: the value has more than ${MAX_RESULT_BYTES} bytes`);
     } catch (error) {
-      return this.#result(null, String(error));
+      log.warn(`the result of ${this.#name} cannot be stored: ${error}`);
+      return String(error).slice(0, ERROR_HALF) || "the value is no JSON";
     }
+  }
+
+  /** Returns the command that ends the job, without the further messages that follow it. */
+  #ending(result: Encoded | string | undefined): Commands {
+    const { receipt, topic } = this.delivery;
+    const count = this.#messages.length;
+    if (!(RESULT_TTL in this.#job.headers))
+      return `${count > 0 ? `BATCH ${count} --ack` : "ACK"} ${topic} ${GROUP} --receipt ${receipt}\n`;
+    const body = Array.isArray(result) ? result[1] : "";
+    const about = Array.isArray(result) ? option("type", result[0]) : option("missing", escaped(result, "a cause"));
+    const options = `--receipt ${receipt}${about}${option("with", count || undefined)}`;
+    return framed(`DONE ${topic} ${Buffer.byteLength(body)} ${options}`, body);
   }
 
   /** Ends the job together with its messages. Returns an error if the job must be given back instead. */
   async #finish(value: unknown): Promise<{ error: unknown } | undefined> {
     const further = this.#messages;
-    let [result, waitsSince] = [this.#result(value), 0];
-    for (;;) {
-      const [{ receipt, topic }, messages] = [this.delivery, result ? [...further, result] : further];
+    const result = this.#result(value);
+    let older: compat.Finish | undefined;
+    for (let waitsSince = 0; ; ) {
+      const { receipt } = this.delivery;
       try {
-        if (messages.length === 0)
-          return void (await this.shift.cluster.ask(`ACK ${topic} ${GROUP} --receipt ${receipt}\n`));
-        const first = `BATCH ${messages.length} --ack ${topic} ${GROUP} --receipt ${receipt}\n`;
-        const [ids, needs] = [messages.map((of) => of.id), messages.map((of) => of.declaration)];
-        await this.shift.cluster.ask(Message.batch(first, messages, ids), { count: messages.length + 1, needs });
+        const parts = further.map((of) => of.encode(of.id));
+        await this.shift.cluster.ask(joined(this.#ending(result), parts), {
+          count: further.length + 1,
+          needs: further.map((of) => of.declaration),
+          stores: further.length > 0 ? "enqueued" : undefined,
+          older: () => {
+            older ??= new compat.Finish(this.delivery, result);
+            return older.request(receipt, further);
+          },
+        });
         return undefined;
       } catch (error) {
         const [code, text] = [codeOf(error) || "outage", (error as Error).message];
@@ -187,18 +237,13 @@ export class Lease {
           log.info(`${this.#name} was ended before this answer, or belongs to another worker: ${text}`);
           return undefined;
         }
-        if (isOver) continue;
+        if (isOver || older?.dropsResult(error as Error)) continue;
         if (error instanceof Conflict && !code.endsWith("mismatch") && error.index !== undefined) {
           const [known] = further.splice(error.index, 1);
           if (code === "id_conflict") log.warn(`${this.#name} leaves out a message to ${known?.topic}: ${text}`);
-        } else if (isTooLarge && result && !result.headers[RESULT_ERROR]) {
-          result = this.#result(null, text);
         } else if (isTooLarge) {
           return { error: new Reject(`its messages were refused: ${text}`) };
-        } else if (error instanceof Denied && result && text.includes(result.topic)) {
-          log.warn(`${this.#name} is done without a result: ${text}`);
-          result = undefined;
-        } else if (!/^(outage|forbidden|unauthorized|untrusted|topic_full|too_many|needs_)/.test(code)) {
+        } else if (!/^(outage|forbidden|unauthorized|untrusted|topic_full|too_many)/.test(code)) {
           return { error };
         } else if (this.shift.stopping.isSet || (waitsSince && performance.now() - waitsSince > this.shift.maxRunMs)) {
           log.warn(`${this.#name} will run again, because its end cannot be stored: ${text}`);
@@ -217,21 +262,22 @@ export class Lease {
     if (signal.aborted) log.info(`${this.#name} was stopped: ${signal.reason}`);
     const error = !signal.aborted ? thrown : signal.reason instanceof TimedOut ? signal.reason : new Defer(0);
     const delay = error instanceof Defer || error instanceof Retry ? Math.min(error.delayMs, MAX_DELAY_MS) : undefined;
-    let [verb, options]: [string, object] = [
-      "DEFER",
-      { scope: error instanceof Defer && error.scope.replace("queue", "group") },
-    ];
-    if (!(error instanceof Defer)) {
-      const text = inspect(error, { depth: 2, breakLength: 120 });
+    const [{ delivery }, asking] = [this, {} as Asking];
+    const { receipt } = delivery;
+    let command: string;
+    if (error instanceof Defer) {
+      command = line(["DEFER", topic, GROUP], { receipt, delay, scope: error.scope.replace("queue", "group") });
+    } else {
+      const [[text, kind], reject] = [described(error), error instanceof Reject];
       log.warn(`${this.#name} has failed in attempt ${attempt}: ${text}`);
-      // The cluster keeps the last 1,024 bytes, but a stack has its cause at the start.
-      const start = Buffer.from(text).subarray(0, 1_020).toString();
-      [verb, options] = [error instanceof Reject ? "REJECT" : "NACK", { error: escaped(start, "an error") }];
+      const about = { error: escaped(text, "an error"), kind: escaped(kind, "a kind") };
+      command = line(["FAIL", topic], { receipt, ...about, delay, reject });
+      asking.older = () => compat.failure(delivery, text, reject, delay);
     }
     // The node would hold a job without an answer for `maxRunMs`.
-    for (const command = line([verb, topic, GROUP], { receipt: this.delivery.receipt, delay, ...options }); ; ) {
+    for (;;) {
       try {
-        return void (await this.shift.cluster.ask(command));
+        return void (await this.shift.cluster.ask(command, asking));
       } catch (failure) {
         if (!(failure instanceof Unavailable) || this.via.closed.isSet || this.shift.stopping.isSet) throw failure;
       }

@@ -31,7 +31,15 @@ export function oneTopic(topic: string): string {
   return topic;
 }
 
+/** Checks the name of a job or a worker, or a version. */
+export function label(text: unknown, what: string): string | undefined {
+  if (text === undefined || text === null) return undefined;
+  if (isName(text) && !/\p{Cc}/u.test(`${text}`) && Buffer.byteLength(`${text}`) <= 256) return `${text}`;
+  throw new RangeError(`${what} has 1 to 256 bytes, without control characters: ${inspect(text)}`);
+}
+
 export function required(text: unknown, what: string): string {
+  if (typeof text === "string" && /^\w[\w./-]*$/.test(text)) return text;
   if (isName(text)) return encodeURIComponent(Buffer.from(String(text)).toString());
   throw new RangeError(`${what} is a number or a text that is not empty, not ${inspect(text)}`);
 }
@@ -57,11 +65,24 @@ export function line(words: (string | number)[], options: Record<string, unknown
   return `${command}\n`;
 }
 
-export function headerOptions(headers: Record<string, string>): string[] {
-  return Object.entries(headers).map(([name, value]) => {
-    if (/^[\w.-]{1,64}$/.test(name)) return `--header ${name}=${escaped(`${value}` || undefined, "") ?? ""}`;
-    throw new RangeError(`the name of a header has 1 to 64 of A-Z a-z 0-9 . _ -, not "${name}"`);
-  });
+/** Returns one option with a space before it, or nothing. The path of each job uses this, because `line` is slow. */
+export function option(name: string, value: string | number | undefined): string {
+  return value === undefined ? "" : ` --${name} ${value}`;
+}
+
+export function settings(values: Record<string, unknown>): Record<string, string> {
+  const given = Object.entries(values).filter(([, value]) => value !== undefined);
+  return Object.fromEntries(given.map(([name, value]) => [name, word(String(value).replaceAll(" ", ""), name)]));
+}
+
+export function headerOptions(headers: Record<string, string>): string {
+  let options = "";
+  for (const name of Object.keys(headers)) {
+    if (!/^[\w.-]{1,64}$/.test(name))
+      throw new RangeError(`the name of a header has 1 to 64 of A-Z a-z 0-9 . _ -, not "${name}"`);
+    options += ` --header ${name}=${escaped(`${headers[name]}` || undefined, "") ?? ""}`;
+  }
+  return options;
 }
 
 /** Fails if a program without type checks has misspelled an option. */

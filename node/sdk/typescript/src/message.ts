@@ -1,7 +1,8 @@
 /** Messages and records. */
 
+import { inspect } from "node:util";
 import { milliseconds, Refused } from "./errors.js";
-import { escaped, headerOptions, line, refuseOthers, unix, word } from "./line.js";
+import { escaped, headerOptions, label, option, refuseOthers, unix, word } from "./line.js";
 import { traceHeaders } from "./tracing.js";
 
 export interface MessageOptions {
@@ -24,18 +25,93 @@ export interface MessageOptions {
   endsKey?: boolean;
 }
 
-const MAX_BATCH = 1_000;
+export interface JobOptions extends MessageOptions {
+  /** Says what kind of job this is. Handlers see it, and searches select by it. */
+  name?: string;
+  /** Until this job has ended, another one with the same unique name is a duplicate. */
+  unique?: string | number;
+  /** With "keep", the default, a duplicate is not stored. With "replace", it cancels the other job, or follows it if that has started. */
+  onDuplicate?: "keep" | "replace";
+  /** A replacement is due at most this long after the first job of its series. */
+  maxDelayMs?: number;
+  /** From -2 to 2, by default 0. Within a lane, higher priorities start first. */
+  priority?: number;
+  /** Replaces the queue's limit of attempts. */
+  maxDeliveries?: number;
+}
 
-function encoded(data: unknown): [type: string, body: Uint8Array] {
+/** @internal */
+export const [MAX_BATCH, RESULT_TTL, JOB_NAME] = [1_000, "result-ttl-ms", "job-name"] as const;
+
+/** @internal Commands stay text unless they contain bytes, because texts are much cheaper to join. */
+export type Commands = string | Buffer;
+
+/** @internal */
+export type Encoded = [type: string, body: string | Uint8Array];
+
+/** @internal */
+export function encoded(data: unknown): Encoded {
   if (data instanceof ArrayBuffer) return encoded(new Uint8Array(data));
   if (ArrayBuffer.isView(data)) {
     return ["application/octet-stream", new Uint8Array(data.buffer, data.byteOffset, data.byteLength).slice()];
   }
-  if (typeof data === "string") return ["text/plain", Buffer.from(data)];
-  if (typeof data === "function" || [Promise, Map, Set].some((Type) => data instanceof Type)) {
+  if (typeof data === "string") return ["text/plain", data];
+  if (typeof data === "function" || data instanceof Promise || data instanceof Map || data instanceof Set) {
     throw new TypeError(`JSON would lose the content of a ${(data as object).constructor.name}; await or convert it`);
   }
-  return ["application/json", Buffer.from(JSON.stringify(data) ?? "null")];
+  return ["application/json", JSON.stringify(data) ?? "null"];
+}
+
+/** @internal Returns the value that a body stands for, and `null` without a body. */
+export function decoded(contentType = "", text?: string | null, base64?: string): unknown {
+  const type = contentType.includes(";") ? contentType.slice(0, contentType.indexOf(";")) : contentType;
+  if (typeof text === "string" && type.endsWith("json")) return JSON.parse(text);
+  if (base64 !== undefined) return Buffer.from(base64, "base64");
+  if (typeof text !== "string") return null;
+  if (!(type === "" || type.startsWith("text/"))) return Buffer.from(text);
+  try {
+    return type === "" && /^\s*[[{]/.test(text) ? JSON.parse(text) : text;
+  } catch {
+    return text;
+  }
+}
+
+/** @internal */
+export function typeOf(headers: Record<string, string>): string | undefined {
+  for (const name in headers) if (name.toLowerCase() === "content-type") return headers[name];
+  return undefined;
+}
+
+/** @internal Returns a command with its body. */
+export function framed(command: string, body: string | Uint8Array): Commands {
+  if (typeof body === "string") return `${command}\n${body}\n`;
+  return Buffer.concat([Buffer.from(`${command}\n`), body, Buffer.from("\n")]);
+}
+
+/** @internal Returns `first`, followed by the commands of a batch's messages. */
+export function joined(first: Commands, parts: Commands[]): Commands {
+  if (parts.length > MAX_BATCH) throw new Refused(`too_large: a batch has at most ${MAX_BATCH} messages`);
+  if (typeof first === "string" && parts.every((part) => typeof part === "string")) return first + parts.join("");
+  return Buffer.concat([first, ...parts].map((part) => (typeof part === "string" ? Buffer.from(part) : part)));
+}
+
+/** Returns the options of `ENQUEUE` that need log format 5. */
+function termsOf({ unique, onDuplicate = "keep", maxDelayMs, priority = 0, maxDeliveries }: JobOptions): string {
+  const [name, replaces] = [escaped(unique, "a unique name"), onDuplicate === "replace"];
+  if (!replaces && onDuplicate !== "keep") throw new RangeError(`onDuplicate is keep or replace, not ${onDuplicate}`);
+  if (replaces && !name) throw new RangeError("onDuplicate needs a unique name");
+  if (maxDelayMs !== undefined && !replaces) throw new RangeError('maxDelayMs needs onDuplicate: "replace"');
+  if (!(Number.isInteger(priority) && Math.abs(priority) <= 2))
+    throw new RangeError(`a priority is a whole number from -2 to 2, not ${inspect(priority)}`);
+  if (maxDeliveries !== undefined && !(Number.isSafeInteger(maxDeliveries) && maxDeliveries >= 1))
+    throw new RangeError(`maxDeliveries is a whole number from 1 up, not ${inspect(maxDeliveries)}`);
+  return (
+    option("unique", name) +
+    (replaces ? " --on-duplicate replace" : "") +
+    option("max-delay", milliseconds(maxDelayMs)) +
+    option("priority", priority || undefined) +
+    option("max-deliveries", maxDeliveries)
+  );
 }
 
 /** A message for a batch. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
@@ -43,11 +119,12 @@ export class Message {
   readonly topic: string;
   readonly id: string | undefined;
   readonly headers: Record<string, string>;
-  readonly body: Uint8Array;
   /** @internal The command that declares the message's queue, if it is a job. */
   declaration: string | undefined;
-  readonly #words: (string | number)[];
-  readonly #options: object;
+  /** @internal The options of a job that need log format 5. */
+  terms = "";
+  readonly #body: string | Uint8Array;
+  readonly #options: string;
 
   constructor(topic: string, data?: unknown, options: MessageOptions = {}) {
     const { key, id, delayMs, at, ttlMs, headers, expect, expectKey, endsKey, ...others } = options;
@@ -56,24 +133,44 @@ export class Message {
     this.topic = word(topic, "a topic");
     this.id = id === undefined ? undefined : word(id, "an id");
     this.headers = { "content-type": type, ...traceHeaders(), ...headers };
-    this.body = body;
-    this.#words = ["PUBLISH", this.topic, body.length, ...headerOptions(this.headers)];
-    this.#options = {
-      key: escaped(key, "a key"),
-      endKey: Boolean(endsKey),
-      delay: milliseconds(delayMs) || undefined,
-      at: unix(at),
-      ttl: milliseconds(ttlMs),
-      expect: expect === undefined ? undefined : word(expect, "an offset"),
-      expectKey: expectKey === undefined ? undefined : word(expectKey, "an offset"),
-    };
+    this.#body = body;
+    this.#options =
+      headerOptions(this.headers) +
+      option("key", escaped(key, "a key")) +
+      (endsKey ? " --end-key" : "") +
+      option("delay", milliseconds(delayMs) || undefined) +
+      option("at", unix(at)) +
+      option("ttl", milliseconds(ttlMs)) +
+      option("expect", expect === undefined ? undefined : word(expect, "an offset")) +
+      option("expect-key", expectKey === undefined ? undefined : word(expectKey, "an offset"));
   }
 
-  /** @internal Returns `first`, followed by the commands of the messages. */
-  static batch(first: string, messages: Message[], ids: (string | undefined)[]): Buffer {
-    if (messages.length > MAX_BATCH) throw new Refused(`too_large: a batch has at most ${MAX_BATCH} messages`);
-    const parts = messages.flatMap((of, at) => [line(of.#words, { id: ids[at], ...of.#options }), of.body, "\n"]);
-    return Buffer.concat([first, ...parts].map((part) => (typeof part === "string" ? Buffer.from(part) : part)));
+  /** @internal Its headers are the same on each log format, so that a repeat after the switch is a duplicate. */
+  static job(queue: string, declaration: string, keepResultMs: number, data: unknown, options: JobOptions): Message {
+    const { name, unique, onDuplicate, maxDelayMs, priority, maxDeliveries, ...rest } = options;
+    const jobName = label(name, "the name of a job");
+    rest.headers = Object.assign(keepResultMs > 0 ? { [RESULT_TTL]: `${keepResultMs}` } : {}, rest.headers);
+    if (jobName) rest.headers[JOB_NAME] = jobName;
+    const message = new Message(queue, data, rest);
+    message.declaration = declaration;
+    message.terms = termsOf(options);
+    return message;
+  }
+
+  get body(): Uint8Array {
+    return typeof this.#body === "string" ? Buffer.from(this.#body) : this.#body;
+  }
+
+  /** @internal About the bytes that it takes in a batch, without its id. */
+  get size(): number {
+    return Buffer.byteLength(this.#body) + this.#options.length + this.terms.length;
+  }
+
+  /** @internal Returns its command. That of a job is `ENQUEUE`, unless it `isPublished`. */
+  encode(id: string | undefined, isPublished = false): Commands {
+    const words = `${this.topic} ${Buffer.byteLength(this.#body)}${option("id", id)}${this.#options}`;
+    if (isPublished || this.declaration === undefined) return framed(`PUBLISH ${words}`, this.#body);
+    return framed(`ENQUEUE ${words}${this.terms}${RESULT_TTL in this.headers ? "" : " --keep-result 0"}`, this.#body);
   }
 }
 
@@ -130,19 +227,7 @@ export class StoredRecord<Data = unknown> {
 
   /** The value that was sent. A message without a `content-type` is text, unless it is a JSON object or array. */
   get data(): Data {
-    this.#decoded ??= [this.#decode()];
+    this.#decoded ??= [decoded(typeOf(this.headers), this.text, this.#base64)];
     return this.#decoded[0] as Data;
-  }
-
-  #decode(): unknown {
-    const header = Object.entries(this.headers).find(([name]) => name.toLowerCase() === "content-type");
-    const type = header?.[1].split(";")[0] ?? "";
-    if (type.endsWith("json")) return JSON.parse(this.text);
-    if (this.#base64 !== undefined || !(type === "" || type.startsWith("text/"))) return this.body;
-    try {
-      return type === "" && /^\s*[[{]/.test(this.text) ? JSON.parse(this.text) : this.text;
-    } catch {
-      return this.text;
-    }
   }
 }

@@ -1,11 +1,17 @@
 /** Queues: their settings, their jobs, lanes and schedules. */
 
 import { type Client, defaultClient } from "./client.js";
-import { codeOf, milliseconds, Refused } from "./errors.js";
-import { JobHandle, type JobState, RESULT_TTL } from "./handle.js";
-import { escaped, GROUP, headerOptions, line, refuseOthers, required, word } from "./line.js";
-import { log } from "./log.js";
-import { Message, type MessageOptions } from "./message.js";
+import { NO_OLDER_FORM } from "./cluster.js";
+import * as compat from "./compat.js";
+import { codeOf, milliseconds, Refused, WiberError } from "./errors.js";
+import { JobHandle } from "./handle.js";
+import { escaped, GROUP, line, refuseOthers, required, settings, word } from "./line.js";
+import { type JobOptions, Message } from "./message.js";
+import { camelCased, filterOptions, type JobFilter, type JobState, type JobSummary, type Steered } from "./records.js";
+import { type Schedule, type ScheduleOptions, Schedules } from "./schedules.js";
+import { pieces, type Stored, store } from "./store.js";
+
+const MAX_PAGE = 1_000;
 
 /** The settings that are left out stay as they are. A rate is a text such as `10/s` or `500/15m`; "none" removes a limit. */
 export interface QueueOptions {
@@ -58,19 +64,13 @@ export interface ListedJob {
   worker: string | null;
 }
 
-/** It needs `cron` or `everyMs`. */
-export interface ScheduleOptions<Data> {
-  cron?: string;
-  zone?: string;
-  everyMs?: number;
-  data?: Data;
-  key?: string;
-  overlap?: "allow" | "skip";
-}
+/** A delayed job has no offset yet. */
+export type DelayedJob = Omit<ListedJob, "offset"> & { offset: null };
 
-function settings(values: Record<string, unknown>): Record<string, string> {
-  const given = Object.entries(values).filter(([, value]) => value !== undefined);
-  return Object.fromEntries(given.map(([name, value]) => [name, word(String(value).replaceAll(" ", ""), name)]));
+/** The answer to one step of a search. */
+interface Step extends Steered {
+  jobs: object[];
+  next?: string | null;
 }
 
 /** A job queue. Its first use creates it, or changes the settings that are given. */
@@ -117,26 +117,60 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /** Creates or changes the queue now, instead of at its first use. */
   async declare(): Promise<void> {
-    this.client.cluster.forget(this.declaration);
-    await this.client.cluster.declare(this.declaration);
+    this.client.cluster.declarations.forget(this.declaration);
+    await this.client.cluster.declarations.ensure(this.declaration);
   }
 
-  /** Returns a job for `Client.batch`. */
-  message(data: Data, options: MessageOptions = {}): Message {
-    const headers = { ...(this.#keepResultMs > 0 && { [RESULT_TTL]: `${this.#keepResultMs}` }), ...options.headers };
-    return Object.assign(new Message(this.name, data, { ...options, headers }), { declaration: this.declaration });
+  /** Returns a job for `enqueueMany` or `Client.batch`. */
+  message(data: Data, options: JobOptions = {}): Message {
+    return Message.job(this.name, this.declaration, this.#keepResultMs, data, options);
   }
 
   /** Adds a job. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
-  async enqueue(data: Data, options?: MessageOptions): Promise<JobHandle<Result>> {
+  async enqueue(data: Data, options?: JobOptions): Promise<JobHandle<Result>> {
     const { cluster } = this.client;
-    const [stored] = await this.client.batch([this.message(data, options)]);
-    return new JobHandle(cluster, this.name, stored?.id ?? "", stored?.offset);
+    const stored = await store(cluster, [this.message(data, options)], false);
+    return new JobHandle(cluster, this.name, stored[0] as Stored);
+  }
+
+  /**
+   * Adds any number of jobs in their order. Each is its data, which gets `options`, or comes from `message`. A duplicate
+   * does not refuse the others. Many jobs take several commits, so an error lists those that were `enqueued` before it.
+   */
+  async enqueueMany(
+    jobs: Iterable<Data | Message>,
+    options: Omit<JobOptions, "id"> = {},
+  ): Promise<JobHandle<Result>[]> {
+    if (typeof jobs === "string" || ArrayBuffer.isView(jobs)) throw new TypeError("enqueueMany takes a list of jobs");
+    if ("id" in options) throw new TypeError("jobs cannot share an id; give each its own with queue.message");
+    const messages = [...jobs].map((job) => {
+      if (!(job instanceof Message)) return this.message(job, options);
+      if (job.declaration && job.topic === this.name && Object.keys(options).length === 0) return job;
+      throw new TypeError(`a message must come from the queue ${this.name}, and takes no further options`);
+    });
+    const [{ cluster }, enqueued] = [this.client, [] as JobHandle<Result>[]];
+    const add = async (piece: Message[]) => {
+      try {
+        for (const stored of await store(cluster, piece, false))
+          enqueued.push(new JobHandle(cluster, this.name, stored));
+      } catch (error) {
+        // Before log format 5, a duplicate refuses its batch.
+        if (codeOf(error) === "already_stored" && piece.length > 1) {
+          for (const half of [piece.splice(0, piece.length >> 1), piece]) await add(half);
+          return;
+        }
+        if (error instanceof Refused && (error.index !== undefined || piece.length === 1))
+          error.index = enqueued.length + (error.index ?? 0);
+        throw error instanceof WiberError ? Object.assign(error, { enqueued }) : error;
+      }
+    };
+    for (const piece of pieces(messages)) await add(piece);
+    return enqueued;
   }
 
   /** Returns a handle for the newest job with this id, which any program may have enqueued. */
   job(id: string | number): JobHandle<Result> {
-    return new JobHandle(this.client.cluster, this.name, word(id, "an id"), undefined);
+    return new JobHandle(this.client.cluster, this.name, { id: word(id, "an id"), duplicate: false });
   }
 
   /** Returns the number of jobs in each state. */
@@ -147,11 +181,65 @@ export class Queue<Data = unknown, Result = unknown> {
     return { ...queue.counts, delayed: queue.scheduled };
   }
 
-  /** Lists up to `limit` jobs, by default 100, `after` an offset. */
-  async jobs(
-    query: { state?: Exclude<JobState, "delayed">; after?: number; limit?: number } = {},
-  ): Promise<ListedJob[]> {
-    return (await this.#ask<{ jobs: ListedJob[] }>("JOBS", false, settings(query))).jobs;
+  /** Lists up to `limit` jobs, by default 100, `after` an offset. Delayed jobs are listed only by their state. */
+  jobs(query: { state: "delayed"; limit?: number }): Promise<DelayedJob[]>;
+  jobs(query?: { state?: Exclude<JobState, "delayed">; after?: number; limit?: number }): Promise<ListedJob[]>;
+  async jobs(query: { state?: JobState; after?: number; limit?: number } = {}): Promise<(ListedJob | DelayedJob)[]> {
+    const [{ state, limit = 100, after = 0, ...others }, { cluster }] = [query, this.client];
+    if (state !== "delayed") return (await this.#ask<{ jobs: ListedJob[] }>("JOBS", false, settings(query))).jobs;
+    refuseOthers(others, "a list of jobs");
+    if (after !== 0) throw new RangeError("a delayed job has no offset to list after; raise the limit instead");
+    const found = (await cluster.hasRecords())
+      ? await this.search({ state, limit })
+      : await compat.delayed(cluster, this.name, Number(limit));
+    return found.map(({ id, key }) => ({ offset: null, state, id, key, attempt: 0, error: null, worker: null }));
+  }
+
+  /** Returns the newest jobs that meet a filter, delayed ones included. `limit` is 100 by default, and can be `Infinity`. */
+  async search({ limit = 100, ...filter }: JobFilter & { limit?: number } = {}): Promise<JobSummary[]> {
+    if (!(limit >= 1 && Math.floor(limit) === limit))
+      throw new RangeError(`a limit is a whole number from 1 up, not ${limit}`);
+    const found: JobSummary[] = [];
+    for await (const { jobs } of this.#steps({ ...filterOptions(filter), limit: Math.min(limit, MAX_PAGE) }, false))
+      if (found.push(...jobs.map(camelCased<JobSummary>)) >= limit) break;
+    return found.slice(0, limit);
+  }
+
+  /** Runs the delayed and retrying jobs that meet a filter now, and the dead ones again. */
+  retryMatching(filter: JobFilter): Promise<Steered> {
+    return this.#steer("retry", filter);
+  }
+
+  /** Cancels the jobs that meet a filter. */
+  cancelMatching(filter: JobFilter): Promise<Steered> {
+    return this.#steer("cancel", filter);
+  }
+
+  async #steer(steering: string, filter: JobFilter = {}): Promise<Steered> {
+    const [conditions, total] = [Object.values(filter), { count: 0, skipped: 0 }];
+    // A variable that is undefined by mistake must not select every job.
+    if (conditions.length === 0 || conditions.some((value) => value === undefined || value === null))
+      throw new RangeError(`to ${steering} jobs, give at least one condition, and a value for each`);
+    for await (const { count, skipped } of this.#steps({ ...filterOptions(filter), [steering]: true }, true)) {
+      total.count += count;
+      total.skipped += skipped;
+    }
+    return total;
+  }
+
+  /** Yields the steps of a search. A queue that does not exist yet has none. */
+  async *#steps(options: object, changes: boolean): AsyncGenerator<Step> {
+    const { cluster } = this.client;
+    const asking = { changes, reads: !changes, older: NO_OLDER_FORM, cluster: "" };
+    try {
+      for (let next: Step["next"]; next !== null; ) {
+        const step = (await cluster.ask(line(["SEARCH", this.name], { ...options, next }), asking)).document<Step>();
+        [next, asking.cluster] = [step.next ?? null, cluster.id];
+        yield step;
+      }
+    } catch (error) {
+      if (codeOf(error) !== "no_group") throw error;
+    }
   }
 
   /** Cancels all jobs of a key, except the delayed ones. */
@@ -187,36 +275,37 @@ export class Queue<Data = unknown, Result = unknown> {
     });
   }
 
-  /** Lets the cluster enqueue a job at regular times. Replaces a schedule of this name. */
-  async schedule(
-    name: string,
-    { cron, zone, everyMs, data, key, overlap, ...others }: ScheduleOptions<Data>,
-  ): Promise<void> {
-    refuseOthers(others, "a schedule");
-    const { body, headers } = new Message(this.name, data);
-    const type = headers["content-type"] ?? "";
-    if (type.endsWith("octet-stream")) throw new TypeError("the data of a schedule is text or JSON");
-    const command = line(
-      ["SCHEDULE", word(name, "the name of a schedule"), ...headerOptions({ "content-type": type })],
-      {
-        topic: this.name,
-        cron: escaped(cron, "a cron expression"),
-        key: escaped(key, "a key"),
-        text: escaped(Buffer.from(body).toString() || undefined, "the data"),
-        ...settings({ zone, every: milliseconds(everyMs), overlap }),
-      },
-    );
-    const answer = await this.client.cluster.ask(command, { changes: true, needs: [this.declaration] });
-    const { warning } = answer.document<{ warning?: string }>();
-    if (warning) log.warn(`the schedule ${name}: ${warning}`);
+  /** Lets the cluster enqueue a job at regular times. Replaces this queue's schedule of the same name. */
+  async schedule(name: string, options: ScheduleOptions<Data>): Promise<void> {
+    await this.#schedules.set(name, options);
   }
 
-  /** Deletes a schedule, if it exists. */
+  /** Deletes a schedule of this queue, if it exists. */
   async unschedule(name: string): Promise<void> {
-    const command = line(["SCHEDULE", word(name, "the name of a schedule")], { delete: true });
-    await this.client.cluster.ask(command, { changes: true, final: ["no_schedule"] }).catch((error) => {
-      if (codeOf(error) !== "no_schedule") throw error;
-    });
+    await this.#schedules.delete(name);
+  }
+
+  /** Lists this queue's schedules, each with its last runs. */
+  async schedules(): Promise<Schedule[]> {
+    return this.#schedules.list();
+  }
+
+  /** Leaves out the runs of a schedule until it is resumed. Declaring it again does not resume it. */
+  async pauseSchedule(name: string): Promise<void> {
+    await this.#schedules.steer(name, { pause: true });
+  }
+
+  async resumeSchedule(name: string): Promise<void> {
+    await this.#schedules.steer(name, { resume: true });
+  }
+
+  /** Enqueues the job of a schedule now, also if that is paused. */
+  async runSchedule(name: string): Promise<JobHandle<Result>> {
+    return new JobHandle(this.client.cluster, this.name, await this.#schedules.run(name));
+  }
+
+  get #schedules(): Schedules {
+    return new Schedules(this.client.cluster, this.name, this.declaration);
   }
 
   async #ask<T>(verb: string, changes: boolean, options?: Record<string, unknown>): Promise<T> {

@@ -60,14 +60,23 @@ export class Places {
 
   constructor(private free: number) {}
 
+  /** Takes a place. Returns a promise only if none is free. */
+  take(): Promise<void> | undefined {
+    return this.free-- > 0 ? undefined : new Promise((resolve) => this.#waiting.add(resolve));
+  }
+
+  leave(): void {
+    if (this.free++ >= 0) return;
+    const [next] = this.#waiting;
+    if (next && this.#waiting.delete(next)) next();
+  }
+
   async during<T>(work: () => Promise<T>): Promise<T> {
-    if (this.free-- <= 0) await new Promise<void>((resolve) => this.#waiting.add(resolve));
+    await this.take();
     try {
       return await work();
     } finally {
-      this.free++;
-      const [next] = this.#waiting;
-      if (next && this.#waiting.delete(next)) next();
+      this.leave();
     }
   }
 }

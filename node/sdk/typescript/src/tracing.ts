@@ -27,19 +27,22 @@ const access = {
   keys: Object.keys,
 };
 
+const API = Symbol.for("opentelemetry.js.api.1");
+
 function api(): Api {
-  return Reflect.get(globalThis, Symbol.for("opentelemetry.js.api.1")) ?? {};
+  return Reflect.get(globalThis, API) ?? {};
 }
 
 /** Returns the headers of the current span. The cluster lets only these two differ in a repeated message. */
-export function traceHeaders(): Headers {
+export function traceHeaders(): Headers | undefined {
   const [{ context, propagation }, found] = [api(), {}];
-  if (context) propagation?.inject(context.active(), found, access);
+  if (!context) return undefined;
+  propagation?.inject(context.active(), found, access);
   const { traceparent, tracestate }: Headers = found;
   return { ...(traceparent && { traceparent }), ...(tracestate && { tracestate }) };
 }
 
-export async function inSpan(queue: string, id: string, headers: Headers, work: () => unknown): Promise<unknown> {
+export function inSpan(queue: string, id: string, headers: Headers, work: () => unknown): unknown {
   const { context, propagation, trace } = api();
   if (!(context && propagation && trace)) return work();
   const attributes = { "messaging.system": "wiber", "messaging.destination.name": queue, "messaging.message.id": id };

@@ -1,14 +1,16 @@
 /** Workers: they join a queue, and stay in it through failures. */
 
+import { hostname } from "node:os";
 import { type Connection, NodeFailed, PATIENT_TICKS } from "./connection.js";
 import { Contact } from "./contact.js";
 import { codeOf, milliseconds, Refused } from "./errors.js";
 import type { Job } from "./job.js";
 import { Lease, type Shift } from "./lease.js";
-import { GROUP, line, refuseOthers } from "./line.js";
+import { escaped, GROUP, label, line, refuseOthers, required } from "./line.js";
 import { log } from "./log.js";
 import type { Fields } from "./message.js";
 import { Queue } from "./queue.js";
+import { Schedules } from "./schedules.js";
 import { Latch, Places } from "./time.js";
 
 /** Returning finishes the job. An error asks for another attempt, unless it is `Defer` or `Reject`. */
@@ -22,11 +24,17 @@ export interface WorkerOptions {
   /** With these, the worker also sets a schedule with the name of the queue. */
   cron?: string;
   zone?: string;
+  /** The record of a job names the worker of each attempt. The default is `<host>:<pid>`. */
+  name?: string;
+  /** The version of your program, which is recorded with the name. */
+  version?: string;
   /** With `false`, SIGTERM and SIGINT do not stop the worker. */
   signals?: boolean;
 }
 
 const PING_MS = 500;
+/** A job gets its timers at most this long after its arrival. */
+const WATCH_MS = 50;
 const SIGNALS = ["SIGTERM", "SIGINT"] as const;
 
 /** @internal */
@@ -71,10 +79,14 @@ export class Worker<Data = unknown, Result = unknown> {
   readonly #concurrency: number;
   readonly #leases = new Map<string, Lease>();
   readonly #tasks = new Set<Promise<void>>();
+  readonly #introduction: string;
   #hasJoined = false;
+  /** The cluster in which the worker has last set its schedule. */
+  #scheduledIn = "";
+  #watch: NodeJS.Timeout | undefined;
 
   constructor(queue: Queue<Data, Result> | string, handler: Handler<Data, Result>, options: WorkerOptions = {}) {
-    const { concurrency = 1, maxRunMs = 3_600_000, cron, zone, signals = true, ...others } = options;
+    const { concurrency = 1, maxRunMs = 3_600_000, cron, zone, name, version, signals = true, ...others } = options;
     refuseOthers(others, "a worker");
     if (typeof handler !== "function" || /Generator/.test(handler.constructor.name))
       throw new TypeError("a handler is a function that returns");
@@ -83,6 +95,11 @@ export class Worker<Data = unknown, Result = unknown> {
     }
     this.#queue = typeof queue === "string" ? new Queue(queue) : queue;
     [this.cluster, this.takesSignals, this.#concurrency] = [this.#queue.client.cluster, signals, concurrency];
+    const workerName = label(name, "the name of a worker") ?? `${hostname().slice(0, 64)}:${process.pid}`;
+    this.#introduction = line(["WORKER", required(workerName, "a name")], {
+      version: escaped(label(version, "a version"), "a version"),
+      schedule: cron ? escaped(this.#queue.name, "a name") : undefined,
+    });
     // After a lost connection, the new node does not count the jobs that still run.
     const places = new Places(concurrency);
     this.#shift = { cluster: this.cluster, handler, maxRunMs: milliseconds(maxRunMs), places, stopping: new Latch() };
@@ -102,6 +119,7 @@ export class Worker<Data = unknown, Result = unknown> {
       await this.#stayJoined(cron, zone);
     } finally {
       while (this.#tasks.size > 0) await Promise.all(this.#tasks);
+      clearTimeout(this.#watch);
       running.delete(this);
       if (![...running].some((worker) => worker.takesSignals)) setListeners(false);
     }
@@ -115,16 +133,16 @@ export class Worker<Data = unknown, Result = unknown> {
   async #stayJoined(cron: string | undefined, zone: string | undefined): Promise<void> {
     const [{ cluster, stopping }, queue] = [this.#shift, this.#queue];
     const attempt = async () => {
-      await cluster.declare(queue.declaration);
-      if (cron && !this.#hasJoined) await queue.schedule(queue.name, { cron, zone });
-      await cluster.retry(() => this.#beMember());
+      await cluster.declarations.ensure(queue.declaration);
+      if (cron) await this.#schedule(cron, zone);
+      await cluster.retry(this.#beMember.bind(this, cluster.id));
     };
     for (let problem = ""; !stopping.isSet; ) {
       try {
         await stopping.race(attempt());
         problem = "";
       } catch (error) {
-        if (codeOf(error) === "no_group") cluster.forget(queue.declaration);
+        if (codeOf(error) === "no_group") cluster.declarations.forgetQueue(queue.declaration);
         else if (error instanceof Refused && !this.#hasJoined) throw error;
         if (problem !== String(error)) log.warn(`the worker of ${queue.name} waits: ${error}`);
         problem = String(error);
@@ -133,11 +151,26 @@ export class Worker<Data = unknown, Result = unknown> {
     }
   }
 
-  /** Joins at one node, and returns when that is lost or the worker stops. */
-  async #beMember(): Promise<void> {
+  /** Sets the schedule once in each cluster. Later it only replaces a missing one, because a newer worker may have changed it. */
+  async #schedule(cron: string, zone: string | undefined): Promise<void> {
+    const { name, declaration } = this.#queue;
+    const schedules = new Schedules(this.cluster, name, declaration);
+    try {
+      const exists = this.#hasJoined && (await schedules.list()).some((schedule) => schedule.name === name);
+      if (!exists || this.#scheduledIn !== this.cluster.id) await schedules.set(name, { cron, zone }, true);
+      this.#scheduledIn = this.cluster.id;
+    } catch (error) {
+      if (!(error instanceof Refused && this.#hasJoined)) throw error;
+      log.warn(`the worker of ${name} cannot set its schedule again: ${error.message}`);
+    }
+  }
+
+  /** Joins at one node of the cluster that is `prepared`, and returns when that is lost or the worker stops. */
+  async #beMember(prepared: string): Promise<void> {
     const [{ cluster, stopping, maxRunMs }, { name }] = [this.#shift, this.#queue];
     if (stopping.isSet) return;
     const [connection, left] = [await cluster.open(), new Latch()];
+    if (connection.cluster !== prepared) return connection.close();
     let after: string | undefined;
     const contact = new Contact(connection, name);
     const take = (text: string) => {
@@ -152,6 +185,7 @@ export class Worker<Data = unknown, Result = unknown> {
         if (confirming) return confirming.then(() => take(text));
         take(text);
       } else if (text.startsWith("ENDED ")) {
+        if (text.split(" ")[2] === "no_group") cluster.declarations.forgetQueue(this.#queue.declaration);
         connection.close(text);
       } else if (text.startsWith("SKIPPED ")) {
         log.warn(`the jobs ${text.split(" ").slice(3, 5).join(" to ")} of ${name} were deleted before they ran`);
@@ -163,6 +197,7 @@ export class Worker<Data = unknown, Result = unknown> {
     let isMember = false;
     try {
       await cluster.revokeLost(connection);
+      await connection.askIfKnown(this.#introduction);
       // The end of this connection counts as a crash, so only `#leave` closes it.
       connection.closesWhenSilent = false;
       const work = line(["WORK", name, GROUP], { maxInFlight: this.#concurrency });
@@ -208,6 +243,19 @@ export class Worker<Data = unknown, Result = unknown> {
     }
     const lease = new Lease(this.#shift, fields, connection);
     this.#leases.set(name, lease);
-    this.#keep(lease.run(mayBeStale).then(() => void (this.#leases.get(name) === lease && this.#leases.delete(name))));
+    const task = lease.run(mayBeStale).then(() => {
+      this.#tasks.delete(task);
+      if (this.#leases.get(name) === lease) this.#leases.delete(name);
+    });
+    this.#tasks.add(task);
+    this.#watch ??= setTimeout(
+      () => this.#watchLeases(),
+      Math.min(WATCH_MS, fields.ack_timeout_ms / 3, this.#shift.maxRunMs),
+    );
+  }
+
+  #watchLeases(): void {
+    this.#watch = undefined;
+    for (const lease of this.#leases.values()) lease.watch();
   }
 }

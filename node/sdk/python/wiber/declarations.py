@@ -1,0 +1,91 @@
+"""Declares each queue once in each cluster, and again after its deletion."""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import math
+import time
+from dataclasses import dataclass
+from typing import TYPE_CHECKING
+
+from . import threads
+from .errors import Denied
+from .message import line
+
+if TYPE_CHECKING:
+    from .cluster import Cluster
+
+log = logging.getLogger("wiber")
+
+
+@dataclass
+class _Declared:
+    #: The declaration or the check that is under way. All requests that need the queue share it.
+    pending: asyncio.Task[None] | None = None
+    checked: float = -math.inf
+
+
+def _queue_of(declaration: bytes) -> str:
+    return declaration.split()[1].decode()
+
+
+class Declarations:
+    def __init__(self, cluster: Cluster) -> None:
+        self._cluster = cluster
+        self._known: dict[bytes, _Declared] = {}
+
+    def has(self, declaration: bytes) -> bool:
+        return declaration in self._known
+
+    async def ensure(self, declaration: bytes, trust: float | None = None) -> None:
+        """Declares a queue, unless that is done.
+
+        With `trust`, also checks that the queue still exists, unless the last check is younger. A `PUBLISH` needs that,
+        because it would create a topic that keeps done jobs.
+        """
+        known = self._known.get(declaration)
+        declared = self._known[declaration] = known or _Declared()
+
+        async def work() -> None:
+            try:
+                await (self._check(declaration, known) if known else self._send(declaration))
+            except BaseException:
+                if not known:
+                    self.forget(declaration)
+                raise
+            finally:
+                declared.pending = None
+
+        if not (known and (known.pending or trust is None or time.monotonic() - known.checked < trust)):
+            declared.pending = threads.shared(work())
+        if declared.pending:
+            await asyncio.shield(declared.pending)
+
+    def forget(self, declaration: bytes) -> None:
+        self._known.pop(declaration, None)
+
+    def forget_queue(self, declaration: bytes) -> None:
+        """Forgets all finished declarations of the same queue, because it was deleted."""
+        for other, declared in list(self._known.items()):
+            if not declared.pending and _queue_of(other) == _queue_of(declaration):
+                del self._known[other]
+
+    def clear(self) -> None:
+        self._known.clear()
+
+    async def _send(self, declaration: bytes) -> None:
+        if notice := (await self._cluster.ask(declaration, changes=True)).document.get("notice"):
+            log.warning("%s", notice)
+
+    async def _check(self, declaration: bytes, declared: _Declared) -> None:
+        queue = _queue_of(declaration)
+        listed = await self._cluster.ask(line("QUEUES", name=queue))
+        try:
+            if not listed.document:
+                await self._send(declaration)
+            declared.checked = time.monotonic()
+        except Denied as error:
+            # The list also leaves out a queue to which the user may only publish.
+            log.warning("the queue %s was deleted or changed, and cannot be declared: %s", queue, error)
+            declared.checked = math.inf

@@ -1,0 +1,73 @@
+"""Stores messages and jobs, alone or in batches."""
+
+from __future__ import annotations
+
+import json
+from collections.abc import Iterator, Sequence
+from typing import NamedTuple
+
+from . import compat
+from .cluster import Cluster
+from .errors import OutcomeUnknown
+from .message import MAX_BATCH, Message, joined, needs_of, new_id
+
+#: Half of the smallest limit for the size of a batch.
+_PIECE_BYTES = 1 << 20
+
+
+class Stored(NamedTuple):
+    """The answer for one message."""
+
+    id: str
+    duplicate: bool = False
+    offset: int | None = None
+    serial: int | None = None
+
+
+def _stored_of(text: str, sent_id: str, message: Message) -> Stored:
+    is_own_id = message.id is None
+    if not text.startswith("OK enqueued "):
+        _, outcome, _, offset, *_ = f"{text} 0".split()
+        return Stored(sent_id, outcome == "duplicate" and not is_own_id, int(offset) or None)
+    job = json.loads(text.removeprefix("OK enqueued "))
+    # A duplicate of an id that this call has made is its own repeat. Without a delay, a serial is twice the offset.
+    duplicate, serial = job["duplicate"] and not (is_own_id and job["id"] == sent_id), job.get("serial")
+    return Stored(job["id"], duplicate, serial // 2 if serial and serial % 2 == 0 else None, serial)
+
+
+async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicates: bool) -> list[Stored]:
+    """Stores the messages in one commit.
+
+    With `refuses_duplicates`, a job with a known id refuses the batch, which only a `PUBLISH` does.
+    """
+    ids = tuple(message.id or new_id() for message in messages)
+    first = b"BATCH %d\n" % len(ids) if len(ids) > 1 else b""
+    are_published = [bool(refuses_duplicates and of.declaration and of.id and not of.terms) for of in messages]
+    try:
+        answer = await cluster.ask(
+            joined(first, list(map(Message.encode, messages, ids, are_published))),
+            len(ids) + bool(first),
+            changes=True,
+            needs=needs_of(messages),
+            stores="published" if any(are_published) else "enqueued",
+            older=lambda: compat.published(first, messages, ids),
+        )
+    except OutcomeUnknown as error:
+        error.ids = ids
+        raise
+    return list(map(_stored_of, answer.lines[bool(first) :], ids, messages))
+
+
+def pieces(messages: Sequence[Message]) -> Iterator[list[Message]]:
+    """Splits jobs into batches that a node takes. A batch cannot have an id twice."""
+    piece, size, ids = list[Message](), 0, set[str]()
+    for message in messages:
+        if len(piece) == MAX_BATCH or (piece and size + message.size > _PIECE_BYTES) or message.id in ids:
+            yield piece
+            piece, size, ids = [], 0, set()
+        piece.append(message)
+        size += message.size
+        if message.id:
+            ids.add(message.id)
+    if piece:
+        yield piece

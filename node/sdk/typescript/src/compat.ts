@@ -1,0 +1,203 @@
+/**
+ * Jobs on a cluster before log format 5, whose nodes know only offsets. There a job is a published message, its result is
+ * a record of `results.<queue>`, a wait polls, and all queues share the names of schedules.
+ */
+
+import { type Cluster, needsUpgrade, type Request } from "./cluster.js";
+import { codeOf, Denied, Unavailable } from "./errors.js";
+import { escaped, GROUP, line, newId } from "./line.js";
+import { log } from "./log.js";
+import { type Encoded, type Fields, joined, Message, RESULT_TTL, typeOf } from "./message.js";
+import type { ListedJob } from "./queue.js";
+import { type JobFields, type JobRef, type JobState, progressOf } from "./records.js";
+import { Latch, Places } from "./time.js";
+import { timedOut } from "./waits.js";
+
+const [RESULT_GROUP, RESULT_OFFSET, RESULT_ERROR] = ["job-group", "job-offset", "result-error"] as const;
+const OPEN: unknown[] = ["delayed", "waiting", "running", "retrying"];
+/** The waits of one client ask in turn, so that thousands of them do not delay its other requests. */
+const turns = new WeakMap<Cluster, Places>();
+
+/** Returns `first` and a `PUBLISH` for each message, or nothing if a job has options that need format 5. */
+export function published(first: string, messages: Message[], ids: string[] = []): Request | undefined {
+  if (messages.some((of) => of.terms !== "")) return undefined;
+  const parts = messages.map((of, at) => of.encode(ids[at] ?? of.id, true));
+  return [joined(first, parts), messages.length + (first ? 1 : 0)];
+}
+
+/** Ends a job with its result as a further message. A result that cannot be stored must not repeat the job. */
+export class Finish {
+  #result: Message | undefined;
+
+  /** A text in the place of `result` says why the handler's value cannot be sent. */
+  constructor(
+    private readonly job: Fields,
+    result: Encoded | string | undefined,
+  ) {
+    const { topic, headers = {} } = job;
+    if (RESULT_TTL in headers && !topic.startsWith("dead.") && Buffer.byteLength(topic) <= 241) this.#set(result);
+  }
+
+  #set(result: Encoded | string | undefined): void {
+    const { topic, id, offset, headers: asked } = this.job;
+    const [type, body] = Array.isArray(result) ? result : ["application/json", "null"];
+    const ttlMs = Number(/^\d{1,15}$/.exec(asked?.[RESULT_TTL] ?? "")) || 3_600_000;
+    const headers = {
+      "content-type": type,
+      [RESULT_GROUP]: GROUP,
+      [RESULT_OFFSET]: `${offset}`,
+      ...(typeof result === "string" && { [RESULT_ERROR]: result.slice(0, 200) }),
+    };
+    this.#result = new Message(`results.${topic}`, body, { key: id, ttlMs, headers });
+  }
+
+  request(receipt: string, further: Message[]): Request | undefined {
+    const messages = this.#result ? [...further, this.#result] : further;
+    const job = `${this.job.topic} ${GROUP} --receipt ${receipt}\n`;
+    return published(messages.length > 0 ? `BATCH ${messages.length} --ack ${job}` : `ACK ${job}`, messages);
+  }
+
+  /** Gives up the result if it may be the cause of a refusal. Returns whether it has done so. */
+  dropsResult(error: Error): boolean {
+    const result = this.#result;
+    if (!result) return false;
+    if (["too_large", "usage"].includes(codeOf(error)) && !result.headers[RESULT_ERROR]) this.#set(error.message);
+    else if (error instanceof Denied && error.message.includes(result.topic)) this.#result = undefined;
+    else return false;
+    log.warn(`the result of the job ${this.job.id} of ${this.job.topic} cannot be stored: ${error.message}`);
+    return true;
+  }
+}
+
+/** Returns the older form of a `FAIL`. The cluster keeps the last 1,024 bytes, but a stack has its cause at the start. */
+export function failure({ topic, receipt }: Fields, text: string, rejects: boolean, delay?: number): Request {
+  const error = escaped(Buffer.from(text).subarray(0, 1_020).toString(), "an error");
+  return [line([rejects ? "REJECT" : "NACK", topic, GROUP], { receipt, delay, error }), 1];
+}
+
+/** Returns the job as the queue lists it, or nothing. */
+export async function look(cluster: Cluster, job: JobRef): Promise<Partial<ListedJob & { dead_offset: number }>> {
+  for (let before: number | undefined; ; ) {
+    if (job.offset === undefined || job.cluster !== cluster.id) {
+      const answer = await cluster.ask(line(["FIND", job.queue, job.id], { before }));
+      const { is, offset } = answer.document<{ is: "stored" | "earlier" | "unknown" | JobState; offset?: number }>();
+      [job.offset, job.serial, job.cluster] = [is === "stored" ? offset : undefined, undefined, cluster.id];
+      if (is !== "stored" && is !== "earlier") return is === "unknown" ? {} : { state: is };
+      before = is === "earlier" ? offset : undefined;
+    } else {
+      const answer = await cluster.ask(line(["JOBS", job.queue, GROUP], { offset: job.offset }));
+      const { jobs } = answer.document<{ jobs: ListedJob[] }>();
+      if (job.cluster === cluster.id) return jobs.find(({ id }) => (id ?? job.id) === job.id) ?? {};
+    }
+  }
+}
+
+/** Returns the record of the job when it has ended, or nothing when the cluster has switched to format 5. */
+export function poll(
+  cluster: Cluster,
+  job: JobRef,
+  isAhead: boolean,
+  timeoutMs: number | undefined,
+): Promise<JobFields | undefined> {
+  const [over, began, places] = [new Latch(), performance.now(), turns.get(cluster) ?? new Places(4)];
+  turns.set(cluster, places);
+  let known = "no node has answered yet";
+  const ended = async () => {
+    if (over.isSet) return undefined;
+    const listed = await look(cluster, job);
+    known = progressOf(listed);
+    // A job that is deleted while it runs can still be finished.
+    if (OPEN.includes(listed.state) || (listed.state === "lost" && listed.worker)) return undefined;
+    const found = await withResult(cluster, job, listed);
+    return isAhead && !found.state && job.offset === undefined ? undefined : found;
+  };
+  const repeat = async () => {
+    do {
+      try {
+        const found = await places.during(ended);
+        if (found || !cluster.isOlder) return found;
+      } catch (error) {
+        if (error instanceof Denied && (await cluster.hasRecords(true))) return undefined;
+        if (!(error instanceof Unavailable)) throw error;
+        known = error.message;
+      }
+    } while (!(await over.wait(Math.min(500, 2 + (performance.now() - began) / 8))));
+  };
+  const timeout = over.wait(timeoutMs).then(() => Promise.reject(timedOut(job, known)));
+  return Promise.race([repeat(), timeout]).finally(() => over.set());
+}
+
+async function withResult(cluster: Cluster, job: JobRef, listed: JobFields): Promise<JobFields> {
+  if (listed.state === "dead" || listed.state === "cancelled") return listed;
+  const command = line(["READ", `results.${job.queue}`], { key: escaped(job.id, "an id"), last: 16 });
+  const result = (await cluster.ask(command)).records.findLast(({ headers = {}, ends_key }) => {
+    const isOfJob = !headers[RESULT_OFFSET] || !job.offset || Number(headers[RESULT_OFFSET]) === job.offset;
+    const isDeletion = ends_key && !headers[RESULT_ERROR];
+    return isOfJob && (headers[RESULT_GROUP] ?? GROUP) === GROUP && !isDeletion;
+  });
+  if (!result) return { ...listed, result_missing: "it has expired or was not kept" };
+  const { text, data, headers = {} } = result;
+  const [result_type, result_missing] = [typeOf(headers), headers[RESULT_ERROR]];
+  return { state: "done", result: text, result_base64: data, result_type, result_missing };
+}
+
+export async function cancel(cluster: Cluster, job: JobRef): Promise<boolean> {
+  let { state } = await look(cluster, job);
+  if (state === "delayed") {
+    try {
+      const command = line(["CANCEL", job.queue, job.id], { id: newId() });
+      return Boolean(await cluster.ask(command, { changes: true, final: ["not_delayed"] }));
+    } catch (error) {
+      if (codeOf(error) !== "not_delayed") throw error;
+    }
+    state = (await look(cluster, job)).state;
+  }
+  if ((OPEN.includes(state) || state === "dead") && job.offset) {
+    const command = line(["CANCEL", job.queue, GROUP], { offsets: job.offset });
+    if ((await cluster.ask(command, { changes: true, cluster: job.cluster })).document()) return true;
+    state = (await look(cluster, job)).state;
+  }
+  return state === "cancelled";
+}
+
+export async function retry(cluster: Cluster, job: JobRef): Promise<boolean> {
+  const { state, dead_offset } = await look(cluster, job);
+  const ask = (verb: string, offsets: number | undefined) =>
+    cluster.ask(line([verb, job.queue, GROUP], { offsets }), { changes: true, cluster: job.cluster });
+  if (state === "delayed") throw needsUpgrade("running a delayed job now");
+  if (state === "retrying") return (await ask("RUN", job.offset)).document<number>() > 0;
+  if (state !== "dead" || !dead_offset) return false;
+  return (await ask("REDRIVE", dead_offset)).document<{ count: number }>().count > 0;
+}
+
+/** Lists delayed jobs, whose keys the cluster does not tell. */
+export async function delayed(cluster: Cluster, queue: string, limit: number): Promise<{ id: string; key: null }[]> {
+  const answer = await cluster.ask(line(["DELAYED", queue], { limit }));
+  return answer.document<{ id: string }[]>().map(({ id }) => ({ id, key: null }));
+}
+
+/** Returns the topic of the schedule with this name, if there is one. */
+export async function scheduleOwner(cluster: Cluster, name: string): Promise<string | undefined> {
+  try {
+    const answer = await cluster.ask(line(["SCHEDULES", name]));
+    return answer.document<{ schedules: { topic: string }[] }>().schedules[0]?.topic;
+  } catch (error) {
+    if (codeOf(error) !== "no_schedule") throw error;
+    return undefined;
+  }
+}
+
+/** Returns the options that give a schedule to a queue. Throws if that would take it from another one. */
+export async function scheduleTarget(cluster: Cluster, queue: string, name: string, jobName?: string): Promise<object> {
+  const owner = (await scheduleOwner(cluster, name)) ?? queue;
+  if (owner !== queue) throw needsUpgrade(`${owner} has a schedule ${name}, so choose another name. Using it twice`);
+  return { topic: queue, header: jobName && `job-name=${jobName}` };
+}
+
+/** Selects the schedules of a queue from those of the cluster, and adds the keys that older nodes lack. */
+export function schedulesOf(queue: string, all: { topic: string; headers: Record<string, string> }[]): object[] {
+  const lacking = { paused: false, declared: false, abandoned: false, runs: [] };
+  return all
+    .filter(({ topic }) => topic === queue)
+    .map((schedule) => ({ ...lacking, ...schedule, job_name: schedule.headers["job-name"] ?? null }));
+}

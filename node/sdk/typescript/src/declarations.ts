@@ -1,0 +1,85 @@
+/** Declares each queue once in each cluster, and again after its deletion. */
+
+import type { Cluster } from "./cluster.js";
+import { Denied } from "./errors.js";
+import { line } from "./line.js";
+import { log } from "./log.js";
+
+interface Declared {
+  /** The declaration or the check that is under way. All requests that need the queue share it. */
+  pending: Promise<void> | undefined;
+  checkedMs: number;
+}
+
+function queueOf(declaration: string): string | undefined {
+  return declaration.trimEnd().split(" ")[1];
+}
+
+export class Declarations {
+  readonly #cluster: Cluster;
+  readonly #known = new Map<string, Declared>();
+
+  constructor(cluster: Cluster) {
+    this.#cluster = cluster;
+  }
+
+  has(declaration: string): boolean {
+    return this.#known.has(declaration);
+  }
+
+  /**
+   * Declares a queue, or returns `undefined` if that is done. With `trustMs`, also checks that the queue still exists,
+   * unless the last check is younger. A `PUBLISH` needs that, because it would create a topic that keeps done jobs.
+   */
+  ensure(declaration: string, trustMs?: number): Promise<void> | undefined {
+    const known = this.#known.get(declaration);
+    if (known && (known.pending || trustMs === undefined || performance.now() - known.checkedMs < trustMs))
+      return known.pending;
+    const declared = known ?? { pending: undefined, checkedMs: Number.NEGATIVE_INFINITY };
+    const work = async () => {
+      try {
+        await (known ? this.#check(declaration, known) : this.#send(declaration));
+      } catch (error) {
+        if (!known) this.#known.delete(declaration);
+        throw error;
+      } finally {
+        declared.pending = undefined;
+      }
+    };
+    this.#known.set(declaration, declared);
+    declared.pending = work();
+    return declared.pending;
+  }
+
+  forget(declaration: string): void {
+    this.#known.delete(declaration);
+  }
+
+  /** Forgets all finished declarations of the same queue, because it was deleted. */
+  forgetQueue(declaration: string): void {
+    for (const [other, { pending }] of this.#known)
+      if (!pending && queueOf(other) === queueOf(declaration)) this.#known.delete(other);
+  }
+
+  clear(): void {
+    this.#known.clear();
+  }
+
+  async #send(declaration: string): Promise<void> {
+    const { notice } = (await this.#cluster.ask(declaration, { changes: true })).document<{ notice?: string }>();
+    if (notice) log.warn(notice);
+  }
+
+  async #check(declaration: string, declared: Declared): Promise<void> {
+    const listed = await this.#cluster.ask(line(["QUEUES"], { name: queueOf(declaration) }));
+    try {
+      if (listed.document<unknown[]>().length === 0) await this.#send(declaration);
+      declared.checkedMs = performance.now();
+    } catch (error) {
+      if (!(error instanceof Denied)) throw error;
+      // The list also leaves out a queue to which the user may only publish.
+      log.warn(`the queue ${queueOf(declaration)} was deleted or changed, and cannot be declared: ${error.message}`);
+      declared.checkedMs = Number.POSITIVE_INFINITY;
+    }
+  }
+}

@@ -1,0 +1,127 @@
+/** The schedules of a queue. */
+
+import { randomInt } from "node:crypto";
+import { type Cluster, NO_OLDER_FORM } from "./cluster.js";
+import * as compat from "./compat.js";
+import { codeOf, milliseconds } from "./errors.js";
+import { escaped, headerOptions, label, line, refuseOthers, settings, word } from "./line.js";
+import { log } from "./log.js";
+import { encoded } from "./message.js";
+import { camelCased, type JobState } from "./records.js";
+import type { Stored } from "./store.js";
+
+/** It needs `cron` or `everyMs`. */
+export interface ScheduleOptions<Data> {
+  cron?: string;
+  zone?: string;
+  everyMs?: number;
+  data?: Data;
+  key?: string;
+  overlap?: "allow" | "skip";
+  /** The name of each run's job. */
+  jobName?: string;
+}
+
+export interface ScheduleRun {
+  atMs: number;
+  outcome: "stored" | "skipped" | "refused";
+  jobId: string | null;
+  state: JobState | null;
+  /** Why the run was refused. */
+  error: string | null;
+}
+
+/** Times are milliseconds since the Unix epoch. */
+export interface Schedule {
+  name: string;
+  cron: string | null;
+  zone: string | null;
+  everyMs: number | null;
+  text: string | null;
+  key: string | null;
+  overlap: "allow" | "skip";
+  jobName: string | null;
+  paused: boolean;
+  /** Whether a worker has declared it. It is `abandoned` if no connected worker does so any more. */
+  declared: boolean;
+  abandoned: boolean;
+  nextRunMs: number;
+  /** The last ten, newest first. */
+  runs: ScheduleRun[];
+}
+
+interface Page {
+  schedules: { topic: string; headers: Record<string, string> }[];
+  next_after: string | null;
+}
+
+function named(name: string): string {
+  return word(name, "the name of a schedule");
+}
+
+/** @internal */
+export class Schedules {
+  constructor(
+    private readonly cluster: Cluster,
+    private readonly queue: string,
+    private readonly declaration: string,
+  ) {}
+
+  /** `declared` says that a worker declares the schedule. */
+  async set(name: string, options: ScheduleOptions<unknown>, declared = false): Promise<void> {
+    const [{ cluster, queue }, { cron, zone, everyMs, data, key, overlap, jobName: job, ...others }] = [this, options];
+    refuseOthers(others, "a schedule");
+    const [type, body] = encoded(data);
+    if (typeof body !== "string") throw new TypeError("the data of a schedule is text or JSON");
+    const words = ["SCHEDULE", `${named(name)}${headerOptions({ "content-type": type })}`];
+    const jobName = escaped(label(job, "the name of a job"), "a name");
+    const command = line(words, {
+      cron: escaped(cron, "a cron expression"),
+      key: escaped(key, "a key"),
+      text: escaped(body || undefined, "the data"),
+      ...settings({ zone, every: milliseconds(everyMs), overlap }),
+      ...((await cluster.hasRecords(true))
+        ? { queue, jobName, declared }
+        : await compat.scheduleTarget(cluster, queue, name, jobName)),
+    });
+    const answer = await cluster.ask(command, { changes: true, needs: [this.declaration], stores: "enqueued" });
+    const { warning } = answer.document<{ warning?: string }>();
+    if (warning) log.warn(`the schedule ${name}: ${warning}`);
+  }
+
+  async delete(name: string): Promise<void> {
+    const [{ cluster, queue }, words, final] = [this, ["SCHEDULE", named(name)], ["no_schedule", "no_group"]];
+    const hasRecords = await cluster.hasRecords(true);
+    if (!hasRecords && (await compat.scheduleOwner(cluster, name)) !== queue) return;
+    try {
+      await cluster.ask(line(words, { queue: hasRecords && queue, delete: true }), { changes: true, final });
+    } catch (error) {
+      if (!final.includes(codeOf(error))) throw error;
+    }
+  }
+
+  async list(): Promise<Schedule[]> {
+    const [hasRecords, all] = [await this.cluster.hasRecords(true), [] as Page["schedules"]];
+    try {
+      for (let after: string | null | undefined; after !== null; ) {
+        const answer = await this.cluster.ask(line(["SCHEDULES"], { queue: hasRecords && this.queue, after }));
+        const page = answer.document<Page>();
+        all.push(...page.schedules);
+        after = page.next_after;
+      }
+    } catch (error) {
+      if (codeOf(error) !== "no_group") throw error;
+    }
+    return (hasRecords ? all : compat.schedulesOf(this.queue, all)).map(camelCased<Schedule>);
+  }
+
+  async steer<T>(name: string, options: object): Promise<T> {
+    const command = line(["SCHEDULE", named(name)], { queue: this.queue, ...options });
+    return (await this.cluster.ask(command, { changes: true, older: NO_OLDER_FORM })).document();
+  }
+
+  /** The token makes a repeated request one run. */
+  async run(name: string): Promise<Stored> {
+    return { ...(await this.steer<Stored>(name, { run: true, token: randomInt(1, 2 ** 48) })), duplicate: false };
+  }
+}

@@ -1,0 +1,69 @@
+/** Stores messages and jobs, alone or in batches. */
+
+import type { Cluster } from "./cluster.js";
+import * as compat from "./compat.js";
+import { OutcomeUnknown } from "./errors.js";
+import { newId } from "./line.js";
+import { joined, MAX_BATCH, type Message } from "./message.js";
+
+/** Half of the smallest limit for the size of a batch. */
+const PIECE_BYTES = 1 << 20;
+
+/** The answer for one message. */
+export interface Stored {
+  id: string;
+  duplicate: boolean;
+  offset?: number;
+  serial?: number;
+}
+
+function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
+  if (!text.startsWith("OK enqueued ")) {
+    const [, outcome, , offset] = text.split(" ");
+    return { id: sentId, duplicate: outcome === "duplicate" && !isOwnId, offset: Number(offset) || undefined };
+  }
+  const { id, duplicate, serial } = JSON.parse(text.slice("OK enqueued ".length));
+  // A duplicate of an id that this call has made is its own repeat. Without a delay, a serial is twice the offset.
+  const offset = serial % 2 === 0 ? serial / 2 : undefined;
+  return { id, duplicate: duplicate && !(isOwnId && id === sentId), offset, serial };
+}
+
+/**
+ * Stores the messages in one commit. With `refusesDuplicates`, a job with a known id refuses the batch, which only a
+ * `PUBLISH` does.
+ */
+export async function store(cluster: Cluster, messages: Message[], refusesDuplicates: boolean): Promise<Stored[]> {
+  const ids = messages.map((message) => message.id ?? newId());
+  const first = ids.length > 1 ? `BATCH ${ids.length}\n` : "";
+  const count = ids.length + (first ? 1 : 0);
+  const isPublished = (of: Message) =>
+    refusesDuplicates && of.declaration !== undefined && of.id !== undefined && of.terms === "";
+  const parts = messages.map((of, at) => of.encode(ids[at], isPublished(of)));
+  try {
+    const { lines } = await cluster.ask(joined(first, parts), {
+      count,
+      changes: true,
+      needs: messages.map((of) => of.declaration),
+      stores: messages.some(isPublished) ? "published" : "enqueued",
+      older: () => compat.published(first, messages, ids),
+    });
+    return ids.map((id, at) => storedOf(lines[first ? at + 1 : at] ?? "", id, messages[at]?.id === undefined));
+  } catch (error) {
+    throw error instanceof OutcomeUnknown ? Object.assign(error, { ids }) : error;
+  }
+}
+
+/** Splits jobs into batches that a node takes. A batch cannot have an id twice. */
+export function* pieces(messages: Message[]): Generator<Message[]> {
+  let [piece, bytes, ids] = [[] as Message[], 0, new Set<string | undefined>()];
+  for (const message of messages) {
+    if (piece.length === MAX_BATCH || (bytes > 0 && bytes + message.size > PIECE_BYTES) || ids.has(message.id)) {
+      yield piece;
+      [piece, bytes, ids] = [[], 0, new Set()];
+    }
+    piece.push(message);
+    bytes += message.size;
+    if (message.id !== undefined) ids.add(message.id);
+  }
+  if (piece.length > 0) yield piece;
+}

@@ -1,0 +1,147 @@
+/**
+ * Waits for the ends of jobs, which a node pushes. The waits have a connection of their own, so that large results delay
+ * no request. They end with that connection, and are sent again on the next one.
+ */
+
+import type { Cluster } from "./cluster.js";
+import { type Connection, NodeFailed } from "./connection.js";
+import { TimedOut, Unavailable } from "./errors.js";
+import { log } from "./log.js";
+import { type JobFields, type JobRef, progressOf, wordsOf } from "./records.js";
+import { after, Latch } from "./time.js";
+
+/** A node takes so many waits on one connection. Further ones get another connection. */
+const MAX_WAITS = 65_536;
+/** A node that is cut off pushes nothing, but it also fails a strong read. Any user may send this one. */
+const [PROBE, PROBE_MS] = ["QUEUES --name probe\n", 1_000];
+const PAUSE_MS = 50;
+/** A timeout asks for its job's state, for at most so long. Of many timeouts at once, only the first ones ask. */
+const [LOOK_MS, MAX_LOOKS] = [250, 8];
+
+interface Wait {
+  job: JobRef;
+  isAhead: boolean;
+  resolve(job: JobFields | null): void;
+  reject(error: unknown): void;
+  cancelTimeout: (() => void) | undefined;
+}
+
+export function timedOut({ id, queue }: JobRef, known: string): TimedOut {
+  return new TimedOut(`the job ${id} of ${queue} has no result yet: ${known}`);
+}
+
+const ofClusters = new WeakMap<Cluster, Waits>();
+
+export class Waits {
+  readonly #pending = new Map<number, Wait>();
+  #lastTag = 0;
+  #overflow: Waits | undefined;
+  #connection: Connection | undefined;
+  /** It exists while `#serve` runs, and keeps the process alive while a wait is pending. */
+  #keeper: NodeJS.Timeout | undefined;
+  #problem = "no node has answered yet";
+  #looks = 0;
+
+  private constructor(private readonly cluster: Cluster) {}
+
+  static of(cluster: Cluster): Waits {
+    if (!ofClusters.has(cluster)) ofClusters.set(cluster, new Waits(cluster));
+    return ofClusters.get(cluster) as Waits;
+  }
+
+  /** Returns the record of the job when it has ended, or `null` for an unknown job. */
+  ended(job: JobRef, isAhead: boolean, timeoutMs: number | undefined): Promise<JobFields | null> {
+    if (this.#pending.size >= MAX_WAITS) {
+      this.#overflow ??= new Waits(this.cluster);
+      return this.#overflow.ended(job, isAhead, timeoutMs);
+    }
+    return new Promise((resolve, reject) => {
+      const tag = ++this.#lastTag;
+      const cancelTimeout = timeoutMs === undefined ? undefined : after(timeoutMs, () => void this.#withdraw(tag));
+      const wait = { job, isAhead, resolve, reject, cancelTimeout };
+      this.#pending.set(tag, wait);
+      if (this.#connection) this.#send(this.#connection, tag, wait);
+      if (this.#keeper) this.#keeper.ref();
+      else void this.#serve();
+    });
+  }
+
+  #send(connection: Connection, tag: number, { job, isAhead }: Wait): void {
+    const command = `WAIT ${wordsOf(job, connection.cluster)} --tag ${tag}${isAhead ? " --ahead" : ""}\n`;
+    connection.send(command, 1, undefined, (error) => {
+      if (error instanceof NodeFailed) connection.close(error.message);
+      else this.#remove(tag)?.reject(error);
+    });
+  }
+
+  #remove(tag: number): Wait | undefined {
+    const wait = this.#pending.get(tag);
+    wait?.cancelTimeout?.();
+    this.#pending.delete(tag);
+    if (this.#pending.size === 0) this.#keeper?.unref();
+    return wait;
+  }
+
+  async #withdraw(tag: number): Promise<void> {
+    const [wait, connection] = [this.#remove(tag), this.#connection];
+    if (!wait) return;
+    let known = connection ? "it has not ended" : this.#problem;
+    connection?.send(`UNWAIT ${tag}\n`);
+    if (connection && this.#looks < MAX_LOOKS) {
+      const answered = new Latch();
+      const learn = (text: string) => {
+        known = text;
+        this.#looks--;
+        answered.set();
+      };
+      this.#looks++;
+      connection.ask(`JOB ${wordsOf(wait.job, connection.cluster)}\n`).then(
+        (answer) => learn(progressOf(answer.document<JobFields | null>() ?? {})),
+        (error: Error) => learn(error.message),
+      );
+      await answered.wait(LOOK_MS);
+    }
+    wait.reject(timedOut(wait.job, known));
+  }
+
+  async #serve(): Promise<void> {
+    this.#keeper = setInterval(() => {}, 3_600_000);
+    while (this.#pending.size > 0) {
+      try {
+        const connection = await this.cluster.retry(async () => this.#pending.size > 0 && this.cluster.open());
+        if (connection) await this.#follow(connection);
+      } catch (error) {
+        this.#problem = (error as Error).message;
+        if (error instanceof NodeFailed || error instanceof Unavailable) {
+          log.info(`the waits for jobs look for another node: ${this.#problem}`);
+          await new Latch().wait(PAUSE_MS, false);
+        } else {
+          for (const tag of this.#pending.keys()) this.#remove(tag)?.reject(error);
+        }
+      }
+    }
+    clearInterval(this.#keeper);
+    this.#keeper = undefined;
+  }
+
+  /** Sends all waits to one node, and throws when that is lost. */
+  async #follow(connection: Connection): Promise<void> {
+    connection.keepsProcess = false;
+    connection.onPush = (text) => {
+      const gap = text.indexOf(" ", "ENDED ".length);
+      const job = JSON.parse(text.slice(gap));
+      return void this.#remove(Number(text.slice("ENDED ".length, gap)))?.resolve(job);
+    };
+    this.#connection = connection;
+    try {
+      for (const [tag, wait] of this.#pending) this.#send(connection, tag, wait);
+      for (;;) {
+        if ((await connection.closed.wait(PROBE_MS, false)) || this.#pending.size > 0) await connection.ask(PROBE);
+      }
+    } finally {
+      this.#connection = undefined;
+      this.cluster.avoid(connection.address);
+      connection.close();
+    }
+  }
+}
