@@ -49,6 +49,13 @@ def start(tmp_path: Path) -> Iterator[Start]:
         program.process.wait()
 
 
+@pytest.fixture(params=[5, 4], ids=lambda number: f"format {number}")
+def log_format(request: pytest.FixtureRequest, monkeypatch: pytest.MonkeyPatch) -> int:
+    """Pins the nodes that later fixtures start."""
+    monkeypatch.setenv("WIBER_MAX_LOG_FORMAT", str(request.param))
+    return int(request.param)
+
+
 @pytest.fixture
 def nodes(tmp_path: Path) -> Iterator[Nodes]:
     """Three nodes that are not started yet."""

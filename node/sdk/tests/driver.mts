@@ -55,6 +55,22 @@ async function steer(go: string): Promise<void> {
   await jobs.resume();
 }
 
+async function wait(id: string): Promise<void> {
+  // The client sends its wait, and learns the other members meanwhile.
+  setTimeout(console.log, 1_500, "ready");
+  console.log(`result ${await jobs.job(id).result({ ahead: true })}`);
+}
+
+async function replace(unique: string): Promise<void> {
+  const later = () => jobs.enqueue("sleep 0", { unique, delayMs: 600_000 });
+  const [first, kept] = [await later(), await later()];
+  console.log(`kept ${kept.duplicate && kept.id === first.id}`);
+  const last = await jobs.enqueue("sleep 0", { unique, onDuplicate: "replace" });
+  console.log(`replaced ${await first.result().catch((error) => error.successor === last.id)}`);
+  console.log(`result ${(await last.result()).replace(last.id, "")}`);
+  console.log(`cancelled ${await (await later()).cancel()}`);
+}
+
 async function follow(topic: string): Promise<void> {
   const records = await new Client().subscribe(topic, { start: "oldest" });
   for (;;) {
@@ -69,5 +85,4 @@ async function follow(topic: string): Promise<void> {
 
 const [command, argument = ""] = process.argv.slice(2);
 if (command === "work") new Worker(jobs, handle, { concurrency: Number(argument) });
-else if (command === "steer") await steer(argument);
-else await (command === "produce" ? produce : follow)(argument);
+else await [produce, steer, wait, replace, follow].find(({ name }) => name === command)?.(argument);

@@ -5,6 +5,7 @@ import contextlib
 import ctypes
 import itertools
 import sys
+import threading
 import time
 from pathlib import Path
 
@@ -80,6 +81,24 @@ def steer(go: Path) -> None:
     jobs.resume()
 
 
+def wait(id: str) -> None:
+    # The client sends its wait, and learns the other members meanwhile.
+    threading.Timer(1.5, say, ["ready"]).start()
+    say("result", jobs.job(id).result(ahead=True))
+
+
+def replace(name: str) -> None:
+    first, kept = (jobs.enqueue("sleep 0", unique=name, delay=600) for _ in range(2))
+    say("kept", str(kept.duplicate and kept.id == first.id).lower())
+    last = jobs.enqueue("sleep 0", unique=name, on_duplicate="replace")
+    try:
+        first.result()
+    except wiber.JobCancelled as error:
+        say("replaced", str(error.successor == last.id).lower())
+    say("result", last.result().replace(last.id, ""))
+    say("cancelled", str(jobs.enqueue("sleep 0", unique=name, delay=600).cancel()).lower())
+
+
 def follow(topic: str) -> None:
     records = wiber.Client().subscribe(topic, start="oldest")
     while True:
@@ -99,4 +118,4 @@ if __name__ == "__main__":
     elif command == "steer":
         steer(Path(argument))
     else:
-        follow(argument)
+        {"wait": wait, "replace": replace, "follow": follow}[command](argument)

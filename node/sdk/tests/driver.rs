@@ -6,7 +6,10 @@ use tokio::{
     signal::unix::{SignalKind, signal},
     time::sleep,
 };
-use wiber_client::{Client, JobError, JobResults, Publish, PublishError, RecordDetails, SubscriptionEvent};
+use wiber_client::{
+    Client, JobError, JobResults, JobStatus, NewJob, OnDuplicate, Publish, PublishError, RecordDetails,
+    SubscriptionEvent,
+};
 
 static DEFERRED: Mutex<BTreeSet<String>> = Mutex::new(BTreeSet::new());
 
@@ -83,6 +86,33 @@ async fn steer(client: &Client, go: &Path) -> Result<(), Box<dyn Error>> {
     Ok(jobs.group().resume().await?)
 }
 
+async fn wait(client: &Client, id: &str) -> Result<(), Box<dyn Error>> {
+    let job = client.job("jobs", id).ahead();
+    let ready = async {
+        sleep(Duration::from_millis(1_500)).await;
+        println!("ready");
+    };
+    let (result, ()) = tokio::join!(job.result(Duration::from_mins(1)), ready);
+    println!("result {}", str::from_utf8(&result?)?);
+    Ok(())
+}
+
+async fn replace(client: &Client, name: &str) -> Result<(), Box<dyn Error>> {
+    let job = || NewJob::new("sleep 0").unique(name);
+    let later = || client.enqueue("jobs", job().delay(Duration::from_mins(10)));
+    let (first, kept) = (later().await?, later().await?);
+    println!("kept {}", kept.duplicate() && kept.id() == first.id());
+    let replacement = job().on_duplicate(OnDuplicate::Replace);
+    let last = client.enqueue("jobs", replacement).await?;
+    let successor = first.wait(Duration::from_mins(1)).await?.successor;
+    println!("replaced {}", successor.as_deref() == Some(last.id()));
+    let result = last.result(Duration::from_mins(1)).await?;
+    println!("result {}", str::from_utf8(&result)?.replace(last.id(), ""));
+    let state = later().await?.cancel().await?.state;
+    println!("cancelled {}", state == Some(JobStatus::Cancelled));
+    Ok(())
+}
+
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
     let client = Client::connect(&std::env::var("WIBER_ADDR")?).await?;
@@ -95,6 +125,8 @@ async fn main() -> Result<(), Box<dyn Error>> {
         }
         "produce" => produce(&client, Path::new(&words[1])).await,
         "steer" => steer(&client, Path::new(&words[1])).await,
+        "wait" => wait(&client, &words[1]).await,
+        "replace" => replace(&client, &words[1]).await,
         _ => {
             let mut records = client.subscribe(&words[1], Some(1))?;
             loop {

@@ -54,7 +54,7 @@ test("a handle tells each fate", async (t) => {
   await assert.rejects(queue.job("never").result(), wiber.ResultMissing);
   await assert.rejects(resultOf("fails"), /JobFailed.*out of stock/);
   await assert.rejects(resultOf("odd"), /ResultMissing.*BigInt/);
-  await assert.rejects(resultOf("huge"), /ResultMissing.*too_large/);
+  await assert.rejects(resultOf("huge"), /ResultMissing.*large/);
   assert.deepEqual([await resultOf("due", 200), await queue.job("due").result()], ["due", "due"]);
   assert.deepEqual(runs, ["fails", "fails", "odd", "huge", "due"]);
 });
@@ -137,6 +137,9 @@ test("a script ends by itself, and wrong options reach no node", async (t) => {
   ]) {
     assert.throws(() => new Message("t", 1, options as wiber.MessageOptions));
   }
+  const wrong = { name: "a\n", unique: "", onDuplicate: "replace", maxDelayMs: 1, priority: 3, maxDeliveries: 0 };
+  for (const [name, value] of Object.entries(wrong))
+    assert.throws(() => new Queue("q").message(1, { [name]: value }), new RegExp(name));
   assert.throws(() => new Message("t", Promise.resolve(1)), /await/);
   await assert.rejects(new Client().table("a.*"), /pattern/);
   t.after(() => assert.rejects(new Client({ addresses, timeoutMs: 100 }).publish("t"), /Unavailable.*wiber up/));

@@ -52,9 +52,9 @@ class Nodes:
         nodes = [{"id": f"n{at}", "host": "127.0.0.1", "port": port} for at, port in enumerate(self.ports)]
         self.config.write_text(f"nodes: {json.dumps(nodes)}\n")
 
-    def start(self, *which: int) -> None:
+    def start(self, *which: int, program: Path | str = BINARIES / "wiber-node") -> None:
         for at in which or range(len(self.ports)):
-            command = [BINARIES / "wiber-node", f"--id=n{at}", "--config", self.config, "--allow-faults"]
+            command = [program, f"--id=n{at}", "--config", self.config, "--allow-faults"]
             with (self.folder / f"n{at}.log").open("ab") as log:
                 self.processes[at] = subprocess.Popen(list(map(str, command)), cwd=self.folder, stdout=log, stderr=log)
 

@@ -15,18 +15,19 @@ from conftest import Start
 from nodes import SDK, Nodes, wait_for
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
+from test_scenarios import REPLACED
 from wiber.testing import Cluster
 
 VALUES = [{"a": [1, None, "ü\n"]}, "7", '{"text": 1}', "", b"\xff\x00\n", b"text", None, 0]
 
 
-def test_data_and_results_keep_their_types(wiber_cluster: Cluster) -> None:
+def test_data_and_results_keep_their_types(log_format: int, wiber_cluster: Cluster) -> None:
     echo = wiber.Queue("echo")
     with wiber.Worker(echo, lambda job: job.data):
         assert [echo.enqueue(value, key="a b\n%").result(30) for value in VALUES] == VALUES
 
 
-def test_a_handle_tells_each_fate(wiber_cluster: Cluster) -> None:
+def test_a_handle_tells_each_fate(log_format: int, wiber_cluster: Cluster) -> None:
     queue, runs = wiber.Queue("q", max_deliveries=2, backoff=[0]), []
 
     def handle(job: wiber.Job) -> object:
@@ -47,7 +48,7 @@ def test_a_handle_tells_each_fate(wiber_cluster: Cluster) -> None:
             (queue.job("never"), wiber.ResultMissing, "unknown"),
             (queue.enqueue("", id="fails"), wiber.JobFailed, "ZeroDivisionError"),
             (queue.enqueue("odd", id="odd"), wiber.ResultMissing, "not JSON serializable"),
-            (queue.enqueue("huge", id="huge"), wiber.ResultMissing, "too_large"),
+            (queue.enqueue("huge", id="huge"), wiber.ResultMissing, "large"),
         ]:
             with pytest.raises(error, match=text):
                 job.result(30)
@@ -56,7 +57,7 @@ def test_a_handle_tells_each_fate(wiber_cluster: Cluster) -> None:
     assert sorted(runs) == ["due", "fails", "fails", "huge", "odd"]
 
 
-def test_further_jobs_declare_their_queue_and_an_id_is_stored_once(wiber_cluster: Cluster) -> None:
+def test_further_jobs_declare_their_queue_and_an_id_is_stored_once(log_format: int, wiber_cluster: Cluster) -> None:
     first, second, third = map(wiber.Queue, ["first", "second", "third"])
     second.enqueue("other", id="once")
 
@@ -223,6 +224,13 @@ def test_wrong_options_reach_no_node(options: Any) -> None:
         wiber.Message("t", **options)
 
 
+def test_wrong_options_of_a_job_reach_no_node() -> None:
+    wrong: dict[str, Any] = {"name": "a\n", "unique": "", "on_duplicate": "replace", "max_delay": 1, "priority": 3}
+    for name, value in {**wrong, "max_deliveries": 0}.items():
+        with pytest.raises(ValueError, match=name):
+            wiber.Queue("q").message(**{name: value})
+
+
 @pytest.mark.filterwarnings("ignore:.*fork:DeprecationWarning")
 def test_a_forked_child_has_its_own_connections_and_ids(wiber_cluster: Cluster) -> None:
     queue = wiber.Queue("q")
@@ -271,17 +279,18 @@ def test_a_worker_warns_of_a_misread_schedule(wiber_cluster: Cluster, caplog: py
         wait_for("the warning", lambda: "the schedule q: the step of */90" in caplog.text)
 
 
-def test_tls_and_users_in_both_libraries(nodes: Nodes, start: Start) -> None:
+def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: Start) -> None:
     nodes.wiber("certs")
-    hashes = [nodes.wiber("certs", "--user", name).split("password_hash: ")[1].split()[0].strip(",") for name in "ab"]
+    hashes = [nodes.wiber("certs", "--user", name).split("password_hash: ")[1].split()[0].strip(",") for name in "abc"]
     with nodes.config.open("a") as config:
         config.write(
             "tls: { dir: certs }\nusers:\n"
             f"- {{ name: a, password_hash: {hashes[0]}, publish: ['>'], subscribe: ['>'], manage: ['>'] }}\n"
             f"- {{ name: b, password_hash: {hashes[1]}, publish: [effects], subscribe: [jobs] }}\n"
+            f"- {{ name: c, password_hash: {hashes[2]}, publish: [jobs] }}\n"
         )
     nodes.start()
-    ca, files = nodes.folder / "certs/ca.pem", [nodes.folder / f"certs/user-{name}.password" for name in "ab"]
+    ca, files = nodes.folder / "certs/ca.pem", [nodes.folder / f"certs/user-{name}.password" for name in "abc"]
     client = wiber.Client(nodes.addresses, tls=ca, user="a", password=files[0].read_text(), timeout=60)
     queue = wiber.Queue("jobs", client=client)
     queue.declare()
@@ -297,8 +306,14 @@ def test_tls_and_users_in_both_libraries(nodes: Nodes, start: Start) -> None:
         ]:
             assert start(*driver, "work", "1", **{**right, name: value}).await_end() == 1
         worker = start(*driver, "work", "1", **right)
-        # This worker may not store results.
-        with pytest.raises(wiber.ResultMissing, match="is done"):
-            queue.enqueue("sleep 0").result(60)
+        if log_format == 4:
+            # This worker may not store results.
+            with pytest.raises(wiber.ResultMissing, match="is done"):
+                queue.enqueue("sleep 0").result(60)
+        else:
+            producer = start(
+                *driver, "replace", "u", **{**right, "WIBER_USER": "c", "WIBER_PASSWORD_FILE": str(files[2])}
+            )
+            assert (producer.await_end(), producer.said("")) == (0, REPLACED)
         worker.process.terminate()
         assert worker.await_end() == 0

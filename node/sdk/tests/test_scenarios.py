@@ -3,6 +3,7 @@
 Each library has a driver. `work N` runs N jobs of the queue `jobs` at once, and publishes each id to `effects` in the
 job's finish. `produce FILE` enqueues numbered jobs until the file exists, and then awaits their results.
 `follow TOPIC` prints records. `steer FILE` enqueues a job, waits for the file, and then pauses and resumes the queue.
+`wait ID` awaits a job that need not be stored yet. `replace NAME` keeps, replaces and cancels jobs of a unique name.
 """
 
 import os
@@ -22,6 +23,7 @@ DRIVERS = {
     "asyncio": [sys.executable, str(SDK / "tests/driver.py"), "async"],
     "typescript": ["node", str(SDK / "build/driver.mjs")],
 }
+REPLACED = ["kept true", "replaced true", "result did", "cancelled true"]
 Drive = Callable[..., Program]
 
 
@@ -135,6 +137,24 @@ def test_a_running_job_outlives_its_node(fault: str, nodes: Nodes, drive: Drive)
     assert (worker.said("st"), other.said("st")) == (["art a 1"], [])
 
 
+@pytest.mark.parametrize("language", ["rust", "python", "typescript"])
+@pytest.mark.parametrize("fault", ["killed", "paused", "cut off"])
+def test_a_wait_outlives_its_node(fault: str, nodes: Nodes, drive: Drive) -> None:
+    lost, addresses = nodes.follower(), nodes.addresses.split(",")
+    waiter = drive("wait", "a", at=addresses.pop(lost))
+    drive("work", "1", at=addresses[0])
+    waiter.await_line("ready")
+    nodes.kill(lost) if fault == "killed" else (nodes.pause if fault == "paused" else nodes.cut_off)(lost, True)
+    nodes.ask("ENQUEUE jobs 7 --id a\nsleep 0")
+    assert (waiter.await_line("result"), waiter.await_end()) == ("did a", 0)
+
+
+@pytest.mark.parametrize("language", ["rust", "python", "typescript"])
+def test_a_unique_job_is_kept_replaced_and_cancelled(drive: Drive) -> None:
+    worker, producer = drive("work", "1"), drive("replace", "u")
+    assert (producer.await_end(), producer.said(""), len(worker.said("start"))) == (0, REPLACED, 1)
+
+
 def test_a_thawed_node_does_not_carry_out_its_copy_of_a_call(nodes: Nodes, drive: Drive, tmp_path: Path) -> None:
     frozen = nodes.follower()
     addresses = nodes.addresses.split(",")
@@ -149,7 +169,7 @@ def test_a_thawed_node_does_not_carry_out_its_copy_of_a_call(nodes: Nodes, drive
     assert nodes.ask("PULL jobs workers")[-1] == "OK pulled 1"
 
 
-def test_errors_retry_and_special_ones_reject_and_defer(nodes: Nodes, drive: Drive) -> None:
+def test_errors_retry_and_special_ones_reject_and_defer(log_format: int, nodes: Nodes, drive: Drive) -> None:
     worker = drive("work", "1")
     for kind in "fail", "reject", "defer":
         enqueue(nodes, kind, f"{kind} 0")

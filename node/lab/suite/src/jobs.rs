@@ -8,13 +8,36 @@ use std::{path::Path, sync::Arc, time::Duration};
 
 use anyhow::Context as _;
 
-use self::libraries::Redis;
-use super::{Figure, Row, cluster::Cluster, figures::Results, guard::Guard, home::Home, plan::Plan, say};
+use self::libraries::{BULLMQ, Redis};
+use super::{
+    Figure, Row,
+    cluster::Cluster,
+    figures::{Results, median},
+    guard::Guard,
+    home::Home,
+    plan::Plan,
+    say,
+};
+
+/// What the time of a load stands for.
+#[derive(Clone, Copy)]
+enum Reading {
+    /// All jobs took this time.
+    Rate,
+    /// Like `Rate`, and Wiber should reach this multiple of the rate of `BullMQ`.
+    RateAbovePeer(f64),
+    /// The median result was this late.
+    Lateness,
+}
+
+const MAX_LATENESS_MS: f64 = 10.0;
 
 /// One result of a round.
 struct Measured {
     name: String,
-    per_second: f64,
+    reading: Reading,
+    /// Jobs a second, or milliseconds of lateness.
+    value: f64,
     /// The processor time of all servers for one job.
     processor_us: f64,
 }
@@ -34,11 +57,25 @@ impl Round<'_> {
         count: u64,
         load: impl FnOnce() -> anyhow::Result<Duration>,
     ) -> anyhow::Result<()> {
+        self.measure_as(Reading::Rate, name, count, load)
+    }
+
+    fn measure_as(
+        &mut self,
+        reading: Reading,
+        name: &str,
+        count: u64,
+        load: impl FnOnce() -> anyhow::Result<Duration>,
+    ) -> anyhow::Result<()> {
         let (name, used) = (format!("{name}: {}", self.system), (self.processor_time)());
         let (took, count) = (load().context(name.clone())?, f64::from(u32::try_from(count)?));
         self.all.push(Measured {
             name,
-            per_second: count / took.as_secs_f64(),
+            reading,
+            value: match reading {
+                Reading::Rate | Reading::RateAbovePeer(_) => count / took.as_secs_f64(),
+                Reading::Lateness => took.as_secs_f64() * 1e3,
+            },
             processor_us: (self.processor_time)().saturating_sub(used).as_secs_f64() * 1e6 / count,
         });
         Ok(())
@@ -82,13 +119,7 @@ pub(super) fn measure(
             }
         }
     }
-    while let Some(name) = all.first().map(|first| first.name.clone()) {
-        let rounds: Vec<_> = all.extract_if(.., |measured| measured.name == name).collect();
-        let median = |of: fn(&Measured) -> f64| crate::figures::median(rounds.iter().map(of).collect());
-        let figure = Figure::new(Row::Jobs, name, median(|measured| measured.per_second), "jobs/s");
-        let processor_us = median(|measured| measured.processor_us);
-        results.note(figure.noting(format!("the servers take {processor_us:.1} µs each")));
-    }
+    report(all, results);
     if plan.only.is_empty()
         && libraries
             .iter()
@@ -101,4 +132,29 @@ pub(super) fn measure(
         ));
     }
     Ok(())
+}
+
+/// Notes the median of each load's rounds, and compares Wiber's with that of `BullMQ`.
+fn report(mut all: Vec<Measured>, results: &mut Results) {
+    while let Some((name, reading)) = all.first().map(|first| (first.name.clone(), first.reading)) {
+        let rounds: Vec<_> = all.extract_if(.., |measured| measured.name == name).collect();
+        let value = median(rounds.iter().map(|round| round.value).collect());
+        let processor_us = median(rounds.iter().map(|round| round.processor_us).collect());
+        let figure = |unit| Figure::new(Row::Jobs, &name, value, unit);
+        let own_load = name.strip_suffix(": Wiber");
+        results.note(match reading {
+            Reading::Lateness if own_load.is_some() => figure("ms").at_most(MAX_LATENESS_MS),
+            Reading::Lateness => figure("ms"),
+            _ => figure("jobs/s").noting(format!("the servers take {processor_us:.1} µs each")),
+        });
+        if let (Reading::RateAbovePeer(target), Some(load)) = (reading, own_load) {
+            let peer = format!("{load}: {}", BULLMQ.name);
+            let of_peer = all.iter().filter(|round| round.name == peer);
+            let rates: Vec<_> = of_peer.map(|round| round.value).collect();
+            if !rates.is_empty() {
+                let name = format!("{name} by {}", BULLMQ.name);
+                results.note(Figure::new(Row::Jobs, name, value / median(rates), "×").at_least(target));
+            }
+        }
+    }
 }

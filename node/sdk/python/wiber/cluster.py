@@ -221,6 +221,11 @@ class Cluster:
         connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
         return connection
 
+    async def open_for_waits(self) -> Connection:
+        """Like `open`. A client that only waits must learn the other members, too."""
+        await self._shared_link()
+        return await self.open()
+
     def avoid(self, address: str) -> None:
         if address == self._next:
             at = self._addresses.index(address) + 1 if address in self._addresses else 0

@@ -15,7 +15,7 @@ from typing import TYPE_CHECKING
 
 from . import threads
 from .connection import Answer, Connection, NodeFailed
-from .errors import Refused, TimedOut, Unavailable
+from .errors import Denied, Refused, TimedOut, Unavailable
 from .records import JobFields, JobRef, progress_of
 
 if TYPE_CHECKING:
@@ -106,15 +106,17 @@ class Waits:
         try:
             asking = connection.ask(f"JOB {job.words(connection.cluster)}\n".encode())
             return progress_of((await asyncio.wait_for(asking, _LOOK_SECONDS)).document or {})
-        except (NodeFailed, Refused, asyncio.TimeoutError) as error:
-            return str(error) or "it has not ended"
+        except (Denied, asyncio.TimeoutError):
+            return "it has not ended"
+        except (NodeFailed, Refused) as error:
+            return str(error)
         finally:
             self._looks -= 1
 
     async def _serve(self) -> None:
         while self._pending:
             try:
-                await self._follow(await self._cluster.retry(self._cluster.open))
+                await self._follow(await self._cluster.retry(self._cluster.open_for_waits))
             except (NodeFailed, Unavailable) as error:
                 log.debug("the waits for jobs look for another node: %s", error)
                 self._problem = str(error)

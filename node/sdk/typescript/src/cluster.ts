@@ -230,6 +230,12 @@ export class Cluster {
     return connection;
   }
 
+  /** Like `open`. A client that only waits must learn the other members, too. */
+  async openForWaits(): Promise<Connection> {
+    await this.#sharedLink();
+    return this.open();
+  }
+
   avoid(address: string): void {
     if (address === this.#next)
       this.#next = this.#addresses[this.#addresses.indexOf(address) + 1] ?? this.#addresses[0] ?? "";

@@ -5,7 +5,7 @@
 
 import type { Cluster } from "./cluster.js";
 import { type Connection, NodeFailed } from "./connection.js";
-import { TimedOut, Unavailable } from "./errors.js";
+import { Denied, TimedOut, Unavailable } from "./errors.js";
 import { log } from "./log.js";
 import { type JobFields, type JobRef, progressOf, wordsOf } from "./records.js";
 import { after, Latch } from "./time.js";
@@ -97,7 +97,7 @@ export class Waits {
       this.#looks++;
       connection.ask(`JOB ${wordsOf(wait.job, connection.cluster)}\n`).then(
         (answer) => learn(progressOf(answer.document<JobFields | null>() ?? {})),
-        (error: Error) => learn(error.message),
+        (error: Error) => learn(error instanceof Denied ? known : error.message),
       );
       await answered.wait(LOOK_MS);
     }
@@ -108,7 +108,7 @@ export class Waits {
     this.#keeper = setInterval(() => {}, 3_600_000);
     while (this.#pending.size > 0) {
       try {
-        const connection = await this.cluster.retry(async () => this.#pending.size > 0 && this.cluster.open());
+        const connection = await this.cluster.retry(async () => this.#pending.size > 0 && this.cluster.openForWaits());
         if (connection) await this.#follow(connection);
       } catch (error) {
         this.#problem = (error as Error).message;
@@ -128,9 +128,9 @@ export class Waits {
   async #follow(connection: Connection): Promise<void> {
     connection.keepsProcess = false;
     connection.onPush = (text) => {
-      const gap = text.indexOf(" ", "ENDED ".length);
+      const gap = text.indexOf(" ", "JOBEND ".length);
       const job = JSON.parse(text.slice(gap));
-      return void this.#remove(Number(text.slice("ENDED ".length, gap)))?.resolve(job);
+      return void this.#remove(Number(text.slice("JOBEND ".length, gap)))?.resolve(job);
     };
     this.#connection = connection;
     try {

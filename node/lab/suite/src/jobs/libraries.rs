@@ -11,10 +11,11 @@ use std::{
 
 use anyhow::{Context as _, ensure};
 
-use super::Round;
-use crate::{guard::Guard, home, machine, plan::Plan, wait_for};
+use super::{Reading, Round};
+use crate::{figures, guard::Guard, home, machine, plan::Plan, wait_for};
 
 const REDIS: &str = "redis-server";
+const DEFAULTS: &str = "with defaults";
 
 #[derive(Clone, Copy)]
 pub(super) struct Library {
@@ -35,7 +36,7 @@ pub(super) struct Peer {
     flushes: bool,
 }
 
-const BULLMQ: Peer = Peer {
+pub(super) const BULLMQ: Peer = Peer {
     name: "BullMQ",
     flushes: true,
 };
@@ -67,7 +68,7 @@ pub(super) fn installed(plan: &Plan) -> Vec<Library> {
     };
     let all = [
         Library {
-            settings: "with defaults",
+            settings: DEFAULTS,
             peers: if has_redis {
                 &[BULLMQ, BULLMQ_IN_MEMORY]
             } else {
@@ -89,23 +90,38 @@ pub(super) fn installed(plan: &Plan) -> Vec<Library> {
     let runs = |[runner, file]: [&str; 2]| Path::new(file).exists() && succeeds(&[runner, "--version"]);
     all.into_iter()
         .filter(|library| {
-            library.tasks().iter().any(|(_, name)| plan.has_load(name)) && runs(library.program)
+            library.tasks().iter().any(|(_, name, ..)| plan.has_load(name)) && runs(library.program)
         })
         .collect()
 }
 
 impl Library {
-    /// Returns the program's word for each task, and the name of its figure.
-    fn tasks(&self) -> [(&'static str, String); 2] {
-        let name = |does| format!("one {} process {does}, {}", self.language, self.settings);
-        [("add", name(self.adds)), ("work", name("runs 64 at a time"))]
+    /// Returns the program's word for each task, the name of its figure, its number of jobs, and what it measures.
+    fn tasks(&self) -> Vec<(&'static str, String, u64, Reading)> {
+        let name = |does: &str| format!("one {} process {does}, {}", self.language, self.settings);
+        let add = ("add", name(self.adds), self.jobs, Reading::Rate);
+        let work = |reading| ("work", name("runs 64 at a time"), self.jobs, reading);
+        if self.settings != DEFAULTS {
+            return vec![add, work(Reading::Rate)];
+        }
+        let waits = self.jobs.min(10_000);
+        let calls = name("adds, runs and awaits 64 at a time");
+        let is_late = name("gets the median of 500 awaited results late by");
+        let awaits = name(&format!("awaits {} at once", figures::count(waits)));
+        vec![
+            add,
+            work(Reading::RateAbovePeer(1.5)),
+            ("call", calls, self.jobs / 2, Reading::RateAbovePeer(3.0)),
+            ("late", is_late, 500, Reading::Lateness),
+            ("waits", awaits, waits, Reading::Rate),
+        ]
     }
 
     pub(super) fn run(&self, system: &str, address: &str, round: &mut Round<'_>) -> anyhow::Result<()> {
-        for (task, name) in self.tasks() {
-            round.measure(&name, self.jobs, || {
+        for (task, name, jobs, reading) in self.tasks() {
+            round.measure_as(reading, &name, jobs, || {
                 let output = Command::new(self.program[0])
-                    .args([self.program[1], system, address, task, &self.jobs.to_string()])
+                    .args([self.program[1], system, address, task, &jobs.to_string()])
                     .arg(self.settings)
                     .envs([
                         ("PYTHONPATH", "node/sdk/python"),

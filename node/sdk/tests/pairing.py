@@ -1,0 +1,53 @@
+"""What `test_pairings.py` runs with each Python library. It uses only what the first release has."""
+
+import asyncio
+import contextlib
+import itertools
+import os
+import sys
+
+import wiber
+
+me, *libraries = sys.argv[1:]
+queues = [wiber.Queue(name) for name in libraries]
+tasks: list[asyncio.Task[None]] = []
+
+
+def handle(job: wiber.Job) -> object:
+    while job.data == 0 and not os.path.exists("release"):
+        job.sleep(0.05)
+    if job.data % 4 == 3:
+        raise wiber.Reject("hopeless")
+    return None if job.data % 4 == 2 else {"id": job.id}
+
+
+async def check(job: wiber.JobHandle) -> None:
+    try:
+        value = await job.aresult()
+        outcome = "nothing" if value is None else value["id"]
+    except wiber.WiberError as error:
+        outcome = "dead" if isinstance(error, wiber.JobFailed) and "hopeless" in str(error) else repr(error)
+    print("got", job.queue, job.id, outcome, flush=True)
+
+
+async def produce() -> None:
+    for number in itertools.takewhile(lambda _: not os.path.exists("end"), itertools.count()):
+        id, jobs = f"{me}.{number}", None
+        while not jobs:
+            with contextlib.suppress(wiber.OutcomeUnknown, wiber.Unavailable):
+                stored = [await queue.aenqueue(number, id=id, delay=0.2 * (number % 3)) for queue in queues]
+                await wiber.default_client().apublish("ids", id, id=id)
+                jobs = stored
+        tasks.extend(asyncio.create_task(check(job)) for job in jobs)
+        await asyncio.sleep(0.25)
+    print("ended", flush=True)
+
+
+async def main() -> None:
+    wiber.Worker(wiber.Queue(me), handle, concurrency=8).start()
+    tasks.append(asyncio.create_task(produce()))
+    async for record in await wiber.default_client().asubscribe("ids", start="oldest"):
+        tasks.extend(asyncio.create_task(check(queue.job(record.text))) for queue in queues)
+
+
+asyncio.run(main())

@@ -1,0 +1,84 @@
+"""Pairs the producers, workers and waiters of a release's libraries with today's. `./dev upgrade` runs it.
+
+Each library works on a queue with its name. It enqueues numbered jobs to all queues, awaits them, and announces their
+ids in the topic `ids`. It also awaits each announced id in each queue. Job 0 runs until the file `release` exists.
+"""
+
+import os
+import shutil
+import subprocess
+import sys
+from collections import Counter
+from pathlib import Path
+
+import pytest
+from conftest import Program, Start
+from nodes import ROOT, SDK, Nodes, wait_for
+
+NODE, COMMIT = os.environ.get("WIBER_RELEASED_NODE", ""), os.environ.get("WIBER_RELEASED_COMMIT", "")
+LIBRARIES = ["old-python", "old-typescript", "new-python", "new-typescript"]
+pytestmark = pytest.mark.skipif(not (NODE and COMMIT), reason="it needs a release; run ./dev upgrade")
+
+
+@pytest.fixture(scope="module")
+def released(tmp_path_factory: pytest.TempPathFactory) -> Path:
+    """The release's `node/sdk`, compiled."""
+    folder = tmp_path_factory.mktemp("released")
+    archive = subprocess.check_output(["git", "archive", f"{COMMIT}:node/sdk"], cwd=ROOT)
+    subprocess.run(["tar", "-xf", "-"], input=archive, cwd=folder, check=True)
+    for name in "node_modules", "build":
+        (folder / name).mkdir()
+    (folder / "node_modules/@types").symlink_to(SDK / "node_modules/@types")
+    (folder / "node_modules/wiber").symlink_to(folder / "typescript")
+    subprocess.run([SDK / "node_modules/.bin/tsc", "--project", folder / "typescript"], check=True)
+    shutil.copy(SDK / "build/pairing.mjs", folder / "build")
+    return folder
+
+
+@pytest.mark.parametrize("upgrades", [False, True], ids=["a new cluster", "a rolling upgrade"])
+def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: Nodes, start: Start) -> None:
+    def run(name: str) -> Program:
+        sdk = released if name.startswith("old") else SDK
+        python, typescript = (sys.executable, f"{SDK}/tests/pairing.py"), ("node", f"{sdk}/build/pairing.mjs")
+        command = python if name.endswith("python") else typescript
+        return start(*command, name, *LIBRARIES, WIBER_ADDR=nodes.addresses, PYTHONPATH=f"{sdk}/python")
+
+    def announced() -> list[str]:
+        return [record["text"] for record in nodes.records("ids")]
+
+    def await_rounds(count: int) -> None:
+        rounds = Counter(id.split(".")[0] for id in announced())
+        lines = [f"got {queue} {name}.{rounds[name] + count} " for queue in LIBRARIES for name in LIBRARIES]
+        wait_for("every pairing goes on", lambda: all(of.said(line) for of in programs.values() for line in lines))
+
+    def check(name: str) -> None:
+        ids, program = announced(), programs[name]
+        ids += {id for id in ids if id.startswith(name)}
+        outcomes = [f"{id} {[id, id, 'nothing', 'dead'][int(id.split('.')[1]) % 4]}" for id in ids]
+        expected = Counter(f"{queue} {outcome}" for queue in LIBRARIES for outcome in outcomes)
+        wait_for(f"all waits of {name} end", lambda: len(program.said("got")) >= expected.total())
+        assert not list(Counter(program.said("got")) - expected), name
+
+    nodes.start(program=NODE) if upgrades else nodes.start()
+    for name in LIBRARIES:
+        nodes.ask(f"QUEUE {name} --backoff 20")
+    programs = {name: run(name) for name in LIBRARIES}
+    await_rounds(4)
+    if upgrades:
+        for at in range(3):
+            nodes.kill(at)
+            nodes.start(at)
+            await_rounds(4)
+        assert nodes.ask("FORMAT") == ["OK format 4"]
+        nodes.wiber("switch-format")
+        # That takes longer than the five seconds in which a library learns of the switch.
+        await_rounds(24)
+    for name in LIBRARIES:
+        for number in 1, 2, 3:
+            nodes.ask(f"PUB ids {name}.{number}")
+    for file in "release", "end":
+        (nodes.folder / file).touch()
+    for program in programs.values():
+        program.await_line("ended")
+    for name in LIBRARIES:
+        check(name)
