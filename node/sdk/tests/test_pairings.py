@@ -48,8 +48,12 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
 
     def await_rounds(count: int) -> None:
         rounds = Counter(id.split(".")[0] for id in announced())
-        lines = [f"got {queue} {name}.{rounds[name] + count} " for queue in LIBRARIES for name in LIBRARIES]
-        wait_for("every pairing goes on", lambda: all(of.said(line) for of in programs.values() for line in lines))
+        wanted = {(queue, f"{name}.{rounds[name] + count}") for queue in LIBRARIES for name in LIBRARIES}
+
+        def has_all(program: Program) -> bool:
+            return wanted <= {tuple(line.split()[:2]) for line in program.said("got")}
+
+        wait_for("every pairing goes on", lambda: all(map(has_all, programs.values())))
 
     def check(name: str) -> None:
         ids, program = announced(), programs[name]
