@@ -41,10 +41,10 @@ class Finish:
     def __init__(self, job: Record, result: Encoded | str | None) -> None:
         self._job = job
         self._result: Message | None = None
-        if RESULT_TTL in job.headers and not job.topic.startswith("dead.") and len(job.topic.encode()) <= 241:
+        if result and not job.topic.startswith("dead.") and len(job.topic.encode()) <= 241:
             self._set(result)
 
-    def _set(self, result: Encoded | str | None) -> None:
+    def _set(self, result: Encoded | str) -> None:
         job, text = self._job, self._job.headers[RESULT_TTL]
         kind, body = result if isinstance(result, tuple) else ("application/json", b"null")
         ttl = ((int(text) if text.isdecimal() and len(text) <= 15 else 0) or 3_600_000) / 1000

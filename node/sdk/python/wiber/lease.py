@@ -169,8 +169,8 @@ class Lease:
                     expired = receipt if isinstance(error, Refused) and error.code in _OVER else None
 
     def _result(self, value: Any) -> Encoded | str | None:
-        """Returns the job's result, if it asks for one and has one, or a text that says why the value cannot be sent."""
-        if value is None or RESULT_TTL not in self._job.headers:
+        """Returns the job's result, if it asks for one, or a text that says why the value cannot be sent."""
+        if RESULT_TTL not in self._job.headers:
             return None
         try:
             result = encoded(value)
@@ -185,7 +185,7 @@ class Lease:
     def _ending(self, result: Encoded | str | None) -> bytes:
         """Returns the command that ends the job, without the further messages that follow it."""
         job, count = self._job, len(self._job._messages)
-        if RESULT_TTL not in job.headers:
+        if result is None:
             return line(f"BATCH {count} --ack" if count else "ACK", job.topic, GROUP, receipt=self._receipt)
         kind, body = result if isinstance(result, tuple) else (None, b"")
         options = {"type": kind, "missing": None if kind else escaped(result, "a cause"), "with": count or None}

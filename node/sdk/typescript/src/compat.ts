@@ -34,11 +34,11 @@ export class Finish {
     private readonly job: Fields,
     result: Encoded | string | undefined,
   ) {
-    const { topic, headers = {} } = job;
-    if (RESULT_TTL in headers && !topic.startsWith("dead.") && Buffer.byteLength(topic) <= 241) this.#set(result);
+    const { topic } = job;
+    if (result && !topic.startsWith("dead.") && Buffer.byteLength(topic) <= 241) this.#set(result);
   }
 
-  #set(result: Encoded | string | undefined): void {
+  #set(result: Encoded | string): void {
     const { topic, id, offset, headers: asked } = this.job;
     const [type, body] = Array.isArray(result) ? result : ["application/json", "null"];
     const ttlMs = Number(/^\d{1,15}$/.exec(asked?.[RESULT_TTL] ?? "")) || 3_600_000;

@@ -186,9 +186,9 @@ export class Lease {
     } while (!(await this.ended.wait(pauseMs)));
   }
 
-  /** Returns the job's result, if it asks for one and has one, or a text that says why the value cannot be sent. */
+  /** Returns the job's result, if it asks for one, or a text that says why the value cannot be sent. */
   #result(value: unknown): Encoded | string | undefined {
-    if (value === undefined || value === null || !(RESULT_TTL in this.#job.headers)) return undefined;
+    if (!(RESULT_TTL in this.#job.headers)) return undefined;
     try {
       const result = encoded(value);
       if (Buffer.byteLength(result[1]) <= MAX_RESULT_BYTES) return result;
@@ -203,7 +203,7 @@ export class Lease {
   #ending(result: Encoded | string | undefined): Commands {
     const { receipt, topic } = this.delivery;
     const count = this.#messages.length;
-    if (!(RESULT_TTL in this.#job.headers))
+    if (result === undefined)
       return `${count > 0 ? `BATCH ${count} --ack` : "ACK"} ${topic} ${GROUP} --receipt ${receipt}\n`;
     const body = Array.isArray(result) ? result[1] : "";
     const about = Array.isArray(result) ? option("type", result[0]) : option("missing", escaped(result, "a cause"));
