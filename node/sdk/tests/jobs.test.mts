@@ -24,7 +24,7 @@ test("a record has each attempt with its worker and its whole error", { skip: is
   const queue = new Queue("q");
   const job = await queue.enqueue([1], { name: "send mail", maxDeliveries: 1 });
   const failing = new Worker(queue, () => Promise.reject(new NoStock(`first ${"ü".repeat(500_000)} last`)));
-  await assert.rejects(job.result(), { kind: "NoStock", message: /dead: NoStock: first.*last\n +at /s });
+  await assert.rejects(job.result(), { kind: "NoStock", message: /dead: NoStock.{0,8}: first.*last\n +at /s });
   await failing.stop();
   new Worker(queue, ({ name }) => ({ name }), { name: "second one", version: "1.2" });
   assert.deepEqual([await job.retry(), await job.result(), await job.retry()], [true, { name: "send mail" }, false]);

@@ -286,14 +286,16 @@ def test_tls_and_users_in_both_libraries(log_format: int, nodes: Nodes, start: S
         config.write(
             "tls: { dir: certs }\nusers:\n"
             f"- {{ name: a, password_hash: {hashes[0]}, publish: ['>'], subscribe: ['>'], manage: ['>'] }}\n"
-            f"- {{ name: b, password_hash: {hashes[1]}, publish: [effects], subscribe: [jobs] }}\n"
+            f"- {{ name: b, password_hash: {hashes[1]}, publish: [effects, jobs], subscribe: [jobs] }}\n"
             f"- {{ name: c, password_hash: {hashes[2]}, publish: [jobs] }}\n"
         )
     nodes.start()
     ca, files = nodes.folder / "certs/ca.pem", [nodes.folder / f"certs/user-{name}.password" for name in "abc"]
     client = wiber.Client(nodes.addresses, tls=ca, user="a", password=files[0].read_text(), timeout=60)
     queue = wiber.Queue("jobs", client=client)
-    queue.declare()
+    queue.enqueue(id="later", delay=600)
+    with wiber.Client(nodes.addresses, tls=ca, user="b", password=files[1].read_text()) as colleague:
+        assert wiber.Queue("jobs", client=colleague).job("later").cancel()
     right = {"WIBER_ADDR": nodes.addresses, "WIBER_TLS_CA": str(ca), "WIBER_USER": "b"}
     right["WIBER_PASSWORD_FILE"] = str(files[1])
     other = Nodes(nodes.folder / "other", 1, nodes.ports[0])

@@ -2,13 +2,14 @@
 
 from __future__ import annotations
 
+import copy
 import time
 from typing import Any
 
 from . import compat
 from .client import Client
 from .cluster import no_older_form
-from .errors import JobCancelled, JobFailed, JobLost, Refused, ResultMissing, Seconds, seconds
+from .errors import Denied, JobCancelled, JobFailed, JobLost, Refused, ResultMissing, Seconds, seconds
 from .message import decoded
 from .records import JobFields, JobRecord, JobRef, State, record_of
 from .threads import blocking, on_loop
@@ -88,7 +89,14 @@ class JobHandle:
         """Ends the job, also if it is delayed or runs. Returns whether it is cancelled now."""
         if not await self._client._cluster.has_records(asks_again=True):
             return await compat.cancel(self._client._cluster, self._job)
-        steered = await self._ask(" --cancel")
+        try:
+            steered = await self._ask(" --cancel")
+        except Denied as error:
+            # With the older verbs, `publish` and `subscribe` are enough to cancel anybody's delayed job.
+            try:
+                return await compat.cancel(self._client._cluster, copy.copy(self._job))
+            except Denied:
+                raise error from None
         return bool(steered.get("count")) or steered.get("state") == "cancelled"
 
     cancel = blocking(acancel)

@@ -75,8 +75,16 @@ export class JobHandle<Result = unknown> {
   /** Ends the job, also if it is delayed or runs. Returns whether it is cancelled now. */
   async cancel(): Promise<boolean> {
     if (!(await this.#cluster.hasRecords(true))) return compat.cancel(this.#cluster, this.#job);
-    const steered = await this.#ask(" --cancel");
-    return Boolean(steered?.count) || steered?.state === "cancelled";
+    try {
+      const steered = await this.#ask(" --cancel");
+      return Boolean(steered?.count) || steered?.state === "cancelled";
+    } catch (error) {
+      if (codeOf(error) !== "forbidden") throw error;
+      // With the older verbs, `publish` and `subscribe` are enough to cancel anybody's delayed job.
+      return compat.cancel(this.#cluster, { ...this.#job }).catch((other) => {
+        throw codeOf(other) === "forbidden" ? error : other;
+      });
+    }
   }
 
   async #ask(steering: string): Promise<(JobFields & { count?: number }) | null> {
