@@ -297,6 +297,7 @@ impl State {
             .flat_map(|table| table.starting_at(0));
         self.jobs.check(notes.map(|row| row.offset))?;
         self.streams.check(&self.topics, &self.consumers)?;
+        self.check_cards()?;
         self.schedules.check()?;
         self.sweeps.check()?;
         // A restored state knows its cut before it applies the entry that decided the cut.

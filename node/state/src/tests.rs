@@ -1,6 +1,7 @@
 //! Tests of the decisions that `apply` makes.
 
 mod check;
+mod jobs;
 mod liveness;
 mod priorities;
 mod random_log;

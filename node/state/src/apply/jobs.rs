@@ -7,6 +7,7 @@
 //! | `jobs/steering.rs` | retrying and cancelling |
 //! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
 
+mod check;
 mod enqueue;
 mod notes;
 mod steering;

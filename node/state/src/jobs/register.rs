@@ -38,7 +38,7 @@ wire! { Compact:
 }
 
 impl Register {
-    pub(super) fn is_busy(&self) -> bool {
+    pub(crate) fn is_busy(&self) -> bool {
         self.unreviewed.is_some() || self.adopts_after.is_some() || self.has_lost_letters
     }
 

@@ -52,6 +52,7 @@ fn each_broken_invariant_is_named() {
         Holders,
         Lanes,
         Consumers,
+        Cards,
         Streams,
         LeaderTasks,
         Sweeps,

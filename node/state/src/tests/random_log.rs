@@ -1,13 +1,13 @@
 //! Makes a random log that passes through the log formats and uses every part of the state. The same seed gives the same log.
 
 mod jobs;
+mod single_jobs;
 
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp, GroupSettings},
     ids::LogId,
     job_op::{JobOp, Terms},
-    jobs::QUEUE_GROUP,
-    jobs::{DeferScope, QueueChanges},
+    jobs::{DeferScope, QUEUE_GROUP, QueueChanges},
     pattern::Pattern,
     record::{Batch, Delay, Extras, Record},
     settings::{LaneChanges, Rate, Retention, TopicChanges},
@@ -139,6 +139,9 @@ impl RandomLog {
                 max_message_bytes: 9,
             })),
             800 if self.newest_format >= 5 => Change::Upkeep(Upkeep::Format(5, ClusterLimits::default())),
+            1_000 if self.group.is_queue() && self.newest_format >= 5 => {
+                Change::Upkeep(Upkeep::MaxEndedJobs(1 + self.below(100)))
+            }
             30.. if self.one_in(40)
                 && let Some(step) = self.upkeep() =>
             {

@@ -103,7 +103,7 @@ impl State {
     }
 
     /// Returns the jobs that have a unique name. The card of a deleted job may not know of its end yet, so this asks the group.
-    fn claimants(&self, number: u64, name: (u64, u64)) -> impl Iterator<Item = (Slot, Card)> {
+    pub(super) fn claimants(&self, number: u64, name: (u64, u64)) -> impl Iterator<Item = (Slot, Card)> {
         let is_open = move |slot: &Slot| {
             slot.offset()
                 .is_none_or(|offset| self.open_job(number, offset, self.clock_ms).is_some())

@@ -17,6 +17,9 @@ use crate::Key;
 impl RandomLog {
     pub(super) fn records_of_jobs(&mut self) -> Vec<Record> {
         let key = self.group.clone();
+        if key.is_queue() && self.state.log_format() >= 5 && self.one_in(3) {
+            return self.records_of_single_jobs();
+        }
         let record = match self.below(100) {
             0..16 => Some(self.job()),
             16..22 => Some(self.settings(&key)),
@@ -42,7 +45,7 @@ impl RandomLog {
         format!("s.{}.{}", self.below(self.lanes), self.below(2))
     }
 
-    fn job(&mut self) -> Record {
+    pub(super) fn job(&mut self) -> Record {
         let key = (!self.one_in(8)).then(|| self.job_key());
         record("S", |extras| {
             extras.key = key;
@@ -113,7 +116,7 @@ impl RandomLog {
     }
 
     /// Answers the last delivery of a pending job, or an earlier delivery.
-    fn answer_of_any_holder(&mut self, key: &Key) -> Option<Record> {
+    pub(super) fn answer_of_any_holder(&mut self, key: &Key) -> Option<Record> {
         let consumer = self.state.consumers.get(key)?;
         let (id, open) = (consumer.receipt_id(), consumer.open_records());
         let grants: Vec<_> = open

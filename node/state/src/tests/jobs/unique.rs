@@ -1,0 +1,177 @@
+//! Tests unique names.
+
+use wiber_protocol::{job_op::Unique, work_op::Letter};
+
+use super::*;
+
+fn terms(replaces: bool, max_delay_ms: Option<u64>) -> Terms {
+    Terms {
+        unique: Some(Unique {
+            name: "u".to_owned(),
+            replaces,
+            max_delay_ms,
+        }),
+        ..Terms::default()
+    }
+}
+
+fn keeping(id: &str) -> Record {
+    job_with(id, Some(terms(false, None)), None)
+}
+
+fn replacing(id: &str) -> Record {
+    job_with(id, Some(terms(true, None)), None)
+}
+
+#[test]
+fn a_duplicate_stands_for_the_kept_job_also_after_its_end() {
+    let (mut case, kept) = (Case::new(), PublishOutcome::Job(JobOutcome::Kept { serial: 2 }));
+    assert_eq!(case.apply(atomic([keeping("a"), keeping("b")]))[1], kept);
+    let receipt = case.pull();
+    assert_eq!(case.send(keeping("c")), kept);
+    case.answer(receipt, Verdict::Ack);
+    assert_eq!(case.send(keeping("c")), kept);
+    case.send(keeping("d"));
+    assert_eq!(
+        (&*case.listed(None), &*case.view("c").unwrap().record.id),
+        ("d a", "a")
+    );
+}
+
+#[test]
+fn the_last_replacement_of_a_started_job_runs_after_any_end() {
+    let ends: [fn(&mut Case); 5] = [
+        |case| case.run(Verdict::Ack),
+        |case| case.run(Verdict::Reject { error: None }),
+        |case| _ = case.steer(Steering::Cancel, &["b"]),
+        |case| {
+            case.change_topic(
+                "q",
+                TopicAction::Purge {
+                    before: None,
+                    key: None,
+                },
+            )
+        },
+        |case| _ = case.send(group_op("q", GroupAction::Seek { next_offset: 3 })),
+    ];
+    for end in ends {
+        let mut case = Case::new();
+        case.apply(["a", "b"].map(replacing).into());
+        case.run(NACK);
+        case.apply(["c", "d", "c"].map(replacing).into());
+        case.steer(Steering::Retry, &["d"]);
+        assert_eq!(case.states("a b c d"), "cancelled retrying cancelled delayed");
+        assert_eq!(
+            ["a", "c"].map(|id| case.view(id).unwrap().record.successor.unwrap()),
+            ["b", "d"]
+        );
+        end(&mut case);
+        assert_eq!(case.states("d"), "waiting");
+    }
+}
+
+#[test]
+fn a_cancelled_job_keeps_its_name_until_it_has_left_its_worker() {
+    let mut case = Case::new();
+    case.send(keeping("a"));
+    let receipt = case.pull();
+    case.steer(Steering::Cancel, &["a"]);
+    case.send(keeping("b"));
+    assert_eq!(case.states("a b"), "cancelled delayed");
+    case.answer(receipt, Verdict::Ack);
+    assert_eq!(case.states("a b"), "cancelled waiting");
+}
+
+#[test]
+fn a_series_of_replacements_is_due_at_its_max_delay_and_then_counts_as_started() {
+    let mut case = Case::new();
+    for id in ["a", "b", "c", "d"] {
+        case.send(job_with(id, Some(terms(true, Some(1_000))), Some(500)));
+        case.wait(340);
+    }
+    case.wait(10_000);
+    assert_eq!(case.states("a b c d"), "cancelled cancelled waiting delayed");
+}
+
+#[test]
+fn a_finish_frees_the_name_for_its_own_successor() {
+    let mut case = Case::new();
+    case.send(keeping("a"));
+    let (receipt, verdict) = (case.pull(), Verdict::Ack);
+    case.apply(
+        [
+            atomic([
+                work(&key(), WorkAction::Answer { receipt, verdict }),
+                keeping("b"),
+            ]),
+            vec![note(receipt)],
+        ]
+        .concat(),
+    );
+    assert_eq!(
+        (&*case.states("a b"), case.view("a").unwrap().result),
+        ("done waiting", StoredResult::Note(1))
+    );
+}
+
+#[test]
+fn a_refused_replacement_cancels_nothing() {
+    let mut case = Case::in_format(
+        5,
+        ClusterLimits {
+            delayed_records: 1,
+            ..ClusterLimits::default()
+        },
+    );
+    let by = |id, user: &str, may_manage| {
+        job_with(
+            id,
+            Some(Terms {
+                user: Some(user.into()),
+                may_manage,
+                ..terms(true, None)
+            }),
+            Some(9),
+        )
+    };
+    case.send(by("a", "ann", false));
+    assert_eq!(
+        case.send(by("b", "bob", false)),
+        PublishOutcome::Job(JobOutcome::NotOwner)
+    );
+    assert_eq!(
+        case.apply(atomic([by("c", "ann", false), job_with("x", None, Some(9))]))[1],
+        PublishOutcome::TooManyDelayed
+    );
+    assert_eq!(case.states("a b c"), "delayed - -");
+    case.apply(vec![by("d", "ann", false), by("e", "bob", true)]);
+    assert_eq!(case.states("a d e"), "cancelled cancelled delayed");
+}
+
+#[test]
+fn only_one_dead_job_of_a_name_is_retried() {
+    let mut case = Case::new();
+    for id in ["a", "b", "c"] {
+        case.send(keeping(id));
+        case.run(Verdict::Reject { error: None });
+    }
+    assert_eq!(case.steer(Steering::Retry, &["c", "b", "a"]), (1, 2));
+    case.run(Verdict::Ack);
+    let scope = case.state.topics.get(&key().dead_topic()).unwrap().created_index;
+    let letters = [1, 2]
+        .map(|offset| Letter {
+            dead_offset: offset,
+            offset,
+        })
+        .into();
+    case.send(work(
+        &key(),
+        WorkAction::Settle {
+            redrives: true,
+            scope,
+            letters,
+        },
+    ));
+    assert_eq!(case.states("a b c"), "waiting dead done");
+}

@@ -1,0 +1,85 @@
+//! Makes the records that only a queue in log format 5 has: unique jobs, notes, and requests by serial.
+
+use wiber_protocol::{
+    job::{JobFilter, Steering},
+    job_op::{JobOp, NOTES_TOPIC, Terms, Unique},
+    record::{Delay, Record},
+};
+
+use super::{RandomLog, record};
+use crate::Due;
+
+impl RandomLog {
+    pub(super) fn records_of_single_jobs(&mut self) -> Vec<Record> {
+        match self.below(10) {
+            0..3 => vec![self.unique_job()],
+            3..5 => self.due_jobs(),
+            5 => {
+                let (found, _) = self
+                    .state
+                    .search_jobs("S", &JobFilter::default(), ([u64::MAX; 2], 30), 0);
+                let serials = found
+                    .iter()
+                    .filter_map(|(view, _)| view.record.serial)
+                    .filter(|_| self.one_in(8))
+                    .collect();
+                let steering = if self.one_in(3) {
+                    Steering::Cancel
+                } else {
+                    Steering::Retry
+                };
+                vec![record("S", |extras| {
+                    extras.job_op = Some(JobOp::Steer { steering, serials }.into())
+                })]
+            }
+            _ => self.answer_with_note().unwrap_or_default(),
+        }
+    }
+
+    fn unique_job(&mut self) -> Record {
+        let unique = Some(Unique {
+            name: self.below(4).to_string(),
+            replaces: !self.one_in(3),
+            max_delay_ms: self.sometimes(3, 500),
+        });
+        let mut job = Record {
+            id: format!("u{}", self.below(200)),
+            client_id: true,
+            ..self.job()
+        };
+        let extras = job.extras.get_or_insert_default();
+        extras.job_op = Some(
+            JobOp::Enqueue(Terms {
+                unique,
+                ..Terms::default()
+            })
+            .into(),
+        );
+        (extras.delay, extras.ttl_ms) = (self.sometimes(3, 300).map(Delay::ForMs), self.sometimes(8, 500));
+        job
+    }
+
+    fn due_jobs(&self) -> Vec<Record> {
+        let due = self
+            .state
+            .delayed
+            .of_topic("S", "")
+            .filter(|(_, waiting)| waiting.due <= Due::ClockMs(self.clock_ms));
+        due.map(|(id, waiting)| Record {
+            id: id.to_owned(),
+            ..record("S", |extras| extras.releases = Some(waiting.origin))
+        })
+        .collect()
+    }
+
+    fn answer_with_note(&mut self) -> Option<Vec<Record>> {
+        let answer = self.answer_of_any_holder(&self.group.clone())?;
+        let (queue, (receipt, _)) = (answer.topic.clone(), answer.extras().work_op.as_ref()?.answer()?);
+        Some(vec![
+            answer,
+            record(NOTES_TOPIC, |extras| {
+                extras.job_op = Some(JobOp::Note { queue, receipt }.into())
+            }),
+        ])
+    }
+}
