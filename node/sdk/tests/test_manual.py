@@ -24,6 +24,7 @@ PREPARATIONS = {
 PAGES = {
     "README.md": PREPARATIONS["python"],
     "docs/tutorial.md": "",
+    "docs/jobs.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/python.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/typescript.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
 }

@@ -7,6 +7,7 @@ mod follows;
 mod gaps;
 mod groups;
 mod hostile;
+mod jobs;
 mod libraries;
 mod orders;
 mod patterns;

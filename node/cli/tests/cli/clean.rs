@@ -54,3 +54,32 @@ fn what_was_deleted_leaves_every_disk_and_the_rest_stays() {
         ["2:kept", "1:kept"]
     );
 }
+
+#[test]
+fn cleaning_keeps_the_results_and_errors_of_jobs_and_erases_those_of_purged_ones() {
+    let mut cluster = Cluster::start(1);
+    cluster.ok("queues set q --keep-done 0s --backoff 1h");
+    for (name, exit) in [("kept", 0), ("SECRET", 0), ("kept", 1), ("SECRET", 1)] {
+        cluster.ok(&format!(
+            "jobs add q {name} --id {name}-{exit} --key {name} --name {name} --unique {name}"
+        ));
+        let script = format!("echo {name} result; echo {name} error >&2; exit {exit}");
+        cluster.run(&["work", "q", "--count", "1", "--", "sh", "-c", &script]);
+    }
+    cluster.ok("jobs add q successor --id held --unique kept --on-duplicate replace");
+    assert_ne!(files_with(&cluster, "SECRET result"), "");
+    cluster.ok("topics purge q --key SECRET --yes");
+    cluster.ok("clean --timeout 1m");
+    assert_eq!(files_with(&cluster, "SECRET"), "");
+    cluster.kill_all();
+    cluster.start_node(0);
+    cluster.ok("status --wait 1m");
+    for (id, text) in [
+        ("kept-0", "kept result"),
+        ("kept-1", "kept error"),
+        ("held", "successor"),
+    ] {
+        let shown = cluster.ok(&format!("jobs show q {id}"));
+        assert!(shown.contains(text), "{shown}");
+    }
+}

@@ -1,6 +1,8 @@
 //! `./dev soak-queue`: passes many jobs through a queue while one is stuck, and lets many jobs retry at once. Fails if the
-//! nodes grow with the former, or get large or slow with the latter.
+//! nodes grow with the former, or get large or slow with the latter. `records.rs` does the same for jobs that are kept.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
+
+mod records;
 
 use std::{
     sync::{
@@ -22,7 +24,7 @@ const ROUND: u64 = 10_000;
 /// The log is cleaned in steps of 64 MiB, so a tenth of a shorter run is not judged.
 const FEWEST_JUDGED: u64 = 10_000_000;
 const MOST_GROWTH: f64 = 1.2;
-const MOST_MB: f64 = 250.0;
+const MOST_MB: f64 = 350.0;
 const MOST_START_MS: f64 = 50.0;
 const PROBES: usize = 200;
 const MONTH_MS: u64 = 30 * 86_400_000;
@@ -39,18 +41,23 @@ pub(super) struct QueueOptions {
     /// Give each retrying job a key of its own, and keep the order of keys
     #[arg(long)]
     retrying_keys: bool,
+    /// The number of jobs with results that pass a cluster with the limits of docs/production.md
+    #[arg(long, default_value_t = 10_000_000)]
+    with_results: u64,
 }
 
 /// Returns what is wrong; nothing if the run has passed.
 pub(super) fn run(options: &QueueOptions, home: &Arc<Home>) -> anyhow::Result<Vec<String>> {
     let guard = Arc::new(Guard::start(home.folder(), Duration::from_hours(2))?);
     let mut wrong = Vec::new();
-    for (count, part) in [
-        (options.retrying, retry as fn(&Cluster, &QueueOptions) -> _),
-        (options.jobs, pass),
+    for (count, part, limits) in [
+        (options.retrying, retry as fn(&Cluster, &QueueOptions) -> _, ""),
+        // The records of the last minute would otherwise fill the first tenths.
+        (options.jobs, pass, "limits: { max_ended_jobs: 100000 }\n"),
+        (options.with_results, records::keep, records::LIMITS),
     ] {
         if count > 0 {
-            let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &[], "")?;
+            let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &[], limits)?;
             wrong.extend(part(&cluster, options).with_context(|| cluster.last_error_line())?);
             cluster.end()?;
         }
@@ -78,11 +85,12 @@ fn receipt_of(record: &[u8]) -> anyhow::Result<&str> {
     Ok(str::from_utf8(receipt.context("a job has no receipt")?)?)
 }
 
-/// Publishes jobs, and has a member answer each with `verb` and `options`. Calls `sample` with the number of answered ones.
+/// Sends the `job` for each number, and has a member send the `answer` for each receipt. Calls `sample` with the number of answered ones.
 fn work(
     cluster: &Cluster,
-    (jobs, has_keys): (u64, bool),
-    (verb, options): (&str, &str),
+    jobs: u64,
+    job: impl Fn(u64) -> String + Sync,
+    answer: impl Fn(&str) -> String,
     mut sample: impl FnMut(u64) -> anyhow::Result<()> + Send,
 ) -> anyhow::Result<()> {
     let (mut producer, mut worker, answered) = (connect(cluster)?, connect(cluster)?, &AtomicU64::new(0));
@@ -92,11 +100,7 @@ fn work(
             while first > answered.load(Relaxed).saturating_add(ROUND) {
                 thread::sleep(Duration::from_millis(1));
             }
-            send_all(&mut producer, ROUND.min(jobs - first), |at| {
-                let number = first + at;
-                let key = has_keys.then(|| format!(" --key order-{number}"));
-                format!("PUBLISH q 64{}\n{number:064}\n", key.unwrap_or_default())
-            })?;
+            send_all(&mut producer, ROUND.min(jobs - first), |at| job(first + at))?;
             sample(answered.load(Relaxed))?;
         }
         anyhow::Ok(())
@@ -106,10 +110,7 @@ fn work(
         while answered.load(Relaxed) < jobs {
             worker.line(&mut line)?;
             if line.starts_with(b"RECORD ") {
-                answers.push(format!(
-                    "{verb} q workers --receipt {}{options}\n",
-                    receipt_of(&line)?
-                ));
+                answers.push(answer(receipt_of(&line)?));
             } else {
                 ensure!(line.starts_with(b"OK "), "`{}`", String::from_utf8_lossy(&line));
                 answered.fetch_add(1, Relaxed);
@@ -131,6 +132,11 @@ fn work(
             .context("the producer has panicked")?
             .and(result)
     })
+}
+
+fn message(number: u64, has_key: bool) -> String {
+    let key = has_key.then(|| format!(" --key order-{number}"));
+    format!("PUBLISH q 64{}\n{number:064}\n", key.unwrap_or_default())
 }
 
 /// Returns the resident memory of the largest node.
@@ -158,7 +164,11 @@ fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>
         &format!("NACK q workers --receipt {stuck} --delay {MONTH_MS}"),
     )?;
     let mut peaks = [[0.0_f64; 2]; 10];
-    work(cluster, (jobs, true), ("ACK", ""), |done| {
+    let (job, ack) = (
+        |number| message(number, true),
+        |receipt: &str| format!("ACK q workers --receipt {receipt}\n"),
+    );
+    work(cluster, jobs, job, ack, |done| {
         // Cleaning can delete a file while it is measured. The next sample follows in a moment.
         let disk = ["log", "index"].map(|folder| cluster.disk_bytes(folder).unwrap_or(0));
         let now = [memory_mb(cluster), disk.iter().sum::<u64>() as f64 / 1e6];
@@ -193,8 +203,10 @@ fn retry(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String
         &mut conn,
         &format!("QUEUE q --order {order} --backoff {MONTH_MS}"),
     )?;
-    let nack = ("NACK", " --error the%20provider%20is%20down");
-    work(cluster, (jobs, options.retrying_keys), nack, |_| {
+    let nack =
+        |receipt: &str| format!("NACK q workers --receipt {receipt} --error the%20provider%20is%20down\n");
+    let job = |number| message(number, options.retrying_keys);
+    work(cluster, jobs, job, nack, |_| {
         peak = peak.max(memory_mb(cluster));
         Ok(())
     })?;

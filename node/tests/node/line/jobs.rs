@@ -1,0 +1,138 @@
+//! Tests the verbs about single jobs where they meet the released ones, and waits at a node that is cut off.
+
+use serde_json::Value;
+
+use crate::support::{cluster::Cluster, conn::Conn, rows::record};
+
+fn queue(nodes: usize) -> (Cluster, Conn) {
+    let cluster = Cluster::start(nodes);
+    cluster.await_answer(0, "QUEUE q --backoff 0", "OK queue");
+    let conn = cluster.conn(cluster.wait_for_leader());
+    (cluster, conn)
+}
+
+#[track_caller]
+fn document(line: &str, start: &str) -> Value {
+    serde_json::from_str(line.strip_prefix(start).unwrap_or_else(|| panic!("{line}"))).expect("JSON")
+}
+
+#[track_caller]
+fn pull(conn: &mut Conn) -> String {
+    let job = record(&conn.ask("PULL q workers --wait 10000"));
+    conn.expect("OK pulled 1");
+    job["receipt"].as_str().expect("a receipt").to_owned()
+}
+
+#[test]
+fn every_pairing_of_producer_worker_and_waiter_gets_the_result() {
+    let (cluster, mut conn) = queue(1);
+    for (number, (verb, is_new_worker)) in [
+        ("PUBLISH", false),
+        ("PUBLISH", true),
+        ("ENQUEUE", false),
+        ("ENQUEUE", true),
+    ]
+    .into_iter()
+    .enumerate()
+    {
+        let (id, mut waiter, mut subscriber) = (format!("job{number}"), cluster.conn(0), cluster.conn(0));
+        waiter.check(&format!("WAIT q {id} --tag 7 --ahead"), "OK waiting 7");
+        subscriber.ask(&format!("SUBSCRIBE results.q --table --key {id}"));
+        subscriber.expect("LIVE results.q");
+        conn.ask(&format!("{verb} q 1 --id {id} --header result-ttl-ms=60000\nx"));
+        let receipt = pull(&mut conn);
+        if is_new_worker {
+            conn.send(format!("DONE q 4 --receipt {receipt}\n{id}\n"));
+        } else {
+            conn.check(&format!("BATCH 1 --ack q workers --receipt {receipt}\nPUBLISH results.q 4 --key {id} --ttl 60000\n{id}"), "OK batch 1");
+        }
+        assert!(conn.line().starts_with("OK "));
+        assert_eq!(document(&waiter.line(), "JOBEND 7 ")["result"], *id);
+        assert_eq!(record(&subscriber.line())["text"], *id);
+        assert_eq!(
+            record(&conn.ask(&format!("READ results.q --key {id} --last 16")))["text"],
+            *id
+        );
+        assert!(conn.line().starts_with("OK read_end"));
+    }
+    assert_eq!(conn.history("results.q", 9).len(), 3);
+}
+
+#[test]
+fn a_long_error_loses_its_middle_and_a_large_result_does_not_fail_its_job() {
+    let (cluster, mut conn) = queue(1);
+    conn.check("WORKER box:7 --version 1.2", r#"OK worker "box:7""#);
+    conn.ask("ENQUEUE q 1 --id a\nx");
+    let (receipt, error) = (pull(&mut conn), format!("start{}end", "x".repeat(40_000)));
+    conn.check(
+        &format!("FAIL q --receipt {receipt} --kind Bad --error {error}"),
+        "OK nacked q workers 1",
+    );
+    let (receipt, result) = (pull(&mut conn), "PING\n".repeat(400_000));
+    conn.check(
+        &format!("DONE q {} --receipt {receipt}\n{result}", result.len()),
+        "OK acked q workers 1",
+    );
+
+    let job = document(&conn.ask("JOB q a"), "OK job ");
+    let (first, missing) = (
+        &job["attempts"][0],
+        job["result_missing"].as_str().expect("a cause"),
+    );
+    assert!(job["state"] == "done" && missing.contains("too large"), "{job}");
+    assert_eq!(
+        ["worker", "worker_version", "error_kind"].map(|key| &first[key]),
+        ["box:7", "1.2", "Bad"]
+    );
+    let error = first["error"].as_str().expect("an error");
+    assert!(
+        error.starts_with("start")
+            && error.contains("left out")
+            && error.ends_with("end")
+            && error.len() <= 16_384
+    );
+
+    // Neither note is visible as a message.
+    conn.ask("PUB last x");
+    let mut reader = cluster.conn(0);
+    reader.ask("SUBSCRIBE > --start");
+    assert_eq!(
+        [(); 2].map(|()| record(&reader.line())["topic"].clone()),
+        ["q", "last"]
+    );
+    conn.send("TOPICS\n");
+    assert_eq!(conn.until("OK topics_end 2").len(), 2);
+}
+
+#[test]
+fn the_body_of_a_refused_job_is_no_command() {
+    let (_cluster, mut conn) = queue(1);
+    conn.ask("QUEUE q --order key");
+    for (command, refusal) in [
+        ("ENQUEUE q 4 --priority 3", "ERR usage: a priority"),
+        ("ENQUEUE q 4 --max-delay 3", "ERR usage: max_delay"),
+        ("ENQUEUE q 4 --priority 1", "ERR bad_priority"),
+        ("ENQUEUE other 4", "ERR no_group"),
+        ("DONE q 4 --receipt r", "ERR receipt_expired"),
+    ] {
+        let answer = conn.ask(&format!("{command}\nQUIT"));
+        assert!(answer.starts_with(refusal), "{answer}");
+    }
+    conn.check("SEARCH q", r#"OK page {"jobs":[],"next":null}"#);
+}
+
+#[test]
+fn a_wait_ends_with_its_queue_and_a_node_that_is_cut_off_sends_its_waiters_away() {
+    let (cluster, mut conn) = queue(3);
+    let follower = cluster.follower();
+    let mut waiter = cluster.conn(follower);
+    conn.ask("ENQUEUE q 1 --id a\nx");
+    waiter.check("WAIT q a --tag 1", "OK waiting 1");
+    waiter.check("WAIT q unknown --tag 2", "OK waiting 2");
+    waiter.expect("JOBEND 2 null");
+    conn.ask("TOPIC q --delete");
+    assert_eq!(document(&waiter.line(), "JOBEND 1 ")["state"], "cancelled");
+    waiter.check("WAIT q later --tag 3 --ahead", "OK waiting 3");
+    cluster.set_cut(follower, 1);
+    waiter.expect_end();
+}
