@@ -267,7 +267,9 @@ impl State {
                 self.streams.reviews.insert(name, 0);
             }
         }
+        self.follow_consumption();
         self.delete_unused_notes();
+        self.topics.consumed.clear();
         if !self.is_walking() {
             self.debug_check(self.next_index());
         }

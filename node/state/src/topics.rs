@@ -95,6 +95,8 @@ pub struct Topics {
     pub(crate) notes_causes: bool,
     /// The topics that have lost records in the current entry, with the offsets above their start.
     losses: BTreeMap<Arc<str>, Vec<u64>>,
+    /// The same for records that were deleted because consumers are done with them.
+    pub(crate) consumed: Vec<(Arc<str>, Vec<u64>)>,
     /// See [`Self::take_garbage`].
     garbage: Vec<Table>,
 }
@@ -260,10 +262,12 @@ impl Topics {
 
     /// Changes a known topic to delete records that no consumer waits for. Returns those from the middle.
     pub(super) fn consume(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic)) -> Vec<u64> {
-        self.edit_for(Cause::Consumption, name, 0, |topic| {
+        let dropped = self.edit_for(Cause::Consumption, name, 0, |topic| {
             change(topic);
             topic.take_dropped()
-        })
+        });
+        self.consumed.push((name.clone(), dropped.clone()));
+        dropped
     }
 
     fn edit_for<T>(

@@ -2,7 +2,10 @@
 
 use std::process::Command;
 
-use crate::cluster::Cluster;
+use crate::{
+    cluster::{Cluster, TIMEOUT, wait_for},
+    jobs::{document, worker},
+};
 
 fn files_with(cluster: &Cluster, text: &str) -> String {
     let found = Command::new("grep")
@@ -59,13 +62,21 @@ fn what_was_deleted_leaves_every_disk_and_the_rest_stays() {
 fn cleaning_keeps_the_results_and_errors_of_jobs_and_erases_those_of_purged_ones() {
     let mut cluster = Cluster::start(1);
     cluster.ok("queues set q --keep-done 0s --backoff 1h");
+    let worker = worker(
+        &cluster,
+        "",
+        "read name exit; echo $name result; echo $name error >&2; exit $exit",
+    );
     for (name, exit) in [("kept", 0), ("SECRET", 0), ("kept", 1), ("SECRET", 1)] {
-        cluster.ok(&format!(
-            "jobs add q {name} --id {name}-{exit} --key {name} --name {name} --unique {name}"
-        ));
-        let script = format!("echo {name} result; echo {name} error >&2; exit {exit}");
-        cluster.run(&["work", "q", "--count", "1", "--", "sh", "-c", &script]);
+        let (id, data) = (format!("{name}-{exit}"), format!("{name} {exit}"));
+        cluster.run(&[
+            "jobs", "add", "q", &data, "--id", &id, "--key", name, "--name", name, "--unique", name,
+        ]);
+        wait_for("the end of the attempt", TIMEOUT, || {
+            document(&cluster, &format!("jobs show q {id}"))["attempts"][0]["ended_ms"].as_i64()
+        });
     }
+    drop(worker);
     cluster.ok("jobs add q successor --id held --unique kept --on-duplicate replace");
     assert_ne!(files_with(&cluster, "SECRET result"), "");
     cluster.ok("topics purge q --key SECRET --yes");

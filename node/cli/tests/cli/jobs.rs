@@ -17,7 +17,7 @@ pub(crate) fn document(cluster: &Cluster, line: &str) -> Value {
     serde_json::from_str(&cluster.ok(&format!("{line} --json"))).expect("JSON")
 }
 
-fn worker(cluster: &Cluster, options: &str, script: &str) -> Process {
+pub(crate) fn worker(cluster: &Cluster, options: &str, script: &str) -> Process {
     let mut command = cluster.command(&["work", "q"]);
     command
         .args(options.split_whitespace())

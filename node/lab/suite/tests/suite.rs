@@ -116,13 +116,25 @@ fn the_soak_of_a_queue_counts_every_job() {
     let _ports = own_the_ports();
     let folder = tempfile::tempdir_in(env!("CARGO_TARGET_TMPDIR")).expect("a folder on a disk");
     let output = Command::new(SUITE)
-        .args(["soak-queue", "--jobs", "3000", "--retrying", "2000", "--dir"])
+        .args([
+            "soak-queue",
+            "--jobs",
+            "3000",
+            "--retrying",
+            "2000",
+            "--with-results",
+            "1000",
+            "--dir",
+        ])
         .arg(folder.path())
         .output()
         .expect("the command runs");
     let said = String::from_utf8_lossy(&output.stdout);
     assert!(
-        output.status.success() && said.contains("done: 3000") && said.contains("2000 retrying jobs"),
+        output.status.success()
+            && said.contains("done: 3000")
+            && said.contains("2000 retrying jobs")
+            && said.contains("1000 kept jobs"),
         "{said}{}",
         String::from_utf8_lossy(&output.stderr)
     );

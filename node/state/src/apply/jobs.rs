@@ -106,6 +106,7 @@ impl State {
             JobEvent::Dropped => {
                 // The group may have been moved back since that letter, and have run the job again.
                 if (self.jobs.cards.get(number, slot)).is_none_or(|card| card.state() == Some(JobState::Dead))
+                    && self.open_job(number, offset, self.clock_ms).is_none()
                 {
                     self.end_job(number, slot, JobState::Cancelled);
                 }

@@ -5,7 +5,9 @@ use serde_json::Value;
 use crate::support::{cluster::Cluster, conn::Conn, rows::record};
 
 fn queue(nodes: usize) -> (Cluster, Conn) {
-    let cluster = Cluster::start(nodes);
+    let mut cluster = Cluster::of(nodes);
+    (0..nodes).for_each(|at| cluster.start_node_with(at, &["--allow-faults"]));
+    cluster.wait_for_leader();
     cluster.await_answer(0, "QUEUE q --backoff 0", "OK queue");
     let conn = cluster.conn(cluster.wait_for_leader());
     (cluster, conn)

@@ -10,7 +10,8 @@ use super::{
 };
 
 /// The requests of the table "Who may do what" that get no line, by their start. All others must get one.
-const ROUTINE: &str = "PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,SCHEDULES,TOPICS,GROUPS,POST /nats/";
+const ROUTINE: &str = "FORMAT,WORKER,ENQUEUE,WAIT,UNWAIT,DONE,FAIL,JOB orders.eu any,SEARCH orders.eu --name,\
+    PING,NODES,PUB,BATCH,SUB,HISTORY,READ,ORIGIN,ACK,NACK,STOP,PULL,RECEIPT,REJECT,DEFER,JOBS,LANES,FIND,HOLD,TAKEN,CONNECTION,REVOKE,QUEUES,QUEUE orders.new --keep-done,DELAYED,SCHEDULES,TOPICS,GROUPS,POST /nats/";
 
 /// Reads the first node's audit lines, without their times and colours.
 struct Lines<'a> {
@@ -72,7 +73,13 @@ async fn every_request_of_the_table_is_routine_or_leaves_one_line() {
         if !is_routine {
             // The refusals of one user are limited.
             let user = match port {
-                "client" if request.starts_with("SCHEDULE") => "billing",
+                "client"
+                    if ["SCHEDULE", "JOB", "SEARCH"]
+                        .iter()
+                        .any(|verb| request.starts_with(verb)) =>
+                {
+                    "billing"
+                }
                 "client" => "metrics",
                 _ => "shop",
             };

@@ -21,8 +21,11 @@ impl State {
                 .within(number, Slot::Offset(0)..Slot::Delayed(u64::MAX))
             {
                 if !(self.agrees_with_group(number, slot, &card) && self.respects_name(number, &card)) {
-                    return Invariant::JobStates
-                        .require(false, &[&register.queue, &format!("{slot:?} {card:?}")]);
+                    let standing = self.standing(number, slot, Some(&card), self.clock_ms);
+                    return Invariant::JobStates.require(
+                        false,
+                        &[&register.queue, &format!("{slot:?} {card:?} {standing:?}")],
+                    );
                 }
             }
         }

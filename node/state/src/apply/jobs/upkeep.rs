@@ -180,6 +180,16 @@ impl State {
         }
     }
 
+    /// Follows the deletion of consumed records where that can concern a card: a NATS work queue deletes messages without asking
+    /// the groups, and a card must not keep the offset of a deleted letter.
+    pub(crate) fn follow_consumption(&mut self) {
+        while let Some((name, offsets)) = self.topics.consumed.pop() {
+            if self.streams.deletes_consumed(&name) || self.jobs.owner_of_letters(&name).is_some() {
+                self.follow_deleted_jobs(&name, &offsets);
+            }
+        }
+    }
+
     /// Follows the cluster's retention, which does not name the topics that it has changed.
     pub(crate) fn follow_retention_of_jobs(&mut self) {
         for number in self.jobs.open_numbers() {
