@@ -165,7 +165,7 @@ pub(super) fn group_change(
         }
         .write(out),
         PublishOutcome::Job(JobOutcome::Steered { .. }) => {
-            WorkRefusal::TooManyPending.write(TOO_MANY_PENDING, out)
+            WorkRefusal::TooManyPending.write(TOO_MANY_PENDING, out);
         }
         // A change of a group has no other refusals.
         _ => Reply::TimeoutWaitingCommit.write(out),

@@ -161,15 +161,21 @@ impl Subscription {
 
     /// Sends the ends of the jobs that the client waits for. If this node cannot, it closes the connection, so that the client waits at another one.
     pub(super) async fn run_waits(self, waits: Arc<JobWaits>) -> Option<()> {
-        loop {
-            match waits.next(&self.deliveries.account).await {
-                Ok(lines) => self.deliver(Some(lines.into()), false).await?,
-                Err(error) => {
-                    tracing::info!(target: "publish", "closed a connection that waits for jobs: {error}");
-                    return self.deliver(None, true).await;
+        let sending = async {
+            loop {
+                match waits.next(&self.deliveries.account).await {
+                    Ok(lines) => self.deliver(Some(lines.into()), false).await?,
+                    Err(error) => return Some(error),
                 }
             }
-        }
+        };
+        let error = tokio::select! {
+            biased;
+            error = waits.keep_confirming() => error,
+            error = sending => error?,
+        };
+        tracing::info!(target: "publish", "closed a connection that waits for jobs: {error}");
+        self.deliver(None, true).await
     }
 
     /// Returns a `LAG` line if the client is too far behind. `page` is the number of records in the next page.

@@ -111,7 +111,7 @@ impl State {
                 _ if is_revoked => Some(vec![PublishOutcome::SenderRevoked; atomic.len()]),
                 Some(finish) => self.finish_refusal(finish),
                 None if is_single => None,
-                None => self.batch_refusal(atomic, |_| false),
+                None => self.batch_refusal(atomic, None, |_| false),
             };
             for (at, record) in atomic.iter().enumerate() {
                 let outcome = match &refusals {

@@ -134,7 +134,7 @@ impl Jobs {
     pub(crate) fn new(saved: SavedJobs) -> Self {
         let mut labels = Labels::new(saved.labels);
         let cards = Cards::new(saved.pages, |card| {
-            card.labels().for_each(|label| labels.count_use(label))
+            card.labels().for_each(|label| labels.count_use(label));
         });
         let mut jobs = Self {
             cards,

@@ -255,22 +255,18 @@ impl Loaded {
             attempt.error = record.error.clone().filter(|_| detail == Detail::Whole);
             attempt.error_kind.clone_from(&record.error_kind);
         }
-        match (
-            &record.error,
-            record.attempts.last().and_then(|attempt| attempt.outcome),
-        ) {
-            _ if record.state == JobStatus::Done => (record.error, record.error_kind) = (None, None),
-            (Some(error), _) if detail == Detail::Listed => {
-                record.error = preview(cause_of(error, record.error_kind.as_deref()).as_bytes())
+        let unanswered = match record.attempts.last().and_then(|attempt| attempt.outcome) {
+            Some(AttemptOutcome::TimedOut) => Some("the last attempt has timed out"),
+            Some(AttemptOutcome::WorkerLost) => {
+                Some("the worker of the last attempt has crashed or lost its connection")
             }
-            (None, Some(AttemptOutcome::TimedOut)) => {
-                record.error = Some("the last attempt has timed out".to_owned())
-            }
-            (None, Some(AttemptOutcome::WorkerLost)) => {
-                record.error =
-                    Some("the worker of the last attempt has crashed or lost its connection".to_owned())
-            }
-            _ => {}
+            _ => None,
+        };
+        if unanswered.is_some() || record.state == JobStatus::Done {
+            (record.error, record.error_kind) = (unanswered.map(str::to_owned), None);
+        }
+        if let Some(error) = record.error.as_deref().filter(|_| detail == Detail::Listed) {
+            record.error = preview(cause_of(error, record.error_kind.as_deref()).as_bytes());
         }
         if detail == Detail::End {
             (record.attempts, record.key) = (Vec::new(), None);

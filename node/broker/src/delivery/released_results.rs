@@ -52,6 +52,21 @@ fn newest(state: &State, queue: &str, id: &str) -> Option<JobView> {
     )
 }
 
+/// Returns the done job with this id, if a released worker would have left a record that the topic does not have.
+fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
+    let view = newest(state, queue, id)?;
+    let (begin_ms, end_ms) = view.lifetime_ms?;
+    let is_missing = match view.result {
+        StoredResult::Released(_) => false,
+        StoredResult::NoRoom | StoredResult::Note(_) => true,
+        StoredResult::None => view.is_enqueued && view.record.state == JobStatus::Done,
+    };
+    let has_own = state
+        .released_result(queue, id)
+        .is_some_and(|row| row.clock_ms >= begin_ms);
+    (is_missing && !has_own && state.clock_ms < end_ms.saturating_add(view.keep_result_ms)).then_some(view)
+}
+
 impl Replica {
     /// Returns the record for a read of the key `id` of `topic`, if that asks for a result which the topic does not have.
     /// The record has the topic's next offset.
@@ -63,13 +78,7 @@ impl Replica {
         let Some(queue) = topic.strip_prefix(RESULTS_PREFIX) else {
             return Ok(None);
         };
-        let view = newest(&self.state.read(), queue, id).filter(|view| match view.result {
-            StoredResult::Released(_) => false,
-            StoredResult::NoRoom | StoredResult::Note(_) => true,
-            StoredResult::None => {
-                view.is_enqueued && view.record.state == JobStatus::Done && view.keep_result_ms > 0
-            }
-        });
+        let view = without_record(&self.state.read(), queue, id);
         let Some(view) = view else { return Ok(None) };
         let Some(job) = Box::pin(self.load_jobs(queue, vec![view], Detail::End))
             .await?
@@ -96,7 +105,7 @@ impl Replica {
         let address = Address {
             id: id.to_owned(),
             offset: job.view.record.offset.unwrap_or(0),
-            keep_ms: job.view.keep_result_ms.max(1),
+            keep_ms: job.view.keep_result_ms,
         };
         to_released(&mut record, queue, address);
         let state = self.state.read();

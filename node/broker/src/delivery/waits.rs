@@ -3,10 +3,18 @@
 //! A node may be behind. That a job with a known serial is done is final, so it is told at once. Any other answer could be out of
 //! date: the job may be stored by now, or retried, or its id used again. Then the node first confirms that it is current.
 
-use std::{collections::BTreeMap, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    convert::Infallible,
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::{
+    sync::Notify,
+    time::{Instant, sleep, timeout},
+};
 use wiber_protocol::job::{JobRef, JobStatus};
 use wiber_state::{JobView, Key, Signal, State};
 
@@ -48,6 +56,8 @@ pub(crate) struct Wait {
     is_confirmed: bool,
     /// The id of the group in which the job was seen open.
     group: Option<u64>,
+    /// The id of the group whose older jobs were searched at the confirmation.
+    searched_group: Option<u64>,
     signal: Option<Signal>,
 }
 
@@ -57,6 +67,10 @@ enum Finding {
     End(Option<Box<JobView>>),
     Sleep(Signal),
     Unconfirmed,
+}
+
+fn group_of(state: &State, queue: &str) -> Option<u64> {
+    state.consumers.get(&Key::queue(queue)).map(|group| group.id)
 }
 
 impl Wait {
@@ -74,10 +88,7 @@ impl Wait {
         if self.job.serial.is_none() && !self.is_confirmed {
             return Finding::Unconfirmed;
         }
-        let group = state
-            .consumers
-            .get(&Key::queue(self.queue.as_str()))
-            .map(|group| group.id);
+        let group = group_of(state, &self.queue);
         if self.group.is_some() && self.group != group {
             let mut deleted = JobView::default();
             (deleted.record.id, deleted.record.serial) = (self.job.id.clone(), self.job.serial);
@@ -100,7 +111,7 @@ impl Wait {
             Some(view) if self.is_confirmed || view.record.state == JobStatus::Done => {
                 Finding::End(Some(view.into()))
             }
-            _ if !self.is_confirmed => Finding::Unconfirmed,
+            _ if !self.is_confirmed || self.searched_group != group => Finding::Unconfirmed,
             _ if self.is_ahead && self.job.serial.is_none() => {
                 Finding::Sleep(Signal::of_id(&self.queue, &self.job.id))
             }
@@ -115,7 +126,8 @@ pub(crate) struct Waits {
     listener: Listener,
     all: Mutex<BTreeMap<u64, Wait>>,
     /// The tags of the waits that need a confirmation.
-    unconfirmed: Mutex<Vec<u64>>,
+    unconfirmed: Mutex<BTreeSet<u64>>,
+    has_unconfirmed: Notify,
 }
 
 impl Waits {
@@ -125,6 +137,7 @@ impl Waits {
             replica,
             all: Mutex::default(),
             unconfirmed: Mutex::default(),
+            has_unconfirmed: Notify::new(),
         }
     }
 
@@ -142,18 +155,22 @@ impl Waits {
     pub(crate) fn remove(&self, tag: u64) {
         if let Some(wait) = self.all.lock().remove(&tag) {
             self.listener.forget(tag, wait.signal);
+            self.unconfirmed.lock().remove(&tag);
         }
     }
 
-    /// Returns when [`Self::take_ended`] may have something. Dropping the future loses nothing.
-    pub(crate) async fn changed(&self) -> Result<(), WaitError> {
-        if !self.unconfirmed.lock().is_empty() {
-            Box::pin(self.confirm_waits()).await?;
-        }
-        while self.len() > 0 {
+    /// Returns when [`Self::take_ended`] may have something.
+    pub(crate) async fn changed(&self) {
+        self.listener.woken().await;
+    }
+
+    /// Confirms that this node is current whenever waits need that. It must run beside [`Self::take_ended`], and returns only an error.
+    pub(crate) async fn keep_confirming(&self) -> Result<Infallible, WaitError> {
+        loop {
             let applied = self.replica.applied_index();
-            if timeout(QUIET, self.listener.woken()).await.is_ok() {
-                return Ok(());
+            if timeout(QUIET, self.has_unconfirmed.notified()).await.is_ok() {
+                Box::pin(self.confirm_waits()).await?;
+                continue;
             }
             // All connections share one confirmation.
             let is_recent = self
@@ -165,8 +182,6 @@ impl Waits {
                 Box::pin(self.confirm()).await?;
             }
         }
-        self.listener.woken().await;
-        Ok(())
     }
 
     async fn confirm(&self) -> Result<(), ReadIndexError> {
@@ -182,9 +197,12 @@ impl Waits {
     }
 
     async fn confirm_waits(&self) -> Result<(), WaitError> {
-        self.confirm().await?;
-        let tags = self.unconfirmed.lock().clone();
+        let tags = std::mem::take(&mut *self.unconfirmed.lock());
+        if !tags.is_empty() {
+            self.confirm().await?;
+        }
         for tag in tags {
+            share_thread().await;
             let Some((queue, job)) = self
                 .all
                 .lock()
@@ -193,6 +211,7 @@ impl Waits {
             else {
                 continue;
             };
+            let group = group_of(&self.replica.state.read(), &queue);
             let found = self.replica.find_job(&queue, &job).await?;
             if let Some(wait) = self
                 .all
@@ -200,7 +219,7 @@ impl Waits {
                 .get_mut(&tag)
                 .filter(|wait| wait.job == job && wait.queue == queue)
             {
-                wait.is_confirmed = true;
+                (wait.is_confirmed, wait.searched_group) = (true, group);
                 wait.job = found.map_or(job, |JobView { record, .. }| JobRef {
                     id: record.id,
                     serial: record.serial,
@@ -208,7 +227,7 @@ impl Waits {
                 self.listener.wake(tag);
             }
         }
-        self.unconfirmed.lock().clear();
+
         Ok(())
     }
 
@@ -233,7 +252,8 @@ impl Waits {
                         all.insert(tag, wait);
                     }
                     Finding::Unconfirmed => {
-                        self.unconfirmed.lock().push(tag);
+                        self.unconfirmed.lock().insert(tag);
+                        self.has_unconfirmed.notify_one();
                         all.insert(tag, wait);
                     }
                 }

@@ -350,11 +350,17 @@ impl JobWaits {
         self.waits.remove(tag);
     }
 
+    /// Must run beside [`Self::next`]. Returns when this node cannot confirm that it is current.
+    pub async fn keep_confirming(&self) -> WaitError {
+        let Err(error) = self.waits.keep_confirming().await;
+        error
+    }
+
     /// Waits until some waits have ended and the output budget has room. Returns their lines.
     pub async fn next(&self, account: &Arc<Account>) -> Result<Vec<u8>, WaitError> {
         let mut lines = Vec::new();
         while lines.is_empty() {
-            self.waits.changed().await?;
+            self.waits.changed().await;
             let _room = account.room_for_page().await;
             for (tag, job) in self.waits.take_ended().await? {
                 JobReply::Ended(tag, job.map(|job| job.into_record(Detail::End).into())).write(&mut lines);

@@ -292,6 +292,8 @@ impl Replica {
             let mut record = DelayedRecord::default();
             (record.id, record.bytes) = (id.to_owned(), waiting.bytes);
             record.due_ms = match waiting.due {
+                // The successor of a unique job can become due at any moment.
+                Due::NEVER => now_ms,
                 Due::ClockMs(ms) => now_ms.saturating_add_unsigned(ms.saturating_sub(clock_ms)),
                 Due::ClusterUs(us) => us / 1_000,
             };

@@ -64,9 +64,10 @@ fn replace_by_tombstone(result: &mut Record) {
 /// Makes the note with an error small, so that it cannot hold up its answer.
 fn shorten_error(note: &mut Record) {
     let error = String::from_utf8_lossy(&note.body);
-    let end = &error[error.ceil_char_boundary(error.len().saturating_sub(SMALL_BYTES - 64))..];
+    let end = &error[error.ceil_char_boundary(error.len().saturating_sub(SMALL_BYTES - 96))..];
     note.body = format!("[… cut, because {CAUSE} …]\n{end}").into();
-    note.headers.clear();
+    note.headers
+        .retain(|(name, kind)| name.len() + kind.len() + note.body.len() <= SMALL_BYTES);
 }
 
 /// Returns whether the disk would still be full with this result after `queue` is worked off and cleaning is done.

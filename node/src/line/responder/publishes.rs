@@ -109,7 +109,7 @@ impl Responder<'_> {
         match (self.session.enqueued(queue, id, outcome), outcome) {
             (Some(job), _) => JobReply::Enqueued(job).write(&mut self.out),
             (None, PublishOutcome::NoSuchGroup | PublishOutcome::Work(_) | PublishOutcome::Job(_)) => {
-                refusals::group_change(outcome, (queue, QUEUE_GROUP), self.session, &mut self.out)
+                refusals::group_change(outcome, (queue, QUEUE_GROUP), self.session, &mut self.out);
             }
             _ => return false,
         }

@@ -30,6 +30,8 @@ pub(super) struct Claims<'a> {
     /// The delayed jobs that replacements will cancel, and the others.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
+    /// The queue and the offset of the job that the batch finishes. Its unique name counts as free.
+    pub(super) finished: Option<(&'a str, u64)>,
     /// The records and bytes of each topic that refuses new records when it is full.
     sizes: BTreeMap<&'a str, (u64, u64)>,
     /// The topic and key of each record that displaces older ones.
@@ -59,10 +61,12 @@ impl State {
     pub(super) fn batch_refusal(
         &self,
         records: &[Record],
+        finished: Option<(&str, u64)>,
         is_optional: impl Fn(&Record) -> bool,
     ) -> Option<Vec<PublishOutcome>> {
         let mut claims = Claims {
             is_batch: true,
+            finished,
             ..Claims::default()
         };
         let mut ids = BTreeMap::new();

@@ -73,9 +73,14 @@ impl State {
             _ if !self.format.at_least(3) => (PublishOutcome::NeedsFormat(3), refused()),
             Ok(()) => (
                 PublishOutcome::BatchRefused,
-                self.batch_refusal(finish.messages, |message| {
-                    self.is_released_result(finish, message)
-                })?,
+                self.batch_refusal(
+                    finish.messages,
+                    finish
+                        .key
+                        .is_queue()
+                        .then_some((&finish.key.topic, finish.receipt.offset)),
+                    |message| self.is_released_result(finish, message),
+                )?,
             ),
             Err(expiry) => {
                 let env = self.now().with(&self.topics);

@@ -94,7 +94,7 @@ impl State {
                 _ = self
                     .jobs
                     .cards
-                    .edit(number, slot, |card| card.end_run(outcome, date_ms))
+                    .edit(number, slot, |card| card.end_run(outcome, date_ms));
             }
             JobEvent::Doomed => self.set_end(number, slot, JobState::Cancelled, |_| {}),
             JobEvent::Dead { letter } => self.set_end(number, slot, JobState::Dead, |card| {

@@ -218,6 +218,7 @@ impl State {
     pub(super) fn review_losses(&mut self) {
         let (mut work, review_ms) = (work_per_entry(), self.clock_ms + REVIEW_MS);
         for (name, offsets) in self.topics.take_losses() {
+            self.purge_deleted_jobs(&name, &offsets);
             self.follow_deleted_jobs(&name, &offsets);
             if self.format.at_least(3) && self.streams.get(&name).is_some() {
                 self.streams.tasks.end_schedules(&name, &offsets);

@@ -16,6 +16,7 @@ use crate::{
     consumers::Key,
     delayed::Due,
     jobs::{Card, Register, Slot, StoredResult},
+    table::Row,
     topic::Topic,
 };
 
@@ -38,6 +39,8 @@ pub struct JobView {
     /// The letter of a dead job that has no such note. It may have the end of the last error.
     pub letter: Option<u64>,
     pub due: Option<Due>,
+    /// For an ended job, the replicated clock at about its enqueue, and at its end.
+    pub lifetime_ms: Option<(u64, u64)>,
     /// The size of the data, and that of the result and the errors.
     pub data_bytes: u64,
     pub note_bytes: u64,
@@ -81,22 +84,39 @@ impl State {
     /// Finds a job. `now_ms` is the replicated clock as far as the node knows it.
     pub fn job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
         let known = self.known_job(queue, job, now_ms);
-        // A job that was done before its register began has left only its released result.
-        if known
-            .as_ref()
-            .is_none_or(|view| view.record.state == JobStatus::Done && view.record.ended_ms.is_none())
-            && let Some(row) = self
-                .topics
-                .table(&format!("{RESULTS_PREFIX}{queue}"))
-                .and_then(|table| table.get(table.versions(&job.id).next_back()?))
-            && !row.is_light
-        {
-            let mut view = known.unwrap_or_default();
-            (view.record.id, view.record.state) = (job.id.clone(), JobStatus::Done);
-            (view.result, view.note_bytes) = (StoredResult::Released(row.offset), row.bytes.into());
-            return self.jobs.has_queue(queue).then_some(view);
-        }
-        known
+        // A released result is not linked to its job if it was stored before the register began, or apart from the finish.
+        let since_ms = match &known {
+            Some(view) if view.record.state != JobStatus::Done || view.result != StoredResult::None => {
+                return known;
+            }
+            Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
+            // A serial is that of one job, and the result may belong to another one with its id.
+            None if job.serial.is_some_and(|serial| {
+                self.jobs.number_of(queue).is_none_or(|number| {
+                    Slot::of_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
+                })
+            }) =>
+            {
+                return None;
+            }
+            None => 0,
+        };
+        let Some(row) = self
+            .released_result(queue, &job.id)
+            .filter(|row| row.clock_ms >= since_ms && !row.ends_key)
+        else {
+            return known;
+        };
+        let mut view = known.unwrap_or_default();
+        (view.record.id, view.record.state) = (job.id.clone(), JobStatus::Done);
+        (view.result, view.note_bytes) = (StoredResult::Released(row.offset), row.bytes.into());
+        self.jobs.has_queue(queue).then_some(view)
+    }
+
+    /// Returns the newest record under a job's id in `results.<queue>`.
+    pub fn released_result(&self, queue: &str, id: &str) -> Option<Row<'_>> {
+        let table = self.topics.table(&[RESULTS_PREFIX, queue].concat())?;
+        table.get(table.versions(id).next_back()?)
     }
 
     pub(crate) fn known_job(&self, queue: &str, job: &JobRef, now_ms: u64) -> Option<JobView> {
@@ -289,22 +309,25 @@ impl State {
         };
         let end = card.end.take().filter(|end| status == end.state.into());
         let text = |label| self.jobs.labels.text(label).map(str::to_owned);
-        let date = |ms: u64| (card.enqueued_ms + ms).cast_signed();
+        let moment = |ms: u64| (card.enqueued_ms + ms).cast_signed();
         let mut record = JobRecord::default();
         (record.serial, record.offset, record.state) = (Some(card.serial(slot)), slot.offset(), status);
         (record.name, record.user, record.error) = (text(card.name), text(card.user), open.error);
-        record.enqueued_ms = (!card.id.is_empty()).then(|| date(0));
-        record.ended_ms = end.as_ref().map(|end| date(end.date_ms));
+        record.enqueued_ms = (!card.id.is_empty()).then(|| moment(0));
+        record.ended_ms = end.as_ref().map(|end| moment(end.date_ms));
         for run in &card.runs {
             let attempt = record.attempts.push_mut(Attempt::default());
             attempt.worker = text(run.worker).unwrap_or_else(|| "pull".to_owned());
             (attempt.attempt, attempt.worker_version, attempt.started_ms) =
-                (run.attempt, text(run.version), date(run.start_ms));
+                (run.attempt, text(run.version), moment(run.start_ms));
             (attempt.outcome, attempt.ended_ms) = run
                 .end
-                .map(|(outcome, ms)| (outcome, date(run.start_ms + ms)))
+                .map(|(outcome, ms)| (outcome, moment(run.start_ms + ms)))
                 .unzip();
         }
+        let lifetime_ms = end
+            .as_ref()
+            .map(|end| (end.clock_ms.saturating_sub(end.date_ms), end.clock_ms));
         let end = end.unwrap_or_default();
         let errors: Vec<_> = card.runs.iter().map(|run| run.error).collect();
         let has_only_letter = status == JobStatus::Dead && errors.iter().all(Option::is_none);
@@ -339,6 +362,7 @@ impl State {
             data_bytes,
             note_bytes,
             due: due.filter(|due| *due != Due::NEVER),
+            lifetime_ms,
             keep_result_ms: card.keep_result_ms,
             is_enqueued: card.is_enqueued,
         }

@@ -64,7 +64,7 @@ impl Session {
                 | PublishOutcome::Job(JobOutcome::Delayed { .. }) => count(&counters.publishes),
                 PublishOutcome::Duplicate { .. }
                 | PublishOutcome::Job(JobOutcome::Repeated { .. } | JobOutcome::Kept { .. }) => {
-                    count(&counters.duplicates)
+                    count(&counters.duplicates);
                 }
                 PublishOutcome::Conflict => count(&counters.conflicts),
                 _ => {}

@@ -50,7 +50,7 @@ pub(super) fn keep(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<
             &mut conn,
             &format!(
                 "JOB q {}",
-                id(jobs - 1 - probe * 77 % PROBES as u64 * kept / PROBES as u64)
+                id(jobs - 1 - probe * 77 % PROBES as u64 * (kept - kept / 20) / PROBES as u64)
             ),
         )?;
         ensure!(

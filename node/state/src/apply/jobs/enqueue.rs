@@ -52,7 +52,12 @@ impl State {
         if terms.priority != 0 && group.definition.by_key() {
             return Some(PublishOutcome::Job(JobOutcome::PriorityInOrder));
         }
-        let rivals = self.rivals(number, terms.unique.as_ref()?);
+        let finished = claims.finished.filter(|(queue, _)| **queue == *record.topic);
+        let rivals = self.rivals(
+            number,
+            terms.unique.as_ref()?,
+            finished.map(|(_, offset)| Slot::Offset(offset)),
+        );
         if let Some(serial) = rivals.kept {
             return Some(PublishOutcome::Job(JobOutcome::Kept { serial }));
         }
@@ -112,8 +117,9 @@ impl State {
         slots.filter_map(move |slot| Some((slot, self.jobs.cards.get(number, slot)?)))
     }
 
-    fn rivals(&self, number: u64, unique: &Unique) -> Rivals {
+    fn rivals(&self, number: u64, unique: &Unique, finished: Option<Slot>) -> Rivals {
         let mut all: Vec<_> = self.claimants(number, digest(number, &unique.name)).collect();
+        all.retain(|(slot, _)| Some(*slot) != finished);
         all.sort_by_key(|(_, card)| card.is_held());
         // A cancelled job that is still at its worker will not do the work, so the new job is no duplicate of it.
         let newest = all.last().filter(|(_, card)| card.end.is_none());
@@ -164,7 +170,7 @@ impl State {
     pub(super) fn stop_holding(&mut self, number: u64, slot: Slot) {
         let mut due = None;
         let card = self.jobs.cards.edit(number, slot, |card| {
-            due = card.claim.as_mut().and_then(|claim| claim.held.take())
+            due = card.claim.as_mut().and_then(|claim| claim.held.take());
         });
         let queue = &self.jobs.register(number).queue;
         if let Some((card, due)) = card.zip(due)
@@ -198,7 +204,7 @@ impl State {
             kept,
             replaced,
             holds,
-        } = self.rivals(number, unique);
+        } = self.rivals(number, unique, None);
         if let Some(serial) = kept {
             self.ids.remember(
                 &self.to_repeat(record),
@@ -239,7 +245,7 @@ impl State {
             held,
         };
         self.jobs.cards.edit(number, slot, |card| {
-            card.claim = card.end.is_none().then_some(claim)
+            card.claim = card.end.is_none().then_some(claim);
         });
         outcome
     }

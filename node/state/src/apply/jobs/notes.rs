@@ -60,7 +60,7 @@ impl State {
             .cards
             .edit(number, slot, |card| match (&mut card.end, card.runs.last_mut()) {
                 (Some(end), _) if end.state == JobState::Done && end.result == StoredResult::None => {
-                    end.result = StoredResult::Note(offset)
+                    end.result = StoredResult::Note(offset);
                 }
                 (None, Some(run)) => replaced = run.error.replace(offset),
                 _ => is_used = false,
@@ -103,7 +103,7 @@ impl State {
         // Any settings spare a topic the cluster's retention.
         if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
             self.topics.open(&record.topic, self.now(), |topic| {
-                topic.configure(TopicPolicy::DEFAULT)
+                topic.configure(TopicPolicy::DEFAULT);
             });
         }
         has_room.then(|| self.store_as(record, true))

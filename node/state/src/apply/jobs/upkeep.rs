@@ -94,14 +94,20 @@ impl State {
         let result = self.topics.oldest_result().map(|(ms, name)| (ms, name.clone()));
         match (first, result) {
             (_, Some((ms, name))) if first.is_none_or(|(first_ms, _)| ms < first_ms) => {
-                self.topics.remove_oldest_result(&name)
+                self.topics.remove_oldest_result(&name);
             }
-            (Some((_, key)), result) => {
+            (Some((first_ms, key)), result) => {
                 let others = second
                     .map(|(ms, _)| ms)
                     .into_iter()
                     .chain(result.map(|(ms, _)| ms));
-                self.visit(key, Visit::Early(others.min().unwrap_or(u64::MAX)), work);
+                // If the jobs of several pages have ended in turn, the exact order would cost a visit for each job.
+                let slack_ms = (self.clock_ms - first_ms) / 64;
+                self.visit(
+                    key,
+                    Visit::Early(others.min().map_or(u64::MAX, |ms| ms + slack_ms)),
+                    work,
+                );
             }
             (None, _) => {}
         }
@@ -122,7 +128,7 @@ impl State {
                 self.visit(key, Visit::Review, work);
             }
             self.jobs.edit(number, |register| {
-                register.unreviewed = next.map(|(_, slot)| (slot.next_page(), end))
+                register.unreviewed = next.map(|(_, slot)| (slot.next_page(), end));
             });
         } else {
             match self
@@ -184,7 +190,7 @@ impl State {
     /// the groups, and a card must not keep the offset of a deleted letter.
     pub(crate) fn follow_consumption(&mut self) {
         while let Some((name, offsets)) = self.topics.consumed.pop() {
-            if self.streams.deletes_consumed(&name) || self.jobs.owner_of_letters(&name).is_some() {
+            if self.streams.get(&name).is_some() || self.jobs.owner_of_letters(&name).is_some() {
                 self.follow_deleted_jobs(&name, &offsets);
             }
         }
@@ -224,6 +230,33 @@ impl State {
             self.jobs.discard(number, Slot::Offset(offset));
         }
         true
+    }
+
+    /// Removes the done jobs among `offsets`, if a request has just deleted their records. NATS clients can do that by wildcards.
+    pub(in crate::apply) fn purge_deleted_jobs(&mut self, queue: &str, offsets: &[u64]) {
+        // A job that a newer one of its key has displaced has the same fate, and must keep its result.
+        let topic = self
+            .topics
+            .get(queue)
+            .filter(|topic| topic.bounds().keep_per_key.is_none());
+        let Some((number, topic)) = self.jobs.number_of(queue).zip(topic) else {
+            return;
+        };
+        for slot in offsets
+            .iter()
+            .filter(|offset| topic.fate_of(**offset) == JobState::Cancelled)
+            .copied()
+            .map(Slot::Offset)
+        {
+            if self
+                .jobs
+                .cards
+                .get(number, slot)
+                .is_some_and(|card| card.state() == Some(JobState::Done))
+            {
+                self.jobs.discard(number, slot);
+            }
+        }
     }
 
     /// Goes on with an erasure for a few milliseconds.
@@ -277,7 +310,11 @@ impl State {
             card = self.jobs.cards.get(number, slot)?;
         }
         let (ended_ms, finished_ms) = (card.end.as_ref()?.clock_ms, card.finished_ms());
-        let is_early = matches!(visit, Visit::Early(until_ms) if finished_ms.is_some() && ended_ms <= until_ms && self.goes_early(ended_ms));
+        // A visit goes a little below a large limit, so that the next ends need no visit.
+        let is_excess = self.ended_jobs() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
+        let is_early = matches!(visit, Visit::Early(until_ms) if ended_ms <= until_ms)
+            && finished_ms.is_some()
+            && (is_excess || self.goes_early(ended_ms));
         if is_early
             || self
                 .keep_done_ms(number)
@@ -309,7 +346,7 @@ impl State {
         match status.map(|(status, open)| (status.state().filter(|_| status.has_ended()), open.is_some())) {
             Some((None, _)) if card.end.is_some() => self.reopen(number, slot),
             Some((Some(state), false)) if card.state() != Some(state) || card.claimed_name().is_some() => {
-                self.end_job(number, slot, state)
+                self.end_job(number, slot, state);
             }
             _ => {}
         }

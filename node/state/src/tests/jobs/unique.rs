@@ -175,3 +175,34 @@ fn only_one_dead_job_of_a_name_is_retried() {
     ));
     assert_eq!(case.states("a b c"), "waiting dead done");
 }
+
+#[test]
+fn the_successor_in_a_finish_meets_the_limits_of_any_new_job() {
+    let mut case = Case::in_format(
+        5,
+        ClusterLimits {
+            delayed_records: 0,
+            ..ClusterLimits::default()
+        },
+    );
+    case.send(keeping("a"));
+    let (receipt, verdict) = (case.pull(), Verdict::Ack);
+    let finish = |job| {
+        atomic([
+            work(
+                &key(),
+                WorkAction::Answer {
+                    receipt,
+                    verdict: verdict.clone(),
+                },
+            ),
+            job,
+        ])
+    };
+    assert_eq!(
+        case.apply(finish(job_with("b", Some(terms(false, None)), Some(9))))[1],
+        PublishOutcome::TooManyDelayed
+    );
+    case.apply(finish(replacing("c")));
+    assert_eq!(case.states("a b c"), "done - waiting");
+}
