@@ -93,6 +93,11 @@ class Nodes:
         program = [str(BINARIES / "wiber"), command, "--config", str(self.config), *words]
         return subprocess.run(program, cwd=self.folder, check=True, stdout=subprocess.PIPE, text=True).stdout
 
+    def switch_format(self) -> None:
+        """Repeats the command until the leader knows the versions of all members."""
+        command = [BINARIES / "wiber", "switch-format", "--config", self.config]
+        wait_for("the switch", lambda: subprocess.run(list(map(str, command)), check=False).returncode == 0)
+
     def ask(self, command: str) -> list[str]:
         """Repeats a command at any node until it succeeds, and returns the lines of its answer."""
 

@@ -9,7 +9,7 @@ const [me = "", ...libraries] = process.argv.slice(2);
 const queues = libraries.map((name) => new wiber.Queue<number, Result>(name));
 
 async function handle({ id, data }: wiber.Job<number>): Promise<Result> {
-  while (data === 0 && !existsSync("release")) await sleep(50);
+  while (existsSync(`hold-${data}`)) await sleep(50);
   if (data % 4 === 3) throw new wiber.Reject("hopeless");
   return data % 4 === 2 ? null : { id };
 }
@@ -23,7 +23,8 @@ async function check(job: wiber.JobHandle<Result>): Promise<void> {
 }
 
 async function produce(): Promise<void> {
-  for (let number = 0; !existsSync("end"); await sleep(250)) {
+  for (let number = 0; ; ) {
+    while (!existsSync(`round-${number}`)) await sleep(50);
     const id = `${me}.${number}`;
     try {
       const jobs = await Promise.all(queues.map((queue) => queue.enqueue(number, { id, delayMs: 200 * (number % 3) })));
@@ -34,7 +35,6 @@ async function produce(): Promise<void> {
       if (!(error instanceof wiber.OutcomeUnknown || error instanceof wiber.Unavailable)) throw error;
     }
   }
-  console.log("ended");
 }
 
 new wiber.Worker(me, handle, { concurrency: 8 });

@@ -5,6 +5,7 @@ import contextlib
 import itertools
 import os
 import sys
+import time
 
 import wiber
 
@@ -13,8 +14,13 @@ queues = [wiber.Queue(name) for name in libraries]
 tasks: list[asyncio.Task[None]] = []
 
 
+def await_file(name: str) -> None:
+    while not os.path.exists(name):
+        time.sleep(0.05)
+
+
 def handle(job: wiber.Job) -> object:
-    while job.data == 0 and not os.path.exists("release"):
+    while os.path.exists(f"hold-{job.data}"):
         job.sleep(0.05)
     if job.data % 4 == 3:
         raise wiber.Reject("hopeless")
@@ -31,7 +37,8 @@ async def check(job: wiber.JobHandle) -> None:
 
 
 async def produce() -> None:
-    for number in itertools.takewhile(lambda _: not os.path.exists("end"), itertools.count()):
+    for number in itertools.count():
+        await asyncio.to_thread(await_file, f"round-{number}")
         id, jobs = f"{me}.{number}", None
         while not jobs:
             with contextlib.suppress(wiber.OutcomeUnknown, wiber.Unavailable):
@@ -39,8 +46,6 @@ async def produce() -> None:
                 await wiber.default_client().apublish("ids", id, id=id)
                 jobs = stored
         tasks.extend(asyncio.create_task(check(job)) for job in jobs)
-        await asyncio.sleep(0.25)
-    print("ended", flush=True)
 
 
 async def main() -> None:

@@ -179,8 +179,7 @@ def test_new_calls_name_the_switch_and_work_right_after_it(cluster: Nodes, monke
     for call in calls:
         with pytest.raises(wiber.Refused, match="needs_upgrade.*wiber switch-format"):
             call()
-    cluster.follower()
-    cluster.wiber("switch-format")
+    cluster.switch_format()
     assert all(call() for call in calls)
     assert queue.enqueue(id="a", name="mail").duplicate and job.cancel()
     assert done.result(30) == queue.job(done.id).result(30) == "early"

@@ -1,14 +1,18 @@
 """Pairs the producers, workers and waiters of a release's libraries with today's. `./dev upgrade` runs it.
 
 Each library works on a queue with its name. It enqueues numbered jobs to all queues, awaits them, and announces their
-ids in the topic `ids`. It also awaits each announced id in each queue. Job 0 runs until the file `release` exists.
+ids in the topic `ids`. It also awaits each announced id in each queue. Job N is enqueued when the file `round-N` exists,
+and runs for as long as `hold-N` does.
 """
 
+import functools
 import os
 import shutil
 import subprocess
 import sys
+import time
 from collections import Counter
+from collections.abc import Callable
 from pathlib import Path
 
 import pytest
@@ -46,9 +50,14 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
     def announced() -> list[str]:
         return [record["text"] for record in nodes.records("ids")]
 
-    def await_rounds(count: int) -> None:
-        rounds = Counter(id.split(".")[0] for id in announced())
-        wanted = {(queue, f"{name}.{rounds[name] + count}") for queue in LIBRARIES for name in LIBRARIES}
+    def play(meanwhile: Callable[[], object] = lambda: None) -> None:
+        """Plays four rounds, which have every kind of outcome."""
+        first = len(list(nodes.folder.glob("round-*")))
+        for number in range(first, first + 4):
+            (nodes.folder / f"round-{number}").touch()
+        wait_for("jobs are under way", lambda: f"new-python.{first}" in announced())
+        meanwhile()
+        wanted = {(queue, f"{name}.{first + 3}") for queue in LIBRARIES for name in LIBRARIES}
 
         def has_all(program: Program) -> bool:
             return wanted <= {tuple(line.split()[:2]) for line in program.said("got")}
@@ -67,22 +76,22 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
     for name in LIBRARIES:
         nodes.ask(f"QUEUE {name} --backoff 20")
     programs = {name: run(name) for name in LIBRARIES}
-    await_rounds(4)
+    play()
     if upgrades:
         for at in range(3):
-            nodes.kill(at)
+            play(functools.partial(nodes.kill, at))
             nodes.start(at)
-            await_rounds(4)
+        # The first job of the next rounds runs through the switch.
+        (nodes.folder / "hold-16").touch()
+        play()
         assert nodes.ask("FORMAT") == ["OK format 4"]
-        nodes.wiber("switch-format")
-        # That takes longer than the five seconds in which a library learns of the switch.
-        await_rounds(24)
+        play(nodes.switch_format)
+        # A library learns of the switch within five seconds.
+        time.sleep(6)
+        (nodes.folder / "hold-16").unlink()
+        play()
     for name in LIBRARIES:
         for number in 1, 2, 3:
             nodes.ask(f"PUB ids {name}.{number}")
-    for file in "release", "end":
-        (nodes.folder / file).touch()
-    for program in programs.values():
-        program.await_line("ended")
     for name in LIBRARIES:
         check(name)
