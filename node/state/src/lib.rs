@@ -267,7 +267,9 @@ impl State {
                 self.streams.reviews.insert(name, 0);
             }
         }
+        self.follow_consumption();
         self.delete_unused_notes();
+        self.topics.consumed.clear();
         if !self.is_walking() {
             self.debug_check(self.next_index());
         }
@@ -297,6 +299,7 @@ impl State {
             .flat_map(|table| table.starting_at(0));
         self.jobs.check(notes.map(|row| row.offset))?;
         self.streams.check(&self.topics, &self.consumers)?;
+        self.check_cards()?;
         self.schedules.check()?;
         self.sweeps.check()?;
         // A restored state knows its cut before it applies the entry that decided the cut.

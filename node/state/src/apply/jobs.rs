@@ -7,6 +7,7 @@
 //! | `jobs/steering.rs` | retrying and cancelling |
 //! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
 
+mod check;
 mod enqueue;
 mod notes;
 mod steering;
@@ -93,7 +94,7 @@ impl State {
                 _ = self
                     .jobs
                     .cards
-                    .edit(number, slot, |card| card.end_run(outcome, date_ms))
+                    .edit(number, slot, |card| card.end_run(outcome, date_ms));
             }
             JobEvent::Doomed => self.set_end(number, slot, JobState::Cancelled, |_| {}),
             JobEvent::Dead { letter } => self.set_end(number, slot, JobState::Dead, |card| {
@@ -105,6 +106,7 @@ impl State {
             JobEvent::Dropped => {
                 // The group may have been moved back since that letter, and have run the job again.
                 if (self.jobs.cards.get(number, slot)).is_none_or(|card| card.state() == Some(JobState::Dead))
+                    && self.open_job(number, offset, self.clock_ms).is_none()
                 {
                     self.end_job(number, slot, JobState::Cancelled);
                 }
