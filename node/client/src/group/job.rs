@@ -215,7 +215,7 @@ impl JobHandle {
 }
 
 /// Returns the result of a job that has ended.
-pub(super) fn value_of(record: JobRecord) -> Result<Bytes, ResultError> {
+fn value_of(record: JobRecord) -> Result<Bytes, ResultError> {
     match (record.state, record.result_missing, record.result_base64) {
         (JobStatus::Dead, ..) => Err(ResultError::Dead(record.error)),
         (JobStatus::Cancelled, ..) => Err(ResultError::Cancelled),

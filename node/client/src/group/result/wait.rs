@@ -93,9 +93,7 @@ impl AwaitedResult {
         let waited = tokio::time::timeout(timeout, Box::pin(self.receive())).await;
         let result = match waited {
             Ok(result) => result,
-            Err(_) if self.is_pushed.load(Relaxed) => {
-                self.as_message(Box::pin(self.job().last_question()).await?)
-            }
+            Err(_) if self.is_pushed.load(Relaxed) => Err(Box::pin(self.timed_out()).await),
             Err(_) => {
                 let known = self.known.lock().unwrap_or_else(PoisonError::into_inner);
                 Err(ResultError::TimedOut(known.clone()))
