@@ -161,6 +161,8 @@ pub enum Mutant {
     SuccessorNeverDue,
     /// Only a job that is done ends its waits.
     WaitMissesEnd,
+    /// The readers of a pattern get the results and errors of jobs.
+    NotesMatchPatterns,
     /// A job that must go alone keeps its place of `max_running` for ever after the loss of its node.
     OrphanKeepsPlace,
     /// Turning on the order by key takes a running job from its worker.

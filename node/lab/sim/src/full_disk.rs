@@ -77,6 +77,7 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
         if cluster.hosts[0].config.retention == Retention::default()
             && world.settings().nats.is_none()
             && world.settings().queues_after.is_none()
+            && world.settings().tasks.is_none()
         {
             world.fail(format!("no log reports a full disk on nodes {full:?}"));
         }

@@ -3,14 +3,14 @@
 //!
 //! - An operator can steer the queue on full disks.
 //! - Every job ends, also after workers have failed or reconnected until the reserve was used up.
-//! - Each done job has its result, or a tombstone that says why not.
-//! - Publishing goes on by itself, unless large results have taken the space.
+//! - Each done job has its result, or says why not. From log format 5 on, that holds for ten seconds after its end.
+//! - Publishing goes on by itself, unless large results have taken the space before log format 5.
 
+mod results;
 mod worker;
 
 use std::{
     cell::Cell,
-    collections::BTreeSet,
     sync::{Arc, atomic::Ordering::Relaxed},
     time::Duration,
 };
@@ -18,11 +18,9 @@ use std::{
 use tokio::time::{sleep, timeout};
 use wiber_client::{
     Client, Group, GroupChanges, JobsToCancel, JobsToRun, LaneChanges, Letters, OnExhausted, Order, Publish,
-    QUEUE_GROUP, QueueChanges, Rate, Read, ReadFrom, Schedule, TopicAction, TopicChange,
+    QUEUE_GROUP, QueueChanges, Rate, Schedule, TopicAction, TopicChange,
 };
-use wiber_protocol::{
-    config::Retention, job::JOBS_FORMAT, jobs::HEADER_RESULT_ERROR, upkeep::NEWEST_LOG_FORMAT,
-};
+use wiber_protocol::{config::Retention, job::JOBS_FORMAT, upkeep::NEWEST_LOG_FORMAT};
 use wiber_state::WindowLimits;
 
 use self::worker::{Results, Shift};
@@ -70,6 +68,10 @@ pub(crate) fn cluster(world: &World) -> Cluster {
     cluster
 }
 
+fn has_records(cluster: &Cluster) -> bool {
+    cluster.hosts[0].first_log_format.load(Relaxed) >= JOBS_FORMAT
+}
+
 pub(crate) async fn run(cluster: &Cluster) {
     let dice = Dice::new(cluster.world.seed(), "full queue", 0);
     let client = Clients::idle(cluster, 0).library_client("fullq", 0);
@@ -82,6 +84,7 @@ pub(crate) async fn run(cluster: &Cluster) {
         has_neighbour: dice.permille(400),
         delays: dice.permille(400),
         has_archive: cluster.world.seed().is_multiple_of(SEEDS_PER_ARCHIVE),
+        enqueues: has_records(cluster) && dice.permille(600),
         dice,
         jobs: Cell::new(0),
     };
@@ -106,6 +109,8 @@ struct Scenario<'a> {
     has_archive: bool,
     /// Whether some jobs are delayed until the disks are full.
     delays: bool,
+    /// Whether jobs come by `ENQUEUE`, so that their results are in their records.
+    enqueues: bool,
     /// The number of stored jobs.
     jobs: Cell<u64>,
 }
@@ -129,11 +134,12 @@ impl Scenario<'_> {
         say!(
             world,
             "RUN",
-            "jobs of {} bytes, results: {:?}, neighbour: {}, delays: {}, {settings:?}",
+            "jobs of {} bytes, results: {:?}, neighbour: {}, delays: {}, enqueues: {}, {settings:?}",
             self.job_bytes,
             self.results,
             self.has_neighbour,
-            self.delays
+            self.delays,
+            self.enqueues
         );
         let declare = async || self.client.declare_queue(QUEUE, settings.clone()).await;
         insist("declare a queue", declare).await?;
@@ -174,15 +180,19 @@ impl Scenario<'_> {
             never = Box::pin(crowd) => never,
         };
         say!(world, "RUN", "{done} jobs are done");
-        self.check_results(done).await?;
+        if self.enqueues {
+            self.check_records(&shift).await?;
+        } else {
+            self.check_results(done, &shift).await?;
+        }
         if self.has_neighbour {
             self.delete(NEIGHBOUR).await;
         }
         if self.has_archive {
             self.delete(ARCHIVE).await;
         }
-        // Results that are larger than their jobs may fill the disks by themselves.
-        if self.results == Results::Large {
+        // Results that are larger than their jobs may fill the disks by themselves. From log format 5 on, they go early.
+        if self.results == Results::Large && !has_records(self.cluster) {
             self.delete(&format!("results.{QUEUE}")).await;
         }
         let message = Publish::new("later", "x").id("later");
@@ -248,14 +258,15 @@ impl Scenario<'_> {
                 } else {
                     ""
                 };
-                let result = if self.results == Results::None {
-                    ""
-                } else {
-                    " --header result-ttl-ms=3600000"
+                let (verb, result) = match (self.enqueues, self.results) {
+                    (true, Results::None) => ("ENQUEUE", " --keep-result 0"),
+                    (true, _) => ("ENQUEUE", ""),
+                    (false, Results::None) => ("PUBLISH", ""),
+                    (false, _) => ("PUBLISH", " --header result-ttl-ms=3600000"),
                 };
                 let (bytes, body) = (self.job_bytes, "j".repeat(self.job_bytes));
                 let command =
-                    format!("PUBLISH {QUEUE} {bytes} --id {number} --key {key}{delay}{result}\n{body}");
+                    format!("{verb} {QUEUE} {bytes} --id {number} --key {key}{delay}{result}\n{body}");
                 if self.send(&command).await == Some(true) {
                     self.jobs.set(number);
                     refusals = 0;
@@ -297,7 +308,7 @@ impl Scenario<'_> {
         let schedule = Schedule::every(QUEUE, Duration::from_hours(24));
         let set = async || self.client.set_schedule(QUEUE, &schedule).await;
         insist("set the schedule of a full queue", set).await?;
-        if self.cluster.world.oracle().log_format() >= JOBS_FORMAT {
+        if has_records(self.cluster) {
             let schedules = self.client.queue_schedules(QUEUE);
             let steer = async || {
                 schedules.declare(QUEUE, &schedule).await?;
@@ -352,38 +363,5 @@ impl Scenario<'_> {
             return Err(format!("{} jobs have ended as {counts:?}", self.jobs.get()));
         }
         Ok(counts.done)
-    }
-
-    async fn check_results(&self, done: u64) -> Result<(), String> {
-        if self.results == Results::None {
-            return Ok(());
-        }
-        let (mut jobs, mut missing, mut next) = (BTreeSet::new(), 0, 1);
-        loop {
-            let read = Read::new(format!("results.{QUEUE}"), ReadFrom::Offset(next));
-            let page = insist("read results", async || {
-                self.client.read_page_detailed(&read).await
-            })
-            .await?;
-            let Some(last) = page.records.last() else { break };
-            next = last.offset + 1;
-            for result in page.records {
-                let says_why = result.headers.contains_key(HEADER_RESULT_ERROR);
-                let is_right = if result.ends_key {
-                    says_why && self.results != Results::Small
-                } else {
-                    !says_why && result.text.len() == self.results.bytes(self.job_bytes)
-                };
-                missing += u64::from(result.ends_key);
-                if !is_right || !jobs.insert(result.key.clone()) {
-                    return Err(format!("this result is wrong or repeated: {result:?}"));
-                }
-            }
-        }
-        say!(self.cluster.world, "RUN", "{missing} results have found no room");
-        if jobs.len() as u64 != done {
-            return Err(format!("{done} done jobs have {} results", jobs.len()));
-        }
-        Ok(())
     }
 }

@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use wiber_protocol::config::Retention;
+use wiber_protocol::config::{LimitsEntry, Retention};
 use wiber_state::{
     Invariant, WindowLimits,
     mutant::{self, Mutant},
 };
 
-use crate::settings::{Cause, Fault, Nats, Settings};
+use crate::settings::{Cause, Fault, Nats, Settings, Tasks};
 
 /// A guarantee that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -160,6 +160,18 @@ pub enum Broken {
     NewLanesRepeatJobs,
     /// A queue starts the oldest job of a lane, whatever its priority.
     PriorityIgnored,
+    /// The record of a job does not learn that an attempt has failed.
+    RecordMissesFailure,
+    /// The replacement of a running job does not wait for its end.
+    SuccessorNotHeld,
+    /// The replacement of a running job still waits after its end.
+    SuccessorNeverDue,
+    /// Only a job that is done ends its waits.
+    WaitMissesEnd,
+    /// The readers of a pattern get the results and errors of jobs.
+    NotesMatchPatterns,
+    /// The size of the jobs' cards is summed up wrongly.
+    CardsMiscounted,
     /// A key stays locked after its record is done.
     KeyStaysLocked,
     /// A record that its holder gives back enters no schedule.
@@ -201,6 +213,12 @@ impl Broken {
             | Self::GrantToLaterPull
             | Self::HungDiskUnnoticed
             | Self::HungLeaderStays
+            | Self::RecordMissesFailure
+            | Self::SuccessorNotHeld
+            | Self::SuccessorNeverDue
+            | Self::WaitMissesEnd
+            | Self::NotesMatchPatterns
+            | Self::CardsMiscounted
             | Self::NoRoomToConsume => (&[Fault::Reset], 1_500),
             Self::AcksNotInCheckpoint
             | Self::ForgottenNotInCheckpoint
@@ -270,6 +288,8 @@ impl Broken {
             queues_after: None,
             has_lanes: false,
             has_priorities: false,
+            tasks: None,
+            max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: 3,
             has_latecomer: false,
             clocks_are_ahead: false,
@@ -283,7 +303,17 @@ impl Broken {
             switches_after: None,
             interrupts_cleaning: false,
         };
+        self.choose_workload(settings);
+    }
+
+    fn choose_workload(self, settings: &mut Settings) {
         match self {
+            Self::RecordMissesFailure
+            | Self::SuccessorNotHeld
+            | Self::SuccessorNeverDue
+            | Self::WaitMissesEnd
+            | Self::NotesMatchPatterns
+            | Self::CardsMiscounted => settings.use_tasks(Tasks::Plain),
             Self::SnapshotAtLastApplied => settings.retention.max_bytes = Some(60_000),
             Self::AgeByWallClock => settings.retention.max_age_ms = Some(6_000),
             Self::BehindNodePulls | Self::GrantToLaterPull => {
@@ -427,6 +457,12 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::NewLaneWaitsRounds) => Some(Mutant::NewLaneWaitsRounds),
         Some(Broken::NewLanesRepeatJobs) => Some(Mutant::NewLanesRepeatJobs),
         Some(Broken::PriorityIgnored) => Some(Mutant::PriorityIgnored),
+        Some(Broken::RecordMissesFailure) => Some(Mutant::RecordMissesFailure),
+        Some(Broken::SuccessorNotHeld) => Some(Mutant::SuccessorNotHeld),
+        Some(Broken::SuccessorNeverDue) => Some(Mutant::SuccessorNeverDue),
+        Some(Broken::WaitMissesEnd) => Some(Mutant::WaitMissesEnd),
+        Some(Broken::NotesMatchPatterns) => Some(Mutant::NotesMatchPatterns),
+        Some(Broken::CardsMiscounted) => Some(Mutant::Breaks(Invariant::Cards)),
         Some(Broken::KeyStaysLocked) => Some(Mutant::Breaks(Invariant::Locks)),
         Some(Broken::RecordNotScheduled) => Some(Mutant::Breaks(Invariant::Schedules)),
         Some(Broken::NoFsyncBeforeAck | Broken::VoteNotSynced) | None => None,

@@ -276,6 +276,7 @@ async fn whole(world: &World) {
         _ if world.settings().nats.is_some() => Clients::start_nats(&cluster),
         _ if let Some(delay) = world.settings().workers_after => Clients::start_workers(&cluster, delay),
         _ if let Some(delay) = world.settings().queues_after => Clients::start_queues(&cluster, delay),
+        _ if world.settings().tasks.is_some() => Clients::start_tasks(&cluster),
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
         None => Clients::start(&cluster, dice.between(2, 6), 2),
     };

@@ -4,7 +4,10 @@ mod fault;
 
 use std::time::Duration;
 
-use wiber_protocol::{config::Retention, upkeep::NEWEST_LOG_FORMAT};
+use wiber_protocol::{
+    config::{LimitsEntry, Retention},
+    upkeep::NEWEST_LOG_FORMAT,
+};
 use wiber_state::{StateLimits, WindowLimits};
 
 pub(crate) use self::fault::Fault;
@@ -21,6 +24,16 @@ pub(crate) enum Nats {
     StuckFollower(Cause),
     /// The scenario of [`crate::full_work_queue`] replaces all clients and faults.
     FullWorkQueue,
+}
+
+/// How a simulation uses the queue whose jobs clients name by their ids.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Tasks {
+    Plain,
+    /// The log begins in format 4.
+    WithSwitch,
+    /// An operator also deletes the queue, and declares it again.
+    WithDeletions,
 }
 
 #[expect(clippy::struct_excessive_bools, reason = "each is drawn by itself")]
@@ -54,6 +67,9 @@ pub(crate) struct Settings {
     pub has_lanes: bool,
     /// Whether jobs have priorities and their own limits of attempts, from log format 5 on.
     pub has_priorities: bool,
+    /// `None` if there are no such clients. They replace most others.
+    pub tasks: Option<Tasks>,
+    pub max_ended_jobs: u64,
     /// Whether leaders crash at the steps of cleaning.
     pub interrupts_cleaning: bool,
 }
@@ -79,6 +95,13 @@ impl Settings {
                 settings.has_lanes = dice.permille(600);
                 settings.has_priorities = dice.permille(500);
             }
+            64..74 => {
+                let dice = Dice::new(seed, "tasks", 0);
+                settings.use_tasks(dice.pick(&[Tasks::Plain, Tasks::WithSwitch, Tasks::WithDeletions]));
+                if dice.permille(300) {
+                    settings.max_ended_jobs = dice.pick(&[1, 20]);
+                }
+            }
             _ => {}
         }
         let dice = Dice::new(seed, "format", 0);
@@ -86,7 +109,8 @@ impl Settings {
             let formats = [4, NEWEST_LOG_FORMAT, NEWEST_LOG_FORMAT];
             settings.first_log_format = Dice::new(seed, "founding", 0).pick(&formats);
         }
-        settings.switches_after = dice.permille(700).then(|| dice.pause(500, 7_000));
+        let switches = dice.permille(700) || settings.tasks.is_some();
+        settings.switches_after = switches.then(|| dice.pause(500, 7_000));
         let dice = Dice::new(seed, "stale file", 0);
         settings.stale_node = dice.permille(300).then(|| dice.pick(&[0, 1, 2]));
         settings
@@ -125,6 +149,19 @@ impl Settings {
         (self.first_log_format, self.window) = (3, WindowLimits::DEFAULT);
     }
 
+    pub(crate) fn use_tasks(&mut self, tasks: Tasks) {
+        (self.tasks, self.format_2_after, self.window) = (Some(tasks), None, WindowLimits::DEFAULT);
+        self.first_log_format = if tasks == Tasks::WithSwitch {
+            4
+        } else {
+            NEWEST_LOG_FORMAT
+        };
+        if tasks == Tasks::WithDeletions {
+            // A worker that joins a deleted queue makes it a plain topic, whose jobs retention would delete.
+            self.retention = Retention::default();
+        }
+    }
+
     fn without_nats(seed: u64) -> Self {
         let dice = Dice::new(seed, "settings", 0);
         let format_2_after = dice
@@ -149,6 +186,8 @@ impl Settings {
             queues_after: None,
             has_lanes: false,
             has_priorities: false,
+            tasks: None,
+            max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),
             clocks_are_ahead: dice.permille(150),

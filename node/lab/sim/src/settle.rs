@@ -26,7 +26,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
         world.settings().nats.is_some(),
     );
     let has_queues = world.settings().queues_after.is_some();
-    let has_jobs = has_queues || world.settings().workers_after.is_some();
+    let has_tasks = world.settings().tasks.is_some();
+    let has_jobs = has_queues || has_tasks || world.settings().workers_after.is_some();
     if world.oracle().is_format_2() != (has_topics || has_nats || has_jobs) {
         return world.fail("the log has another format than the simulation chose".to_owned());
     }
@@ -54,6 +55,19 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
             }
         }
         world.count(Count::QueuesDrained);
+    }
+    if has_tasks {
+        let debt = || {
+            cluster.look();
+            world.oracle().task_debt()
+        };
+        if timeout(2 * CONVERGENCE, until(|| debt().is_none()))
+            .await
+            .is_err()
+        {
+            return world.fail(debt().unwrap_or_default());
+        }
+        clients.read_tasks().await;
     }
     if has_topics && let Err(reason) = settle_format_2(cluster, clients).await {
         return world.fail(reason);

@@ -25,6 +25,8 @@ pub(crate) const TOPICS_WITH_GAPS: [&str; 6] = [TABLE, BOUNDED, AGING, REUSED, B
 pub(crate) const NEVER_MS: u64 = 3_600_000;
 /// A queue that is declared, and a topic that is converted to one.
 pub(crate) const QUEUES: [&str; 2] = ["queue.new", "queue.old"];
+/// The queue whose jobs clients name by their ids.
+pub(crate) const TASKS: &str = "tasks";
 /// The key of the jobs that no worker does.
 pub(crate) const STUCK: &str = "stuck";
 /// The jobs of the workers, whose group has order by key.

@@ -3,7 +3,10 @@
 use std::{io, sync::Arc};
 
 use wiber_protocol::{entry::Entry, job_op::NOTES_TOPIC, pattern::Pattern, upkeep::Copied};
-use wiber_state::{Age, Directory, Matched, Matching, State};
+use wiber_state::{
+    Age, Directory, Matched, Matching, State,
+    mutant::{self, Mutant},
+};
 
 use super::{Committed, FetchError, damaged, expand_each, hot};
 use crate::{read::live::LiveReader, replica::Replica};
@@ -63,7 +66,8 @@ impl Replica {
             if let Some(mut found) = self.search(pattern, place.next_index, limit).await? {
                 found.records.retain(|committed| {
                     let topic = &*committed.record.topic;
-                    committed.lamport > place.lamport && pattern.matches(topic) && topic != NOTES_TOPIC
+                    let is_visible = topic != NOTES_TOPIC || mutant::is_broken(Mutant::NotesMatchPatterns);
+                    committed.lamport > place.lamport && pattern.matches(topic) && is_visible
                 });
                 let state = self.state.read();
                 if !place.is_checked(&state) {

@@ -16,6 +16,7 @@ mod reader;
 mod request;
 mod schedules;
 mod subscriber;
+mod tasks;
 mod workers;
 
 use std::sync::{Arc, atomic::Ordering::Relaxed};
@@ -80,6 +81,7 @@ impl Clients {
     fn has_servers(&self) -> bool {
         let settings = self.cluster.world.settings();
         settings.nats.is_none()
+            && settings.tasks.is_none()
             && settings.workers_after.or(settings.queues_after).is_none()
             && self.dice("servers", 0).permille(400)
     }

@@ -1,10 +1,16 @@
 //! The workers of a queue on full disks. A job's offset decides what happens at its first attempt.
 
-use std::{collections::BTreeSet, sync::Arc, time::Duration};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+    time::Duration,
+};
 
 use parking_lot::Mutex;
-use tokio::time::{sleep, timeout};
-use wiber_client::{Client, DeferScope, GroupOptions, JobError, Publish, QUEUE_GROUP, RecordDetails};
+use tokio::time::{Instant, sleep, timeout};
+use wiber_client::{
+    Client, DeferScope, GroupOptions, JobError, JobFailure, JobValue, Publish, QUEUE_GROUP, RecordDetails,
+};
 
 use super::{PAUSE, QUEUE};
 use crate::{clients::Clients, cluster::Cluster, dice::Dice};
@@ -13,6 +19,9 @@ use crate::{clients::Clients, cluster::Cluster, dice::Dice};
 const NEVER: Duration = Duration::from_hours(24);
 /// The handler of a slow job needs longer than the queue's deadline.
 const SLOW: Duration = Duration::from_millis(2_500);
+
+/// Even a full disk keeps an ended job for ten seconds. The rest allows for the steps of the replicated clock.
+const FRESH: Duration = Duration::from_secs(9);
 
 /// The size of the jobs' results.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -54,6 +63,8 @@ pub(super) struct Shift {
     seen: Mutex<BTreeSet<u64>>,
     /// Those of them that wait for the operator.
     deferred: Mutex<BTreeSet<u64>>,
+    /// When the last attempt of each job began, by its id, if that was meant to succeed.
+    succeeded: Mutex<BTreeMap<String, Instant>>,
 }
 
 impl Shift {
@@ -64,6 +75,7 @@ impl Shift {
             results,
             seen: Mutex::default(),
             deferred: Mutex::default(),
+            succeeded: Mutex::default(),
         }
     }
 
@@ -71,9 +83,18 @@ impl Shift {
         self.deferred.lock().clone()
     }
 
+    /// Returns the ids of the jobs that were done so lately that they must not have gone early.
+    pub(super) fn fresh(&self) -> Vec<String> {
+        let all = self.succeeded.lock();
+        all.iter()
+            .filter(|(_, at)| at.elapsed() < FRESH)
+            .map(|(id, _)| id.clone())
+            .collect()
+    }
+
     fn fate(&self, job: &RecordDetails) -> Fate {
         self.deferred.lock().remove(&job.offset);
-        match job.offset % 40 {
+        let fate = match job.offset % 40 {
             _ if !self.seen.lock().insert(job.offset) => Fate::Done,
             1 | 3 | 17 => Fate::Fails,
             4 | 30 => Fate::Rejected,
@@ -83,7 +104,11 @@ impl Shift {
                 Fate::Deferred
             }
             _ => Fate::Done,
+        };
+        if matches!(fate, Fate::Done) {
+            self.succeeded.lock().insert(job.id.clone(), Instant::now());
         }
+        fate
     }
 
     fn value(&self, job: &RecordDetails) -> String {
@@ -124,8 +149,21 @@ impl Shift {
             let receipt = job.receipt.as_deref().unwrap_or_default();
             let result = Publish::result_of(&job).map(|result| result.body(self.value(&job)));
             drop(match self.fate(&job) {
+                Fate::Done if result.is_some() && self.dice.permille(500) => {
+                    let value = JobValue::new(self.value(&job));
+                    Box::pin(group.done(receipt, &value, &[], result.as_ref()))
+                        .await
+                        .map(drop)
+                }
                 Fate::Done => group.finish(receipt, result.as_slice()).await.map(drop),
-                Fate::Fails => group.nack(receipt, None, Some("not now")).await,
+                Fate::Fails => {
+                    group
+                        .fail(
+                            receipt,
+                            &JobFailure::new("not now\n".repeat(self.dice.pick(&[1, 400]))),
+                        )
+                        .await
+                }
                 Fate::Rejected => group.reject(receipt, Some("never")).await,
                 Fate::Deferred => group.defer(receipt, NEVER, DeferScope::Job).await,
                 Fate::Slow => Ok(()),

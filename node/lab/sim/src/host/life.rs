@@ -137,15 +137,19 @@ impl Host {
 
     /// Returns what this node's `cluster.yaml` says. The oracle knows only the file of the other nodes.
     fn file(&self) -> FileSummary {
+        let limits = LimitsEntry {
+            max_ended_jobs: self.world.settings().max_ended_jobs,
+            ..LimitsEntry::default()
+        };
         if !self.has_stale_file.load(Relaxed) {
-            return FileSummary::new(self.config.retention, LimitsEntry::default());
+            return FileSummary::new(self.config.retention, limits);
         }
         self.world.count(Count::StaleFile);
         let retention = Retention {
             max_age_ms: Some(1),
             max_bytes: Some(1),
         };
-        FileSummary::new(retention, LimitsEntry::default())
+        FileSummary::new(retention, limits)
     }
 
     fn log_options(&self) -> LogOptions {

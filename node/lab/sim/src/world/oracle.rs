@@ -14,6 +14,7 @@ mod schedules;
 pub(crate) mod shop;
 mod short;
 mod shown;
+mod tasks;
 mod topics;
 mod window;
 
@@ -27,7 +28,6 @@ use wiber_protocol::{
     record::Record,
 };
 
-pub(crate) use self::nats::{Delivered, StreamMessage};
 use self::{
     groups::Book,
     log::{CommittedLog, Stored},
@@ -41,6 +41,10 @@ pub use self::{
     short::Operation,
     shown::Shown,
     topics::{Page, Query},
+};
+pub(crate) use self::{
+    nats::{Delivered, StreamMessage},
+    tasks::{Asked, Seen},
 };
 use crate::{count::Count, world::World};
 
@@ -130,6 +134,7 @@ struct Inner {
     shop: shop::Shop,
     schedules: schedules::Schedules,
     revocations: revocations::Revocations,
+    tasks: tasks::Tasks,
     window: Window,
     /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
     open_expired: Vec<(String, String, String)>,
@@ -329,6 +334,7 @@ impl Oracle {
         if inner.log.is_current() {
             inner.judge_open_steps(world);
             inner.requests.judge(world);
+            inner.tasks.judge(world);
         }
         inner.look_at_expired(world);
         inner.look_at_hand_outs(world);

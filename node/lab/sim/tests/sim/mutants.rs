@@ -308,6 +308,36 @@ fn a_job_that_new_lanes_repeat_is_detected() {
 }
 
 #[test]
+fn a_failure_that_a_record_misses_is_detected() {
+    is_detected_as(Broken::RecordMissesFailure, "saw other attempts");
+}
+
+#[test]
+fn a_successor_beside_its_running_job_is_detected() {
+    is_detected_as(Broken::SuccessorNotHeld, "two jobs of a unique name may run");
+}
+
+#[test]
+fn a_replacement_that_never_runs_is_detected() {
+    is_detected_as(Broken::SuccessorNeverDue, "this job does not end");
+}
+
+#[test]
+fn a_wait_that_misses_its_end_is_detected() {
+    is_detected_as(Broken::WaitMissesEnd, "outlasts its job");
+}
+
+#[test]
+fn a_note_that_a_pattern_shows_is_detected() {
+    is_detected_as(Broken::NotesMatchPatterns, "the hidden topic");
+}
+
+#[test]
+fn a_wrong_sum_of_cards_is_detected() {
+    is_detected_as(Broken::CardsMiscounted, "differ from their cards");
+}
+
+#[test]
 fn an_ignored_priority_is_detected() {
     is_detected_as(Broken::PriorityIgnored, "higher priority");
 }

@@ -51,7 +51,7 @@ impl Clients {
 
 impl Program {
     /// Fails the simulation on an error that neither a fault nor the operator explains.
-    fn allow<T>(&self, result: Result<T, WorkError>) -> Option<T> {
+    pub(super) fn allow<T>(&self, result: Result<T, WorkError>) -> Option<T> {
         self.clients.operation();
         match result {
             Err(WorkError::Cancelled | WorkError::Refused(WorkRefusal::NeedsUpgrade, _)) => None,
@@ -335,7 +335,7 @@ impl Program {
     }
 
     /// Returns whether the change is certainly made.
-    async fn change(&self, topic: &str, op: TopicAction) -> bool {
+    pub(super) async fn change(&self, topic: &str, op: TopicAction) -> bool {
         let changed = self.client.change_topic(&TopicChange::new(topic, op)).await;
         if let Err(error) = &changed
             && !matches!(error, TopicError::Unknown(_) | TopicError::Unavailable(_))

@@ -66,7 +66,7 @@ pub(super) struct CommittedLog {
     pub(super) model: Topics,
     pub(super) is_format_2: bool,
     /// The last entry that any node was seen to have applied.
-    applied: u64,
+    pub(super) applied: u64,
     /// The last entry that cleaning has copied or deleted.
     pub(super) copied: Option<u64>,
     lamport: u64,
@@ -354,7 +354,13 @@ pub async fn read_all(world: &World, who: &str, replica: &Replica, topic: &str) 
 /// Calls [`wiber_state::State::check`], except for the mutants that it would detect before their own oracles.
 fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
     use wiber_state::mutant::{Mutant, is_broken};
-    if is_broken(Mutant::KeyNotLocked) || is_broken(Mutant::LocksNotInCheckpoint) {
+    let own = [
+        Mutant::KeyNotLocked,
+        Mutant::LocksNotInCheckpoint,
+        Mutant::SuccessorNotHeld,
+        Mutant::SuccessorNeverDue,
+    ];
+    if own.into_iter().any(is_broken) {
         return Ok(());
     }
     state.check()

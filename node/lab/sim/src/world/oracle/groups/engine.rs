@@ -495,6 +495,7 @@ impl Inner {
         self.book.queues.compare(world, who, state, &self.reference);
         crate::world::oracle::shop::compare(world, who, state, &self.reference);
         crate::world::oracle::schedules::compare(world, who, state, &self.reference);
+        crate::world::oracle::tasks::compare(world, who, state, &self.reference);
         let [found, expected] = [state, &self.reference]
             .map(|state| state.consumers.starting_at(Bound::Unbounded).collect::<Vec<_>>());
         if found != expected {

@@ -223,7 +223,9 @@ impl Queue {
             .live
             .extract_if(.., |offset, _| done.contains(offset))
         {
-            let is_old = |keep_ms| offset <= self.hurried || record.clock_ms + keep_ms <= step.state.clock_ms;
+            let done_ms = self.groups.values().find_map(|jobs| jobs.done_ms(offset));
+            let since_ms = done_ms.unwrap_or(record.clock_ms);
+            let is_old = |keep_ms| offset <= self.hurried || since_ms + keep_ms <= step.state.clock_ms;
             let fault = if !record.is_ended {
                 "no group has ended it"
             } else if self.groups.values().any(|jobs| jobs.needs(offset)) {

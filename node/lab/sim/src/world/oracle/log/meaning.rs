@@ -11,7 +11,7 @@ use wiber_protocol::{
 use wiber_state::Change;
 use wiber_storage::StoredEntry;
 
-use super::super::{Ids, Inner, Known, groups::queues::queue_of, key_of};
+use super::super::{Ids, Inner, Known, groups::queues::queue_of, key_of, tasks};
 use crate::{count::Count, world::World};
 
 impl Inner {
@@ -74,6 +74,10 @@ impl Inner {
         }
         self.book
             .follow_queues(world, &change, &applied.outcomes, &self.reference);
+        if world.settings().tasks.is_some() {
+            self.tasks
+                .follow(world, &change, &applied.outcomes, &self.reference);
+        }
         match change {
             Change::Records(batch) => self.batch(world, entry.log_id, &batch, &applied.outcomes),
             Change::Cut(cut) if !self.log.is_format_2 => {
@@ -132,9 +136,15 @@ impl Inner {
             {
                 continue;
             }
-            if queue_of(&records[0]).is_some() {
-                if let [PublishOutcome::Published { .. }] = own {
-                    self.log.lamport = records[0].lamport.max(self.log.lamport + 1);
+            // Queues have accounts of their own, and no reader may see a note. But their records take Lamport times.
+            if queue_of(&records[0]).is_some()
+                || tasks::concerns(&records[0])
+                || records[0].extras().note().is_some()
+            {
+                for (record, outcome) in records.iter().zip(own) {
+                    if matches!(outcome, PublishOutcome::Published { .. }) {
+                        self.log.lamport = record.lamport.max(self.log.lamport + 1);
+                    }
                 }
                 continue;
             }

@@ -56,6 +56,8 @@ struct Job {
     due_ms: u64,
     /// The number of the last delivery.
     receipt: u64,
+    /// When it was acknowledged, if it is the job of a queue in log format 5 or later.
+    done_ms: Option<u64>,
     hold: Option<Hold>,
     /// The offset of the latest dead letter. After a redrive, it stands in for the record.
     letter: Option<u64>,
@@ -265,7 +267,10 @@ impl Jobs {
         match verdict {
             Verdict::Extend => return,
             Verdict::Unsent => return job.release(true),
-            Verdict::Ack => job.end(&[Done]),
+            Verdict::Ack => {
+                job.end(&[Done]);
+                job.done_ms = (self.key.is_queue() && step.state.log_format() >= 5).then_some(now_ms);
+            }
             Verdict::Nack { delay_ms, .. } => job.due_ms = now_ms + delay_ms.unwrap_or(0),
             Verdict::Reject { .. } => {
                 (job.attempts, job.may_be_unsent) = (job.max_attempts(&self.settings), false);
@@ -739,6 +744,11 @@ impl Jobs {
     /// Returns whether the job at `offset` has ended, or `None` if the group began behind it.
     pub(super) fn has_ended(&self, offset: u64) -> Option<bool> {
         self.all.get(&offset).map(|job| !job.is_open())
+    }
+
+    /// Returns the time from which `keep_done` counts, if that is not the record's arrival. A dead job had an earlier end.
+    pub(super) fn done_ms(&self, offset: u64) -> Option<u64> {
+        self.all.get(&offset).filter(|job| job.letter.is_none())?.done_ms
     }
 
     pub(super) fn needs(&self, offset: u64) -> bool {

@@ -1,0 +1,129 @@
+//! The clients that read the records of tasks, wait for their ends, and look for their notes where none may be.
+
+use std::{sync::Arc, time::Duration};
+
+use tokio::time::sleep;
+use wiber_client::{JobHandle, JobRecord, ResultError};
+use wiber_protocol::{
+    job_op::NOTES_TOPIC,
+    line::{JobReply, Reply},
+};
+
+use super::{PAUSE, Program};
+use crate::{
+    clients::{Clients, TIMEOUT, TOPICS},
+    count::Count,
+    say,
+    topic_names::{NEVER_MS, TASKS},
+    world::oracle::{Asked, Shown},
+};
+
+impl Clients {
+    /// Reads the record of every job.
+    pub(crate) async fn read_tasks(&self) {
+        let program = self.program("tread", 0);
+        for id in program
+            .oracle()
+            .task_ids()
+            .iter()
+            .filter(|_| program.has_records())
+        {
+            program.read_task(id).await;
+        }
+    }
+}
+
+impl Program {
+    fn told(&self, tag: u64, record: Option<JobRecord>) {
+        let shown = record.as_ref().map(|record| (&record.id, record.state));
+        say!(self.world(), self.name, "request {tag}: {shown:?}");
+        self.clients.cluster.look();
+        self.oracle().task_told(tag, record);
+    }
+
+    pub(super) async fn read_task(&self, id: &str) {
+        let tag = self.oracle().task_asked(id, Asked::Record);
+        if let Some(record) = self.accept(self.client.job(TASKS, id).get().await) {
+            self.told(tag, record);
+        }
+    }
+
+    /// Begins a wait, with the library or at any node. It has no timeout, which would hide a missed end.
+    pub(super) fn watch(self: &Arc<Self>, job: JobHandle, asked: Asked) {
+        if !self.has_records() {
+            return;
+        }
+        self.clients.cluster.look();
+        let (this, tag) = (self.clone(), self.oracle().task_asked(job.id(), asked));
+        tokio::spawn(async move {
+            if this.dice.permille(500) {
+                return match job.wait(Duration::from_millis(NEVER_MS)).await {
+                    ended @ (Ok(_) | Err(ResultError::NoSuchJob)) => this.told(tag, ended.ok()),
+                    Err(error) => this.fail(&format!("the wait for {}: {error}", job.id())),
+                };
+            }
+            while this.wait_at_any_node(&job, asked, tag).await.is_none() {
+                sleep(5 * PAUSE).await;
+            }
+        });
+    }
+
+    async fn wait_at_any_node(&self, job: &JobHandle, asked: Asked, tag: u64) -> Option<()> {
+        let mut wire = self.clients.connect(&self.dice)?;
+        let serial = job
+            .serial()
+            .map(|serial| format!(" --serial {serial}"))
+            .unwrap_or_default();
+        let ahead = if asked == Asked::EndAhead { " --ahead" } else { "" };
+        wire.send(&format!("WAIT {TASKS} {} --tag {tag}{serial}{ahead}", job.id()))
+            .await?;
+        loop {
+            let mut line = wire.line(TIMEOUT).await;
+            if line.is_none() {
+                wire.send("PING").await?;
+                line = wire.line(TIMEOUT).await;
+            }
+            if let Some(JobReply::Ended(_, record)) =
+                JobReply::parse(&line.filter(|line| !line.starts_with("ERR"))?)
+            {
+                self.told(tag, record.map(|record| *record));
+                return Some(());
+            }
+        }
+    }
+
+    /// Subscribes to all topics again and again, so that it reads new entries, old ones and the copies of cleaning.
+    pub(super) async fn read_all_topics(self) {
+        let mut after = 0;
+        while !self.clients.is_winding_down() {
+            sleep(self.dice.pause(100, 1_500)).await;
+            after = self.read_some_records(after).await.unwrap_or(after);
+            if self.dice.permille(300) {
+                after = self.dice.between(0, after);
+            }
+        }
+    }
+
+    /// Returns the Lamport time after which to go on.
+    async fn read_some_records(&self, mut after: u64) -> Option<u64> {
+        let mut wire = self.clients.connect(&self.dice)?;
+        wire.send(&format!("SUBSCRIBE > --after {after}")).await?;
+        for _ in 0..100 {
+            let Some(line) = wire.line(5 * PAUSE).await else {
+                break;
+            };
+            if line.contains(NOTES_TOPIC) {
+                self.fail(&format!("a pattern shows the hidden topic: {line}"));
+            } else if let Some(Reply::OffsetOutOfRange { start, .. }) = Reply::parse(&line) {
+                return Some(start);
+            } else if let Ok(record) = Shown::record(&line) {
+                self.world().count(Count::NotesHidden);
+                after = record.logical_time()?;
+                if TOPICS.contains(&&*record.topic) {
+                    self.oracle().shown(self.world(), record, &wire.node);
+                }
+            }
+        }
+        Some(after)
+    }
+}

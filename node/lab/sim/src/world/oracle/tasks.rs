@@ -1,0 +1,317 @@
+//! Keeps an account of the *tasks*: jobs that clients name by their ids. This file checks their unique names, and
+//! [`answers`] what clients are told about them.
+//!
+//! The account follows from the log's requests, and from the jobs that the reference has in its group or delayed. It never
+//! takes a job's state from the cards, which are what it checks. A job may leave the queue only for a cause in the log.
+
+mod answers;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    job::{JOBS_FORMAT, JobFilter, JobRef, JobStatus, Steering},
+    job_op::{JobOp, JobOutcome, Unique, serial_at},
+    jobs::{JobState, QUEUE_GROUP},
+    record::Record,
+    rpc::PublishOutcome,
+    topic_op::TopicAction,
+    upkeep::Upkeep,
+    work_op::{Verdict, WorkOutcome},
+};
+use wiber_state::{Change, Key, State};
+
+pub(crate) use self::answers::{Asked, Seen};
+use crate::{count::Count, topic_names::TASKS, world::World};
+
+#[derive(Default)]
+pub(super) struct Tasks {
+    /// In the order of the log.
+    jobs: Vec<Job>,
+    /// The position of the job that each id stands for, also as the id of a duplicate.
+    ids: BTreeMap<String, usize>,
+    /// The ids of the purges and deletions that were made.
+    changes: BTreeSet<String>,
+    /// The last entry.
+    index: u64,
+    clients: answers::Reports,
+}
+
+#[derive(Debug, Default)]
+struct Job {
+    id: String,
+    /// The ids of its duplicates.
+    aliases: Vec<String>,
+    serial: Option<u64>,
+    offset: Option<u64>,
+    unique: Option<Unique>,
+    /// Its end from each entry on that has changed that. `None` stands for an open job.
+    ends: BTreeMap<u64, Option<JobStatus>>,
+    /// The entry with the first accepted answer to each delivery.
+    answers: BTreeMap<u64, u64>,
+    successor: Option<String>,
+    has_started: bool,
+    /// Whether a purge has selected it while it was open.
+    is_purged: bool,
+    /// Whether it is older than log format 5, so that its record may be incomplete.
+    is_older: bool,
+    /// The entry from which on its record may go once it has ended.
+    kept_until: Option<u64>,
+    is_deleted: bool,
+}
+
+impl Job {
+    fn end(&self) -> Option<JobStatus> {
+        *self.ends.values().next_back()?
+    }
+
+    fn name(&self) -> Option<&str> {
+        Some(&self.unique.as_ref()?.name)
+    }
+
+    fn stored_index(&self) -> u64 {
+        self.ends.keys().next().copied().unwrap_or(0)
+    }
+}
+
+/// Returns whether a record belongs to the queue of the tasks, to its dead letters or to its released results.
+pub(super) fn concerns(record: &Record) -> bool {
+    record.topic.split('.').any(|part| part == TASKS)
+}
+
+/// Compares the records of a node that has applied the same entries as the reference.
+pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State) {
+    let [found, expected] = [state, reference].map(|state| {
+        let (views, _) = state.search_jobs(TASKS, &JobFilter::default(), ([u64::MAX; 2], 32), state.clock_ms);
+        let records = views
+            .into_iter()
+            .map(|(view, _)| (view.record, view.result, view.errors));
+        (state.ended_jobs(), records.collect::<Vec<_>>())
+    });
+    if found != expected {
+        world.fail(format!("{who} has other records of jobs than a node that never restarted: {found:?} instead of {expected:?}"));
+    }
+}
+
+impl Tasks {
+    /// Notes what an entry does to the tasks, and checks the reference `state` after it.
+    pub(super) fn follow(
+        &mut self,
+        world: &World,
+        change: &Change,
+        outcomes: &[PublishOutcome],
+        state: &State,
+    ) {
+        self.index = state.applied.map_or(0, |at| at.index);
+        if let Change::Records(batch) = change {
+            for (record, outcome) in batch
+                .records
+                .iter()
+                .zip(outcomes)
+                .filter(|(record, _)| concerns(record))
+            {
+                self.apply(world, record, *outcome, state);
+            }
+        }
+        if let Err(fault) = self.audit(world, state) {
+            world.fail(format!("after entry {}, {fault}", self.index));
+        }
+        let ended = self.jobs.iter().filter(|job| job.end().is_some()).count() as u64;
+        // A job can count twice, with its released result.
+        let is_crowded = 2 * ended > world.settings().max_ended_jobs;
+        for job in &mut self.jobs {
+            let may_go = match change {
+                Change::Upkeep(Upkeep::FreeDone) => true,
+                Change::Upkeep(Upkeep::Erase) => job.end() != Some(JobStatus::Done),
+                _ => false,
+            };
+            if (may_go || is_crowded || job.is_older) && job.end() > Some(JobStatus::Dead) {
+                job.kept_until.get_or_insert(self.index);
+            }
+        }
+    }
+
+    fn find(&mut self, is_it: impl Fn(&Job) -> bool) -> &mut Job {
+        let found = self.jobs.iter_mut().rfind(|job| is_it(job));
+        found.expect("only stored jobs are released, answered and steered")
+    }
+
+    fn apply(&mut self, world: &World, record: &Record, outcome: PublishOutcome, state: &State) {
+        let (extras, index) = (record.extras(), self.index);
+        match outcome {
+            PublishOutcome::Published { .. } if *record.topic != *TASKS => {
+                if let Some(GroupOp {
+                    action: GroupAction::DeadLetter { offset, .. },
+                    ..
+                }) = &record.group_op
+                {
+                    self.find(|job| job.offset == Some(*offset))
+                        .ends
+                        .insert(index, Some(JobStatus::Dead));
+                }
+            }
+            PublishOutcome::Published { offset, .. } if extras.releases.is_some() => {
+                self.find(|job| job.id == record.id && job.offset.is_none())
+                    .offset = Some(offset);
+            }
+            PublishOutcome::Published { offset, .. } => {
+                let job = self.store(world, record, state);
+                (job.offset, job.serial) = (Some(offset), Some(serial_at(offset)));
+            }
+            PublishOutcome::Delayed if *record.topic == *TASKS => _ = self.store(world, record, state),
+            PublishOutcome::Job(JobOutcome::Delayed { serial }) => {
+                self.store(world, record, state).serial = Some(serial)
+            }
+            PublishOutcome::Job(JobOutcome::Kept { serial }) => self.keep(world, record, serial),
+            PublishOutcome::Job(JobOutcome::Steered { count: 1.., .. })
+                if let Some(JobOp::Steer { steering, serials }) = extras.job_op.as_deref() =>
+            {
+                world.count(Count::TaskSteered);
+                let job =
+                    self.find(|job| [job.serial, job.offset.map(serial_at)].contains(&Some(serials[0])));
+                job.ends.insert(
+                    index,
+                    (*steering == Steering::Cancel).then_some(JobStatus::Cancelled),
+                );
+            }
+            PublishOutcome::Work(WorkOutcome::Done(_))
+                if let Some((receipt, verdict)) = extras.work_op.as_ref().and_then(|op| op.answer())
+                    && !matches!(verdict, Verdict::Extend | Verdict::Unsent) =>
+            {
+                let job = self.find(|job| job.offset == Some(receipt.offset));
+                job.answers.entry(receipt.delivery).or_insert(index);
+                if *verdict == Verdict::Ack {
+                    job.ends.insert(index, Some(JobStatus::Done));
+                }
+            }
+            PublishOutcome::TopicChanged { .. } if self.changes.insert(record.id.clone()) => {
+                self.remove(extras.topic_op == Some(TopicAction::Delete));
+            }
+            _ => {}
+        }
+    }
+
+    fn store(&mut self, world: &World, record: &Record, state: &State) -> &mut Job {
+        if self.ids.insert(record.id.clone(), self.jobs.len()).is_some() {
+            world.fail(format!(
+                "the job {} is stored, although its id is taken",
+                record.id
+            ));
+        }
+        self.jobs.push_mut(Job {
+            id: record.id.clone(),
+            unique: record.extras().terms().and_then(|terms| terms.unique.clone()),
+            ends: [(self.index, None)].into(),
+            is_older: state.log_format() < JOBS_FORMAT,
+            ..Job::default()
+        })
+    }
+
+    /// Checks a duplicate. One that is sent again must get its first answer.
+    fn keep(&mut self, world: &World, record: &Record, serial: u64) {
+        let unique = record.extras().terms().and_then(|terms| terms.unique.as_ref());
+        let is_rival = |job: &Job| {
+            job.end().is_none() && unique.is_some_and(|own| !own.replaces && job.name() == Some(&own.name))
+        };
+        let kept = self
+            .ids
+            .get(&record.id)
+            .copied()
+            .or_else(|| self.jobs.iter().rposition(is_rival));
+        let Some(at) = kept.filter(|at| self.jobs[*at].serial == Some(serial)) else {
+            return world.fail(format!(
+                "{} is taken for a duplicate of serial {serial}, which lacks its unique name",
+                record.id
+            ));
+        };
+        world.count(Count::TaskKept);
+        self.ids.insert(record.id.clone(), at);
+        self.jobs[at].aliases.push(record.id.clone());
+    }
+
+    /// Notes a purge of the whole queue, which spares the delayed jobs, or its deletion.
+    fn remove(&mut self, deletes: bool) {
+        for job in self.jobs.iter_mut().filter(|job| deletes || job.offset.is_some()) {
+            job.kept_until.get_or_insert(self.index);
+            job.is_purged |= job.end().is_none();
+            if deletes && !std::mem::replace(&mut job.is_deleted, true) {
+                // A wait that has not looked since the job's end says so, too.
+                let is_new_end = job.end().is_some() && job.ends.contains_key(&self.index);
+                job.ends
+                    .insert(self.index + u64::from(is_new_end), Some(JobStatus::Cancelled));
+            }
+        }
+        self.ids.retain(|_, _| !deletes);
+    }
+
+    /// Compares the account with the jobs that are delayed or in the group.
+    fn audit(&mut self, world: &World, state: &State) -> Result<(), String> {
+        let (key, mut listed, mut pending) = (Key::group(TASKS, QUEUE_GROUP), Vec::new(), BTreeMap::new());
+        if let Some(group) = state.consumers.get(&key) {
+            let waiting = (Some(JobState::Waiting), 1..=u64::MAX - 1, usize::MAX);
+            group.list_jobs(&key, &state.topics, state.clock_ms, waiting, &mut listed);
+            pending.extend(group.open_records());
+        }
+        let mut by_name = BTreeMap::<_, Vec<_>>::new();
+        let mut later = &mut self.jobs[..];
+        while let Some(job) = later.split_off_first_mut() {
+            let is_pending = job.offset.is_some_and(|offset| pending.contains_key(&offset));
+            let waits = match job.offset {
+                Some(offset) => listed.iter().any(|listed| listed.offset == offset),
+                None => !job.is_deleted && state.delayed.get(&key.topic, &job.id).is_some(),
+            };
+            job.has_started |= is_pending;
+            if job.serial.is_none() {
+                // A delayed job that came by `PUBLISH` has its serial only in its card.
+                let named = JobRef {
+                    id: job.id.clone(),
+                    serial: None,
+                };
+                job.serial = state.job(TASKS, &named, 0).and_then(|view| view.record.serial);
+            }
+            if waits && job.end().is_some() {
+                return Err(format!("this job has ended, and still waits: {job:?}"));
+            } else if waits || is_pending {
+                by_name.entry(job.name()).or_default().push(&*job);
+            } else if job.end().is_none() {
+                let replaces = |new: &&Job| {
+                    new.stored_index() == self.index
+                        && new
+                            .unique
+                            .as_ref()
+                            .is_some_and(|of| of.replaces && job.name() == Some(&of.name))
+                };
+                if !job.is_purged {
+                    let successor = later
+                        .iter()
+                        .find(replaces)
+                        .ok_or_else(|| format!("this job has vanished: {job:?}"))?;
+                    world.count(Count::TaskReplaced);
+                    job.successor = Some(successor.id.clone());
+                }
+                job.ends.insert(self.index, Some(JobStatus::Cancelled));
+            }
+        }
+        by_name.remove(&None);
+        by_name.values().try_for_each(|jobs| check_name(world, jobs))
+    }
+}
+
+/// Checks the jobs of one unique name that are open, or cancelled and still at their workers.
+fn check_name(world: &World, jobs: &[&Job]) -> Result<(), String> {
+    let has = |job: &Job, term: fn(&Unique) -> bool| job.unique.as_ref().is_some_and(term);
+    let fault = match jobs {
+        [_] => return Ok(()),
+        [_, second] if second.offset.is_some() => "two jobs of a unique name may run",
+        [first, second] if first.end().is_none() && !has(second, |of| of.replaces) => "a duplicate is stored",
+        [first, _] if !first.has_started && !has(first, |of| of.max_delay_ms.is_some()) => {
+            "a job that has not started is not replaced"
+        }
+        [_, _] => {
+            world.count(Count::TaskHeld);
+            return Ok(());
+        }
+        _ => "more than two jobs have a unique name",
+    };
+    Err(format!("{fault}: {jobs:?}"))
+}

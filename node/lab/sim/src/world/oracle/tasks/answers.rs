@@ -1,0 +1,264 @@
+//! Checks the records of tasks and the ends of waits against the account, and against what the workers saw.
+//!
+//! A job can change during a request. So an answer must have all that happened before its request, and nothing that
+//! happened after it.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::job::{Attempt, AttemptOutcome, JobRecord, JobStatus};
+
+use super::{Job, Tasks};
+use crate::{
+    count::Count,
+    world::{World, oracle::Oracle},
+};
+
+/// A record with so many attempts may have lost others.
+const KEPT_ATTEMPTS: usize = 11;
+
+/// An attempt as its worker saw it.
+#[derive(Debug)]
+pub(crate) struct Seen {
+    pub offset: u64,
+    /// The number in the receipt.
+    pub delivery: u64,
+    pub attempt: u64,
+    /// `None` if the worker may have joined before the nodes kept names.
+    pub worker: Option<String>,
+    /// The worker's answer, which may never arrive, and its result or error.
+    pub outcome: AttemptOutcome,
+    pub text: String,
+}
+
+/// The kind of a request.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Asked {
+    Record,
+    End,
+    /// The job need not be stored yet.
+    EndAhead,
+}
+
+#[derive(Debug)]
+struct Request {
+    id: String,
+    asked: Asked,
+    /// The last committed entry, and the number of seen attempts, when the request began.
+    since: u64,
+    seen: usize,
+    /// The last entry that a node may have applied at the answer.
+    until: u64,
+}
+
+#[derive(Default)]
+pub(super) struct Reports {
+    seen: Vec<Seen>,
+    last_tag: u64,
+    open: BTreeMap<u64, Request>,
+    answered: Vec<(Request, Option<JobRecord>)>,
+}
+
+impl Oracle {
+    pub(crate) fn task_seen(&self, seen: Seen) {
+        self.0.lock().tasks.clients.seen.push(seen);
+    }
+
+    /// Notes that a request about a job begins, and returns its tag.
+    pub(crate) fn task_asked(&self, id: &str, asked: Asked) -> u64 {
+        let Tasks { clients, index, .. } = &mut self.0.lock().tasks;
+        let request = Request {
+            id: id.to_owned(),
+            asked,
+            since: *index,
+            seen: clients.seen.len(),
+            until: u64::MAX,
+        };
+        clients.last_tag += 1;
+        clients.open.insert(clients.last_tag, request);
+        clients.last_tag
+    }
+
+    /// Notes an answer. The oracle must have looked at the nodes since.
+    pub(crate) fn task_told(&self, tag: u64, record: Option<JobRecord>) {
+        let inner = &mut *self.0.lock();
+        if let Some(mut request) = inner.tasks.clients.open.remove(&tag) {
+            request.until = inner.log.applied.max(inner.tasks.index);
+            inner.tasks.clients.answered.push((request, record));
+        }
+    }
+
+    /// Returns the ids of the newest jobs, and of the dead ones.
+    pub(crate) fn notable_tasks(&self) -> Vec<String> {
+        let inner = self.0.lock();
+        let jobs = inner.tasks.jobs.iter().rev().enumerate();
+        jobs.filter(|(at, job)| *at < 8 || job.end() == Some(JobStatus::Dead))
+            .map(|(_, job)| job.id.clone())
+            .collect()
+    }
+
+    pub(crate) fn task_ids(&self) -> Vec<String> {
+        self.0.lock().tasks.ids.keys().cloned().collect()
+    }
+
+    /// Returns what must still happen before the simulation ends.
+    pub(crate) fn task_debt(&self) -> Option<String> {
+        let inner = self.0.lock();
+        let (tasks, state) = (&inner.tasks, &inner.reference);
+        let open = tasks.jobs.iter().find(|job| job.end().is_none());
+        let is_overdue = |request: &&Request| match request.asked {
+            Asked::Record => false,
+            Asked::End => true,
+            Asked::EndAhead => tasks.named(&request.id).any(|job| job.kept_until.is_none()),
+        };
+        let wait = tasks.clients.open.values().find(is_overdue);
+        open.map(|job| format!("this job does not end: {job:?}"))
+            .or(wait.map(|wait| format!("this wait outlasts its job: {wait:?}")))
+            .or((state.ended_jobs() > state.max_ended_jobs()).then(|| "too many ended jobs stay".to_owned()))
+    }
+}
+
+impl Job {
+    /// Returns the ends that the job had during a request.
+    fn ends_during(&self, request: &Request) -> impl Iterator<Item = Option<JobStatus>> {
+        let before = self.ends.range(..=request.since).next_back();
+        before
+            .into_iter()
+            .chain(self.ends.range(request.since..=request.until))
+            .map(|(_, end)| *end)
+    }
+
+    fn may_have_gone(&self, request: &Request) -> bool {
+        self.kept_until.is_some_and(|index| index <= request.until)
+    }
+
+    fn is_answered(&self, seen: &Seen, index: u64) -> bool {
+        self.answers.get(&seen.delivery).is_some_and(|at| *at <= index)
+    }
+}
+
+impl Tasks {
+    /// Returns the jobs of an id. There are several if an enqueue was sent again after the queue's deletion.
+    fn named(&self, id: &str) -> impl Iterator<Item = &Job> {
+        self.jobs
+            .iter()
+            .filter(move |job| job.id == id || job.aliases.iter().any(|alias| alias == id))
+    }
+
+    /// Checks the answers. The oracle must know all entries that any node has applied.
+    pub(in crate::world::oracle) fn judge(&mut self, world: &World) {
+        for (request, record) in std::mem::take(&mut self.clients.answered) {
+            world.count(if request.asked == Asked::Record {
+                Count::TaskRecord
+            } else {
+                Count::TaskAwaited
+            });
+            let jobs: Vec<_> = self.named(&request.id).collect();
+            let fault = if let Some(record) = &record {
+                let faults = jobs.iter().map(|job| self.fault(job, &request, record));
+                faults.min().unwrap_or(Some("no such job is stored"))
+            } else {
+                let has_gone = |job: &&Job| {
+                    job.may_have_gone(&request) && job.ends_during(&request).any(|end| end.is_some())
+                };
+                let is_new = request.asked != Asked::EndAhead
+                    && jobs.iter().all(|job| job.stored_index() > request.since);
+                (!is_new && !jobs.iter().any(has_gone)).then_some("the job must be known")
+            };
+            if let Some(fault) = fault {
+                let seen: Vec<_> = self
+                    .clients
+                    .seen
+                    .iter()
+                    .filter(|seen| jobs.iter().any(|job| job.offset == Some(seen.offset)))
+                    .collect();
+                world.fail(format!(
+                    "{request:?} gets {record:?}, but {fault}: {jobs:?}, {seen:?}"
+                ));
+            }
+        }
+    }
+
+    fn fault(&self, job: &Job, request: &Request, record: &JobRecord) -> Option<&'static str> {
+        let end = Some(record.state).filter(|state| state.has_ended());
+        let is_own = |seen: &&Seen| job.offset == Some(seen.offset);
+        let seen: Vec<_> = self.clients.seen.iter().filter(is_own).collect();
+        let done = seen
+            .iter()
+            .find(|seen| seen.outcome == AttemptOutcome::Done && job.is_answered(seen, request.until));
+        let result = done
+            .filter(|_| end == Some(JobStatus::Done))
+            .map(|seen| &seen.text);
+        let is_excused = job.may_have_gone(request) && record.result_missing.is_some();
+        let faults = [
+            (record.id != job.id, "that is another job"),
+            (
+                !job.ends_during(request).any(|own| own == end),
+                "the job had another state",
+            ),
+            (
+                request.asked != Asked::Record && end.is_none(),
+                "a wait must not end before its job",
+            ),
+            (
+                record.result.as_ref() != result && !is_excused,
+                "its worker sent another result",
+            ),
+            (
+                job.successor.is_some() && !seen.is_empty(),
+                "a job that has started must not be replaced",
+            ),
+            (
+                end.is_some()
+                    && job.successor.is_some()
+                    && !job.is_deleted
+                    && record.successor != job.successor,
+                "it has another successor",
+            ),
+        ];
+        let earlier = self.clients.seen[..request.seen].iter().filter(is_own);
+        let fault = faults
+            .into_iter()
+            .find_map(|(is_so, fault)| is_so.then_some(fault));
+        fault.or_else(|| {
+            let has_attempts = request.asked == Asked::Record && !job.is_older;
+            (has_attempts && !attempts_agree(job, request, record, earlier.collect(), &seen))
+                .then_some("its workers saw other attempts")
+        })
+    }
+}
+
+/// Returns whether a record has the attempts that workers saw before the request, and no answer that none of them gave.
+fn attempts_agree(
+    job: &Job,
+    request: &Request,
+    record: &JobRecord,
+    mut earlier: Vec<&Seen>,
+    all: &[&Seen],
+) -> bool {
+    use AttemptOutcome::{Deferred, Done, Failed, Rejected};
+    let is_same = |attempt: &Attempt, seen: &Seen| {
+        attempt.attempt == seen.attempt && seen.worker.as_ref().is_none_or(|name| *name == attempt.worker)
+    };
+    let has_answer = |attempt: &Attempt, seen: &Seen| {
+        let error = matches!(seen.outcome, Failed | Rejected).then_some(&seen.text);
+        // Errors may go with the job's data.
+        let may_lack = record.text.is_none() || job.may_have_gone(request);
+        attempt.outcome == Some(seen.outcome)
+            && (attempt.error.as_ref() == error || (may_lack && attempt.error.is_none()))
+    };
+    let is_true = |attempt: &Attempt| match attempt.outcome {
+        Some(Done | Failed | Rejected | Deferred) => all.iter().any(|seen| {
+            is_same(attempt, seen) && has_answer(attempt, seen) && job.is_answered(seen, request.until)
+        }),
+        _ => attempt.error.is_none(),
+    };
+    earlier.sort_by_key(|seen| seen.delivery);
+    let mut rest = record.attempts.iter();
+    let is_recorded = |seen: &Seen| {
+        rest.any(|attempt| {
+            is_same(attempt, seen) && (has_answer(attempt, seen) || !job.is_answered(seen, request.since))
+        })
+    };
+    record.attempts.iter().all(is_true)
+        && (record.attempts.len() >= KEPT_ATTEMPTS || earlier.into_iter().all(is_recorded))
+}
