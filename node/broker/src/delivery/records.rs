@@ -28,6 +28,7 @@ const PREVIEW_CHARS: usize = 200;
 
 const NOT_ASKED: &str = "the job has not asked for its result to be kept";
 const NO_ROOM: &str = "the topic of the queue's results had no room for it";
+const UNRECORDED: &str = "the job is older than log format 5, and its result has gone or was never stored";
 const GONE: &str = "the result has expired, or was deleted";
 
 /// How much of a job to show.
@@ -218,6 +219,8 @@ impl Loaded {
         match (&self.result, self.view.result) {
             _ if self.view.record.state != JobStatus::Done => None,
             (Some(result), _) => header(result, HEADER_RESULT_ERROR),
+            // Only the group remembers such a job, and it knows nothing of results.
+            (None, StoredResult::None) if self.view.record.ended_ms.is_none() => Some(UNRECORDED),
             (None, StoredResult::None) => (self.view.keep_result_ms == 0).then_some(NOT_ASKED),
             (None, StoredResult::NoRoom) => Some(NO_ROOM),
             (None, _) => Some(GONE),

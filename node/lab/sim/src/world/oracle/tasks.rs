@@ -9,6 +9,7 @@ mod answers;
 use std::collections::{BTreeMap, BTreeSet};
 
 use wiber_protocol::{
+    config::Retention,
     group_op::{GroupAction, GroupOp},
     job::{JOBS_FORMAT, JobFilter, JobRef, JobStatus, Steering},
     job_op::{JobOp, JobOutcome, Unique, serial_at},
@@ -125,7 +126,10 @@ impl Tasks {
                 Change::Upkeep(Upkeep::Erase) => job.end() != Some(JobStatus::Done),
                 _ => false,
             };
-            if (may_go || is_crowded || job.is_older) && job.end() > Some(JobStatus::Dead) {
+            // An older job is known only by its released result, which the cluster's retention may delete.
+            let is_unrecorded = job.is_older
+                && (job.end() != Some(JobStatus::Done) || world.settings().retention != Retention::default());
+            if (may_go || is_crowded || is_unrecorded) && job.end() > Some(JobStatus::Dead) {
                 job.kept_until.get_or_insert(self.index);
             }
         }
