@@ -32,7 +32,7 @@ pub use self::{
     worker::{DEFAULT_MAX_RUN, JobError, JobResults, Worker, WorkerEvent},
 };
 use crate::{
-    BatchError, Client, DEFAULT_ACK_DEADLINE, Publish, Published,
+    Client, DEFAULT_ACK_DEADLINE, Publish, Published,
     attempts::{Outcome, Repeat},
     batch::with_messages,
     link::{Answer, JobVerbs},
@@ -197,9 +197,13 @@ impl Group {
                 .send_finish(line.clone(), parts.verbs(), receipt, &parts.messages)
                 .await
             {
-                Err(WorkError::Message(refused)) => Box::pin(parts.remedy(refused)).await?,
+                Err(WorkError::Message(refused)) => Box::pin(parts.remedy(refused))
+                    .await
+                    .map_err(WorkError::of_remedy)?,
                 Err(refusal) if refusal.needs_upgrade() && parts.verbs() == JobVerbs::Preferred => {
-                    Box::pin(parts.make_plain()).await.map_err(BatchError::from)?;
+                    Box::pin(parts.make_plain())
+                        .await
+                        .map_err(|error| WorkError::of_remedy(error.into()))?;
                 }
                 answered => return answered,
             }

@@ -2,7 +2,7 @@
 
 use wiber_protocol::line::{LineError, Reply, WorkRefusal};
 
-use crate::{BatchError, Refusal, attempts::GaveUp, link::OLDER_FORMAT};
+use crate::{BatchError, PublishError, Refusal, attempts::GaveUp, link::OLDER_FORMAT};
 
 /// Why a call of a [`crate::Group`] failed. Only after [`Self::Unknown`] can it have had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
@@ -50,6 +50,15 @@ impl WorkError {
         Self::of(OLDER_FORMAT)
             .filter(|_| self.needs_upgrade())
             .unwrap_or(self)
+    }
+
+    /// Returns the error of a finish that could not be made ready to be sent again. An outage is not the fault of its
+    /// messages, and must not cost the job an attempt.
+    pub(super) fn of_remedy(refused: BatchError) -> Self {
+        match refused.error {
+            PublishError::Unavailable(reason) | PublishError::Unknown(reason) => Self::Unavailable(reason),
+            _ => Self::Message(refused),
+        }
     }
 
     /// Whether the delivery of the receipt is over.

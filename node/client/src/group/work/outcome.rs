@@ -153,7 +153,9 @@ impl Group {
         let mut parts = Parts::new(&self.client, messages, self.deadline);
         loop {
             match self.send_finish(head.clone(), verbs, receipt, messages).await {
-                Err(WorkError::Message(refused)) => Box::pin(parts.remedy(refused)).await?,
+                Err(WorkError::Message(refused)) => Box::pin(parts.remedy(refused))
+                    .await
+                    .map_err(WorkError::of_remedy)?,
                 answered => return answered,
             }
         }
