@@ -50,7 +50,7 @@ enum Action {
         name: String,
         #[command(flatten)]
         settings: GroupValues,
-        /// Keep a done job until it has this age [default: 1h]
+        /// Keep a done job for this long after its end [default: 1h]
         #[arg(long, value_name = "TIME", value_parser = span_or_zero)]
         keep_done: Option<u64>,
     },

@@ -33,11 +33,11 @@ Examples:
 The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY, WIBER_ENDS_KEY \
 and, if the job has them, WIBER_KEY and WIBER_JOB_NAME. Exit code 0 acknowledges the job. Any other asks for another attempt, with \
 stderr as the error. If the job asks for its result, stdout is that result. The deadline is extended while the command runs. A new group starts with the oldest record. \
-A cancelled job is killed. A deleted queue is declared again.
+A cancelled job is killed.
 
 To run a job later without costing an attempt, end with `echo defer 30s >&2; exit 75`. `defer 30s group` also holds back the other jobs.
 
-Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if a --group was deleted, the worker cannot join, or the command \
+Exit code: 0 after Ctrl-C, which lets the running jobs end; 1 if the group was deleted or cannot be joined, or the command \
 cannot be started; 2 if the command line or the configuration is wrong; 130 if a second Ctrl-C killed the jobs.")]
 pub(crate) struct WorkOptions {
     /// The queue, which is created if it is missing. With --group, any topic
@@ -66,7 +66,7 @@ pub(crate) struct WorkOptions {
     worker_version: Option<String>,
     #[command(flatten)]
     settings: SettingsOptions,
-    /// Keep a done job of the queue until it has this age [default: 1h]
+    /// Keep a done job of the queue for this long after its end [default: 1h]
     #[arg(long, value_name = "TIME", value_parser = span_or_zero, conflicts_with = "group")]
     keep_done: Option<u64>,
     #[command(flatten)]

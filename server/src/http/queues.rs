@@ -36,7 +36,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
 
 #[derive(JsonSchema)]
 struct Declaration {
-    /// A done job stays in the topic until it has this age. The default is an hour.
+    /// A done job stays in the topic for this long after its end. The default is an hour.
     #[schemars(range(max = "MAX_KEEP_DONE_MS"))]
     keep_done_ms: Option<u64>,
     #[schemars(flatten, schema_with = "changes_schema")]

@@ -258,25 +258,12 @@ fn an_older_format_runs_named_jobs_and_a_worker_goes_on_through_the_switch() {
 }
 
 #[test]
-fn a_worker_declares_its_queue_again_after_a_deletion_and_after_a_restore() {
-    let mut cluster = Cluster::start(1);
-    let backup = cluster.path("backup").display().to_string();
-    cluster.ok("pub other x");
-    cluster.ok(&format!("backup {backup}"));
-    let _worker = worker(&cluster, "--order key --keep-done 2d", "cat");
-    let check = |cluster: &Cluster| {
-        let queue = wait_for("the queue", TIMEOUT, || {
-            document(cluster, "queues")["queues"].get(0).cloned()
-        });
-        assert_eq!(queue["keep_done_ms"], 172_800_000);
-        assert!(queue.to_string().contains(r#""order":"key""#), "{queue}");
-        assert_eq!(cluster.ok("jobs add q hi --wait --timeout 1m"), "hi");
-    };
-    check(&cluster);
+fn a_worker_ends_with_1_when_its_queue_is_deleted() {
+    let cluster = Cluster::start(1);
+    let mut worker = worker(&cluster, "", "cat");
+    assert_eq!(cluster.ok("jobs add q hi --wait --timeout 1m"), "hi");
     cluster.ok("topics delete q --yes");
-    check(&cluster);
-    restore(&mut cluster, &backup);
-    check(&cluster);
+    assert_eq!(worker.wait().code(), Some(1));
 }
 
 fn restore(cluster: &mut Cluster, backup: &str) {

@@ -29,9 +29,6 @@ use crate::{
     wire::{Intake, Wire},
 };
 
-/// The end of the reason with which the member of a deleted group ends.
-pub(super) const GROUP_DELETED: &str = "the group was deleted";
-
 /// What the member of a worker loop has beyond another member.
 #[derive(Default)]
 pub(super) struct WorkerTerms {
@@ -404,7 +401,7 @@ impl MemberTask {
                     ..
                 }
                 | Reply::NoSuchGroup { .. },
-            ) => return Err(Disconnect::Ended(GROUP_DELETED.to_owned())),
+            ) => return Err(Disconnect::Ended("the group was deleted".to_owned())),
             Some(Reply::TooManyGroups { .. } | Reply::Refused { .. })
                 if !*joined && !denial::is_of_connection(line) =>
             {

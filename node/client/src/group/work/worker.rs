@@ -15,10 +15,7 @@ pub use self::handler::{JobError, JobResults};
 use super::{Group, GroupSetup, WorkError, millis};
 use crate::{
     Detailed, GroupChanges, GroupOptions, MemberEvent, RecordDetails, SubscribeStart, WorkerInfo,
-    group::{
-        holding::Holding,
-        member::{GROUP_DELETED, WorkerTerms},
-    },
+    group::{holding::Holding, member::WorkerTerms},
 };
 
 /// How long a job may run by default: one hour.
@@ -145,8 +142,8 @@ impl Worker {
     /// Runs `handler` for each job, in a task of its own. `Ok` finishes the job with its results. An error or a panic nacks it.
     /// Within a few seconds after a job is cancelled, its handler is dropped.
     ///
-    /// Returns only if the group is deleted or cannot be joined; the worker of a [`crate::QueueHandle`] declares a deleted queue
-    /// again. Dropping the future cancels the running jobs, which counts as a crash.
+    /// Returns only if the group is deleted or cannot be joined.
+    /// Dropping the future cancels the running jobs, which counts as a crash.
     pub async fn run<R, F>(self, handler: impl Fn(RecordDetails) -> F) -> Result<(), WorkError>
     where
         R: Into<JobResults> + Send + 'static,
@@ -185,15 +182,14 @@ impl Worker {
         let holding = self
             .holds
             .then(|| Holding::new(topic, name, millis(self.max_run).min(MAX_DELAY_MS)));
-        let join = || {
-            let (drain, holding) = (drain.clone(), holding.clone());
-            client.join_as(topic, name, options, Some(WorkerTerms { drain, holding }))
+        let terms = WorkerTerms {
+            drain: drain.clone(),
+            holding: holding.clone(),
         };
-        let mut member = join()?;
+        let mut member = client.join_as(topic, name, options, Some(terms))?;
         // After a lost connection, the new node does not count the jobs that still run.
-        let (mut handle, places) = (member.handle(), Semaphore::new(options.in_flight()));
-        let (mut jobs, mut declarations, mut is_deleted) =
-            (FuturesUnordered::new(), FuturesUnordered::new(), false);
+        let (handle, places) = (member.handle(), Semaphore::new(options.in_flight()));
+        let mut jobs = FuturesUnordered::new();
         loop {
             let event = tokio::select! {
                 biased;
@@ -202,19 +198,7 @@ impl Worker {
                     continue;
                 }
                 Some(()) = jobs.next() => continue,
-                Some(declared) = declarations.next() => {
-                    match (declared, std::mem::take(&mut is_deleted)) {
-                        (Ok(_), true) => {
-                            member = join()?;
-                            handle = member.handle();
-                        }
-                        (Ok(_), false) => {}
-                        (Err(error), true) => return Err(error),
-                        (Err(error), false) => self.problem(format!("cannot declare the queue {topic} again: {error}")),
-                    }
-                    continue;
-                }
-                event = member.next_detailed(), if declarations.is_empty() => event,
+                event = member.next_detailed() => event,
                 () = std::future::ready(()), if drain.is_cancelled() && jobs.is_empty() => return Ok(()),
             };
             match event.ok_or(WorkError::NoSuchGroup)? {
@@ -225,20 +209,8 @@ impl Worker {
                         lease.map(|lease| self.run_job(&handler, &places, lease, *job, may_be_stale)),
                     );
                 }
-                Detailed::Other(MemberEvent::Ended { reason })
-                    if self.queue.is_some() && reason.ends_with(GROUP_DELETED) =>
-                {
-                    self.problem(format!(
-                        "the queue {topic} is gone, so the worker declares it again"
-                    ));
-                    is_deleted = true;
-                }
                 Detailed::Other(event) => self.pass_on(event)?,
                 Detailed::Live => {}
-            }
-            // After a restart, the queue can exist with older settings, or with those of a producer.
-            if is_deleted || (self.queue.is_some() && member.restart().is_some()) {
-                declarations.push(self.set_up());
             }
         }
     }
