@@ -209,8 +209,8 @@ async fn a_wait_leaves_a_node_that_is_frozen_or_cut_off() -> Checked {
             echo(&worker, 1).await
         };
         let job = waiter.job("q", "j");
-        let (result, worked) = tokio::join!(biased; job.result(TIMEOUT * 2), work);
-        worked?;
+        let (result, echoed) = tokio::join!(biased; job.result(TIMEOUT * 2), work);
+        echoed?;
         assert_eq!(result?, "x");
     }
     Ok(())

@@ -75,7 +75,7 @@ fn note(receipt: Receipt) -> Record {
                 receipt,
             }
             .into(),
-        )
+        );
     })
 }
 
@@ -235,7 +235,7 @@ impl Case {
             .map(|id| self.view(id).unwrap().record.serial.unwrap())
             .collect();
         match self.send(record("q", |extras| {
-            extras.job_op = Some(JobOp::Steer { steering, serials }.into())
+            extras.job_op = Some(JobOp::Steer { steering, serials }.into());
         })) {
             PublishOutcome::Job(JobOutcome::Steered { count, skipped, .. }) => (count, skipped),
             other => panic!("{other:?}"),

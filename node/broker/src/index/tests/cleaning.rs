@@ -243,7 +243,7 @@ impl Case {
             38..50 => self.node.do_jobs(2),
             50..53 => {
                 let due = timers::due_records(&self.node.state, self.clock_ms, None, u64::MAX);
-                let copies = timers::copies(&self.reader(), &due).unwrap();
+                let copies = crate::read::delayed::copies(&self.reader(), &due).unwrap();
                 assert_eq!(copies.len(), due.len());
                 self.publish(copies);
             }

@@ -120,7 +120,7 @@ fn a_released_result_counts_as_an_ended_job_and_never_refuses_its_finish() {
             case.send(job_with(&id, None, None));
             let (receipt, verdict) = (case.pull(), Verdict::Ack);
             let result = record("results.q", |extras| {
-                (extras.key, extras.ttl_ms) = (Some(id.clone()), Some(KEEP_RESULT_MS))
+                (extras.key, extras.ttl_ms) = (Some(id.clone()), Some(KEEP_RESULT_MS));
             });
             case.apply(atomic([
                 work(&key(), WorkAction::Answer { receipt, verdict }),

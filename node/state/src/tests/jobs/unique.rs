@@ -51,7 +51,7 @@ fn the_last_replacement_of_a_started_job_runs_after_any_end() {
                     before: None,
                     key: None,
                 },
-            )
+            );
         },
         |case| _ = case.send(group_op("q", GroupAction::Seek { next_offset: 3 })),
     ];

@@ -29,7 +29,7 @@ impl RandomLog {
                     Steering::Retry
                 };
                 vec![record("S", |extras| {
-                    extras.job_op = Some(JobOp::Steer { steering, serials }.into())
+                    extras.job_op = Some(JobOp::Steer { steering, serials }.into());
                 })]
             }
             _ => self.answer_with_note().unwrap_or_default(),
@@ -78,7 +78,7 @@ impl RandomLog {
         Some(vec![
             answer,
             record(NOTES_TOPIC, |extras| {
-                extras.job_op = Some(JobOp::Note { queue, receipt }.into())
+                extras.job_op = Some(JobOp::Note { queue, receipt }.into());
             }),
         ])
     }
