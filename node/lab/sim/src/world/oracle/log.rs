@@ -360,7 +360,11 @@ fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
         Mutant::SuccessorNotHeld,
         Mutant::SuccessorNeverDue,
     ];
-    if own.into_iter().any(is_broken) {
+    // The cards of ended jobs pile up. Fewer checks keep their cost for each entry constant.
+    let is_due = state
+        .applied
+        .is_none_or(|at| at.index.is_multiple_of(1 + state.ended_jobs() / 16));
+    if !is_due || own.into_iter().any(is_broken) {
         return Ok(());
     }
     state.check()

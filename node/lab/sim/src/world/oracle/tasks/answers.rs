@@ -220,7 +220,9 @@ impl Tasks {
             .into_iter()
             .find_map(|(is_so, fault)| is_so.then_some(fault));
         fault.or_else(|| {
-            let has_attempts = request.asked == Asked::Record && !job.is_older;
+            // A released result can outlive the rest of its record.
+            let is_remnant = record.serial.is_none() && job.may_have_gone(request);
+            let has_attempts = request.asked == Asked::Record && !job.is_older && !is_remnant;
             (has_attempts && !attempts_agree(job, request, record, earlier.collect(), &seen))
                 .then_some("its workers saw other attempts")
         })
