@@ -84,7 +84,7 @@ pub(crate) async fn run(cluster: &Cluster) {
         has_neighbour: dice.permille(400),
         delays: dice.permille(400),
         has_archive: cluster.world.seed().is_multiple_of(SEEDS_PER_ARCHIVE),
-        enqueues: has_records(cluster) && dice.permille(600),
+        enqueues: has_records(cluster) && !cluster.world.seed().is_multiple_of(3),
         dice,
         jobs: Cell::new(0),
     };

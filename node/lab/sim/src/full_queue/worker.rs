@@ -149,7 +149,7 @@ impl Shift {
             let receipt = job.receipt.as_deref().unwrap_or_default();
             let result = Publish::result_of(&job).map(|result| result.body(self.value(&job)));
             drop(match self.fate(&job) {
-                Fate::Done if result.is_some() && self.dice.permille(500) => {
+                Fate::Done if result.is_some() && job.offset.is_multiple_of(2) => {
                     let value = JobValue::new(self.value(&job));
                     Box::pin(group.done(receipt, &value, &[], result.as_ref()))
                         .await
