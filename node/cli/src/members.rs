@@ -10,17 +10,20 @@ use std::time::Duration;
 
 use anyhow::{Context as _, bail, ensure};
 use clap::{Args, Subcommand};
+use wiber_net::admin;
 use wiber_protocol::{
     config::{NodeSpec, is_node_id},
     members::{Action, ChangeRequest, Members},
+    status::NodeStatus,
 };
 
 use crate::{
+    admin::ask_within,
     end::Interrupt,
     exit::{Interrupted, usage},
     exit_codes,
     format::escaped,
-    nodes::NodesOptions,
+    nodes::{NodesOptions, OwnCluster},
     output::{self, print},
     runtime,
 };
@@ -143,8 +146,18 @@ pub(crate) fn run(options: &MembersOptions) -> anyhow::Result<()> {
 pub(crate) async fn leader(nodes: &[NodeSpec]) -> anyhow::Result<NodeSpec> {
     let leader = request::list(nodes, LIST_TIMEOUT).await?.leader;
     let leader = leader.context("there is no leader: a majority of the voters must run")?;
-    let node = nodes.iter().find(|node| node.id == leader).cloned();
-    node.with_context(|| format!("the leader {leader} is not among the given nodes: add its address"))
+    if let Some(node) = nodes.iter().find(|node| node.id == leader) {
+        return Ok(node.clone());
+    }
+    let own = OwnCluster::new(nodes);
+    // A node that was given by its address must say its name.
+    for node in nodes {
+        let status = ask_within::<NodeStatus>(node, admin::get("/status"), LIST_TIMEOUT).await;
+        if status.is_ok_and(|status| status.id == leader) && own.check(node).await.is_ok() {
+            return Ok(node.clone());
+        }
+    }
+    bail!("the leader {leader} is not among the given nodes: add its address")
 }
 
 /// Fails if no node tells this user the members.

@@ -28,6 +28,7 @@ fn no_command_uses_the_address_of_another_cluster() {
     assert_eq!(ok(&["history", "t", "-f", "%s"]), "hello");
     assert!(!other.ok("topics --json").contains("high_watermark"));
     assert!(ok(&["members"]).contains("n2"));
+    assert!(ok(&["switch-format"]).contains("already"));
     let (file, status) = (own.path("backup"), own.status(0).unwrap());
     let backup = ["backup", file.to_str().unwrap()];
     assert!(ok(&backup).contains(status["cluster_id"].as_str().unwrap()));
