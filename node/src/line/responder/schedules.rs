@@ -70,7 +70,7 @@ fn refuse(error: ScheduleError, out: &mut Vec<u8>) {
     match error {
         ScheduleError::Access(error) => refusals::access(error, out),
         ScheduleError::Message(error) => out.extend(refusals::write(error)),
-        ScheduleError::Cron(_) => ScheduleReply::BadSchedule(cause).write(out),
+        ScheduleError::Cron(_) | ScheduleError::Ambiguous(_) => ScheduleReply::BadSchedule(cause).write(out),
         ScheduleError::NoSchedule(name) => ScheduleReply::NoSchedule(name).write(out),
         ScheduleError::NoQueue(queue) => Reply::NoSuchGroup {
             topic: &queue,

@@ -21,6 +21,8 @@ pub enum ScheduleError {
     /// With the name that no schedule has.
     #[error("no such schedule")]
     NoSchedule(String),
+    #[error("several queues have a schedule {0}: name it as <queue>/{0}")]
+    Ambiguous(String),
     /// With the name that no queue has.
     #[error("no such queue")]
     NoQueue(String),

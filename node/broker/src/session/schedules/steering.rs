@@ -114,6 +114,14 @@ impl Session {
             self.may_manage(&known.schedule).await?;
         } else if let Some(queue) = queue {
             self.authorize(SubjectUse::manage(queue, None)).await?;
+        } else if replica
+            .state
+            .read()
+            .schedules
+            .iter()
+            .any(|(known, _)| known == name)
+        {
+            return Err(ScheduleError::Ambiguous(name.to_owned()));
         }
         found.ok_or_else(|| ScheduleError::NoSchedule(name.to_owned()))
     }

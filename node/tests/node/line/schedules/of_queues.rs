@@ -45,7 +45,10 @@ fn two_queues_share_a_name_and_the_older_verbs_reach_both() {
     for name in ["a/s", "s --queue b"] {
         await_schedule(conn, name, |of| of.stored > 1);
     }
-    conn.check("SCHEDULE s --delete", "ERR no_schedule s");
+    conn.check(
+        "SCHEDULE s --delete",
+        "ERR bad_schedule several queues have a schedule s: name it as <queue>/s",
+    );
     conn.check("SCHEDULE b/s --delete", "OK schedule_deleted b/s");
     assert_eq!(names(conn, ""), ["m", "s"]);
     conn.ask("GROUP a workers --delete");
