@@ -224,10 +224,13 @@ async fn an_older_format_does_plain_jobs_and_names_the_switch_for_the_rest() -> 
     client.enqueue("q", job("gone")).await?;
     client.delete_topic("q").await?;
     let first = client.enqueue("q", job("a")).await?;
-    let many = client.enqueue_many("q", [job("b"), job("a")]).await?;
-    assert_eq!([many[0].duplicate(), many[1].duplicate()], [false, true]);
+    let many = client.enqueue_many("q", [job("b"), job("a"), job("b")]).await?;
+    assert_eq!([0, 1, 2].map(|at| many[at].duplicate()), [false, true, true]);
     assert_eq!(many[0].cancel().await?.count, 1);
     assert_eq!(many[0].result(TIMEOUT).await, Err(ResultError::Cancelled));
+    for (id, error) in [("b", ResultError::Cancelled), ("typo", ResultError::NoSuchJob)] {
+        assert_eq!(client.job("q", id).result(TIMEOUT).await, Err(error));
+    }
     echo(&client, 1).await?;
     assert_eq!(first.result(TIMEOUT).await?, "a");
 

@@ -12,6 +12,7 @@ use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use wiber_protocol::{
     job::{JobRecord, JobRef, JobStatus, Steered, Steering, WorkerInfo},
+    job_op::serial_at,
     line::{JobReply, JobRequest, LineError},
 };
 
@@ -69,7 +70,7 @@ impl Client {
             duplicate: stored.duplicate,
             ..self.job(queue, &stored.id)
         };
-        handle.with_serial(stored.serial())
+        handle.with_serial(stored.serial().or(stored.offset.map(serial_at)))
     }
 
     /// Returns a clone whose members and pulls have this name and version in the records of their jobs.

@@ -2,21 +2,72 @@
 
 use std::time::Duration;
 
-use wiber_protocol::job::{JobRecord, JobStatus, Steered};
+use tokio::time::{Instant, timeout_at};
+use wiber_protocol::{
+    job::{JobRecord, JobStatus, Steered},
+    jobs::Whereabouts,
+    line::{JobsCommand, WorkReply},
+};
 
 use super::JobHandle;
 use crate::{JobQuery, JobsToCancel, QUEUE_GROUP, ResultError, TopicError, WorkError};
 
+/// A longer time could overflow an instant.
+const LONGEST_WAIT: Duration = Duration::from_hours(24 * 365 * 30);
+
 impl JobHandle {
+    /// Returns `None` if the cluster does not say where the job is. Its result can still be awaited.
+    async fn find_in_older(&self) -> Option<Whereabouts> {
+        if let Some(offset) = self.offset {
+            return Some(Whereabouts::Stored { offset });
+        }
+        let mut before = None;
+        loop {
+            let find = JobsCommand::Find {
+                topic: self.queue.clone(),
+                id: self.id().to_owned(),
+                before,
+            };
+            let result = |reply| match reply {
+                WorkReply::Found(place) => Some(place),
+                _ => None,
+            };
+            let found = self.client.list(&find, result).await;
+            match found
+                .inspect_err(|error| tracing::debug!("cannot find the job {}: {error}", self.id()))
+                .ok()?
+            {
+                Whereabouts::Earlier { offset } => before = Some(offset),
+                place => return Some(place),
+            }
+        }
+    }
+
     pub(super) async fn wait_in_older(&self, time: Duration) -> Result<JobRecord, ResultError> {
+        let until = Instant::now() + time.min(LONGEST_WAIT);
+        let place = timeout_at(until, self.find_in_older()).await.ok().flatten();
+        let offset = match place {
+            Some(Whereabouts::Stored { offset }) => Some(offset),
+            _ => None,
+        };
         let awaited = self
             .client
             .result_of(&self.queue, self.id())
-            .offset(self.offset)
+            .offset(offset)
             .group(QUEUE_GROUP);
         let mut record = JobRecord::default();
-        (record.id, record.offset, record.state) = (self.id().to_owned(), self.offset, JobStatus::Done);
-        match awaited.wait(time).await {
+        (record.id, record.offset, record.state) = (self.id().to_owned(), offset, JobStatus::Done);
+        let end = match place {
+            Some(Whereabouts::Cancelled) => Err(ResultError::Cancelled),
+            // A result can outlast its job.
+            Some(Whereabouts::Unknown)
+                if !self.is_ahead && matches!(timeout_at(until, awaited.read()).await, Ok(Ok((None, _)))) =>
+            {
+                Err(ResultError::NoSuchJob)
+            }
+            _ => awaited.wait(until - Instant::now()).await,
+        };
+        match end {
             Ok(mut result) => {
                 record.result_type = result.line.headers.remove("content-type");
                 record.result =

@@ -84,7 +84,7 @@ impl AwaitedResult {
     }
 
     /// Returns the result as soon as it is stored. Its body is the handler's value. A failover delays it, but does not lose it.
-    /// From log format 5 on, the waits for the jobs of queues share one connection. Any other wait has its own.
+    /// From log format 5 on, the waits with the offsets of jobs in queues share one connection. Any other wait has its own.
     pub async fn wait(&self, timeout: Duration) -> Result<RecordDetails, ResultError> {
         Client::check_result_topic(&self.topic)?;
         check_id(&self.id)
@@ -115,12 +115,15 @@ impl AwaitedResult {
             return Ok(result);
         }
         self.note("the job may still be done".to_owned());
-        if let Some(job) = self.pushed_end().await {
+        if self.offset.is_some()
+            && let Some(job) = self.pushed_end().await
+        {
             return Box::pin(self.result_after(job)).await;
         }
         let end = tokio::select! {
             biased;
             result = self.follow(next_offset) => return result,
+            Some(result) = Box::pin(self.result_in_record()) => return result,
             end = self.await_end() => end,
         };
         // The result is stored together with the job's end, and the subscription may not have delivered it yet.
@@ -149,7 +152,7 @@ impl AwaitedResult {
     }
 
     /// Returns the result if it is stored, and the offset of the next result of any job. Waits for a majority of the nodes.
-    async fn read(&self) -> Result<(Option<RecordDetails>, u64), ResultError> {
+    pub(crate) async fn read(&self) -> Result<(Option<RecordDetails>, u64), ResultError> {
         let read = Read::new(results_topic(&self.topic), ReadFrom::Last)
             .key(&self.id)
             .limit(NEWEST_RESULTS);

@@ -161,7 +161,7 @@ impl Group {
 
 impl Client {
     /// Asks each node once for a list. `result` returns `None` for another reply.
-    pub(super) async fn list<T>(
+    pub(crate) async fn list<T>(
         &self,
         command: &JobsCommand,
         result: impl Fn(WorkReply) -> Option<T>,

@@ -2,7 +2,6 @@
 
 use std::{borrow::Cow, collections::BTreeSet, time::Duration};
 
-use futures_util::future::join_all;
 use tokio::time::Instant;
 
 use super::QueueHandle;
@@ -69,7 +68,7 @@ impl<'a> Parts<'a> {
                     return Err(PublishError::Unavailable(error.to_string()));
                 }
                 // A declaration outlasts a failover, and reports a cause that stays.
-                Ok(None) | Err(_) => self.create(name).await?,
+                Ok(None) | Err(_) => self.missing(name)?.declare_again(self.until).await?,
             }
         }
         self.messages.to_mut().iter_mut().for_each(Publish::make_plain);
@@ -77,13 +76,17 @@ impl<'a> Parts<'a> {
     }
 
     async fn create(&self, name: &str) -> Result<(), PublishError> {
+        self.missing(name)?.declare_for_jobs(self.until).await.map(drop)
+    }
+
+    /// Returns the handle that declares a missing queue, if the client may do that.
+    fn missing(&self, name: &str) -> Result<QueueHandle, PublishError> {
         if !self.client.creates_queues {
             return Err(PublishError::Rejected(explained(&format!(
                 "ERR no_group {name} {QUEUE_GROUP}"
             ))));
         }
-        let queue = self.queue.cloned().unwrap_or_else(|| self.client.queue(name));
-        queue.declare_for_jobs(self.until).await.map(drop)
+        Ok(self.queue.cloned().unwrap_or_else(|| self.client.queue(name)))
     }
 
     async fn send(&self, ids: &[String]) -> Result<Vec<Published>, BatchError> {
@@ -100,15 +103,38 @@ impl<'a> Parts<'a> {
         }
     }
 
-    /// Sends the parts without a batch, which an older format refuses if only some of them are duplicates.
-    async fn send_each(&self, ids: &[String]) -> Result<Vec<Published>, BatchError> {
-        let sends = self
-            .messages
-            .iter()
-            .zip(ids)
-            .map(|(job, id)| self.client.inner.send_one(job, id, self.until));
-        let sent: Result<_, _> = join_all(sends).await.into_iter().collect();
-        sent.map_err(|error| PublishError::Unknown(format!("some of the jobs are stored: {error}")).into())
+    /// Returns whether an older format has refused the parts because some of them are duplicates.
+    fn has_duplicates(&self, ids: &[String], refused: &BatchError) -> bool {
+        let is_repeat = |at: usize| ids.get(at).is_some_and(|id| ids[..at].contains(id));
+        ids.len() > 1
+            && self.verbs() == JobVerbs::Unused
+            && (refused.error.refusal() == Some(Refusal::AlreadyStored)
+                || refused.index.is_some_and(is_repeat))
+    }
+
+    /// Sends the parts in their order, in ever smaller batches, until each batch has only duplicates or none.
+    async fn send_halves(&self, ids: &[String]) -> Result<Vec<Published>, BatchError> {
+        let (mut stored, mut ends) = (Vec::new(), vec![ids.len(), ids.len() / 2]);
+        while let Some(end) = ends.pop() {
+            let start = stored.len();
+            let half = Parts {
+                messages: self.messages[start..end].into(),
+                ..*self
+            };
+            match half.send(&ids[start..end]).await {
+                Ok(more) => stored.extend(more),
+                Err(refused) if half.has_duplicates(&ids[start..end], &refused) => {
+                    ends.extend([end, start.midpoint(end)])
+                }
+                Err(refused) if start == 0 => return Err(refused),
+                Err(BatchError { error, .. }) => {
+                    return Err(
+                        PublishError::Unknown(format!("the first {start} jobs are stored: {error}")).into(),
+                    );
+                }
+            }
+        }
+        Ok(stored)
     }
 }
 
@@ -133,10 +159,8 @@ impl Client {
         let mut stored = loop {
             match parts.send(&ids).await {
                 Ok(stored) => break stored,
-                Err(refused)
-                    if refused.error.refusal() == Some(Refusal::AlreadyStored) && are_independent() =>
-                {
-                    break parts.send_each(&ids).await?;
+                Err(refused) if parts.has_duplicates(&ids, &refused) && are_independent() => {
+                    break Box::pin(parts.send_halves(&ids)).await?;
                 }
                 Err(refused) => Box::pin(parts.remedy(refused)).await?,
             }

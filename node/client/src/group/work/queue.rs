@@ -154,7 +154,7 @@ impl QueueHandle {
         if keep_result_ms(&job.headers).is_some() {
             // If the queue cannot be looked up, the publish retries and reports the cause.
             if let Ok(Ok(None)) = timeout(job.deadline / 2, client.find_queue(&self.group.topic)).await {
-                self.declare_for_jobs(until).await?;
+                self.declare_again(until).await?;
             }
             return client.inner.send_one(&job, &id, until).await;
         }
@@ -188,6 +188,17 @@ impl QueueHandle {
             tracing::warn!("{notice}");
         }
         Ok(())
+    }
+
+    /// Declares a queue that was not listed. A user who may only publish sees none, and an operator may have changed the settings.
+    pub(super) async fn declare_again(&self, until: Instant) -> Result<(), PublishError> {
+        match self.declare_for_jobs(until).await {
+            Err(PublishError::Rejected(cause)) if self.is_declared.load(Relaxed) => {
+                tracing::debug!("{cause}");
+                Ok(())
+            }
+            declared => declared.map(drop),
+        }
     }
 
     pub(super) async fn declare_for_jobs(&self, until: Instant) -> Result<Queue, PublishError> {

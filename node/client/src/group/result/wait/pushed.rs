@@ -24,12 +24,22 @@ impl AwaitedResult {
         if self.group.get().is_some_and(|group| group != QUEUE_GROUP) {
             return None;
         }
-        self.is_pushed.store(true, Relaxed);
+        self.is_pushed.store(self.offset.is_some(), Relaxed);
         let ended = self.job().ended().await;
         self.is_pushed.store(false, Relaxed);
         ended
             .inspect_err(|error| tracing::debug!("the end of the job {} is not pushed: {error}", self.id))
             .ok()?
+    }
+
+    /// Serves a wait without an offset, if the result is kept in the job's record, where no subscription sees it. A job without a
+    /// result does not end such a wait, because its id may be used again.
+    pub(super) async fn result_in_record(&self) -> Option<Result<RecordDetails, ResultError>> {
+        if self.offset.is_some() {
+            return None;
+        }
+        self.pushed_end().await?;
+        self.read().await.map(|(stored, _)| stored).transpose()
     }
 
     /// Returns the result of a job that has ended. A node serves it in the topic of results, wherever it is stored.
