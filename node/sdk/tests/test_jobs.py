@@ -50,6 +50,8 @@ def test_a_record_has_each_attempt_with_its_worker_and_its_whole_error() -> None
 @pytest.mark.parametrize("keep_result", [0, 60])
 def test_a_job_enqueues_its_successor(keep_result: int) -> None:
     queue = wiber.Queue("q", keep_result=keep_result)
+    with pytest.raises(TypeError, match="not True or False"):
+        queue.enqueue(0, unique=False)
     first = queue.enqueue(0, unique="poll", delay=600)
     assert queue.client.batch([queue.message(unique="poll")]) == [wiber.Published(first.id, None, True)]
     second = queue.enqueue(3, unique="poll", on_duplicate="replace", delay=600, max_delay=0.5)

@@ -182,6 +182,8 @@ def _terms_of(options: JobOptions) -> bytes:
     """Returns the options of `ENQUEUE` that need log format 5."""
     unique, on_duplicate = escaped(options.get("unique"), "a unique name"), options.get("on_duplicate")
     max_delay, priority, limit = ms(options.get("max_delay")), options.get("priority"), options.get("max_deliveries")
+    if isinstance(options.get("unique"), bool):
+        raise TypeError("unique is the name that duplicates share, such as 'report-May', and not True or False")
     if on_duplicate not in (None, "keep", "replace"):
         raise ValueError(f"on_duplicate is keep or replace, not {on_duplicate!r}")
     if on_duplicate == "replace" and not unique:
