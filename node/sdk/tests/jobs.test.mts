@@ -50,6 +50,15 @@ test("a job enqueues its successor", async (t) => {
   }
 });
 
+test("an invalid successor makes its job dead at once", { skip: isOlder }, async (t) => {
+  await temporaryCluster(t);
+  const [queue, ordered] = [new Queue("q", { maxDeliveries: 2 }), new Queue("ordered", { order: "key" })];
+  const job = await queue.enqueue(0);
+  new Worker(queue, (job) => job.enqueue(ordered, 0, { key: "k", priority: 1 }));
+  await assert.rejects(job.result(), { name: "JobFailed", message: /bad_priority/ });
+  assert.equal((await job.get())?.attempts.length, 1);
+});
+
 test("many jobs pass a duplicate that refuses a batch", async (t) => {
   const { client } = await temporaryCluster(t);
   const queue = new Queue("q");
@@ -136,7 +145,7 @@ test("a deleted queue comes back whole", async (t) => {
     () => until(async () => (await queue.schedules()).length),
   ]) {
     await run("wiber", ["topics", "delete", "q", "--yes"]);
-    // Before format 5, a producer trusts its last check for so long.
+    // A producer that publishes trusts its last check for so long.
     await sleep(100);
     await use();
     assert.match(await (await fetch(new URL("/api/queues/q", url))).text(), /"retention":"done".*"order":"key"/);

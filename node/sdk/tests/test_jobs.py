@@ -1,6 +1,7 @@
 """The records, names, waits and schedules of jobs in the Python library. `jobs.test.mts` has the same for TypeScript."""
 
 import asyncio
+import contextlib
 import os
 import time
 from typing import Any
@@ -60,6 +61,16 @@ def test_a_job_enqueues_its_successor(keep_result: int) -> None:
     assert cancelled.value.successor == second.id
     with wiber.Worker(queue, lambda job: job.enqueue(queue, job.data - 1, unique="poll") if job.data else None):
         wait_for("the series", lambda: queue.counts()["done"] == 4)
+
+
+@only_new
+def test_an_invalid_successor_makes_its_job_dead_at_once() -> None:
+    queue, ordered = wiber.Queue("q", max_deliveries=2), wiber.Queue("ordered", order="key")
+    job, worker = queue.enqueue(), wiber.Worker(queue, lambda job: job.enqueue(ordered, key="k", priority=1))
+    with worker, pytest.raises(wiber.JobFailed, match="bad_priority"):
+        job.result(30)
+    record = job.get()
+    assert record and len(record["attempts"]) == 1
 
 
 def test_many_jobs_pass_a_duplicate_that_refuses_a_batch() -> None:
@@ -153,7 +164,7 @@ def test_a_deleted_or_restored_queue_comes_back_whole(cluster: Nodes) -> None:
     with wiber.Worker(first, lambda job: job.enqueue(queue)):
         for add in queue.enqueue, lambda: queue.client.batch([queue.message(id=1)]), lambda: first.enqueue().result(30):
             cluster.ask("TOPIC q --delete")
-            # Before format 5, a producer trusts its last check for so long.
+            # A producer that publishes trusts its last check for so long.
             time.sleep(0.1)
             add()
             assert is_whole()
@@ -185,3 +196,19 @@ def test_new_calls_name_the_switch_and_work_right_after_it(cluster: Nodes, monke
     assert all(call() for call in calls)
     assert queue.enqueue(id="a", name="mail").duplicate and job.cancel()
     assert done.result(30) == queue.job(done.id).result(30) == "early"
+
+
+@only_new
+def test_a_worker_stops_although_its_join_swallows_a_cancellation(monkeypatch: pytest.MonkeyPatch) -> None:
+    steps = []
+
+    async def join(*_: object) -> None:
+        steps.append("connecting")
+        with contextlib.suppress(asyncio.CancelledError):
+            await asyncio.Event().wait()
+        await asyncio.sleep(5)
+        raise AssertionError("the worker goes on")
+
+    monkeypatch.setattr("wiber.worker._Shift._be_member", join)
+    with wiber.Worker(wiber.Queue("q"), lambda _: None):
+        wait_for("the join", lambda: steps)

@@ -28,7 +28,7 @@ T = TypeVar("T")
 log = logging.getLogger("wiber")
 _REFRESH_SECONDS = 5
 _READS = (b"READ ", b"FIND ", b"JOBS ", b"LANES ", b"QUEUES ", b"DELAYED ", b"SCHEDULES")
-#: Before log format 5, a producer checks so often that its queue still exists.
+#: A producer that sends jobs by `PUBLISH` checks so often that its queue still exists.
 _TRUST_SECONDS = 0.1
 _MAX_REVOKED_NAMES = 1000
 #: Commands, and the number of their final lines.
@@ -135,7 +135,7 @@ class Cluster:
 
     async def _link_for(self, needs: Collection[bytes], stores: str | None) -> Connection:
         """Declares the queues that a request needs, and returns the shared connection."""
-        trust = _TRUST_SECONDS if stores and self.is_older else 0 if stores == "published" else None
+        trust = _TRUST_SECONDS if stores == "published" or (stores and self.is_older) else None
         try:
             for declaration in needs:
                 await self.declarations.ensure(declaration, trust)

@@ -223,9 +223,9 @@ class Lease:
                     if code == "id_conflict":
                         log.warning("%s leaves out a message to %s: %s", self._name, further[error.index].topic, error)
                     del further[error.index]
-                elif code in ("too_large", "usage"):
+                elif code.startswith(("too_large", "usage", "bad_")):
                     return Reject(f"its messages were refused: {error}")
-                elif not (isinstance(error, Denied) or code.startswith(("outage", "topic_full", "too_many"))):
+                elif not (isinstance(error, Denied) or code.startswith(("outage", "topic_full", "too_many", "needs_"))):
                     return error
                 elif self._stopping.is_set() or (waits_since and time.monotonic() - waits_since > self._max_run):
                     log.warning("%s will run again, because its end cannot be stored: %s", self._name, error)

@@ -100,8 +100,9 @@ class JobRef:
 
     def words(self, cluster: str) -> str:
         """Returns the words that name the job in a command for this cluster."""
-        has_serial = self.serial is not None and cluster == self.cluster
-        return f"{self.queue} {self.id}" + (f" --serial {self.serial}" if has_serial else "")
+        # A handle from before log format 5 has only an offset. A node takes twice the offset as a serial.
+        serial = self.serial or (self.offset and 2 * self.offset)
+        return f"{self.queue} {self.id}" + (f" --serial {serial}" if serial and cluster == self.cluster else "")
 
 
 def summary_of(job: JobFields) -> JobSummary:

@@ -24,8 +24,8 @@ if TYPE_CHECKING:
 log = logging.getLogger("wiber")
 #: A node takes so many waits on one connection. Further ones get another connection.
 _MAX_WAITS = 65_536
-#: A node that is cut off pushes nothing, but it also fails a strong read. Any user may send this one.
-_PROBE, _PROBE_SECONDS = b"QUEUES --name probe\n", 1
+#: Pings find a frozen node. A node that is cut off closes the connections that have waits.
+_PING_SECONDS = 1
 _PAUSE_SECONDS = 0.05
 #: A timeout asks for its job's state, for at most so long. Of many timeouts at once, only the first ones ask.
 _LOOK_SECONDS, _MAX_LOOKS = 0.25, 8
@@ -136,8 +136,8 @@ class Waits:
             for tag, wait in self._pending.items():
                 self._send(connection, tag, wait)
             while True:
-                if (await asyncio.wait([connection.closed], timeout=_PROBE_SECONDS))[0] or self._pending:
-                    await connection.ask(_PROBE)
+                if (await asyncio.wait([connection.closed], timeout=_PING_SECONDS))[0] or self._pending:
+                    await connection.ask(b"PING\n")
         finally:
             self._connection = None
             self._cluster.avoid(connection.address)

@@ -125,8 +125,8 @@ class _Shift:
         self.leases: dict[tuple[int, str], Lease] = {}
         self.tasks: set[asyncio.Task[None]] = set()
         self.has_joined = False
-        #: The cluster in which the worker has last set its schedule.
-        self.scheduled_in = ""
+        #: The cluster in which the worker has last set its schedule, and whether it had log format 5.
+        self.scheduled_in = "", False
         self.watch: asyncio.TimerHandle | None = None
         self.introduction = line(
             "WORKER",
@@ -139,9 +139,10 @@ class _Shift:
     async def _run(self) -> None:
         joining, stopping = threads.spawn(self._stay_joined()), threads.spawn(self.stopping.wait())
         await asyncio.wait([joining, stopping], return_when=asyncio.FIRST_COMPLETED)
-        joining.cancel()
         stopping.cancel()
-        await asyncio.wait([joining])
+        # Before Python 3.12, `asyncio.wait_for` swallows a cancellation that comes just as a connection opens.
+        while joining.cancel():
+            await asyncio.wait([joining], timeout=_PING_SECONDS)
         while self.tasks:
             await asyncio.wait(self.tasks)
         if not joining.cancelled():
@@ -171,14 +172,18 @@ class _Shift:
                 await asyncio.sleep(_PING_SECONDS)
 
     async def _schedule(self) -> None:
-        """Sets the schedule once in each cluster, and later only if it is missing: a newer worker may have changed it."""
+        """Sets the schedule once in each cluster and format.
+
+        Later it only replaces a missing one, because a newer worker may have changed it.
+        """
         cluster, worker = self.client._cluster, self.worker
         schedules = Schedules(cluster, self.name, worker.queue._declaration)
         try:
             exists = self.has_joined and any(schedule["name"] == self.name for schedule in await schedules.list())
-            if not exists or self.scheduled_in != cluster.id:
+            has_records = await cluster.has_records()
+            if not exists or self.scheduled_in != (cluster.id, has_records):
                 await schedules.set(self.name, cron=worker.cron, zone=worker.zone, declared=True)
-            self.scheduled_in = cluster.id
+            self.scheduled_in = cluster.id, has_records
         except Refused as error:
             if not self.has_joined:
                 raise

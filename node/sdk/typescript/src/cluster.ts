@@ -16,7 +16,7 @@ import type { Commands } from "./message.js";
 import { sleep } from "./time.js";
 
 const REFRESH_MS = 5_000;
-/** Before log format 5, a producer checks so often that its queue still exists. */
+/** A producer that sends jobs by `PUBLISH` checks so often that its queue still exists. */
 const TRUST_MS = 100;
 const READS = /^(READ|FIND|JOBS|LANES|QUEUES|DELAYED|SCHEDULES)\s/;
 const MAX_REVOKED_NAMES = 1_000;
@@ -144,7 +144,7 @@ export class Cluster {
 
   /** Declares the queues that a request needs, and returns the shared connection. Usually both are ready. */
   #linkFor({ needs = [], stores }: Asking): Connection | Promise<Connection> {
-    const trustMs = stores && this.isOlder ? TRUST_MS : stores === "published" ? 0 : undefined;
+    const trustMs = stores === "published" || (stores && this.isOlder) ? TRUST_MS : undefined;
     const pending = needs.map((needed) => needed && this.declarations.ensure(needed, trustMs));
     if (this.#link && !this.#link.isRetired && !pending.some(Boolean)) return this.#link;
     const prepare = async () => {

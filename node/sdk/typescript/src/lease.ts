@@ -232,7 +232,7 @@ export class Lease {
         return undefined;
       } catch (error) {
         const [code, text] = [codeOf(error) || "outage", (error as Error).message];
-        const [isOver, isTooLarge] = [OVER.includes(code), code === "too_large" || code === "usage"];
+        const isOver = OVER.includes(code);
         if (isOver && receipt === this.delivery.receipt) {
           log.info(`${this.#name} was ended before this answer, or belongs to another worker: ${text}`);
           return undefined;
@@ -241,9 +241,9 @@ export class Lease {
         if (error instanceof Conflict && !code.endsWith("mismatch") && error.index !== undefined) {
           const [known] = further.splice(error.index, 1);
           if (code === "id_conflict") log.warn(`${this.#name} leaves out a message to ${known?.topic}: ${text}`);
-        } else if (isTooLarge) {
+        } else if (/^(too_large|usage|bad_)/.test(code)) {
           return { error: new Reject(`its messages were refused: ${text}`) };
-        } else if (!/^(outage|forbidden|unauthorized|untrusted|topic_full|too_many)/.test(code)) {
+        } else if (!/^(outage|forbidden|unauthorized|untrusted|topic_full|too_many|needs_)/.test(code)) {
           return { error };
         } else if (this.shift.stopping.isSet || (waitsSince && performance.now() - waitsSince > this.shift.maxRunMs)) {
           log.warn(`${this.#name} will run again, because its end cannot be stored: ${text}`);

@@ -101,8 +101,10 @@ export interface JobRef {
 }
 
 /** @internal Returns the words that name a job in a command for this cluster. */
-export function wordsOf({ queue, id, cluster, serial }: JobRef, current: string): string {
-  return serial === undefined || cluster !== current ? `${queue} ${id}` : `${queue} ${id} --serial ${serial}`;
+export function wordsOf({ queue, id, cluster, serial, offset }: JobRef, current: string): string {
+  // A handle from before log format 5 has only an offset. A node takes twice the offset as a serial.
+  const known = serial ?? (offset && 2 * offset);
+  return known && cluster === current ? `${queue} ${id} --serial ${known}` : `${queue} ${id}`;
 }
 
 /** @internal Renames the keys of a document, and of the documents in its lists. */

@@ -12,8 +12,8 @@ import { after, Latch } from "./time.js";
 
 /** A node takes so many waits on one connection. Further ones get another connection. */
 const MAX_WAITS = 65_536;
-/** A node that is cut off pushes nothing, but it also fails a strong read. Any user may send this one. */
-const [PROBE, PROBE_MS] = ["QUEUES --name probe\n", 1_000];
+/** Pings find a frozen node. A node that is cut off closes the connections that have waits. */
+const PING_MS = 1_000;
 const PAUSE_MS = 50;
 /** A timeout asks for its job's state, for at most so long. Of many timeouts at once, only the first ones ask. */
 const [LOOK_MS, MAX_LOOKS] = [250, 8];
@@ -136,7 +136,7 @@ export class Waits {
     try {
       for (const [tag, wait] of this.#pending) this.#send(connection, tag, wait);
       for (;;) {
-        if ((await connection.closed.wait(PROBE_MS, false)) || this.#pending.size > 0) await connection.ask(PROBE);
+        if ((await connection.closed.wait(PING_MS, false)) || this.#pending.size > 0) await connection.ask("PING\n");
       }
     } finally {
       this.#connection = undefined;

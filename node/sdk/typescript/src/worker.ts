@@ -81,7 +81,7 @@ export class Worker<Data = unknown, Result = unknown> {
   readonly #tasks = new Set<Promise<void>>();
   readonly #introduction: string;
   #hasJoined = false;
-  /** The cluster in which the worker has last set its schedule. */
+  /** The cluster in which the worker has last set its schedule, and whether it had log format 5. */
   #scheduledIn = "";
   #watch: NodeJS.Timeout | undefined;
 
@@ -151,14 +151,16 @@ export class Worker<Data = unknown, Result = unknown> {
     }
   }
 
-  /** Sets the schedule once in each cluster. Later it only replaces a missing one, because a newer worker may have changed it. */
+  /** Sets the schedule once in each cluster and format, and later only if it is missing: a newer worker may have changed it. */
   async #schedule(cron: string, zone: string | undefined): Promise<void> {
     const { name, declaration } = this.#queue;
     const schedules = new Schedules(this.cluster, name, declaration);
     try {
       const exists = this.#hasJoined && (await schedules.list()).some((schedule) => schedule.name === name);
-      if (!exists || this.#scheduledIn !== this.cluster.id) await schedules.set(name, { cron, zone }, true);
-      this.#scheduledIn = this.cluster.id;
+      const hasRecords = await this.cluster.hasRecords();
+      const current = `${this.cluster.id} ${hasRecords}`;
+      if (!exists || this.#scheduledIn !== current) await schedules.set(name, { cron, zone }, true);
+      this.#scheduledIn = current;
     } catch (error) {
       if (!(error instanceof Refused && this.#hasJoined)) throw error;
       log.warn(`the worker of ${name} cannot set its schedule again: ${error.message}`);
