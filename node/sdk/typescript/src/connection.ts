@@ -289,7 +289,9 @@ export class Connection {
       // After a refused line that begins a batch, the node ends the connection.
       if (count < first.count && !(count === 1 && /^ERR usage: (BATCH|DONE)/.test(text))) return;
       this.#first = first.next;
-      if (!first.next) {
+      // A request in the old heap would keep all later ones alive until a full collection.
+      first.next = undefined;
+      if (!this.#first) {
         this.#last = undefined;
         this.#watch.unref();
       }

@@ -21,19 +21,20 @@ export function after(ms: number, wake: () => void, keepsProcess = true): () => 
 /** Something that happens once. Unlike a promise in a race, it keeps nothing of the waits that have ended. */
 export class Latch {
   isSet = false;
-  readonly #waiting = new Set<() => void>();
+  /** Each job has a latch, and few of them get a listener. */
+  #waiting: Set<() => void> | undefined;
 
   set(): void {
     this.isSet = true;
-    for (const wake of this.#waiting) wake();
-    this.#waiting.clear();
+    for (const wake of this.#waiting ?? []) wake();
+    this.#waiting = undefined;
   }
 
   /** Calls `wake` when it has happened. Returns a function that takes that back. */
   listen(wake: () => void): () => void {
     if (this.isSet) wake();
-    else this.#waiting.add(wake);
-    return () => this.#waiting.delete(wake);
+    else this.#waiting = (this.#waiting ?? new Set<() => void>()).add(wake);
+    return () => this.#waiting?.delete(wake);
   }
 
   /** Waits for `work`, or until it has happened. */

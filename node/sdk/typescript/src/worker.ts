@@ -77,8 +77,8 @@ export class Worker<Data = unknown, Result = unknown> {
   readonly #queue: Queue<Data, Result>;
   readonly #shift: Shift;
   readonly #concurrency: number;
-  readonly #leases = new Map<string, Lease>();
-  readonly #tasks = new Set<Promise<void>>();
+  #leases = new Map<string, Lease>();
+  #tasks = new Set<Promise<void>>();
   readonly #introduction: string;
   #hasJoined = false;
   /** The cluster in which the worker has last set its schedule, and whether it had log format 5. */
@@ -258,6 +258,8 @@ export class Worker<Data = unknown, Result = unknown> {
 
   #watchLeases(): void {
     this.#watch = undefined;
+    // In V8, each outgrown table of a collection points to the next. Once one is in the old heap, it keeps all later jobs alive.
+    [this.#leases, this.#tasks] = [new Map(this.#leases), new Set(this.#tasks)];
     for (const lease of this.#leases.values()) lease.watch();
   }
 }
