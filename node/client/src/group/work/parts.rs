@@ -124,7 +124,7 @@ impl<'a> Parts<'a> {
             match half.send(&ids[start..end]).await {
                 Ok(more) => stored.extend(more),
                 Err(refused) if half.has_duplicates(&ids[start..end], &refused) => {
-                    ends.extend([end, start.midpoint(end)])
+                    ends.extend([end, start.midpoint(end)]);
                 }
                 Err(refused) if start == 0 => return Err(refused),
                 Err(BatchError { error, .. }) => {
