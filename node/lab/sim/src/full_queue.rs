@@ -98,6 +98,7 @@ pub(crate) async fn run(cluster: &Cluster) {
     }
 }
 
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Scenario<'a> {
     cluster: &'a Cluster,
     client: Client,

@@ -244,7 +244,7 @@ impl Program {
                                 key: None,
                             },
                         )
-                        .await
+                        .await;
                 }
                 56..60 if self.deletes_tasks() => {
                     self.change(TASKS, TopicAction::Delete).await;

@@ -39,6 +39,7 @@ pub(super) struct Tasks {
 }
 
 #[derive(Debug, Default)]
+#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Job {
     id: String,
     /// The ids of its duplicates.
@@ -164,7 +165,7 @@ impl Tasks {
             }
             PublishOutcome::Delayed if *record.topic == *TASKS => _ = self.store(world, record, state),
             PublishOutcome::Job(JobOutcome::Delayed { serial }) => {
-                self.store(world, record, state).serial = Some(serial)
+                self.store(world, record, state).serial = Some(serial);
             }
             PublishOutcome::Job(JobOutcome::Kept { serial }) => self.keep(world, record, serial),
             PublishOutcome::Job(JobOutcome::Steered { count: 1.., .. })
