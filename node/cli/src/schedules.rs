@@ -311,13 +311,10 @@ async fn apply(
             }
             report("set", set)
         }
-        Change::Delete(named @ Named { name }) => {
+        Change::Delete(Named { name }) => {
             match queue {
                 Some(queue) => client.queue_schedules(queue).delete(name).await?,
-                None => match client.delete_schedule(name).await {
-                    Err(ScheduleError::NoSuchSchedule) => return Err(named.not_found(client).await?),
-                    result => result?,
-                },
+                None => client.delete_schedule(name).await?,
             }
             (
                 format!("deleted {name}"),

@@ -133,7 +133,7 @@ fn the_schedules_of_queues_are_steered_by_either_name() {
     let runs = cluster.ok("schedules runs a/s");
     assert!(runs.contains(id.trim()) && runs.contains("waiting"), "{runs}");
     for (line, expected, cause) in [
-        ("schedules delete s", 2, "--queue a"),
+        ("schedules delete s", 2, "<queue>/s"),
         ("schedules run s", 2, "--queue a"),
         ("schedules pause x --queue a", 1, "no such schedule"),
         ("schedules set s --queue c --every 1h", 1, "no such queue"),
