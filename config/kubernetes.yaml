@@ -4,7 +4,7 @@ kind: ConfigMap
 metadata: { name: wiber }
 data:
   cluster.yaml: |
-    limits: { max_ended_jobs: 2000000 }
+    limits: { max_ended_jobs: 1000000 }
     nodes:
       - { id: wiber-0, host: wiber-0.wiber-nodes, listen: 0.0.0.0, port: 9101, nats: 4222 }
       - { id: wiber-1, host: wiber-1.wiber-nodes, listen: 0.0.0.0, port: 9101, nats: 4222 }
