@@ -57,5 +57,9 @@ def the_largest_messages_go_every_way_without_an_election(lab: Lab, _: float) ->
     cluster.ok("backup", lab.folder / "backup")
     restored, imported = Cluster(lab, 1), Cluster(lab, 1, "limits: { max_message: 8MiB }\n").start()
     restored.ok("restore", lab.folder / "backup", "--data-root", restored.root)
-    imported.ok("import", text=restored.start().ok("export", "jobs").encode())
+    exported = restored.start().ok("export", "jobs").split("\n")
+    [warning] = [line for line in exported if line.startswith("wiber: ")]
+    assert "left out the states" in warning
+    exported.remove(warning)
+    imported.ok("import", text="\n".join(exported).encode())
     assert list(map(body_of, imported.records("jobs"))) == bodies
