@@ -73,7 +73,7 @@ def kubernetes(network: Network) -> None:
     network.names[name] = [pods[1].address]
     assert "hello" in pods[0].wiber(f"history lobby --addr {name}")
     for pod in pods:
-        project(pod, "second", text + "limits: { max_topics: 77 }\n")
+        project(pod, "second", text.replace("limits: {", "limits: { max_topics: 77,"))
     wait_for("the new limit", lambda: '"max":77}' in pods[0].wiber(f"status --wait 1m --json --addr {name}"))
 
 
