@@ -57,7 +57,7 @@ struct Job {
     is_purged: bool,
     /// Whether it is older than log format 5, so that its record may be incomplete.
     is_older: bool,
-    /// The entry from which on its record may go once it has ended.
+    /// From this log index on, the cluster may delete the record of the ended job.
     kept_until: Option<u64>,
     is_deleted: bool,
 }
