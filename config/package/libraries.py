@@ -83,7 +83,7 @@ def main(programs: Path, out: Path, version: str) -> None:
     metadata = f"Summary: {project['description']}\nRequires-Python: {project['requires-python']}\n"
     metadata += f"Description-Content-Type: text/markdown\n\n{(PYTHON / 'README.md').read_text()}"
     plugin = f"[pytest11]\nwiber = {project['entry-points']['pytest11']['wiber']}\n"
-    sources = read(PYTHON, "wiber/*.py") | read(PYTHON, "wiber/py.typed")
+    sources = read(PYTHON, "wiber/**/*.py") | read(PYTHON, "wiber/py.typed")
     write_wheel(out / "python", "wiber", version, "any", metadata, sources, plugin)
     scripts = read(programs, "*", f"wiber_server-{version}.data/scripts/")
     write_wheel(out / "python", "wiber-server", version, platform_tag(programs), f"Summary: {SERVER}\n", scripts)
@@ -91,7 +91,7 @@ def main(programs: Path, out: Path, version: str) -> None:
     if not (TYPESCRIPT / "dist").exists():
         return print("No npm packages: they need Node.")
     del manifest["scripts"]
-    write_npm_package(out / "npm", manifest, read(TYPESCRIPT, "dist/*") | read(TYPESCRIPT, "README.md"))
+    write_npm_package(out / "npm", manifest, read(TYPESCRIPT, "dist/**/*.*") | read(TYPESCRIPT, "README.md"))
     files = read(programs, "*", "bin/")
     server = {"name": "wiber-server", "version": version, "description": SERVER, "license": LICENSE}
     system = {"os": [sys.platform], "cpu": ["x64" if platform.machine() == "x86_64" else "arm64"]}
