@@ -1,7 +1,8 @@
 /** The client: topics, keys and batches. */
 
-import { readFileSync } from "node:fs";
+import { fs, types } from "./builtins.js";
 import { Cluster } from "./cluster.js";
+import { shared } from "./copies.js";
 import { milliseconds } from "./errors.js";
 import { line, oneTopic, refuseOthers, required, word } from "./line.js";
 import { Message, type MessageOptions, StoredRecord } from "./message.js";
@@ -40,8 +41,8 @@ function addressOf(text: string): string {
 }
 
 function tlsOptions(tls: true | string | object): object {
-  if (typeof tls === "string") return tlsOptions(readFileSync(tls));
-  return tls instanceof Uint8Array ? { ca: Buffer.from(tls).toString().trim() } : tls === true ? {} : tls;
+  if (typeof tls === "string") return tlsOptions(fs.readFileSync(tls));
+  return types.isUint8Array(tls) ? { ca: Buffer.from(tls).toString().trim() } : tls === true ? {} : tls;
 }
 
 /** Talks to one cluster. It connects at its first use, and keeps no idle process alive. */
@@ -59,7 +60,7 @@ export class Client {
     if (/[@?=]/.test(texts.join()))
       throw new RangeError("an address is host:port, without a login; pass `user` and `password` for that");
     const file = env.WIBER_PASSWORD_FILE;
-    const secret = user && (password || (file ? readFileSync(file, "utf8") : env.WIBER_PASSWORD))?.trim();
+    const secret = user && (password || (file ? fs.readFileSync(file, "utf8") : env.WIBER_PASSWORD))?.trim();
     if (user && (!secret || secret.includes("\n") || /:/.test(user)))
       throw new RangeError(`the user ${`${user}`.split(":")[0]} needs a password of one line, apart from its name`);
     const access = {
@@ -132,7 +133,8 @@ export class Client {
   }
 }
 
-const defaults = new Map<string, Client>();
+/** The copies of one version share their connections, so that a reload opens none. */
+const defaults = shared("clients.0.3.0", new Map<string, Client>());
 
 /** Returns the client for the current environment variables. A queue without a client uses it. */
 export function defaultClient(): Client {

@@ -8,12 +8,14 @@
  * no answer is lost, and the next change first makes the cluster refuse everything from there.
  */
 
+import { performance } from "./builtins.js";
+import { refuseWhileCapturing } from "./capture.js";
 import { type Access, type Answer, Connection, NodeFailed } from "./connection.js";
 import { Declarations } from "./declarations.js";
 import { codeOf, Denied, OutcomeUnknown, Refused, Unavailable } from "./errors.js";
 import { log } from "./log.js";
 import type { Commands } from "./message.js";
-import { sleep } from "./time.js";
+import { Latch } from "./time.js";
 
 const REFRESH_MS = 5_000;
 /** A producer that sends jobs by `PUBLISH` checks so often that its queue still exists. */
@@ -52,7 +54,11 @@ export interface Asking {
   older?: () => Request | undefined;
   /** No other cluster gets the commands. */
   cluster?: string;
+  /** Once it is set, a failed attempt is not repeated, and its `NodeFailed` is thrown. */
+  until?: Latch;
 }
+
+export type Asker = Pick<Cluster, "ask" | "hasRecords">;
 
 export class Cluster {
   id = "";
@@ -86,11 +92,19 @@ export class Cluster {
     return this.#link?.hasRecords === false;
   }
 
+  /** Returns a view whose requests give up when `until` is set, so that they keep no stopped worker's process. */
+  until(until: Latch | undefined): Asker {
+    return {
+      ask: (commands, asking) => this.ask(commands, { ...asking, until }),
+      hasRecords: (asksAgain) => this.hasRecords(asksAgain, until),
+    };
+  }
+
   /** Returns whether the cluster keeps the records of jobs. Unless it `asksAgain`, a no can be some seconds old. */
-  async hasRecords(asksAgain = false): Promise<boolean> {
+  async hasRecords(asksAgain = false, until?: Latch): Promise<boolean> {
     if (this.#link && !this.#link.isRetired && (this.#link.hasRecords || !asksAgain)) return this.#link.hasRecords;
     try {
-      return Boolean(await this.ask("FORMAT\n", { reads: true, older: NO_OLDER_FORM }));
+      return Boolean(await this.ask("FORMAT\n", { reads: true, older: NO_OLDER_FORM, until }));
     } catch (error) {
       if (codeOf(error) !== "needs_upgrade") throw error;
       return false;
@@ -99,6 +113,7 @@ export class Cluster {
 
   /** Sends commands that are safe to repeat. A function makes them for the id of the cluster that gets them. */
   async ask(commands: Commands | ((cluster: string) => string), asking: Asking = {}): Promise<Answer> {
+    refuseWhileCapturing();
     const attempts = { beganMs: performance.now(), count: 0 };
     const isRead = () => asking.reads || (typeof commands === "string" && READS.test(commands));
     let isOpen = false;
@@ -133,7 +148,7 @@ export class Cluster {
             this.avoid(link.address);
             link.isRetired = true;
           }
-          await this.#pause(attempts, error);
+          await this.#pause(attempts, error, asking.until);
         }
       }
     } catch (error) {
@@ -143,9 +158,9 @@ export class Cluster {
   }
 
   /** Declares the queues that a request needs, and returns the shared connection. Usually both are ready. */
-  #linkFor({ needs = [], stores }: Asking): Connection | Promise<Connection> {
+  #linkFor({ needs = [], stores, until }: Asking): Connection | Promise<Connection> {
     const trustMs = stores === "published" || (stores && this.isOlder) ? TRUST_MS : undefined;
-    const pending = needs.map((needed) => needed && this.declarations.ensure(needed, trustMs));
+    const pending = needs.map((needed) => needed && this.declarations.ensure(needed, trustMs, until));
     if (this.#link && !this.#link.isRetired && !pending.some(Boolean)) return this.#link;
     const prepare = async () => {
       await Promise.all(new Set<unknown>(pending)).catch((error) => {
@@ -184,26 +199,27 @@ export class Cluster {
   }
 
   /** Repeats `attempt` until the timeout. */
-  async retry<T>(attempt: () => Promise<T>): Promise<T> {
+  async retry<T>(attempt: () => Promise<T>, until?: Latch): Promise<T> {
     for (const attempts = { beganMs: performance.now(), count: 0 }; ; ) {
       try {
         return await attempt();
       } catch (error) {
-        await this.#pause(attempts, error);
+        await this.#pause(attempts, error, until);
       }
     }
   }
 
   /** Throws unless another attempt may follow. After each round of the nodes, pauses a little longer. */
-  async #pause(attempts: Attempts, error: unknown): Promise<void> {
-    if (!(error instanceof NodeFailed)) throw error;
+  async #pause(attempts: Attempts, error: unknown, until = new Latch()): Promise<void> {
+    if (!(error instanceof NodeFailed) || until.isSet) throw error;
     attempts.reasons = (attempts.reasons ?? new Set<string>()).add(error.message);
     if (performance.now() - attempts.beganMs > this.timeoutMs) {
       const hint = this.id ? "" : ". Start a cluster with `wiber up`, or set WIBER_ADDR";
       throw new Unavailable(`no node could serve the request: ${[...attempts.reasons].join("; ")}${hint}`);
     }
     const rounds = ++attempts.count / this.#addresses.length;
-    if (Number.isInteger(rounds)) await sleep(Math.min(500, 10 * 2 ** rounds) * (0.5 + Math.random() / 2));
+    if (Number.isInteger(rounds)) await until.wait(Math.min(500, 10 * 2 ** rounds) * (0.5 + Math.random() / 2));
+    if (until.isSet) throw error;
   }
 
   /** Makes one attempt to open a connection of its own. */
@@ -299,7 +315,7 @@ export class Cluster {
     const winner = await new Promise<Connection | undefined>((decide) => {
       const count = async (address: string) => {
         const vote = await this.#vote(address);
-        if (vote instanceof Error) return errors.push(vote);
+        if (!(vote instanceof Connection)) return errors.push(vote);
         votes.push(vote);
         if (2 * votes.filter((other) => other.cluster === vote.cluster).length > voters.length) decide(vote);
       };

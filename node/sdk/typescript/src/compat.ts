@@ -3,7 +3,8 @@
  * a record of `results.<queue>`, a wait polls, and all queues share the names of schedules.
  */
 
-import { type Cluster, needsUpgrade, type Request } from "./cluster.js";
+import { performance } from "./builtins.js";
+import { type Asker, type Cluster, needsUpgrade, type Request } from "./cluster.js";
 import { codeOf, Denied, Unavailable } from "./errors.js";
 import { escaped, GROUP, line, newId } from "./line.js";
 import { log } from "./log.js";
@@ -177,7 +178,7 @@ export async function delayed(cluster: Cluster, queue: string, limit: number): P
 }
 
 /** Returns the topic of the schedule with this name, if there is one. */
-export async function scheduleOwner(cluster: Cluster, name: string): Promise<string | undefined> {
+export async function scheduleOwner(cluster: Asker, name: string): Promise<string | undefined> {
   try {
     const answer = await cluster.ask(line(["SCHEDULES", name]));
     return answer.document<{ schedules: { topic: string }[] }>().schedules[0]?.topic;
@@ -188,7 +189,7 @@ export async function scheduleOwner(cluster: Cluster, name: string): Promise<str
 }
 
 /** Returns the options that give a schedule to a queue. Throws if that would take it from another one. */
-export async function scheduleTarget(cluster: Cluster, queue: string, name: string, jobName?: string): Promise<object> {
+export async function scheduleTarget(cluster: Asker, queue: string, name: string, jobName?: string): Promise<object> {
   const owner = (await scheduleOwner(cluster, name)) ?? queue;
   if (owner !== queue) throw needsUpgrade(`${owner} has a schedule ${name}, so choose another name. Using it twice`);
   return { topic: queue, header: jobName && `job-name=${jobName}` };

@@ -1,8 +1,9 @@
 /** One connection to one node. */
 
-import { randomBytes } from "node:crypto";
-import net from "node:net";
-import tls from "node:tls";
+import type { Socket } from "node:net";
+import type { ConnectionOptions } from "node:tls";
+import { clearInterval, crypto, net, nextTick, setInterval, tls } from "./builtins.js";
+import { shareClasses } from "./copies.js";
 import { Conflict, codeOf, Denied, Refused } from "./errors.js";
 import { openPlain } from "./login.js";
 import type { Commands, Fields } from "./message.js";
@@ -32,6 +33,8 @@ export class NodeFailed extends Error {
     super(text);
   }
 }
+
+shareClasses({ NodeFailed });
 
 /** The final lines of some commands, and the records before them. */
 export class Answer {
@@ -89,12 +92,12 @@ interface Waiting {
 }
 
 export interface Access {
-  tls: tls.ConnectionOptions | undefined;
+  tls: ConnectionOptions | undefined;
   login: string;
 }
 
 /** Returns a socket, which may still be connecting, and the login to send on it. */
-async function connect(address: string, access: Access): Promise<[net.Socket, string]> {
+async function connect(address: string, access: Access): Promise<[Socket, string]> {
   const at = address.lastIndexOf(":");
   const [host, port] = [address.slice(0, at).replace(/[[\]]/g, ""), Number(address.slice(at + 1))];
   const servername = net.isIP(host) ? undefined : host;
@@ -126,7 +129,7 @@ export class Connection {
   readonly closed = new Latch();
   #failure: NodeFailed | Denied | undefined;
   #isPushing = false;
-  readonly #socket: net.Socket;
+  readonly #socket: Socket;
   #first: Waiting | undefined;
   #last: Waiting | undefined;
   #unwritten = "";
@@ -134,7 +137,7 @@ export class Connection {
 
   private constructor(
     readonly address: string,
-    socket: net.Socket,
+    socket: Socket,
   ) {
     this.#socket = socket;
     void this.#read(socket.setNoDelay().setEncoding("utf8").unref());
@@ -164,7 +167,7 @@ export class Connection {
   }
 
   async takeName(): Promise<void> {
-    const name = randomBytes(8).toString("hex");
+    const name = crypto.randomBytes(8).toString("hex");
     if (await this.askIfKnown(`CONNECTION ${name}\n`)) this.name = name;
   }
 
@@ -210,7 +213,7 @@ export class Connection {
     if (this.keepsProcess) this.#watch.ref();
     if (!this.#socket.writableCorked) {
       this.#socket.cork();
-      process.nextTick(() => {
+      nextTick(() => {
         this.#write();
         this.#socket.uncork();
       });

@@ -1,5 +1,6 @@
 /** Tells a node which jobs have reached a worker, so that it can tell a blocked handler from a frozen process. */
 
+import { performance } from "./builtins.js";
 import type { Connection } from "./connection.js";
 import { GROUP, line } from "./line.js";
 

@@ -1,9 +1,12 @@
 /** Declares each queue once in each cluster, and again after its deletion. */
 
-import type { Cluster } from "./cluster.js";
+import { performance } from "./builtins.js";
+import type { Asker, Cluster } from "./cluster.js";
+import { NodeFailed } from "./connection.js";
 import { Denied } from "./errors.js";
 import { line } from "./line.js";
 import { log } from "./log.js";
+import type { Latch } from "./time.js";
 
 interface Declared {
   /** The declaration or the check that is under way. All requests that need the queue share it. */
@@ -31,17 +34,19 @@ export class Declarations {
    * Declares a queue, or returns `undefined` if that is done. With `trustMs`, also checks that the queue still exists,
    * unless the last check is younger. A `PUBLISH` needs that, because it would create a topic that keeps done jobs.
    */
-  ensure(declaration: string, trustMs?: number): Promise<void> | undefined {
+  ensure(declaration: string, trustMs?: number, until?: Latch): Promise<void> | undefined {
     const known = this.#known.get(declaration);
     if (known && (known.pending || trustMs === undefined || performance.now() - known.checkedMs < trustMs))
       return known.pending;
     const declared = known ?? { pending: undefined, checkedMs: Number.NEGATIVE_INFINITY };
+    const cluster = this.#cluster.until(until);
     const work = async () => {
       try {
-        await (known ? this.#check(declaration, known) : this.#send(declaration));
+        await (known ? this.#check(cluster, declaration, known) : this.#send(cluster, declaration));
       } catch (error) {
         if (!known) this.#known.delete(declaration);
-        throw error;
+        // The other requests that share this declaration try again.
+        throw until?.isSet ? new NodeFailed(`a stopped worker has not declared its queue: ${error}`) : error;
       } finally {
         declared.pending = undefined;
       }
@@ -65,15 +70,15 @@ export class Declarations {
     this.#known.clear();
   }
 
-  async #send(declaration: string): Promise<void> {
-    const { notice } = (await this.#cluster.ask(declaration, { changes: true })).document<{ notice?: string }>();
+  async #send(cluster: Asker, declaration: string): Promise<void> {
+    const { notice } = (await cluster.ask(declaration, { changes: true })).document<{ notice?: string }>();
     if (notice) log.warn(notice);
   }
 
-  async #check(declaration: string, declared: Declared): Promise<void> {
-    const listed = await this.#cluster.ask(line(["QUEUES"], { name: queueOf(declaration) }));
+  async #check(cluster: Asker, declaration: string, declared: Declared): Promise<void> {
+    const listed = await cluster.ask(line(["QUEUES"], { name: queueOf(declaration) }));
     try {
-      if (listed.document<unknown[]>().length === 0) await this.#send(declaration);
+      if (listed.document<unknown[]>().length === 0) await this.#send(cluster, declaration);
       declared.checkedMs = performance.now();
     } catch (error) {
       if (!(error instanceof Denied)) throw error;

@@ -1,6 +1,7 @@
 /** What can go wrong, and the errors with which a handler steers its job. */
 
-import { inspect } from "node:util";
+import { inspect } from "./builtins.js";
+import { shareClasses } from "./copies.js";
 import type { JobHandle } from "./handle.js";
 
 class Named extends Error {
@@ -89,6 +90,22 @@ export class Defer extends Named {
 
 /** Makes the job a dead letter now. */
 export class Reject extends Named {}
+
+/** The data does not fit its task. An enqueue stores nothing, and in a worker the job is dead at once. */
+export class InvalidData extends Reject {}
+
+/** The worker has no task with the job's name. That fails only the attempt, because a deploy may be half done. */
+export class UnknownTask extends WiberError {}
+
+/** For `onDead`: the last attempt got no answer, because its worker has crashed, timed out or lost its node. */
+export class JobCrashed extends WiberError {}
+
+/** In a handler: the grace time of a shutdown is over. The job goes back without losing an attempt. */
+export class WorkerStopped extends WiberError {}
+
+shareClasses({ WiberError, Unavailable, OutcomeUnknown, Refused, Denied, Conflict, Restarted, Skipped, TimedOut });
+shareClasses({ JobFailed, JobCancelled, JobLost, JobCrashed, ResultMissing, UnknownTask, WorkerStopped });
+shareClasses({ Retry, Defer, Reject, InvalidData });
 
 /** @internal */
 export function milliseconds<T extends number | undefined>(time: T): T {

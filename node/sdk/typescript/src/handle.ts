@@ -1,5 +1,7 @@
 /** A job as its producer sees it: its record, its result, its retry and its cancellation. */
 
+import { performance } from "./builtins.js";
+import { refuseWhileCapturing } from "./capture.js";
 import { type Cluster, NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
 import { codeOf, JobCancelled, JobFailed, JobLost, milliseconds, ResultMissing } from "./errors.js";
@@ -10,8 +12,9 @@ import type { Stored } from "./store.js";
 import { Waits } from "./waits.js";
 
 export interface WaitOptions {
+  /** After this time the wait throws `TimedOut`, and the job goes on. The default is no limit. */
   timeoutMs?: number;
-  /** The job need not be stored yet. Otherwise an unknown id throws `ResultMissing` at once. */
+  /** With `true`, the job need not be stored yet. By default an unknown id throws `ResultMissing` at once. */
   ahead?: boolean;
 }
 
@@ -52,6 +55,7 @@ export class JobHandle<Result = unknown> {
   async result(options: WaitOptions | number = {}): Promise<Result> {
     const { timeoutMs, ahead = false, ...others } = typeof options === "number" ? { timeoutMs: options } : options;
     refuseOthers(others, "a wait");
+    refuseWhileCapturing();
     const cluster = this.#cluster;
     const untilMs = timeoutMs === undefined ? undefined : performance.now() + milliseconds(timeoutMs);
     const leftMs = () => untilMs && Math.max(Math.ceil(untilMs - performance.now()), 0);

@@ -4,8 +4,11 @@ export { Client, type ClientOptions, defaultClient, type Published } from "./cli
 export * from "./errors.js";
 export { JobHandle, type WaitOptions } from "./handle.js";
 export { Job } from "./job.js";
+export type { Json, JsonResult } from "./json.js";
 export { type Logger, setLogger } from "./log.js";
 export { type JobOptions, Message, type MessageOptions, StoredRecord } from "./message.js";
+export { type DeadHook, type Middleware, type NewJob, use } from "./middleware.js";
+export { type ProbeOptions, type Probes, serveProbes } from "./probes.js";
 export {
   type DelayedJob,
   type Lane,
@@ -16,5 +19,7 @@ export {
 } from "./queue.js";
 export type { Attempt, JobFilter, JobRecord, JobState, JobSummary, Steered } from "./records.js";
 export type { Schedule, ScheduleOptions, ScheduleRun } from "./schedules.js";
+export type { Schema } from "./schema.js";
 export { type SubscribeOptions, Subscription } from "./subscription.js";
+export type { AnyTask, Task, TaskJobOptions, TaskOptions } from "./task.js";
 export { type Handler, Worker, type WorkerOptions } from "./worker.js";

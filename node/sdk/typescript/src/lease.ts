@@ -1,25 +1,46 @@
 /** One job in a worker: extends its deadline while the handler runs, and answers with the handler's outcome. */
 
-import { inspect, types } from "node:util";
+import { performance } from "./builtins.js";
 import type { Asking, Cluster } from "./cluster.js";
 import * as compat from "./compat.js";
 import type { Connection } from "./connection.js";
-import { Conflict, codeOf, Defer, JobCancelled, JobLost, Reject, Retry, TimedOut, Unavailable } from "./errors.js";
-import { Job } from "./job.js";
+import { inFreshContext } from "./context.js";
+import { reportDeath } from "./deaths.js";
+import { described, ERROR_HALF } from "./describe.js";
+import {
+  Conflict,
+  codeOf,
+  Defer,
+  JobCancelled,
+  JobLost,
+  Reject,
+  Retry,
+  TimedOut,
+  Unavailable,
+  WiberError,
+  WorkerStopped,
+} from "./errors.js";
+import { Job, type Run, titleOf } from "./job.js";
+import { changeIn } from "./json.js";
 import { escaped, GROUP, line, option } from "./line.js";
 import { log } from "./log.js";
 import {
+  allReady,
   type Commands,
   type Encoded,
   encoded,
+  encodedFor,
   type Fields,
   framed,
+  JOB_NAME,
   joined,
   type Message,
   RESULT_TTL,
 } from "./message.js";
+import { aroundAttempt, type DeadHook } from "./middleware.js";
+import type { Route } from "./routes.js";
 import { after, Latch, type Places, sleep } from "./time.js";
-import { inSpan } from "./tracing.js";
+import { inConsumerSpan } from "./tracing.js";
 
 /** Only the answer to an extension tells of a cancellation. After the loss of a node, the cluster waits just 6 s for one. */
 const [EXTEND_MS, HURRIED_MS] = [3_000, 500];
@@ -29,33 +50,26 @@ const NO_ROOM_MS = 60_000;
 const MAX_DELAY_MS = 30 * 86_400_000;
 /** A node reads no larger result. It decides itself about a smaller one. */
 const MAX_RESULT_BYTES = 8 << 20;
-/** So many characters of an error's start, and of its end, fit into a line. The node cuts it further. */
-const ERROR_HALF = 32_768;
 const OVER = ["receipt_expired", "cancelled", "no_group"];
 
 /** What a lease needs of its worker. */
 export interface Shift {
   cluster: Cluster;
-  handler(job: Job): unknown;
+  routeOf(name: string | undefined): Route;
+  onDead: DeadHook | undefined;
   maxRunMs: number;
+  /** The queue's limit of attempts, where the nodes may not mark the last one. */
+  maxDeliveries: number | undefined;
   places: Places;
   stopping: Latch;
+  /** The grace time is over, and the handlers have had their moment to end. */
+  abandoning: Latch;
 }
 
-type Ended = { value: unknown } | { error: unknown };
+type Failure = { error: unknown };
+type Ended = { value: unknown } | Failure;
 
-/** Returns the text of an error, and its kind. The cluster shows the start of a text that begins with its kind. */
-function described(error: unknown): [text: string, kind: string | undefined] {
-  const whole =
-    inspect(error, { depth: 2, breakLength: 120, maxStringLength: ERROR_HALF }) || "an error without a text";
-  const text = whole.length > 2 * ERROR_HALF ? `${whole.slice(0, ERROR_HALF)}…${whole.slice(-ERROR_HALF)}` : whole;
-  const isError = error instanceof Error || types.isNativeError(error);
-  const kind = isError && (error.name === "Error" ? error.constructor.name : error.name);
-  if (typeof kind !== "string" || !/^\P{Cc}{1,64}$/u.test(kind)) return [text, undefined];
-  return [text.startsWith(kind) ? text : `${kind}: ${text}`, kind];
-}
-
-export class Lease {
+export class Lease implements Run {
   /** It ends before any answer but a finish, because such an answer can bring the job back at once. */
   takesReceipts = true;
   readonly ended = new Latch();
@@ -64,9 +78,10 @@ export class Lease {
   /** It exists while the handler runs. */
   #running: { startedMs: number; end(ended: Ended): void } | undefined;
   #cancelDeadline: (() => void) | undefined;
-  /** Node makes the signal at its first use, which takes longer than the rest of a short job. */
-  readonly #stop = new AbortController();
-  #isStopped = false;
+  /** It is made at its first use, because that takes longer than the rest of a short job. */
+  #stop: AbortController | undefined;
+  #stopReason: Error | undefined;
+  readonly #route: Route;
   readonly #messages: Message[] = [];
   readonly #job: Job;
 
@@ -76,23 +91,56 @@ export class Lease {
     public delivery: Fields,
     public via: Connection,
   ) {
-    this.#job = new Job(delivery, this.#stop, this.#messages);
+    this.#job = new Job(delivery, this);
+    this.#route = shift.routeOf(delivery.headers?.[JOB_NAME]);
+  }
+
+  get signal(): AbortSignal {
+    this.#stop ??= new AbortController();
+    if (this.#stopReason) this.#stop.abort(this.#stopReason);
+    return this.#stop.signal;
+  }
+
+  get stopping(): boolean {
+    return this.shift.stopping.isSet;
+  }
+
+  get isLastAttempt(): boolean {
+    const { last, delivery, headers } = this.delivery;
+    if (last || headers?.["job-max-deliveries"]) return last === true;
+    // A job of a schedule or of another program does not carry the limit of its task.
+    return [this.#route, this.shift].some(({ maxDeliveries }) => maxDeliveries && delivery >= maxDeliveries);
+  }
+
+  add(message: Message): void {
+    if (this.#running) return void this.#messages.push(message);
+    const text = `${this.#name} has ended, so its message to ${message.topic} is not stored; add it before the handler returns, or use the enqueue of a queue or a task`;
+    if (this.#route.isTask) throw new WiberError(text);
+    log.warn(text);
   }
 
   get #name(): string {
-    return `the job ${this.#job.id} of ${this.#job.topic}`;
+    return titleOf(this.#job);
   }
 
   #abort(reason: Error): void {
-    this.#isStopped = true;
-    this.#stop.abort(reason);
+    this.#stopReason ??= reason;
+    this.#stop?.abort(reason);
+  }
+
+  /** Signals the handler at the end of the grace time. */
+  interrupt(): void {
+    if (!this.#running) return;
+    log.warn(`${this.#name} still runs at the end of the grace time, and is told to stop`);
+    this.#abort(new WorkerStopped("the worker shuts down, and its grace time is over"));
+    this.shift.abandoning.listen(() => this.#running?.end({ error: this.#stopReason }));
   }
 
   /** Returns whether the cluster has given the job back while it was on its way. */
   async #hasLeft(): Promise<boolean> {
     const { receipt, topic } = this.delivery;
     try {
-      await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }));
+      await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.abandoning });
       return false;
     } catch (error) {
       log.info(`cannot extend ${this.#name} before its start: ${error}`);
@@ -104,26 +152,33 @@ export class Lease {
   }
 
   async run(mayBeStale: boolean): Promise<void> {
-    if (mayBeStale && (await this.#hasLeft())) {
-      this.takesReceipts = false;
-      return this.ended.set();
-    }
-    try {
+    if (!(mayBeStale && (await this.#hasLeft()))) {
       const turn = this.shift.places.take();
       if (turn) await turn;
+      await inFreshContext(() => inConsumerSpan(this.#job, () => this.#attempt()));
+    }
+    this.takesReceipts = false;
+    this.ended.set();
+  }
+
+  async #attempt(): Promise<Failure | undefined> {
+    let failure: Failure | undefined;
+    try {
       const ended = await this.#call();
       this.#running = undefined;
       this.#cancelDeadline?.();
       this.shift.places.leave();
-      const failure = "value" in ended ? await this.#finish(ended.value) : ended;
-      this.takesReceipts = false;
+      failure = "value" in ended ? await this.#finish(ended.value) : ended;
+      if (failure && this.#stopReason) {
+        log.info(`${this.#name} was stopped: ${this.#stopReason}`);
+        failure = { error: this.#stopReason instanceof TimedOut ? this.#stopReason : new Defer(0) };
+      }
       if (failure) await this.#giveBack(failure.error);
     } catch (error) {
       if (!OVER.includes(codeOf(error)))
         log.warn(`${this.#name} may run again, because its answer may not be stored: ${error}`);
     }
-    this.takesReceipts = false;
-    this.ended.set();
+    return failure;
   }
 
   /** Starts the timers for extensions and for `maxRunMs`. The worker calls it late, so that a short job needs none. */
@@ -137,23 +192,21 @@ export class Lease {
   }
 
   #setDeadline(): void {
-    const [running, { maxRunMs }] = [this.#running, this.shift];
+    const [running, maxRunMs] = [this.#running, this.#route.maxRunMs ?? this.shift.maxRunMs];
     if (!running) return;
     this.#cancelDeadline = after(Math.max(Math.ceil(running.startedMs + maxRunMs - performance.now()), 0), () => {
       this.#abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
-      this.#cancelDeadline = after(STOP_MS, () => running.end({ error: this.#job.signal.reason }));
+      this.#cancelDeadline = after(STOP_MS, () => running.end({ error: this.#stopReason }));
     });
   }
 
   #call(): Promise<Ended> {
-    const { handler, stopping } = this.shift;
-    const job = this.#job;
     return new Promise((end) => {
-      if (stopping.isSet || this.#isStopped) return end({ error: new Defer(0) });
+      if (this.stopping || this.#stopReason) return end({ error: new Defer(0) });
       this.#running = { startedMs: performance.now(), end };
       if (this.#isWatched) this.#setDeadline();
       try {
-        Promise.resolve(inSpan(job.topic, job.id, job.headers, () => handler(job))).then(
+        Promise.resolve(aroundAttempt(this.#job, this.#route.handler)).then(
           (value) => end({ value }),
           (error: unknown) => end({ error }),
         );
@@ -174,7 +227,9 @@ export class Lease {
       } else if (waitedMs >= Math.min(EXTEND_MS, timeoutMs / 3) || this.via.closed.isSet || this.via.silentTicks > 0) {
         waitedMs = 0;
         try {
-          timeoutMs = (await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }))).document();
+          timeoutMs = (
+            await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.ended })
+          ).document();
           pauseMs = Math.min(HURRIED_MS, timeoutMs / 3);
         } catch (error) {
           if (codeOf(error) === "cancelled") return this.#abort(new JobCancelled("the job was cancelled"));
@@ -190,7 +245,11 @@ export class Lease {
   #result(value: unknown): Encoded | string | undefined {
     if (!(RESULT_TTL in this.#job.headers)) return undefined;
     try {
-      const result = encoded(value);
+      const { isTask } = this.#route;
+      const result = isTask ? encoded(value) : encodedFor(this.#job.topic, "result", value);
+      // The type of a task's result tells of each conversion, so only a loss is refused.
+      const loss = isTask && result[0] === "application/json" && changeIn(value, true);
+      if (loss) throw new TypeError(`result${loss.path} is ${loss.what}`);
       if (Buffer.byteLength(result[1]) <= MAX_RESULT_BYTES) return result;
       throw new RangeError(`too_large: the value has more than ${MAX_RESULT_BYTES} bytes`);
     } catch (error) {
@@ -212,8 +271,13 @@ export class Lease {
   }
 
   /** Ends the job together with its messages. Returns an error if the job must be given back instead. */
-  async #finish(value: unknown): Promise<{ error: unknown } | undefined> {
+  async #finish(value: unknown): Promise<Failure | undefined> {
     const further = this.#messages;
+    try {
+      if (further.length > 0) await allReady(further);
+    } catch (error) {
+      return { error };
+    }
     const result = this.#result(value);
     let older: compat.Finish | undefined;
     for (let waitsSince = 0; ; ) {
@@ -224,6 +288,7 @@ export class Lease {
           count: further.length + 1,
           needs: further.map((of) => of.declaration),
           stores: further.length > 0 ? "enqueued" : undefined,
+          until: this.shift.abandoning,
           older: () => {
             older ??= new compat.Finish(this.delivery, result);
             return older.request(receipt, further);
@@ -257,19 +322,25 @@ export class Lease {
     }
   }
 
-  async #giveBack(thrown: unknown): Promise<void> {
-    const { signal, attempt, topic } = this.#job;
-    if (signal.aborted) log.info(`${this.#name} was stopped: ${signal.reason}`);
-    const error = !signal.aborted ? thrown : signal.reason instanceof TimedOut ? signal.reason : new Defer(0);
-    const delay = error instanceof Defer || error instanceof Retry ? Math.min(error.delayMs, MAX_DELAY_MS) : undefined;
-    const [{ delivery }, asking] = [this, {} as Asking];
+  async #giveBack(error: unknown): Promise<void> {
+    const { attempt, topic } = this.#job;
+    const isDead = error instanceof Reject || (this.isLastAttempt && !(error instanceof Defer));
+    // The job is still held, so if the process dies in a hook, the job is reported again.
+    if (isDead) await reportDeath(this.shift, this.#job, error);
+    this.takesReceipts = false;
+    const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
+    const delay = wishedMs && Math.min(wishedMs, MAX_DELAY_MS);
+    if (delay !== wishedMs) log.warn(`${this.#name} waits for 30 days, the longest delay, and not for ${wishedMs} ms`);
+    const [{ delivery }, asking] = [this, { until: this.shift.abandoning } as Asking];
     const { receipt } = delivery;
     let command: string;
     if (error instanceof Defer) {
       command = line(["DEFER", topic, GROUP], { receipt, delay, scope: error.scope.replace("queue", "group") });
     } else {
-      const [[text, kind], reject] = [described(error), error instanceof Reject];
-      log.warn(`${this.#name} has failed in attempt ${attempt}: ${text}`);
+      const [text, kind] = described(error);
+      const isOverTaskLimit = isDead && !delivery.last && this.#route.maxDeliveries !== undefined;
+      const reject = error instanceof Reject || isOverTaskLimit;
+      if (!isDead) log.warn(`${this.#name} has failed in attempt ${attempt}: ${text}`);
       const about = { error: escaped(text, "an error"), kind: escaped(kind, "a kind") };
       command = line(["FAIL", topic], { receipt, ...about, delay, reject });
       asking.older = () => compat.failure(delivery, text, reject, delay);

@@ -1,11 +1,11 @@
 /** Writes the commands of the line protocol. */
 
-import { randomBytes } from "node:crypto";
-import { inspect } from "node:util";
+import { crypto, inspect, types } from "./builtins.js";
+import { log } from "./log.js";
 
 export const GROUP = "workers";
 
-const producer = randomBytes(8).toString("hex");
+const producer = crypto.randomBytes(8).toString("hex");
 let lastNumber = 0;
 
 /** Returns an id of the form that the cluster never stores twice. */
@@ -50,7 +50,7 @@ export function escaped(text: unknown, what: string): string | undefined {
 
 export function unix(time: Date | undefined): string | undefined {
   if (time === undefined) return undefined;
-  if (time instanceof Date && !Number.isNaN(time.getTime())) return (time.getTime() / 1000).toFixed(3);
+  if (types.isDate(time) && !Number.isNaN(time.getTime())) return (time.getTime() / 1000).toFixed(3);
   throw new RangeError(`expected a valid Date, not ${time}`);
 }
 
@@ -72,6 +72,10 @@ export function option(name: string, value: string | number | undefined): string
 
 export function settings(values: Record<string, unknown>): Record<string, string> {
   const given = Object.entries(values).filter(([, value]) => value !== undefined);
+  for (const [name, value] of given) {
+    if (/rate$/i.test(name) && /\/\s*[\d.]+\s*$/.test(String(value)))
+      log.warnOnce(`the ${name} ${value} has no unit, and so means ${value}ms; write that, or ${value}s`);
+  }
   return Object.fromEntries(given.map(([name, value]) => [name, word(String(value).replaceAll(" ", ""), name)]));
 }
 
@@ -80,6 +84,10 @@ export function headerOptions(headers: Record<string, string>): string {
   for (const name of Object.keys(headers)) {
     if (!/^[\w.-]{1,64}$/.test(name))
       throw new RangeError(`the name of a header has 1 to 64 of A-Z a-z 0-9 . _ -, not "${name}"`);
+    if (typeof headers[name] !== "string")
+      log.warnOnce(
+        `the header ${name} has the type ${typeof headers[name]}, but arrives as a string; convert it first`,
+      );
     options += ` --header ${name}=${escaped(`${headers[name]}` || undefined, "") ?? ""}`;
   }
   return options;

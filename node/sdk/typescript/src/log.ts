@@ -1,16 +1,52 @@
 /** Where the library reports failed jobs and lost nodes. */
 
+import { shared } from "./copies.js";
+
 export interface Logger {
+  /** Gets dead jobs and failed hooks. Without this method, `warn` gets them. */
+  error?(text: string): void;
+  /** Gets failed attempts, outages, and calls that may not do what was meant. */
   warn(text: string): void;
+  /** Gets joins, stops and lost nodes. */
   info(text: string): void;
 }
 
-let logger: Logger = { warn: (text) => console.warn(`wiber: ${text}`), info: () => {} };
+/** Beyond so many, the warnings are forgotten, and appear once more. */
+const MAX_WARNED = 1_000;
+const warned = new Set<string>();
+const current = shared<{ logger: Logger }>("log", {
+  logger: {
+    error: (text) => console.error(`wiber: error: ${text}`),
+    warn: (text) => console.warn(`wiber: ${text}`),
+    info: () => {},
+  },
+});
 
-/** Replaces the default, which prints only the warnings. `console`, pino and winston fit. */
+/** Replaces the default, which prints only errors and warnings. `console`, pino and winston fit. */
 export function setLogger(replacement: Logger): void {
-  logger = replacement;
+  current.logger = replacement;
+}
+
+function write(level: keyof Logger, text: string): void {
+  const { logger } = current;
+  try {
+    (logger[level] ?? logger.warn).call(logger, text);
+  } catch (error) {
+    // A broken logger must not leave a job without its answer.
+    process.stderr.write(`wiber: ${text}\nwiber: the logger has failed: ${error}\n`);
+  }
 }
 
 /** @internal */
-export const log: Logger = { warn: (text) => logger.warn(text), info: (text) => logger.info(text) };
+export const log = {
+  error: (text: string) => write("error", text),
+  warn: (text: string) => write("warn", text),
+  info: (text: string) => write("info", text),
+  /** Warns once for each `cause`. */
+  warnOnce(text: string, cause = text): void {
+    if (warned.has(cause)) return;
+    if (warned.size === MAX_WARNED) warned.clear();
+    warned.add(cause);
+    write("warn", text);
+  },
+};

@@ -1,7 +1,7 @@
 /** Keeps a password off the network, unless the node can take it in no other way. */
 
-import { once } from "node:events";
-import net from "node:net";
+import type { Socket } from "node:net";
+import { clearInterval, events, net, setInterval } from "./builtins.js";
 import { Denied } from "./errors.js";
 import { log } from "./log.js";
 
@@ -12,21 +12,20 @@ const MAX_ANSWER_LENGTH = 1 << 20;
 const [TLS_START, NO_TLS] = ["\x16\x03\x01\x00\x00", "\x15\x03\x03\x00\x02\x02\x28"];
 const IN_CLEAR = "the cluster has no TLS, so the password is sent unencrypted; turn TLS on, and set WIBER_TLS_CA";
 const NO_LOGIN = "the node offers TLS, so this client works without a login; set WIBER_TLS_CA to send the password";
-const warned = new Set<string>();
 
-async function inTime<T>(socket: net.Socket, step: Promise<T>): Promise<T> {
+async function inTime<T>(socket: Socket, step: Promise<T>): Promise<T> {
   let ticks = 0;
   const watch = setInterval(() => ++ticks > PATIENT_TICKS && socket.destroy(new Error("no answer")), TICK_MS);
   return step.finally(() => clearInterval(watch));
 }
 
-async function connect(host: string, port: number): Promise<net.Socket> {
+async function connect(host: string, port: number): Promise<Socket> {
   const socket = net.connect({ host, port });
-  await inTime(socket, once(socket, "connect"));
+  await inTime(socket, events.once(socket, "connect"));
   return socket;
 }
 
-async function answerOf(socket: net.Socket, question: string): Promise<string> {
+async function answerOf(socket: Socket, question: string): Promise<string> {
   const read = async () => {
     let text = "";
     for await (const chunk of socket.setEncoding("latin1")) {
@@ -46,7 +45,7 @@ async function answerOf(socket: net.Socket, question: string): Promise<string> {
  *
  * Off loopback, the node must first answer that it has users and no TLS. Each question ends its connection.
  */
-export async function openPlain(host: string, port: number, login: string): Promise<[net.Socket, string]> {
+export async function openPlain(host: string, port: number, login: string): Promise<[Socket, string]> {
   const socket = await connect(host, port);
   const peer = socket.remoteAddress ?? "";
   if (/^(::1$|(::ffff:)?127\.)/.test(peer)) return [socket, login];
@@ -64,8 +63,6 @@ export async function openPlain(host: string, port: number, login: string): Prom
       throw new Error("the answer is not that of a node; is this the client port?");
     isNeeded = answer.startsWith("ERR") && (await ask(TLS_START)) === NO_TLS;
   }
-  const warning = isNeeded ? IN_CLEAR : NO_LOGIN;
-  if (!warned.has(warning)) log.warn(warning);
-  warned.add(warning);
+  log.warnOnce(isNeeded ? IN_CLEAR : NO_LOGIN);
   return [await connect(peer, port), isNeeded ? login : ""];
 }

@@ -1,42 +1,46 @@
 /** Messages and records. */
 
-import { inspect } from "node:util";
+import { inspect, types } from "./builtins.js";
+import { shareClasses } from "./copies.js";
 import { milliseconds, Refused } from "./errors.js";
+import { changeIn } from "./json.js";
 import { escaped, headerOptions, label, option, refuseOthers, unix, word } from "./line.js";
+import { log } from "./log.js";
 import { traceHeaders } from "./tracing.js";
 
 export interface MessageOptions {
-  /** Orders the job and names its lane. In a topic, the message is the key's new value. */
+  /** Orders the job and names its lane. In a topic, the message is the key's new value. The default is none. */
   key?: string | number;
-  /** Within ten minutes, and for as long as it is delayed, a message with the same id is stored once. */
+  /** Within ten minutes, and for as long as it is delayed, a message with the same id is stored once. The default is a new id. */
   id?: string | number;
-  /** The message enters its topic after this time. */
+  /** The message enters its topic after this time. The default is 0. */
   delayMs?: number;
-  /** The message enters its topic at this date. */
+  /** The message enters its topic at this date. The default is now. */
   at?: Date;
-  /** The record is deleted after this time, even if it is a job that has not run. */
+  /** The record is deleted after this time, even if it is a job that has not run. By default it does not expire. */
   ttlMs?: number;
+  /** Texts that travel beside the data. A name has 1 to 64 of `A-Z a-z 0-9 . _ -`. The default is none. */
   headers?: Record<string, string>;
-  /** It is stored only if the topic ends at this offset. */
+  /** It is stored only if the topic ends at this offset. The default is no condition. */
   expect?: number;
-  /** It is stored only if the key's value has this offset; 0 means that it has none. */
+  /** It is stored only if the key's value has this offset; 0 means that it has none. The default is no condition. */
   expectKey?: number;
-  /** It deletes the value of its key. */
+  /** It deletes the value of its key. The default is `false`. */
   endsKey?: boolean;
 }
 
 export interface JobOptions extends MessageOptions {
-  /** Says what kind of job this is. Handlers see it, and searches select by it. */
+  /** Says what kind of job this is. Handlers see it, and searches select by it. The default is none. */
   name?: string;
-  /** Until this job has ended, another one with the same unique name is a duplicate. */
+  /** Until this job has ended, another one with the same unique name is a duplicate. The default is none. */
   unique?: string | number;
   /** With "keep", the default, a duplicate is not stored. With "replace", it cancels the other job, or follows it if that has started. */
   onDuplicate?: "keep" | "replace";
-  /** A replacement is due at most this long after the first job of its series. */
+  /** A replacement is due at most this long after the first job of its series. The default is no limit. */
   maxDelayMs?: number;
   /** From -2 to 2, by default 0. Within a lane, higher priorities start first. */
   priority?: number;
-  /** Replaces the queue's limit of attempts. */
+  /** The attempts before this job is dead. The default is the queue's limit. */
   maxDeliveries?: number;
 }
 
@@ -49,13 +53,44 @@ export type Commands = string | Buffer;
 /** @internal */
 export type Encoded = [type: string, body: string | Uint8Array];
 
+/** @internal This header marks a task's job whose data is `undefined`, and not `null`. */
+export const NO_DATA = "job-data";
+
+/** @internal The data of a task, encoded and checked. `checking` is the verdict of an asynchronous schema. */
+export class JsonText {
+  constructor(
+    readonly value: unknown,
+    readonly text: string,
+    readonly checking?: Promise<unknown>,
+  ) {
+    // The call that stores the job awaits it, and throws its error.
+    checking?.catch(() => {});
+  }
+}
+
+/** @internal Returns the headers that say what kind of data a message has. */
+export function headersOf(type: string, data: unknown): Record<string, string> {
+  const isAbsent = data instanceof JsonText && data.value === undefined;
+  return isAbsent ? { "content-type": type, [NO_DATA]: "none" } : { "content-type": type };
+}
+
+/** @internal Like `encoded`, with a warning if the value will arrive as another. `root` names the value there. */
+export function encodedFor(topic: string, root: string, data: unknown): Encoded {
+  const result = encoded(data);
+  const change = result[0] === "application/json" && !(data instanceof JsonText) && changeIn(data, false);
+  if (change)
+    log.warnOnce(`in ${topic}, ${root}${change.path} is ${change.what}; convert it first`, `${topic} ${change.what}`);
+  return result;
+}
+
 /** @internal */
 export function encoded(data: unknown): Encoded {
-  if (data instanceof ArrayBuffer) return encoded(new Uint8Array(data));
+  if (typeof data === "string") return ["text/plain", data];
+  if (data instanceof JsonText) return ["application/json", data.text];
+  if (types.isArrayBuffer(data)) return encoded(new Uint8Array(data));
   if (ArrayBuffer.isView(data)) {
     return ["application/octet-stream", new Uint8Array(data.buffer, data.byteOffset, data.byteLength).slice()];
   }
-  if (typeof data === "string") return ["text/plain", data];
   if (typeof data === "function" || data instanceof Promise || data instanceof Map || data instanceof Set) {
     throw new TypeError(`JSON would lose the content of a ${(data as object).constructor.name}; await or convert it`);
   }
@@ -123,19 +158,26 @@ export class Message {
   declaration: string | undefined;
   /** @internal The options of a job that need log format 5. */
   terms = "";
+  /** @internal Middleware or a schema still works on the message. Await this before `encode`; it throws their error. */
+  ready: Promise<unknown> | undefined;
+  /** @internal The arguments that it was made from. */
+  readonly given: { data: unknown; options: JobOptions };
   readonly #body: string | Uint8Array;
   readonly #options: string;
+  #headerOptions: string;
 
   constructor(topic: string, data?: unknown, options: MessageOptions = {}) {
     const { key, id, delayMs, at, ttlMs, headers, expect, expectKey, endsKey, ...others } = options;
     refuseOthers(others, "a message");
-    const [type, body] = encoded(data);
+    const [type, body] = encodedFor(topic, "data", data);
     this.topic = word(topic, "a topic");
     this.id = id === undefined ? undefined : word(id, "an id");
-    this.headers = { "content-type": type, ...traceHeaders(), ...headers };
+    this.headers = Object.assign(headersOf(type, data), traceHeaders(), headers);
+    this.given = { data: data instanceof JsonText ? data.value : data, options };
+    this.ready = data instanceof JsonText ? data.checking : undefined;
+    this.#headerOptions = headerOptions(this.headers);
     this.#body = body;
     this.#options =
-      headerOptions(this.headers) +
       option("key", escaped(key, "a key")) +
       (endsKey ? " --end-key" : "") +
       option("delay", milliseconds(delayMs) || undefined) +
@@ -154,7 +196,13 @@ export class Message {
     const message = new Message(queue, data, rest);
     message.declaration = declaration;
     message.terms = termsOf(options);
+    message.given.options = options;
     return message;
+  }
+
+  /** @internal Takes over the changes of `headers`. */
+  updateHeaders(): void {
+    this.#headerOptions = headerOptions(this.headers);
   }
 
   get body(): Uint8Array {
@@ -163,15 +211,22 @@ export class Message {
 
   /** @internal About the bytes that it takes in a batch, without its id. */
   get size(): number {
-    return Buffer.byteLength(this.#body) + this.#options.length + this.terms.length;
+    return Buffer.byteLength(this.#body) + this.#headerOptions.length + this.#options.length + this.terms.length;
   }
 
   /** @internal Returns its command. That of a job is `ENQUEUE`, unless it `isPublished`. */
   encode(id: string | undefined, isPublished = false): Commands {
-    const words = `${this.topic} ${Buffer.byteLength(this.#body)}${option("id", id)}${this.#options}`;
+    const words = `${this.topic} ${Buffer.byteLength(this.#body)}${option("id", id)}${this.#headerOptions}${this.#options}`;
     if (isPublished || this.declaration === undefined) return framed(`PUBLISH ${words}`, this.#body);
     return framed(`ENQUEUE ${words}${this.terms}${RESULT_TTL in this.headers ? "" : " --keep-result 0"}`, this.#body);
   }
+}
+
+shareClasses({ Message });
+
+/** @internal Returns a promise only if some message is not `ready`. */
+export function allReady(messages: Message[]): Promise<unknown> | undefined {
+  return messages.some((of) => of.ready) ? Promise.all(messages.map((of) => of.ready)) : undefined;
 }
 
 /** @internal A record in the line protocol. */
@@ -190,6 +245,7 @@ export interface Fields {
   receipt: string;
   ack_timeout_ms: number;
   delivery: number;
+  last?: boolean;
 }
 
 /** A stored message. Nothing checks that its `data` has the type `Data`. */

@@ -5,41 +5,59 @@ import { NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
 import { codeOf, milliseconds, Refused, WiberError } from "./errors.js";
 import { JobHandle } from "./handle.js";
+import type { Job } from "./job.js";
+import type { ArrivesUnchanged, Json } from "./json.js";
 import { escaped, GROUP, line, refuseOthers, required, settings, word } from "./line.js";
-import { type JobOptions, Message } from "./message.js";
+import { allReady, type JobOptions, Message } from "./message.js";
+import { aroundEnqueue, watchesEnqueues } from "./middleware.js";
 import { camelCased, filterOptions, type JobFilter, type JobState, type JobSummary, type Steered } from "./records.js";
 import { type Schedule, type ScheduleOptions, Schedules } from "./schedules.js";
+import type { Schema } from "./schema.js";
 import { pieces, type Stored, store } from "./store.js";
+import { newTask, type Task, type TaskOptions } from "./task.js";
 
 const MAX_PAGE = 1_000;
 
-/** The settings that are left out stay as they are. A rate is a text such as `10/s` or `500/15m`; "none" removes a limit. */
+/** A setting that is left out stays as it is, so the defaults are those of a new queue. A rate is a text such as `10/s` or `500/15m`; "none" removes a limit. */
 export interface QueueOptions {
+  /** The client of the queue's cluster. The default is `defaultClient()`, which reads `WIBER_ADDR`. */
   client?: Client;
-  /** With "key", the jobs of a key run one after the other. */
+  /** With "key", the jobs of a key run one after the other. The default is "none". */
   order?: "key" | "none";
-  /** The attempts before a job becomes a dead letter; 10 in a new queue. */
+  /** The attempts before a job becomes a dead letter. The default is 10. */
   maxDeliveries?: number;
-  /** The delays after the first and further failures. The last one repeats. */
+  /** The delays after the first and further failures; the last one repeats. The default is 1 s, 5 s, 30 s, 2 min, 10 min, 30 min, 1 h. */
   backoffMs?: number[];
+  /** Each delay of the backoff is longer by up to this share of it, from 0 to 1. The default is 0.25. */
   jitter?: number;
+  /** A job whose worker is silent for so long is delivered again. It does not limit a handler's time. The default is 30 s. */
   ackTimeoutMs?: number;
+  /** With "hold" and `order: "key"`, a dead job holds back the later jobs of its key. The default is "dead_letter". */
   onExhausted?: "dead_letter" | "hold";
-  /** So many dot-separated parts of a key name its lane. The lanes share the workers. */
+  /** So many dot-separated parts of a key name its lane. The lanes share the workers. The default is no lanes. */
   lanes?: number;
+  /** How many attempts start in a time, over all workers, such as "10/s". The default is no limit. */
   rate?: string;
+  /** How many jobs run at once, over all workers. The default is no limit. */
   maxRunning?: number | "none";
+  /** Like `rate`, for each lane. It needs `lanes`. The default is no limit. */
   laneRate?: string;
+  /** Like `maxRunning`, for each lane. It needs `lanes`. The default is no limit. */
   laneMaxRunning?: number | "none";
+  /** The data and the attempts of an ended job are kept so long. The default is an hour. */
   keepDoneMs?: number;
   /** Each result is kept so long, by default an hour. With 0, the jobs of this object store none. */
   keepResultMs?: number;
 }
 
 export interface LaneSettings {
+  /** The lane's share of the workers, relative to other lanes. The default is 1. */
   weight?: number;
+  /** How many of its attempts start in a time, such as "10/s". The default is the queue's `laneRate`. */
   rate?: string;
+  /** How many of its jobs run at once. The default is the queue's `laneMaxRunning`. */
   maxRunning?: number | "none";
+  /** With `true`, none of its jobs starts. The default is `false`. */
   paused?: boolean;
 }
 
@@ -121,16 +139,52 @@ export class Queue<Data = unknown, Result = unknown> {
     await this.client.cluster.declarations.ensure(this.declaration);
   }
 
-  /** Returns a job for `enqueueMany` or `Client.batch`. */
-  message(data: Data, options: JobOptions = {}): Message {
+  /**
+   * Defines a task whose data a schema checks and converts. `new Worker(queue, [task])` runs it. Stored jobs know their
+   * task by its name, so keep that when you rename the function.
+   */
+  task<Input, Output, Returned>(
+    name: string,
+    handler: (data: Output, job: Job) => Returned,
+    options: TaskOptions<Json<Input>> & {
+      /** Any Standard Schema. It gets the data as JSON carries it, at the enqueue and in the worker. The default is no check. */
+      schema: Schema<Input, Output>;
+    },
+  ): Task<Input, Returned, Output>;
+  /**
+   * Defines a task whose data is plain JSON. `new Worker(queue, [task])` runs it. Stored jobs know their task by its name,
+   * so keep that when you rename the function.
+   */
+  task<Input = void, Returned = unknown>(
+    name: string,
+    handler: ((data: Input, job: Job) => Returned) & ArrivesUnchanged<Input>,
+    options?: TaskOptions<Input>,
+  ): Task<Input, Returned>;
+  task(name: string, handler: (data: unknown, job: Job) => unknown, options: TaskOptions = {}): Task {
+    return newTask(this, name, handler, options);
+  }
+
+  /** @internal Returns a job that no middleware has seen. */
+  draft(data: unknown, options: JobOptions): Message {
     return Message.job(this.name, this.declaration, this.#keepResultMs, data, options);
   }
 
+  /** Returns a job for `enqueueMany`, `job.enqueue` or `Client.batch`. */
+  message(data: Data, options: JobOptions = {}): Message {
+    const message = this.draft(data, options);
+    if (!watchesEnqueues()) return message;
+    message.ready = Promise.all([message.ready, aroundEnqueue(message, "create", () => message)]);
+    // The call that stores the job awaits it, and throws its error.
+    message.ready.catch(() => {});
+    return message;
+  }
+
   /** Adds a job. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
-  async enqueue(data: Data, options?: JobOptions): Promise<JobHandle<Result>> {
-    const { cluster } = this.client;
-    const stored = await store(cluster, [this.message(data, options)], false);
-    return new JobHandle(cluster, this.name, stored[0] as Stored);
+  async enqueue(data: Data, options: JobOptions = {}): Promise<JobHandle<Result>> {
+    const [{ cluster }, message] = [this.client, this.draft(data, options)];
+    const commit = async () => (await store(cluster, [message], false))[0] as Stored;
+    const stored = await (watchesEnqueues() ? aroundEnqueue(message, "send", commit) : commit());
+    return new JobHandle(cluster, this.name, stored);
   }
 
   /**
@@ -164,6 +218,7 @@ export class Queue<Data = unknown, Result = unknown> {
         throw error instanceof WiberError ? Object.assign(error, { enqueued }) : error;
       }
     };
+    await allReady(messages);
     for (const piece of pieces(messages)) await add(piece);
     return enqueued;
   }

@@ -1,24 +1,30 @@
 /** The schedules of a queue. */
 
-import { randomInt } from "node:crypto";
-import { type Cluster, NO_OLDER_FORM } from "./cluster.js";
+import { crypto } from "./builtins.js";
+import { type Asker, NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
 import { codeOf, milliseconds } from "./errors.js";
 import { escaped, headerOptions, label, line, refuseOthers, settings, word } from "./line.js";
 import { log } from "./log.js";
-import { encoded } from "./message.js";
+import { encodedFor, headersOf } from "./message.js";
 import { camelCased, type JobState } from "./records.js";
 import type { Stored } from "./store.js";
 
 /** It needs `cron` or `everyMs`. */
 export interface ScheduleOptions<Data> {
+  /** When it runs, such as "0 3 * * *" for each day at 03:00. */
   cron?: string;
+  /** The time zone of `cron`, such as "Europe/Berlin". The default is UTC. */
   zone?: string;
+  /** The time between two runs. */
   everyMs?: number;
+  /** The data of each run's job: text or JSON. The default is `null`. */
   data?: Data;
+  /** The key of each run's job. The default is none. */
   key?: string;
+  /** With "skip", a run is left out while the job of the last one has not ended. The default is "allow". */
   overlap?: "allow" | "skip";
-  /** The name of each run's job. */
+  /** The name of each run's job, which selects its task. The default is none. */
   jobName?: string;
 }
 
@@ -62,7 +68,7 @@ function named(name: string): string {
 /** @internal */
 export class Schedules {
   constructor(
-    private readonly cluster: Cluster,
+    private readonly cluster: Asker,
     private readonly queue: string,
     private readonly declaration: string,
   ) {}
@@ -71,9 +77,9 @@ export class Schedules {
   async set(name: string, options: ScheduleOptions<unknown>, declared = false): Promise<void> {
     const [{ cluster, queue }, { cron, zone, everyMs, data, key, overlap, jobName: job, ...others }] = [this, options];
     refuseOthers(others, "a schedule");
-    const [type, body] = encoded(data);
+    const [type, body] = encodedFor(queue, "data", data);
     if (typeof body !== "string") throw new TypeError("the data of a schedule is text or JSON");
-    const words = ["SCHEDULE", `${named(name)}${headerOptions({ "content-type": type })}`];
+    const words = ["SCHEDULE", `${named(name)}${headerOptions(headersOf(type, data))}`];
     const jobName = escaped(label(job, "the name of a job"), "a name");
     const command = line(words, {
       cron: escaped(cron, "a cron expression"),
@@ -122,6 +128,9 @@ export class Schedules {
 
   /** The token makes a repeated request one run. */
   async run(name: string): Promise<Stored> {
-    return { ...(await this.steer<Stored>(name, { run: true, token: randomInt(1, 2 ** 48) })), duplicate: false };
+    return {
+      ...(await this.steer<Stored>(name, { run: true, token: crypto.randomInt(1, 2 ** 48) })),
+      duplicate: false,
+    };
   }
 }

@@ -1,10 +1,11 @@
 /** Stores messages and jobs, alone or in batches. */
 
+import { capturing } from "./capture.js";
 import type { Cluster } from "./cluster.js";
 import * as compat from "./compat.js";
 import { OutcomeUnknown } from "./errors.js";
 import { newId } from "./line.js";
-import { joined, MAX_BATCH, type Message } from "./message.js";
+import { allReady, joined, MAX_BATCH, type Message } from "./message.js";
 
 /** Half of the smallest limit for the size of a batch. */
 const PIECE_BYTES = 1 << 20;
@@ -33,7 +34,13 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
  * `PUBLISH` does.
  */
 export async function store(cluster: Cluster, messages: Message[], refusesDuplicates: boolean): Promise<Stored[]> {
+  const preparing = allReady(messages);
+  if (preparing) await preparing;
   const ids = messages.map((message) => message.id ?? newId());
+  if (capturing.messages) {
+    capturing.messages.push(...messages);
+    return ids.map((id) => ({ id, duplicate: false }));
+  }
   const first = ids.length > 1 ? `BATCH ${ids.length}\n` : "";
   const count = ids.length + (first ? 1 : 0);
   const isPublished = (of: Message) =>

@@ -18,9 +18,9 @@ export interface SubscribeOptions {
    * at its `logicalTime` + 1.
    */
   start?: number | Date | "new" | "oldest";
-  /** Only the records of this key. */
+  /** Only the records of this key. The default is all records. */
   key?: string | number;
-  /** Begins with the value of each key. */
+  /** Begins with the value of each key. The default is `false`. */
   table?: boolean;
 }
 

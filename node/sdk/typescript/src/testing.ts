@@ -1,11 +1,14 @@
-/** A private cluster for tests with `node:test`, Vitest or any other runner. */
+/** Jobs, captured enqueues and a private cluster, for tests with `node:test`, Jest, Vitest or any other runner. */
 
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { type Client, defaultClient, VARIABLES } from "./client.js";
 import { WiberError } from "./errors.js";
-import { running } from "./worker.js";
+import { running } from "./signals.js";
+
+export { capture, type Enqueued } from "./capture.js";
+export { type MadeJobOptions, makeJob } from "./made.js";
 
 /** Three nodes and a gateway. */
 export interface TemporaryCluster {

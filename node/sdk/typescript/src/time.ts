@@ -1,5 +1,7 @@
 /** Waiting. */
 
+import { clearTimeout, setTimeout } from "./builtins.js";
+
 /** A timer of Node fires at once beyond this time. */
 const LONGEST_MS = 2 ** 31 - 1;
 
@@ -38,7 +40,7 @@ export class Latch {
   }
 
   /** Waits for `work`, or until it has happened. */
-  race(work: Promise<unknown>): Promise<unknown> {
+  race<T>(work: Promise<T>): Promise<T | undefined> {
     return new Promise((resolve, reject) => work.then(resolve, reject).finally(this.listen(() => resolve(undefined))));
   }
 

@@ -1,9 +1,17 @@
 /** Carries the trace of a request into its job. OpenTelemetry registers itself globally, so it need not be imported. */
 
+import { described } from "./describe.js";
+import { Defer } from "./errors.js";
+import type { Job } from "./job.js";
+import { GROUP } from "./line.js";
+import type { NewJob } from "./middleware.js";
+
 type Headers = Record<string, string>;
 
 interface Span {
   end(): void;
+  setAttribute(name: string, value: string): void;
+  recordException(error: { name: string; message: string; stack: string }): void;
   setStatus(status: { code: number; message: string }): void;
 }
 
@@ -20,7 +28,7 @@ interface Api {
   };
 }
 
-const [CONSUMER, ERROR] = [4, 2];
+const [PRODUCER, CONSUMER, ERROR] = [3, 4, 2];
 const access = {
   set: (carrier: Headers, name: string, value: string) => Object.assign(carrier, { [name]: value }),
   get: (carrier: Headers, name: string) => carrier[name],
@@ -42,21 +50,71 @@ export function traceHeaders(): Headers | undefined {
   return { ...(traceparent && { traceparent }), ...(tracestate && { tracestate }) };
 }
 
-export function inSpan(queue: string, id: string, headers: Headers, work: () => unknown): unknown {
+export function isTracing(): boolean {
+  return Reflect.get(globalThis, API)?.trace !== undefined;
+}
+
+/** The names are those of OpenTelemetry's conventions for messaging. */
+function attributesOf(operation: string, queue: string, name: string | undefined): object {
+  return {
+    "messaging.system": "wiber",
+    "messaging.operation.name": operation,
+    "messaging.operation.type": operation,
+    "messaging.destination.name": queue,
+    ...(name && { "messaging.wiber.job.name": name }),
+  };
+}
+
+function noteError(span: Span, error: unknown): void {
+  const [stack, name = "_OTHER"] = described(error);
+  const [message = ""] = stack.split("\n", 1);
+  span.setAttribute("error.type", name);
+  span.recordException({ name, message, stack });
+  span.setStatus({ code: ERROR, message });
+}
+
+export function inProducerSpan<T extends { id: string | undefined }>(
+  { queue, name, headers }: NewJob,
+  operation: string,
+  work: () => Promise<T>,
+): Promise<T> {
+  const { context, trace } = api();
+  if (!(context && trace)) return work();
+  const options = { kind: PRODUCER, attributes: attributesOf(operation, queue, name) };
+  // A `traceparent` that the program has given stays.
+  const isOwn = headers.traceparent === traceHeaders()?.traceparent;
+  return trace.getTracer("wiber").startActiveSpan(`${operation} ${queue}`, options, context.active(), async (span) => {
+    try {
+      if (isOwn) Object.assign(headers, traceHeaders());
+      const made = await work();
+      if (made.id) span.setAttribute("messaging.message.id", made.id);
+      return made;
+    } catch (error) {
+      noteError(span, error);
+      throw error;
+    } finally {
+      span.end();
+    }
+  });
+}
+
+/** `work` returns the attempt's failure, if it has one. */
+export function inConsumerSpan(job: Job, work: () => Promise<{ error: unknown } | undefined>): Promise<unknown> {
   const { context, propagation, trace } = api();
   if (!(context && propagation && trace)) return work();
-  const attributes = { "messaging.system": "wiber", "messaging.destination.name": queue, "messaging.message.id": id };
-  const parent = propagation.extract(context.active(), headers, access);
-  return trace
-    .getTracer("wiber")
-    .startActiveSpan(`process ${queue}`, { kind: CONSUMER, attributes }, parent, async (span) => {
-      try {
-        return await work();
-      } catch (error) {
-        span.setStatus({ code: ERROR, message: String(error) });
-        throw error;
-      } finally {
-        span.end();
-      }
-    });
+  const attributes = {
+    ...attributesOf("process", job.topic, job.name),
+    "messaging.message.id": job.id,
+    "messaging.consumer.group.name": GROUP,
+    "messaging.wiber.job.attempt": job.attempt,
+  };
+  const [parent, options] = [
+    propagation.extract(context.active(), job.headers, access),
+    { kind: CONSUMER, attributes },
+  ];
+  return trace.getTracer("wiber").startActiveSpan(`process ${job.topic}`, options, parent, async (span) => {
+    const failure = await work();
+    if (failure && !(failure.error instanceof Defer)) noteError(span, failure.error);
+    span.end();
+  });
 }

@@ -3,6 +3,7 @@
  * no request. They end with that connection, and are sent again on the next one.
  */
 
+import { clearInterval, setInterval } from "./builtins.js";
 import type { Cluster } from "./cluster.js";
 import { type Connection, NodeFailed } from "./connection.js";
 import { Denied, TimedOut, Unavailable } from "./errors.js";

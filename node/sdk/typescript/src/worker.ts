@@ -1,60 +1,55 @@
 /** Workers: they join a queue, and stay in it through failures. */
 
-import { hostname } from "node:os";
+import { clearTimeout, os, setTimeout } from "./builtins.js";
 import { type Connection, NodeFailed, PATIENT_TICKS } from "./connection.js";
 import { Contact } from "./contact.js";
+import { learnLimit, reportCrashes } from "./deaths.js";
 import { codeOf, milliseconds, Refused } from "./errors.js";
 import type { Job } from "./job.js";
 import { Lease, type Shift } from "./lease.js";
-import { escaped, GROUP, label, line, refuseOthers, required } from "./line.js";
+import { escaped, GROUP, label, line, option, refuseOthers, required } from "./line.js";
 import { log } from "./log.js";
 import type { Fields } from "./message.js";
+import type { DeadHook } from "./middleware.js";
 import { Queue } from "./queue.js";
-import { Schedules } from "./schedules.js";
-import { Latch, Places } from "./time.js";
+import { checkHook, routesOf } from "./routes.js";
+import { type ScheduleOptions, Schedules } from "./schedules.js";
+import { register, running, unregister } from "./signals.js";
+import type { AnyTask } from "./task.js";
+import { after, Latch, Places } from "./time.js";
 
 /** Returning finishes the job. An error asks for another attempt, unless it is `Defer` or `Reject`. */
 export type Handler<Data = unknown, Result = unknown> = (job: Job<Data>) => Result | Promise<Result>;
 
-export interface WorkerOptions {
+export interface WorkerOptions<Data = unknown> {
   /** How many jobs run at once: 1, the default, to 1,024. */
   concurrency?: number;
   /** A job that runs so long is stopped and has failed. The default is an hour. */
   maxRunMs?: number;
-  /** With these, the worker also sets a schedule with the name of the queue. */
+  /**
+   * How long a shutdown waits for running jobs. Then their `job.signal` aborts, and at most a second later they go back
+   * without losing an attempt. By default it waits until they end.
+   */
+  graceMs?: number;
+  /** Runs at a job's last failure, also if that was a crash. By default the failure is only logged. */
+  onDead?: DeadHook<Data>;
+  /** The worker also sets a schedule with the name of the queue. A task has its own `cron`. The default is none. */
   cron?: string;
+  /** The time zone of `cron`, such as "Europe/Berlin". The default is UTC. */
   zone?: string;
   /** The record of a job names the worker of each attempt. The default is `<host>:<pid>`. */
   name?: string;
-  /** The version of your program, which is recorded with the name. */
+  /** The version of your program, which is recorded with the name. The default is none. */
   version?: string;
-  /** With `false`, SIGTERM and SIGINT do not stop the worker. */
+  /** With `false`, SIGTERM and SIGINT do not stop the worker. The default is `true`. */
   signals?: boolean;
 }
 
 const PING_MS = 500;
 /** A job gets its timers at most this long after its arrival. */
 const WATCH_MS = 50;
-const SIGNALS = ["SIGTERM", "SIGINT"] as const;
-
-/** @internal */
-export const running = new Set<Pick<Worker, "stop" | "cluster" | "takesSignals">>();
-let hasListeners = false;
-
-/** Lets the running jobs end. Then exits, unless the program listens, too. A second signal ends the process at once. */
-async function onSignal(signal: NodeJS.Signals): Promise<void> {
-  setListeners(false);
-  const exits = process.listenerCount(signal) === 0;
-  await Promise.allSettled([...running].filter((worker) => worker.takesSignals).map((worker) => worker.stop()));
-  if (exits) process.exit();
-}
-
-function setListeners(wanted: boolean): void {
-  // Going first, `onSignal` also sees the listeners that `once` has added.
-  for (const signal of wanted === hasListeners ? [] : SIGNALS)
-    process[wanted ? "prependListener" : "off"](signal, onSignal);
-  hasListeners = wanted;
-}
+/** After the grace time, a handler has this long to stop. */
+const LAST_MS = 1_000;
 
 /** Like `Connection.ask`, but a silent node keeps its connection. */
 async function unlessSilent(connection: Connection, commands: string, count = 1): Promise<void> {
@@ -66,7 +61,7 @@ async function unlessSilent(connection: Connection, commands: string, count = 1)
   await asking;
 }
 
-/** Calls a handler for each job of a queue. It starts at once, and waits for a cluster that does not run yet. */
+/** Runs the jobs of a queue, with one handler or a list of tasks. It starts at once, and waits for a cluster that does not run yet. */
 export class Worker<Data = unknown, Result = unknown> {
   /** Resolves after `stop`. Rejects if the cluster refuses the worker, which ends a process that does not catch it. */
   readonly ended: Promise<void>;
@@ -74,54 +69,123 @@ export class Worker<Data = unknown, Result = unknown> {
   readonly cluster: Shift["cluster"];
   /** @internal */
   readonly takesSignals: boolean;
+  /** @internal */
+  readonly queueName: string;
+  /** @internal Its handler, or its tasks. */
+  readonly functions: readonly unknown[];
   readonly #queue: Queue<Data, Result>;
   readonly #shift: Shift;
   readonly #concurrency: number;
   #leases = new Map<string, Lease>();
   #tasks = new Set<Promise<void>>();
   readonly #introduction: string;
+  readonly #schedules = new Map<string, ScheduleOptions<unknown>>();
+  readonly #graceMs: number | undefined;
+  /** The longest time that any of its jobs may run. */
+  readonly #holdMs: number;
+  #isGraceOver = false;
+  readonly #done = new Latch();
+  #member: Connection | undefined;
   #hasJoined = false;
   /** The cluster in which the worker has last set its schedule, and whether it had log format 5. */
   #scheduledIn = "";
   #watch: NodeJS.Timeout | undefined;
 
-  constructor(queue: Queue<Data, Result> | string, handler: Handler<Data, Result>, options: WorkerOptions = {}) {
-    const { concurrency = 1, maxRunMs = 3_600_000, cron, zone, name, version, signals = true, ...others } = options;
+  constructor(
+    queue: Queue<Data, Result> | string,
+    handler: Handler<Data, Result> | readonly AnyTask[],
+    options: WorkerOptions<Data> = {},
+  ) {
+    const { concurrency = 1, maxRunMs = 3_600_000, graceMs, onDead, ...rest } = options;
+    const { cron, zone, name, version, signals = true, ...others } = rest;
     refuseOthers(others, "a worker");
-    if (typeof handler !== "function" || /Generator/.test(handler.constructor.name))
-      throw new TypeError("a handler is a function that returns");
+    this.queueName = typeof queue === "string" ? queue : queue.name;
+    const [named, other] = routesOf(this.queueName, handler);
+    const tasks = typeof handler === "function" ? undefined : handler;
+    this.functions = tasks ? [...new Set(tasks)] : [handler];
+    if (cron && tasks) throw new TypeError("the jobs of a worker's cron would name no task; give the cron to a task");
+    if (zone && !cron) log.warn(`the zone of the worker of ${this.queueName} has no effect without a cron`);
+    if (cron) this.#schedules.set(this.queueName, { cron, zone });
+    for (const [task, { schedule }] of named) if (schedule) this.#schedules.set(task, schedule);
     if (!(Number.isInteger(concurrency) && concurrency >= 1 && concurrency <= 1_024)) {
       throw new RangeError(`the concurrency is a number from 1 to 1024, not ${JSON.stringify(concurrency)}`);
     }
-    this.#queue = typeof queue === "string" ? new Queue(queue) : queue;
+    this.#queue = typeof queue === "string" ? ((tasks?.[0]?.queue ?? new Queue(queue)) as Queue<Data, Result>) : queue;
     [this.cluster, this.takesSignals, this.#concurrency] = [this.#queue.client.cluster, signals, concurrency];
-    const workerName = label(name, "the name of a worker") ?? `${hostname().slice(0, 64)}:${process.pid}`;
-    this.#introduction = line(["WORKER", required(workerName, "a name")], {
+    const workerName = label(name, "the name of a worker") ?? `${os.hostname().slice(0, 64)}:${process.pid}`;
+    const declared = [...this.#schedules.keys()].map((schedule) => option("schedule", required(schedule, "a name")));
+    this.#introduction = line(["WORKER", required(workerName, "a name") + declared.join("")], {
       version: escaped(label(version, "a version"), "a version"),
-      schedule: cron ? escaped(this.#queue.name, "a name") : undefined,
     });
-    // After a lost connection, the new node does not count the jobs that still run.
-    const places = new Places(concurrency);
-    this.#shift = { cluster: this.cluster, handler, maxRunMs: milliseconds(maxRunMs), places, stopping: new Latch() };
-    running.add(this);
-    if (signals) setListeners(true);
-    this.ended = this.#run(cron, zone);
+    this.#graceMs = milliseconds(graceMs);
+    this.#holdMs = Math.max(milliseconds(maxRunMs), ...[...named.values()].map((route) => route.maxRunMs ?? 0));
+    this.#shift = {
+      cluster: this.cluster,
+      routeOf: (job) => (job && named.get(job)) || other,
+      onDead: checkHook(onDead),
+      maxRunMs: milliseconds(maxRunMs),
+      maxDeliveries: undefined,
+      // After a lost connection, the new node does not count the jobs that still run.
+      places: new Places(concurrency),
+      stopping: new Latch(),
+      abandoning: new Latch(),
+    };
+    this.#warnOfRivals();
+    register(this);
+    this.ended = this.#run();
   }
 
-  /** Takes no further jobs, and waits for the running ones. */
-  stop(): Promise<void> {
+  /** Whether the worker has not ended. It stays alive through an outage, and while its last jobs end. */
+  get alive(): boolean {
+    return !this.#done.isSet;
+  }
+
+  /** Whether the worker takes jobs: it has joined its queue at a node that answers, and does not stop. */
+  get joined(): boolean {
+    return this.#member?.closed.isSet === false && !this.#shift.stopping.isSet;
+  }
+
+  /** Takes no further jobs, and waits for the running ones, for up to the worker's `graceMs`. */
+  stop(): Promise<void>;
+  /** Like `stop()`, with another grace time. Of several calls, the earliest end counts. */
+  stop(options: Pick<WorkerOptions, "graceMs">): Promise<void>;
+  stop(options?: Pick<WorkerOptions, "graceMs">): Promise<void> {
+    // As a listener, this method gets arguments that are not meant for it, so it refuses none.
+    if (typeof options === "number" || Object.hasOwn(options ?? {}, "grace"))
+      log.warn("worker.stop ignores this argument; give a grace time as { graceMs: 5000 }");
+    const graceMs = milliseconds(options?.graceMs) ?? this.#graceMs;
     this.#shift.stopping.set();
+    if (graceMs !== undefined) this.#done.listen(after(graceMs, () => this.#endGrace()));
     return this.ended;
   }
 
-  async #run(cron: string | undefined, zone: string | undefined): Promise<void> {
+  #endGrace(): void {
+    if (this.#isGraceOver) return;
+    this.#isGraceOver = true;
+    for (const lease of this.#leases.values()) lease.interrupt();
+    this.#done.listen(after(LAST_MS, () => this.#shift.abandoning.set()));
+  }
+
+  #warnOfRivals(): void {
+    for (const { queueName, cluster, functions } of running) {
+      if (queueName !== this.queueName || cluster !== this.cluster) continue;
+      if (functions.length === this.functions.length && functions.every((one) => this.functions.includes(one)))
+        continue;
+      log.warnOnce(
+        `two workers of ${queueName} have different functions, and each gets any job of the queue. ` +
+          "Give all tasks to one worker; if a module was loaded again, stop its old worker",
+      );
+    }
+  }
+
+  async #run(): Promise<void> {
     try {
-      await this.#stayJoined(cron, zone);
+      await this.#stayJoined();
     } finally {
       while (this.#tasks.size > 0) await Promise.all(this.#tasks);
       clearTimeout(this.#watch);
-      running.delete(this);
-      if (![...running].some((worker) => worker.takesSignals)) setListeners(false);
+      this.#done.set();
+      unregister(this);
     }
   }
 
@@ -130,12 +194,13 @@ export class Worker<Data = unknown, Result = unknown> {
     void task.then(() => this.#tasks.delete(task));
   }
 
-  async #stayJoined(cron: string | undefined, zone: string | undefined): Promise<void> {
+  async #stayJoined(): Promise<void> {
     const [{ cluster, stopping }, queue] = [this.#shift, this.#queue];
     const attempt = async () => {
-      await cluster.declarations.ensure(queue.declaration);
-      if (cron) await this.#schedule(cron, zone);
-      await cluster.retry(this.#beMember.bind(this, cluster.id));
+      await cluster.declarations.ensure(queue.declaration, undefined, stopping);
+      await learnLimit(this.#shift, cluster.until(stopping), queue.name);
+      if (this.#schedules.size > 0) await this.#schedule();
+      await cluster.retry(this.#beMember.bind(this, cluster.id), stopping);
     };
     for (let problem = ""; !stopping.isSet; ) {
       try {
@@ -151,15 +216,17 @@ export class Worker<Data = unknown, Result = unknown> {
     }
   }
 
-  /** Sets the schedule once in each cluster and format, and later only if it is missing: a newer worker may have changed it. */
-  async #schedule(cron: string, zone: string | undefined): Promise<void> {
+  /** Sets each schedule once in each cluster and format, and later only if it is missing: a newer worker may have changed it. */
+  async #schedule(): Promise<void> {
     const { name, declaration } = this.#queue;
-    const schedules = new Schedules(this.cluster, name, declaration);
+    const cluster = this.cluster.until(this.#shift.stopping);
+    const schedules = new Schedules(cluster, name, declaration);
     try {
-      const exists = this.#hasJoined && (await schedules.list()).some((schedule) => schedule.name === name);
-      const hasRecords = await this.cluster.hasRecords();
+      const existing = this.#hasJoined ? (await schedules.list()).map((schedule) => schedule.name) : [];
+      const hasRecords = await cluster.hasRecords();
       const current = `${this.cluster.id} ${hasRecords}`;
-      if (!exists || this.#scheduledIn !== current) await schedules.set(name, { cron, zone }, true);
+      for (const [schedule, options] of this.#schedules)
+        if (!existing.includes(schedule) || this.#scheduledIn !== current) await schedules.set(schedule, options, true);
       this.#scheduledIn = current;
     } catch (error) {
       if (!(error instanceof Refused && this.#hasJoined)) throw error;
@@ -169,16 +236,16 @@ export class Worker<Data = unknown, Result = unknown> {
 
   /** Joins at one node of the cluster that is `prepared`, and returns when that is lost or the worker stops. */
   async #beMember(prepared: string): Promise<void> {
-    const [{ cluster, stopping, maxRunMs }, { name }] = [this.#shift, this.#queue];
+    const [{ cluster, stopping }, { name }] = [this.#shift, this.#queue];
     if (stopping.isSet) return;
     const [connection, left] = [await cluster.open(), new Latch()];
     if (connection.cluster !== prepared) return connection.close();
-    let after: string | undefined;
+    let lastReceipt: string | undefined;
     const contact = new Contact(connection, name);
     const take = (text: string) => {
       if (left.isSet) return;
       const fields: Fields = JSON.parse(text.slice(7));
-      after = fields.receipt;
+      lastReceipt = fields.receipt;
       this.#take(fields, connection, contact.hasStalled());
     };
     connection.onPush = (text) => {
@@ -194,7 +261,7 @@ export class Worker<Data = unknown, Result = unknown> {
       }
       return undefined;
     };
-    left.listen(() => this.#keep(this.#leave(connection, after)));
+    left.listen(() => this.#keep(this.#leave(connection, lastReceipt)));
     left.listen(stopping.listen(() => left.set()));
     let isMember = false;
     try {
@@ -203,9 +270,11 @@ export class Worker<Data = unknown, Result = unknown> {
       // The end of this connection counts as a crash, so only `#leave` closes it.
       connection.closesWhenSilent = false;
       const work = line(["WORK", name, GROUP], { maxInFlight: this.#concurrency });
-      if (!stopping.isSet) await unlessSilent(connection, work + line(["HOLD", name, GROUP], { for: maxRunMs }), 2);
+      if (!stopping.isSet) await unlessSilent(connection, work + line(["HOLD", name, GROUP], { for: this.#holdMs }), 2);
       void contact.confirm();
+      if (!this.#hasJoined) this.#keep(reportCrashes(this.#shift, name));
       isMember = this.#hasJoined = true;
+      this.#member = connection;
       log.info(`the worker of ${name} has joined at ${connection.address}`);
       while (!stopping.isSet) {
         await connection.closed.wait(PING_MS);
@@ -221,14 +290,15 @@ export class Worker<Data = unknown, Result = unknown> {
       }
       log.info(`the worker of ${name} has lost its node: ${error}`);
     } finally {
+      this.#member = undefined;
       left.set();
     }
   }
 
   /** Gives back the jobs that are on their way, and closes the connection when the others have ended. */
-  async #leave(connection: Connection, after: string | undefined): Promise<void> {
+  async #leave(connection: Connection, lastReceipt: string | undefined): Promise<void> {
     const { name } = this.#queue;
-    await unlessSilent(connection, line(["STOP", name, GROUP], { after })).catch((error) => {
+    await unlessSilent(connection, line(["STOP", name, GROUP], { after: lastReceipt })).catch((error) => {
       log.info(`the worker of ${name} could not leave in order: ${error}`);
     });
     await Promise.all([...this.#leases.values()].map((lease) => lease.via === connection && lease.ended.wait()));

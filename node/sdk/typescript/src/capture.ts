@@ -1,0 +1,52 @@
+/** Collects jobs instead of storing them, for tests without a cluster. */
+
+import { shared } from "./copies.js";
+import { WiberError } from "./errors.js";
+import { decoded, JOB_NAME, type JobOptions, type Message, typeOf } from "./message.js";
+
+/** A job that would have been stored, or a message to the topic `queue`. */
+export interface Enqueued {
+  queue: string;
+  name: string | undefined;
+  /** The data as it would arrive. */
+  data: unknown;
+  /** The options of the call and of the task. `headers` also has those that middleware has added. */
+  options: Omit<JobOptions, "name">;
+}
+
+/** @internal `messages` exists during a capture. */
+export const capturing = shared<{ messages?: Message[] }>("capture", {});
+
+/** @internal */
+export function refuseWhileCapturing(): void {
+  if (capturing.messages) throw new WiberError("no cluster is asked during capture(); use temporaryCluster for this");
+}
+
+function enqueuedOf({ topic, headers, body, given }: Message): Enqueued {
+  const [type, bytes] = [typeOf(headers), Buffer.from(body)];
+  const own = Object.entries(headers).filter(([name]) => !/^(content-type|result-ttl-ms|job-(name|data))$/.test(name));
+  const options = { ...given.options, name: undefined, headers: own.length > 0 ? Object.fromEntries(own) : undefined };
+  return {
+    queue: topic,
+    name: headers[JOB_NAME],
+    data: type === "application/octet-stream" ? bytes : decoded(type, bytes.toString()),
+    options: Object.fromEntries(Object.entries(options).filter(([, value]) => value !== undefined)),
+  };
+}
+
+/**
+ * Runs `work`, and returns what the process has enqueued or published meanwhile. Nothing is stored, and any other request
+ * to a cluster throws. So the tests of one file must not run concurrently.
+ */
+export async function capture(work: () => unknown): Promise<Enqueued[]> {
+  if (capturing.messages) throw new WiberError("another capture() is running; await it, and run such tests in turn");
+  const messages: Message[] = [];
+  capturing.messages = messages;
+  try {
+    await work();
+    await Promise.all(messages.map((message) => message.ready));
+    return messages.map(enqueuedOf);
+  } finally {
+    capturing.messages = undefined;
+  }
+}

@@ -1,0 +1,36 @@
+/** Gives each attempt a context of its own, and reports to Sentry. Its SDK registers itself globally. */
+
+import { hooks } from "./builtins.js";
+
+interface Scope {
+  captureException(error: unknown, hint: object): void;
+  getClient(): { flush(timeoutMs: number): PromiseLike<unknown> } | undefined;
+}
+
+interface Sentry {
+  withIsolationScope<T>(work: () => T): T;
+  getCurrentScope(): Scope;
+}
+
+const FLUSH_MS = 2_000;
+/** The context in which the library was loaded. A worker may be created in that of a request. */
+const root = new hooks.AsyncResource("wiber");
+const newResource = () => new hooks.AsyncResource("wiber.attempt");
+
+function sentry(): Sentry | undefined {
+  const all = Reflect.get(globalThis, "__SENTRY__");
+  return all?.[all.version]?.acs;
+}
+
+/** Keeps what `work` sets with `AsyncLocalStorage.enterWith` or `Sentry.setUser` from any other job. */
+export function inFreshContext<T>(work: () => T): T {
+  const [resource, tracker] = [root.runInAsyncScope(newResource), sentry()];
+  return resource.runInAsyncScope(tracker ? () => tracker.withIsolationScope(work) : work);
+}
+
+/** Sends an error to Sentry, if the program has started that. Waits for it, because the process may be about to exit. */
+export async function track(error: Error, tags: Record<string, string | number | undefined>): Promise<void> {
+  const scope = sentry()?.getCurrentScope();
+  scope?.captureException(error, { mechanism: { type: "wiber", handled: false }, captureContext: { tags } });
+  await scope?.getClient()?.flush(FLUSH_MS);
+}

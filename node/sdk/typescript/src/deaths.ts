@@ -1,0 +1,86 @@
+/** Reports the last failure of a job: to the log, to Sentry, and to the program's hooks. */
+
+import type { Asker } from "./cluster.js";
+import { inFreshContext, track } from "./context.js";
+import { asError, described } from "./describe.js";
+import { codeOf, JobCrashed } from "./errors.js";
+import { Job, titleOf } from "./job.js";
+import type { Shift } from "./lease.js";
+import { line } from "./line.js";
+import { log } from "./log.js";
+import type { Fields } from "./message.js";
+import { used } from "./middleware.js";
+import { after, Latch } from "./time.js";
+
+/** After 60 s, the cluster offers a crashed job to another worker. */
+const HOOKS_MS = 30_000;
+const ASK_MS = 2_000;
+
+interface Crashed {
+  ticket: number;
+  reason: string;
+  deliveries: number;
+  record: Fields;
+}
+
+export async function reportDeath(shift: Shift, job: Job, thrown: unknown): Promise<void> {
+  const [error, title] = [asError(thrown), titleOf(job)];
+  log.error(`${title} is dead after attempt ${job.attempt}: ${described(thrown)[0]}`);
+  const tags = { "wiber.queue": job.topic, "wiber.job.name": job.name, "wiber.job.id": job.id };
+  const send = (what: Error) => track(what, tags).catch((cause) => log.warn(`cannot report to Sentry: ${cause}`));
+  const callHooks = async () => {
+    for (const owner of [shift.routeOf(job.name), shift, ...used.all]) {
+      try {
+        await owner.onDead?.(job, error);
+      } catch (failure) {
+        log.error(`an onDead hook of ${title} has failed: ${described(failure)[0]}`);
+        await send(asError(failure));
+      }
+    }
+  };
+  const late = new Latch();
+  const cancels = [after(HOOKS_MS, () => late.set()), shift.abandoning.listen(() => late.set())];
+  await late.race(Promise.all([send(error), callHooks()]));
+  for (const cancel of cancels) cancel();
+  if (late.isSet) log.error(`the onDead hooks of ${title} have not ended in time, so the worker goes on`);
+}
+
+/** Reports the jobs that have died without an answer, until the worker stops. */
+export async function reportCrashes(shift: Shift, queue: string): Promise<void> {
+  const { stopping } = shift;
+  const cluster = shift.cluster.until(stopping);
+  while (!stopping.isSet) {
+    try {
+      const crashed = await stopping.race(nextCrashed(shift, cluster, queue));
+      if (crashed) {
+        await inFreshContext(() => reportCrash(shift, crashed));
+        await cluster.ask(line(["CRASHED", queue], { reported: crashed.ticket }), { reads: true });
+        continue;
+      }
+    } catch (error) {
+      if (codeOf(error) !== "unknown") log.info(`cannot ask for the crashed jobs of ${queue}: ${error}`);
+    }
+    await stopping.wait(ASK_MS);
+  }
+}
+
+async function nextCrashed(shift: Shift, cluster: Asker, queue: string): Promise<Crashed | null> {
+  await learnLimit(shift, cluster, queue);
+  // An offer that is lost or made twice does no harm, so its connection need not be revoked.
+  return shift.cluster.isOlder ? null : (await cluster.ask(line(["CRASHED", queue]), { reads: true })).document();
+}
+
+/** Before log format 5, a node may be too old to mark a last attempt. Then the queue's limit tells. */
+export async function learnLimit(shift: Shift, cluster: Asker, name: string): Promise<void> {
+  const listed = (await cluster.hasRecords()) ? undefined : await cluster.ask(line(["QUEUES"], { name }));
+  shift.maxDeliveries = listed?.document<{ max_deliveries: number }[]>()[0]?.max_deliveries;
+}
+
+function reportCrash(shift: Shift, { record, deliveries, reason }: Crashed): Promise<void> {
+  const add = () => {
+    throw new TypeError("a dead job stores no further message; use the enqueue of a queue or a task");
+  };
+  const run = { signal: new AbortController().signal, stopping: false, isLastAttempt: true, add };
+  const error = new JobCrashed(`its worker has crashed, timed out or lost its node (${reason})`);
+  return reportDeath(shift, new Job({ ...record, delivery: deliveries }, run), error);
+}

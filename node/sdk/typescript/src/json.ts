@@ -1,0 +1,77 @@
+/** What JSON does to a value, for the type checker and at run time. */
+
+import { types } from "./builtins.js";
+
+type Plain = string | number | boolean | null | readonly Plain[] | { readonly [key: string]: Plain | undefined };
+type Callable = (...all: never[]) => unknown;
+type Lost = bigint | symbol | Callable | ReadonlyMap<unknown, unknown> | ReadonlySet<unknown> | ArrayBufferView;
+
+/** The type in which a `T` arrives: a `Date` is a string, and an object has no methods. */
+export type Json<T> = unknown extends T
+  ? T
+  : T extends Plain
+    ? T
+    : T extends Lost
+      ? never
+      : T extends { toJSON(): infer Converted }
+        ? Converted
+        : T extends readonly unknown[]
+          ? { [At in keyof T]: OrNull<T[At]> }
+          : T extends object
+            ? { [Key in keyof T as unknown extends T[Key] ? Key : T[Key] extends Callable ? never : Key]: Json<T[Key]> }
+            : T;
+
+type OrNull<T> = T extends void ? null : Json<T>;
+
+/** The type in which the result of a task arrives. Bytes stay bytes, and nothing is `null`. */
+export type JsonResult<T> = T extends ArrayBufferView | ArrayBuffer ? Uint8Array : OrNull<T>;
+
+/** Makes a type error unless a `T` arrives as a `T`. */
+export type ArrivesUnchanged<T> = [Json<T>, T] extends [T, Json<T>]
+  ? unknown
+  : { "the data of a task is JSON: send a Date as a string, or give the task a schema": never };
+
+/** @internal A part of a value that does not arrive as it was sent. */
+export interface Change {
+  path: string;
+  what: string;
+}
+
+/** `JSON.stringify` reports a cycle, so the search need only end. */
+const MAX_DEPTH = 1_000;
+const here = (what: string): Change => ({ path: "", what });
+
+/** @internal Returns the first change. With `onlyLosses`, a `toJSON` and the end of an object's class are none. */
+export function changeIn(value: unknown, onlyLosses: boolean, depth = 0): Change | undefined {
+  if (typeof value === "number") return Number.isFinite(value) ? undefined : here(`${value}, which arrives as null`);
+  if (typeof value === "function" || typeof value === "symbol" || typeof value === "bigint")
+    return here(`a ${typeof value}, which JSON cannot carry`);
+  if (typeof value !== "object" || value === null) return undefined;
+  if (depth > MAX_DEPTH) return here("nested too deeply");
+  if (Array.isArray(value)) {
+    for (let at = 0; at < value.length; at++) {
+      const isHole = value[at] === undefined && !onlyLosses;
+      const change = isHole ? here("undefined, which arrives as null") : changeIn(value[at], onlyLosses, depth + 1);
+      if (change) return { ...change, path: `[${at}]${change.path}` };
+    }
+    return undefined;
+  }
+  const type = Object.getPrototypeOf(value);
+  const name = () => type?.constructor?.name || "Object";
+  if (typeof (value as Date).toJSON === "function" && !ArrayBuffer.isView(value)) {
+    if (types.isDate(value) && Number.isNaN(value.getTime())) return here("an invalid Date, which arrives as null");
+    return onlyLosses ? undefined : here(`of the class ${name()}, but arrives as ${typeof (value as Date).toJSON()}`);
+  }
+  // Jest has an `Object` of its own, so a plain object is known by the length of its chain.
+  if (type && Object.getPrototypeOf(type)) {
+    if (Object.prototype.toString.call(value) !== "[object Object]")
+      return here(`of the class ${name()}, which JSON cannot carry`);
+    if (!onlyLosses && Object.getOwnPropertyNames(type).length > 1)
+      return here(`of the class ${name()}, but arrives without its methods`);
+  }
+  for (const key of Object.keys(value)) {
+    const change = changeIn(Reflect.get(value, key), onlyLosses, depth + 1);
+    if (change) return { ...change, path: `.${key}${change.path}` };
+  }
+  return undefined;
+}

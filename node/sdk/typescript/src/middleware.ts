@@ -1,0 +1,107 @@
+/** Middleware: the program's code around each enqueue and each attempt. */
+
+import { shared } from "./copies.js";
+import { WiberError } from "./errors.js";
+import type { Job } from "./job.js";
+import type { Message } from "./message.js";
+import { inProducerSpan, isTracing } from "./tracing.js";
+
+/** A job on its way to its queue. */
+export interface NewJob {
+  readonly queue: string;
+  readonly name: string | undefined;
+  /** It is encoded already, so a change does not reach the job. */
+  readonly data: unknown;
+  /** Change them before `next`. The handler sees them as `job.headers`. */
+  readonly headers: Record<string, string>;
+}
+
+/**
+ * Runs at a job's last failure, at least once, and is awaited for 30 s. If the job's worker has crashed or timed out,
+ * any worker of the queue runs it, with `JobCrashed`. After `InvalidData`, `job.data` can be anything.
+ */
+export type DeadHook<Data = unknown> = (job: Job<Data>, error: Error) => unknown;
+
+export interface Middleware {
+  /** It replaces the middleware of the same name, so a module that is loaded again adds none. By default it has no name. */
+  name?: string;
+  /**
+   * Surrounds each enqueue. Call `next` once, or throw to refuse the job. For a job of `message`, `enqueueMany` or
+   * `job.enqueue`, `next` resolves before the job is stored.
+   */
+  enqueue?(job: NewJob, next: () => Promise<void>): unknown;
+  /** Surrounds each attempt. `next` runs the handler. A returned value other than `undefined` replaces the result. */
+  attempt?(job: Job, next: () => Promise<unknown>): unknown;
+  /** Runs at each job's last failure, after the hooks of its task and its worker. */
+  onDead?: DeadHook;
+}
+
+/** @internal The list is replaced and never changed, so a running chain keeps its own. */
+export const used = shared<{ all: readonly Middleware[] }>("middleware", { all: [] });
+
+/** Adds middleware to all queues and workers of the process. The first is outermost. Returns a function that removes it. */
+export function use(middleware: Middleware): () => void {
+  const methods = [middleware?.enqueue, middleware?.attempt, middleware?.onDead].filter(Boolean);
+  if (methods.length === 0 || methods.some((method) => typeof method !== "function"))
+    throw new TypeError("middleware is an object with at least one of the methods enqueue, attempt and onDead");
+  const at = used.all.findIndex((other) => other === middleware || (other.name && other.name === middleware.name));
+  used.all = at < 0 ? [...used.all, middleware] : used.all.with(at, middleware);
+  return () => {
+    used.all = used.all.filter((other) => other !== middleware);
+  };
+}
+
+/** Runs one layer. It need neither await nor return what `next` gives it. */
+async function layer<T>(outer: (next: () => Promise<T>) => unknown, inner: () => T | Promise<T>): Promise<unknown> {
+  let pending: Promise<T> | undefined;
+  let value: T | undefined;
+  const settle = (result?: T) => {
+    [pending, value] = [undefined, result];
+  };
+  const own = await outer(() => {
+    // The `await` delays an immediate error, which would look as if the middleware had caught it.
+    pending = (async () => await (async () => inner())())();
+    pending.then(settle, () => settle());
+    return pending;
+  });
+  if (pending && own === undefined) return pending;
+  return own === undefined ? value : own;
+}
+
+/** @internal */
+export function aroundAttempt(job: Job, handler: (job: Job) => unknown, all = used.all, at = 0): unknown {
+  const middleware = all[at];
+  if (!middleware) return handler(job);
+  const inner = () => aroundAttempt(job, handler, all, at + 1);
+  return middleware.attempt ? layer((next) => middleware.attempt?.(job, next), inner) : inner();
+}
+
+/** @internal Whether `aroundEnqueue` has anything to do. */
+export function watchesEnqueues(): boolean {
+  return isTracing() || used.all.some((middleware) => middleware.enqueue);
+}
+
+/** @internal Runs the producer's span and the middleware around `commit`. */
+export function aroundEnqueue<T extends { id: string | undefined }>(
+  message: Message,
+  operation: "send" | "create",
+  commit: () => T | Promise<T>,
+): Promise<T> {
+  const { topic: queue, headers, given } = message;
+  const job: NewJob = Object.freeze({ queue, name: given.options.name, data: given.data, headers });
+  let committing: Promise<T> | undefined;
+  let next = async () => {
+    message.updateHeaders();
+    committing = Promise.resolve(commit());
+    await committing;
+  };
+  for (const middleware of used.all.toReversed()) {
+    const inner = next;
+    if (middleware.enqueue) next = async () => void (await layer((rest) => middleware.enqueue?.(job, rest), inner));
+  }
+  return inProducerSpan(job, operation, async () => {
+    await next();
+    if (!committing) throw new WiberError(`a job of ${queue} is not stored, because a middleware has not called next`);
+    return committing;
+  });
+}

@@ -1,0 +1,51 @@
+/** Finds the function for a job: a worker's one handler, or the task with the job's name. */
+
+import { UnknownTask } from "./errors.js";
+import type { Job } from "./job.js";
+import type { DeadHook } from "./middleware.js";
+import type { ScheduleOptions } from "./schedules.js";
+import type { AnyTask } from "./task.js";
+
+export interface Route {
+  handler(job: Job): unknown;
+  /** A task refuses what a plain handler is only warned of. */
+  isTask: boolean;
+  maxRunMs?: number;
+  maxDeliveries?: number;
+  onDead?: DeadHook;
+  schedule?: ScheduleOptions<unknown>;
+}
+
+export function checkHandler(handler: unknown): void {
+  if (typeof handler !== "function" || /Generator/.test(handler.constructor.name))
+    throw new TypeError("a handler is a function that returns");
+}
+
+export function checkHook(hook: unknown): DeadHook | undefined {
+  if (hook !== undefined && typeof hook !== "function") throw new TypeError("onDead is a function");
+  return hook as DeadHook | undefined;
+}
+
+/** Returns the routes by name, and the route of all other jobs. */
+export function routesOf(queue: string, work: unknown): [named: Map<string, Route>, other: Route] {
+  const named = new Map<string, Route>();
+  if (!Array.isArray(work)) {
+    checkHandler(work);
+    if ((work as AnyTask).route?.isTask)
+      throw new TypeError("a worker takes tasks in a list: new Worker(queue, [task])");
+    return [named, { handler: work as Route["handler"], isTask: false }];
+  }
+  if (work.length === 0) throw new TypeError(`the worker of ${queue} needs at least one task`);
+  for (const task of new Set<AnyTask>(work)) {
+    if (!task?.route) throw new TypeError("the list of a worker has only tasks, which queue.task makes");
+    if (task.queue.name !== queue)
+      throw new TypeError(`the task ${task.name} belongs to ${task.queue.name}, so a worker of ${queue} cannot run it`);
+    if (named.has(task.name)) throw new TypeError(`two tasks of ${queue} have the name ${task.name}; rename one`);
+    named.set(task.name, task.route);
+  }
+  const handler = ({ name }: Job) => {
+    const problem = name === undefined ? "the job has no name" : `this worker has no task ${name}`;
+    throw new UnknownTask(`${problem}; the worker's tasks are ${[...named.keys()].join(", ")}`);
+  };
+  return [named, { handler, isTask: true }];
+}

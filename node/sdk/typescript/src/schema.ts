@@ -1,0 +1,37 @@
+/** Checks data with a Standard Schema (standardschema.dev), as Zod, Valibot and ArkType make them. */
+
+import { InvalidData } from "./errors.js";
+
+interface Issue {
+  readonly message: string;
+  readonly path?: readonly (PropertyKey | { readonly key: PropertyKey })[] | undefined;
+}
+
+type Verdict<Output> = { readonly value: Output; readonly issues?: undefined } | { readonly issues: readonly Issue[] };
+
+/** The part of a Standard Schema that a task uses. */
+export interface Schema<Input = unknown, Output = Input> {
+  readonly "~standard": {
+    readonly validate: (value: unknown) => Verdict<Output> | Promise<Verdict<Output>>;
+    readonly types?: { readonly input: Input; readonly output: Output } | undefined;
+  };
+}
+
+/** An error names so many issues, and leaves out the others. */
+const MAX_ISSUES = 10;
+
+function textOf({ path = [], message }: Issue): string {
+  const keys = Array.from(path, (part) => String(typeof part === "object" ? part.key : part));
+  return `${["data", ...keys].join(".")}: ${message}`;
+}
+
+/** @internal Passes the schema's output to `then`, or throws `InvalidData`. Only an asynchronous schema costs a promise. */
+export function validate<T>(schema: Schema, task: string, data: unknown, then: (value: unknown) => T): T | Promise<T> {
+  const judge = (verdict: Verdict<unknown>) => {
+    if (!verdict.issues) return then(verdict.value);
+    const issues = Array.from(verdict.issues, textOf).slice(0, MAX_ISSUES).join("; ");
+    throw new InvalidData(`the data, as JSON carries it, does not fit the task ${task}: ${issues}`);
+  };
+  const verdict = schema["~standard"].validate(data);
+  return "then" in verdict ? verdict.then(judge) : judge(verdict);
+}

@@ -1,0 +1,86 @@
+/**
+ * Stops the workers of the process on SIGTERM and SIGINT, and decides who ends the process.
+ *
+ * The listener stays while jobs run, because `tsx` and exit hooks end a process in which nobody else listens.
+ */
+
+import { performance } from "./builtins.js";
+import { shared } from "./copies.js";
+import { log } from "./log.js";
+import type { Worker } from "./worker.js";
+
+const SIGNALS = ["SIGTERM", "SIGINT"] as const;
+/** A signal to a process group arrives twice if `npm` passes it on, too. */
+const ECHO_MS = 500;
+
+type Running = Pick<Worker, "stop" | "cluster" | "takesSignals" | "alive" | "joined" | "queueName" | "functions">;
+
+interface Shutdown {
+  beganMs: number;
+  /** Whether the library ends the process. Otherwise the program listens, and does that. */
+  exits: boolean;
+}
+
+/** The first copy of the library listens for all. */
+const state = shared("signals", { running: new Set<Running>(), listener: onSignal, wasSignalled: false });
+export const { running } = state;
+let shutdown: Shutdown | undefined;
+
+const takers = () => [...running].filter((worker) => worker.takesSignals);
+
+/**
+ * An exit hook, such as `signal-exit`, counts the listeners, and raises the signal again only if it is alone. It and this
+ * library would wait for each other. Such hooks have no common mark but their code.
+ */
+function isExitHook(listener: object): boolean {
+  return /\.(listeners|listenerCount)\(.*\.kill\(/s.test(String(listener));
+}
+
+function programListens(signal: NodeJS.Signals): boolean {
+  return process.listeners(signal).some((listener) => listener !== state.listener && !isExitHook(listener));
+}
+
+function onSignal(signal: NodeJS.Signals): void {
+  state.wasSignalled = true;
+  if (!shutdown) {
+    if (takers().length === 0) giveWay(signal);
+    else void stopAll({ beganMs: performance.now(), exits: !programListens(signal) });
+  } else if (!programListens(signal)) {
+    // NestJS and others clean up, stop listening, and raise the signal again to end the process.
+    if (!shutdown.exits) shutdown.exits = true;
+    else if (performance.now() - shutdown.beganMs > ECHO_MS) giveWay(signal);
+  }
+}
+
+async function stopAll(begun: Shutdown): Promise<void> {
+  shutdown = begun;
+  log.info("the workers stop, and let their running jobs end");
+  while (takers().length > 0) await Promise.allSettled(takers().map((worker) => worker.stop()));
+  shutdown = undefined;
+  if (begun.exits) process.exit();
+}
+
+/** Lets the signal have the effect that it has without this library. */
+function giveWay(signal: NodeJS.Signals): void {
+  setListening(false);
+  if (process.listenerCount(signal) === 0) process.kill(process.pid, signal);
+}
+
+function setListening(isWanted: boolean): void {
+  for (const signal of SIGNALS) {
+    if (!isWanted) process.off(signal, state.listener);
+    // Going first, it also sees the listeners that `once` has added.
+    else if (!process.listeners(signal).includes(state.listener)) process.prependListener(signal, state.listener);
+  }
+}
+
+export function register(worker: Running): void {
+  running.add(worker);
+  if (worker.takesSignals) setListening(true);
+}
+
+export function unregister(worker: Running): void {
+  running.delete(worker);
+  // Node drops a signal whose last listener goes before it is dispatched, and the program may just have raised one.
+  if (takers().length === 0 && !state.wasSignalled) setListening(false);
+}

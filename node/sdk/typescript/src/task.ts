@@ -1,0 +1,133 @@
+/** Tasks: named functions of a queue, whose data and results have types. */
+
+import { InvalidData, milliseconds } from "./errors.js";
+import type { JobHandle } from "./handle.js";
+import type { Job } from "./job.js";
+import { changeIn, type JsonResult } from "./json.js";
+import { refuseOthers, word } from "./line.js";
+import { makeJob } from "./made.js";
+import { type JobOptions, JsonText, type Message, NO_DATA } from "./message.js";
+import type { DeadHook } from "./middleware.js";
+import type { Queue } from "./queue.js";
+import { checkHandler, checkHook, type Route } from "./routes.js";
+import type { ScheduleOptions } from "./schedules.js";
+import { type Schema, validate } from "./schema.js";
+
+export interface TaskOptions<Data = unknown> {
+  /** The attempts before a job of this task is dead. The default is the queue's limit. */
+  maxDeliveries?: number;
+  /** From -2 to 2, by default 0. Within a lane, higher priorities start first. */
+  priority?: number;
+  /** A job that runs so long is signalled and has failed. The default is the worker's `maxRunMs`. */
+  maxRunMs?: number;
+  /** Runs at a job's last failure, also if that was a crash. By default the failure is only logged. */
+  onDead?: DeadHook<Data>;
+  /** The task's worker sets a schedule with the task's name, whose jobs have no data. The default is none. */
+  cron?: string;
+  /** The time zone of `cron`, such as "Europe/Berlin". The default is UTC. */
+  zone?: string;
+}
+
+/** The options of one job. They replace those of its task. */
+export type TaskJobOptions = Omit<JobOptions, "name">;
+
+/** A task of any type, as a worker takes it. */
+export interface AnyTask {
+  /** The name of its jobs. */
+  readonly name: string;
+  readonly queue: Queue;
+  /** @internal */
+  readonly route: Route;
+}
+
+/** A producer sends `Input`. The handler gets `Data`, which differs only if a schema converts, and returns `Result`. */
+export interface Task<Input = unknown, Result = unknown, Data = Input> extends AnyTask {
+  /** Calls the handler here and now, without schema or middleware. The default `job` is a first attempt. */
+  (data: Data, job?: Job): Result;
+  /** Adds a job. Throws `InvalidData` if the data does not fit the schema, or if JSON would change it. */
+  enqueue(data: Input, options?: TaskJobOptions): Promise<JobHandle<JsonResult<Awaited<Result>>>>;
+  /** Adds any number of jobs in their order, like `Queue.enqueueMany`. */
+  enqueueMany(
+    all: Iterable<Input>,
+    options?: Omit<TaskJobOptions, "id">,
+  ): Promise<JobHandle<JsonResult<Awaited<Result>>>[]>;
+  /** Returns a job for `job.enqueue`, `Queue.enqueueMany` or `Client.batch`. */
+  message(data: Input, options?: TaskJobOptions): Message;
+  /** Returns a handle for the newest job with this id. */
+  job(id: string | number): JobHandle<JsonResult<Awaited<Result>>>;
+}
+
+/** Encodes a task's data, and checks it as the worker will see it. */
+function jsonOf(task: string, schema: Schema | undefined, data: unknown): JsonText {
+  const change = changeIn(data, schema !== undefined);
+  if (change) {
+    const [path, wayOut] = [change.path.slice(0, 200), schema ? "" : ", or give the task a schema that rebuilds it"];
+    throw new InvalidData(`in a job of the task ${task}, data${path} is ${change.what}; convert it${wayOut}`);
+  }
+  const text = JSON.stringify(data) ?? "null";
+  const checking = schema && validate(schema, task, data === undefined ? data : JSON.parse(text), () => undefined);
+  return new JsonText(data, text, checking);
+}
+
+function dataOf(job: Job): unknown {
+  try {
+    return NO_DATA in job.headers ? undefined : job.data;
+  } catch (cause) {
+    throw new InvalidData(`the data of the task ${job.name} is no JSON`, { cause });
+  }
+}
+
+/** @internal */
+export function newTask(
+  queue: Queue,
+  name: string,
+  handler: (data: unknown, job: Job) => unknown,
+  options: TaskOptions & { schema?: Schema },
+): Task {
+  const { schema, maxDeliveries, priority, maxRunMs, onDead, cron, zone, ...others } = options;
+  refuseOthers(others, "a task");
+  if (typeof name !== "string") throw new TypeError('a task needs a name first: queue.task("send", handler)');
+  checkHandler(handler);
+  if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
+    throw new TypeError("a schema is a Standard Schema, such as one of Zod, Valibot or ArkType");
+  if (zone !== undefined && !cron) throw new TypeError("a zone needs a cron");
+  if (cron) word(name, "the name of a task with a cron");
+  const optionsOf = (given: JobOptions = {}): JobOptions => {
+    if (given.name !== undefined) throw new TypeError(`the jobs of the task ${name} cannot have another name`);
+    return {
+      ...given,
+      name,
+      maxDeliveries: given.maxDeliveries ?? maxDeliveries,
+      priority: given.priority ?? priority,
+    };
+  };
+  // Wrong options throw now, and not at the first job.
+  queue.draft(null, optionsOf());
+  const schedule: ScheduleOptions<unknown> = { cron, zone, jobName: name, data: new JsonText(undefined, "null") };
+  const route: Route = {
+    handler: schema
+      ? (job) => validate(schema, name, dataOf(job), (data) => handler(data, job))
+      : (job) => handler(dataOf(job), job),
+    isTask: true,
+    maxRunMs: milliseconds(maxRunMs),
+    maxDeliveries,
+    onDead: checkHook(onDead),
+    schedule: cron ? schedule : undefined,
+  };
+  const message = (data: unknown, given?: JobOptions) => queue.message(jsonOf(name, schema, data), optionsOf(given));
+  // A schema's output need not be JSON, so a job that is made for such a call has no data.
+  const call = (data: unknown, job?: Job) =>
+    handler(data, job ?? makeJob(changeIn(data, true) ? null : data, { queue: queue.name, name }));
+  return Object.assign(Object.defineProperty(call, "name", { value: name }), {
+    queue,
+    route,
+    message,
+    job: (id: string | number) => queue.job(id),
+    enqueue: async (data: unknown, given?: JobOptions) => queue.enqueue(jsonOf(name, schema, data), optionsOf(given)),
+    async enqueueMany(all: Iterable<unknown>, given?: JobOptions) {
+      if (typeof all === "string") throw new TypeError("enqueueMany takes a list of jobs");
+      const texts = [...all].map((data) => jsonOf(name, schema, data));
+      return queue.enqueueMany(texts, optionsOf(given));
+    },
+  });
+}
