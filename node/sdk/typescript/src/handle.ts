@@ -14,7 +14,7 @@ import { Waits } from "./waits.js";
 export interface WaitOptions {
   /** After this time the wait throws `TimedOut`, and the job goes on. The default is no limit. */
   timeoutMs?: number;
-  /** With `true`, the job need not be stored yet. By default an unknown id throws `ResultMissing` at once. */
+  /** With `true`, the job need not be stored yet. By default an unknown id throws `ResultMissing` at once, unless it was enqueued with `tx`. */
   ahead?: boolean;
 }
 
@@ -26,13 +26,15 @@ export class JobHandle<Result = unknown> {
   readonly duplicate: boolean;
   readonly #cluster: Cluster;
   readonly #job: JobRef;
+  readonly #isAhead: boolean;
 
   /** @internal */
-  constructor(cluster: Cluster, queue: string, { id, duplicate, serial, offset }: Stored) {
+  constructor(cluster: Cluster, queue: string, { id, duplicate, serial, offset, isAhead = false }: Stored) {
     this.queue = queue;
     this.id = id;
     this.duplicate = duplicate;
     this.#cluster = cluster;
+    this.#isAhead = isAhead;
     this.#job = { queue, id, cluster: cluster.id, serial, offset };
   }
 
@@ -53,7 +55,8 @@ export class JobHandle<Result = unknown> {
    * `ResultMissing`, and after `timeoutMs`, `TimedOut`.
    */
   async result(options: WaitOptions | number = {}): Promise<Result> {
-    const { timeoutMs, ahead = false, ...others } = typeof options === "number" ? { timeoutMs: options } : options;
+    const isUnseen = this.#isAhead && this.#job.serial === undefined;
+    const { timeoutMs, ahead = isUnseen, ...others } = typeof options === "number" ? { timeoutMs: options } : options;
     refuseOthers(others, "a wait");
     refuseWhileCapturing();
     const cluster = this.#cluster;

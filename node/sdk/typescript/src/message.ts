@@ -209,6 +209,11 @@ export class Message {
     return typeof this.#body === "string" ? Buffer.from(this.#body) : this.#body;
   }
 
+  /** @internal The options of its `PUBLISH`, without the id. */
+  get lineOptions(): string {
+    return this.#headerOptions + this.#options;
+  }
+
   /** @internal About the bytes that it takes in a batch, without its id. */
   get size(): number {
     return Buffer.byteLength(this.#body) + this.#headerOptions.length + this.#options.length + this.terms.length;

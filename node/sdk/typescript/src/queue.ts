@@ -10,6 +10,8 @@ import type { ArrivesUnchanged, Json } from "./json.js";
 import { escaped, GROUP, line, refuseOthers, required, settings, word } from "./line.js";
 import { allReady, type JobOptions, Message } from "./message.js";
 import { aroundEnqueue, watchesEnqueues } from "./middleware.js";
+import type { TxOption } from "./outbox/drivers.js";
+import { insert, usesOutbox } from "./outbox/writing.js";
 import { camelCased, filterOptions, type JobFilter, type JobState, type JobSummary, type Steered } from "./records.js";
 import { type Schedule, type ScheduleOptions, Schedules } from "./schedules.js";
 import type { Schema } from "./schema.js";
@@ -180,9 +182,10 @@ export class Queue<Data = unknown, Result = unknown> {
   }
 
   /** Adds a job. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
-  async enqueue(data: Data, options: JobOptions = {}): Promise<JobHandle<Result>> {
+  async enqueue(data: Data, { tx, ...options }: JobOptions & TxOption = {}): Promise<JobHandle<Result>> {
     const [{ cluster }, message] = [this.client, this.draft(data, options)];
-    const commit = async () => (await store(cluster, [message], false))[0] as Stored;
+    const commit = async () =>
+      (await (usesOutbox(tx) ? insert(tx, [message]) : store(cluster, [message], false)))[0] as Stored;
     const stored = await (watchesEnqueues() ? aroundEnqueue(message, "send", commit) : commit());
     return new JobHandle(cluster, this.name, stored);
   }
@@ -193,7 +196,7 @@ export class Queue<Data = unknown, Result = unknown> {
    */
   async enqueueMany(
     jobs: Iterable<Data | Message>,
-    options: Omit<JobOptions, "id"> = {},
+    { tx, ...options }: Omit<JobOptions, "id"> & TxOption = {},
   ): Promise<JobHandle<Result>[]> {
     if (typeof jobs === "string" || ArrayBuffer.isView(jobs)) throw new TypeError("enqueueMany takes a list of jobs");
     if ("id" in options) throw new TypeError("jobs cannot share an id; give each its own with queue.message");
@@ -203,6 +206,7 @@ export class Queue<Data = unknown, Result = unknown> {
       throw new TypeError(`a message must come from the queue ${this.name}, and takes no further options`);
     });
     const [{ cluster }, enqueued] = [this.client, [] as JobHandle<Result>[]];
+    if (usesOutbox(tx)) return (await insert(tx, messages)).map((row) => new JobHandle(cluster, this.name, row));
     const add = async (piece: Message[]) => {
       try {
         for (const stored of await store(cluster, piece, false))

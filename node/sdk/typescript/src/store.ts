@@ -16,6 +16,8 @@ export interface Stored {
   duplicate: boolean;
   offset?: number;
   serial?: number;
+  /** The job is a row of an outbox, so the cluster may not have it yet. */
+  isAhead?: boolean;
 }
 
 function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {

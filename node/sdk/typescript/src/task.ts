@@ -8,6 +8,7 @@ import { refuseOthers, word } from "./line.js";
 import { makeJob } from "./made.js";
 import { type JobOptions, JsonText, type Message, NO_DATA } from "./message.js";
 import type { DeadHook } from "./middleware.js";
+import type { TxOption } from "./outbox/drivers.js";
 import type { Queue } from "./queue.js";
 import { checkHandler, checkHook, type Route } from "./routes.js";
 import type { ScheduleOptions } from "./schedules.js";
@@ -45,11 +46,11 @@ export interface Task<Input = unknown, Result = unknown, Data = Input> extends A
   /** Calls the handler here and now, without schema or middleware. The default `job` is a first attempt. */
   (data: Data, job?: Job): Result;
   /** Adds a job. Throws `InvalidData` if the data does not fit the schema, or if JSON would change it. */
-  enqueue(data: Input, options?: TaskJobOptions): Promise<JobHandle<JsonResult<Awaited<Result>>>>;
+  enqueue(data: Input, options?: TaskJobOptions & TxOption): Promise<JobHandle<JsonResult<Awaited<Result>>>>;
   /** Adds any number of jobs in their order, like `Queue.enqueueMany`. */
   enqueueMany(
     all: Iterable<Input>,
-    options?: Omit<TaskJobOptions, "id">,
+    options?: Omit<TaskJobOptions, "id"> & TxOption,
   ): Promise<JobHandle<JsonResult<Awaited<Result>>>[]>;
   /** Returns a job for `job.enqueue`, `Queue.enqueueMany` or `Client.batch`. */
   message(data: Input, options?: TaskJobOptions): Message;

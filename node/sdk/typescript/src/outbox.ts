@@ -1,0 +1,8 @@
+/**
+ * Jobs that exist exactly if a transaction of PostgreSQL or SQLite commits. `enqueue(data, { tx })` writes a row to the
+ * table `wiber_outbox`, and a `Relay` moves the rows to the cluster.
+ */
+
+export { adapter, type Database, type Dialect, type TxOption, type Value } from "./outbox/drivers.js";
+export { Relay, type RelayOptions } from "./outbox/relay.js";
+export { createTable, renewIdentity, resume, type Status, schema, status } from "./outbox/table.js";

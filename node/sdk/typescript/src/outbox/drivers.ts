@@ -1,0 +1,55 @@
+/** Runs SQL on the application's own client. Statements have `?` for a value, and `NOW_MS` for the database's clock. */
+
+export type Dialect = "postgresql" | "sqlite";
+export type Value = string | Uint8Array;
+
+/** A client or a pool of `pg`, or the result of `adapter`. */
+export interface Database {
+  query(sql: string, values: Value[]): Promise<{ rows: unknown[] }>;
+  readonly wiberDialect?: Dialect;
+}
+
+export interface TxOption {
+  /** The client of an open transaction. The job becomes a row of the outbox, and exists only if that commits. By default the job is stored at once. */
+  tx?: Database;
+}
+
+/** @internal */
+export const NOW_MS = {
+  postgresql: "cast(extract(epoch from statement_timestamp()) * 1000 as bigint)",
+  sqlite: "cast(round((julianday('now') - 2440587.5) * 86400000) as integer)",
+};
+
+/**
+ * Fits any other client to the outbox. `query` runs one statement and returns its rows as objects. The statement has `$1`,
+ * `$2` and so on for its values, or in SQLite `?`.
+ */
+export function adapter(query: (sql: string, values: Value[]) => unknown, dialect: Dialect = "postgresql"): Database {
+  return {
+    wiberDialect: checked(dialect),
+    query: async (sql, values) => ({ rows: (await query(sql, values)) as unknown[] }),
+  };
+}
+
+/** @internal */
+export function checked(dialect: Dialect): Dialect {
+  if (Object.hasOwn(NOW_MS, dialect)) return dialect;
+  throw new TypeError(`the outbox needs the database postgresql or sqlite, not ${dialect}`);
+}
+
+/** @internal */
+export function dialectOf(database: Database): Dialect {
+  if (typeof database?.query === "function") return database.wiberDialect ?? "postgresql";
+  throw new TypeError('the outbox needs a client or pool of pg; for another client, use adapter of "wiber/outbox"');
+}
+
+/** @internal Clients return a `bigint` as a string, a number or a BigInt, so each reader converts it. */
+export async function run<Row = Record<string, unknown>>(database: Database, sql: string, ...values: Value[]): Promise<Row[]> {
+  const dialect = dialectOf(database);
+  let count = 0;
+  const text = sql.replaceAll("NOW_MS", NOW_MS[dialect]).replaceAll("?", () => (dialect === "sqlite" ? "?" : `$${++count}`));
+  const { rows } = await database.query(text, values);
+  if (Array.isArray(rows)) return rows as Row[];
+  if (/^select | returning /.test(sql)) throw new TypeError("the outbox needs an adapter that returns an array of rows");
+  return [];
+}

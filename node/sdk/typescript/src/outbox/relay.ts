@@ -1,0 +1,243 @@
+/** Moves the rows of an outbox to the cluster. `position.ts` says why each becomes one job. */
+
+import { events, performance } from "../builtins.js";
+import { type Client, defaultClient } from "../client.js";
+import type { Cluster } from "../cluster.js";
+import { milliseconds, Refused, WiberError } from "../errors.js";
+import { refuseOthers } from "../line.js";
+import { log } from "../log.js";
+import { MAX_BATCH } from "../message.js";
+import { Latch } from "../time.js";
+import { type Database, dialectOf, run } from "./drivers.js";
+import { COLUMNS, isSound, type Listed, listed, Position, type Row } from "./position.js";
+import { Reports } from "./reports.js";
+import { firstState, WAITING } from "./table.js";
+
+/** A batch has at most so many rows and bytes, or one larger row. Further rows stay in the table. */
+const [MAX_ROWS, MAX_BYTES] = [MAX_BATCH - 1, 1 << 20];
+const MAX_PRUNED_ROWS = 10_000;
+const [CHECK_MS, PAUSE_MS, STOP_MS, BEHIND_MS] = [5_000, 1_000, 5_000, 30_000];
+/** No repeat mends these refusals. After any other one, the row's queue waits. */
+const PERMANENT = /^(too_large|usage|n_must_be_int|needs_upgrade|id_\w+|bad_\w+|\w+_mismatch)$/;
+
+/** The outbox belongs to another cluster than the client's. */
+class OtherCluster extends WiberError {}
+
+export interface RelayOptions {
+  /** The client of the cluster that gets all jobs of this outbox. The default is `defaultClient()`. */
+  client?: Client;
+  /** A relayed row stays in the table so long, so that `resume` can repeat it after a restore. The default is 0. */
+  keepMs?: number;
+  /** An idle relay looks for rows so often. The default is 25. */
+  intervalMs?: number;
+}
+
+/**
+ * Moves the rows of an outbox to the cluster, from now until `stop`. Any number of relays may serve one outbox. `database`
+ * is a pool, or an adapter that reconnects by itself and is in no transaction.
+ */
+export class Relay {
+  /** Why the relay cannot work at the moment. */
+  problem: string | undefined;
+  readonly #stopping = new Latch();
+  readonly #ended = new Latch();
+  readonly #reports = new Reports();
+
+  constructor(database: Database, options: RelayOptions = {}) {
+    const { client = defaultClient(), keepMs = 0, intervalMs = 25, ...others } = options;
+    refuseOthers(others, "a relay");
+    dialectOf(database);
+    if ("connectionParameters" in database)
+      throw new TypeError("a relay needs a pg.Pool, because a single client does not reconnect");
+    const times = [milliseconds(keepMs), milliseconds(intervalMs)] as const;
+    if (database instanceof events.EventEmitter) {
+      // Without a listener, a pool ends the process when the database closes an idle connection.
+      const report = (error: Error) => this.#reports.say("idle", `the outbox has lost a connection: ${error.message}`);
+      database.on("error", report);
+      this.#ended.listen(() => database.off("error", report));
+    }
+    void this.#serve(() => new Mover(database, client.cluster, ...times, this.#reports));
+  }
+
+  /** Moves a last batch, and waits at most five seconds for that. Further rows stay for the next relay. */
+  async stop(): Promise<void> {
+    this.#stopping.set();
+    await this.#ended.wait(STOP_MS);
+  }
+
+  async #serve(newMover: () => Mover): Promise<void> {
+    do await this.#move(newMover()).catch((error) => this.#report(error));
+    while (!(await this.#stopping.wait(PAUSE_MS)));
+    this.#ended.set();
+  }
+
+  async #move(mover: Mover): Promise<void> {
+    for (;;) {
+      const isLast = this.#stopping.isSet;
+      const pauseMs = await mover.step();
+      if (this.problem) log.info("the outbox is relayed again");
+      this.problem = undefined;
+      if (isLast && mover.lostRaces === 0) return;
+      if ((await this.#stopping.wait(pauseMs)) && mover.lostRaces > 1) return;
+    }
+  }
+
+  #report(error: Error & { code?: string }): void {
+    const cause = error.message || error.code || String(error);
+    const isMissing = /wiber_outbox\w*" does not exist|no such table/.test(cause);
+    this.problem = cause + (isMissing ? "; call createTable, or run the migration" : "");
+    const level = error instanceof OtherCluster || error instanceof TypeError ? "error" : "warn";
+    this.#reports.say(error.name, `the outbox is not relayed: ${this.problem}`, level);
+  }
+}
+
+/** A relay from one failure to the next. */
+class Mover {
+  /** How many batches in a row have found that another relay had moved the position. */
+  lostRaces = 0;
+  #position: Position | undefined;
+  #nextCheckMs = 0;
+  /** The rows of the next batch. It shrinks until a refused row is alone, and then grows again. */
+  #limit = MAX_ROWS;
+  /** The queues that take no jobs at the moment, and when to try each again. */
+  readonly #held = new Map<string, number>();
+
+  constructor(
+    private readonly database: Database,
+    private readonly cluster: Cluster,
+    private readonly keepMs: number,
+    private readonly intervalMs: number,
+    private readonly reports: Reports,
+  ) {}
+
+  /** Moves one batch, and returns the time until the next step. */
+  async step(): Promise<number> {
+    if (!this.#position || performance.now() >= this.#nextCheckMs) this.#position = await this.#check();
+    const [beganMs, lostRaces, rows] = [performance.now(), this.lostRaces, await this.#select()];
+    this.lostRaces = 0;
+    if (!rows[0]) {
+      this.#limit = MAX_ROWS;
+      // The backlog of a held queue can make the query slow. It must not keep the database busy.
+      return Math.max(this.intervalMs, Math.min(4 * (performance.now() - beganMs), PAUSE_MS));
+    }
+    if (!isSound(rows[0])) {
+      await this.#setAside(rows[0], "the row was not written by `enqueue`");
+      return 0;
+    }
+    try {
+      await this.#position.advance(rows);
+      await this.#settle(listed(rows));
+      this.#limit = Math.min(2 * this.#limit, MAX_ROWS);
+    } catch (error) {
+      if (!(error instanceof Refused)) throw error;
+      if (error.index === 0 && error.code === "key_mismatch") {
+        await this.#settle(await this.#position.read());
+        this.lostRaces = lostRaces + 1;
+        // Another relay is at work, and a race would only slow it.
+        return Math.min(lostRaces * this.intervalMs, PAUSE_MS);
+      }
+      await this.#handleRefusal(this.#position, rows[0], rows.length, error);
+    }
+    return 0;
+  }
+
+  /** Makes sure that the table and the cluster belong together, and does the regular chores. */
+  async #check(): Promise<Position> {
+    const { database, cluster } = this;
+    await cluster.ask("PING\n", { reads: true });
+    const clusterId = cluster.id;
+    // This write also keeps a relay from serving a standby, where it could not delete a row.
+    const claim = "update wiber_outbox_state set cluster = coalesce(cluster, ?) returning identity, cluster";
+    let [state] = await run(database, claim, clusterId);
+    if (!state) {
+      await run(database, firstState(dialectOf(database)));
+      [state] = await run(database, claim, clusterId);
+    }
+    if (state?.cluster !== clusterId)
+      throw new OtherCluster(
+        `it belongs to the cluster ${state?.cluster}, and this is ${clusterId}, which may lack relayed jobs. ` +
+          'Check WIBER_ADDR. For a restored or new cluster, call resume(pool, since) of "wiber/outbox"',
+      );
+    let position = this.#position;
+    if (position?.clusterId !== clusterId || position.identity !== state.identity)
+      position = new Position(cluster, clusterId, String(state.identity));
+    await this.#settle(await position.read());
+    await run(database, "update wiber_outbox_state set served_ms = NOW_MS");
+    await this.#report();
+    this.#nextCheckMs = performance.now() + ((await this.#prune()) === MAX_PRUNED_ROWS ? 0 : CHECK_MS);
+    return position;
+  }
+
+  async #report(): Promise<void> {
+    const [row] = await run(
+      this.database,
+      `select (select NOW_MS - created_ms from wiber_outbox where ${WAITING} order by seq limit 1) as lag, ` +
+        "(select count(*) from wiber_outbox where error is not null) as aside",
+    );
+    const [lagMs, setAside] = [Number(row?.lag), Number(row?.aside)];
+    if (lagMs > BEHIND_MS)
+      this.reports.say("behind", `the outbox is behind: its oldest row has waited for ${Math.floor(lagMs / 1000)} s`);
+    if (setAside) this.reports.say("aside", `rows of wiber_outbox are set aside: ${setAside}; see their column \`error\``);
+  }
+
+  async #prune(): Promise<number> {
+    if (!this.keepMs) return 0;
+    const old = `select seq from wiber_outbox where relayed_ms < NOW_MS - ${this.keepMs} order by relayed_ms`;
+    const isOld = `relayed_ms is not null and seq in (${old} limit ${MAX_PRUNED_ROWS})`;
+    return (await run(this.database, `delete from wiber_outbox where ${isOld} returning 1`)).length;
+  }
+
+  async #select(): Promise<Row[]> {
+    for (const [queue, untilMs] of this.#held) if (untilMs <= performance.now()) this.#held.delete(queue);
+    const queues = [...this.#held.keys()];
+    const held = queues.length > 0 ? ` and queue not in (${queues.map(() => "?")})` : "";
+    const oldest = `select * from wiber_outbox where ${WAITING}${held} order by seq limit ${this.#limit}`;
+    const size = "sum(length(body) + length(options) + length(terms)) over (order by seq)";
+    const sized = `select *, ${size} as bytes, row_number() over (order by seq) as place from (${oldest}) oldest`;
+    const query = `select ${COLUMNS} from (${sized}) sized where bytes <= ${MAX_BYTES} or place = 1 order by seq`;
+    const [rows, ids] = [await run<Row>(this.database, query, ...queues), new Set<string>()];
+    for (const [at, row] of rows.entries()) {
+      // A batch cannot have an id twice, and its expectations do not see its own jobs.
+      if (at > 0 && (ids.has(row.id) || row.options.includes(" --expect") || !isSound(row))) {
+        this.#limit = at;
+        return rows.slice(0, at);
+      }
+      ids.add(row.id);
+    }
+    return rows;
+  }
+
+  /** Takes relayed rows out of the waiting ones. */
+  async #settle(rows: Listed): Promise<void> {
+    if (rows.length === 0) return;
+    if (!rows.every(([, token]) => /^[0-9a-f]+$/.test(token)))
+      throw new WiberError("the position in the topic wiber.outbox was not written by a relay");
+    const [seqs, tokens] = [rows.map(([seq]) => Number(seq)), rows.map(([, token]) => `'${token}'`)];
+    const change = this.keepMs ? "update wiber_outbox set relayed_ms = NOW_MS, error = null" : "delete from wiber_outbox";
+    await run(this.database, `${change} where seq in (${seqs}) and token in (${tokens}) and relayed_ms is null`);
+  }
+
+  async #handleRefusal(position: Position, first: Row, count: number, error: Refused): Promise<void> {
+    if (count > 1 && error.index !== 1) {
+      this.#limit = error.index ? error.index - 1 : count >> 1;
+    } else if (error.index === 0) {
+      throw error;
+    } else if (await position.isDuplicate(first, error)) {
+      this.#limit = 1;
+      await this.#settle(listed([first]));
+    } else if (PERMANENT.test(error.code)) {
+      await this.#setAside(first, error.message);
+    } else {
+      this.#held.set(first.queue, performance.now() + PAUSE_MS);
+      const text = `the jobs of ${first.queue} wait in the outbox, from row ${first.seq} on: ${error.message}`;
+      this.reports.say(`held ${first.queue}`, text);
+    }
+  }
+
+  async #setAside(row: Row, cause: string): Promise<void> {
+    this.#limit = 1;
+    const change = `update wiber_outbox set error = ? where seq = ${Number(row.seq)} and token = ? and ${WAITING}`;
+    if ((await run(this.database, `${change} returning 1`, cause, row.token)).length > 0)
+      log.error(`the job ${row.id} of ${row.queue} is set aside in row ${row.seq} of wiber_outbox: ${cause}`);
+  }
+}

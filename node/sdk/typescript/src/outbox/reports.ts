@@ -1,0 +1,17 @@
+/** Logs a lasting problem once a minute. */
+
+import { performance } from "../builtins.js";
+import { log } from "../log.js";
+
+const QUIET_MS = 60_000;
+
+export class Reports {
+  readonly #quietUntilMs = new Map<string, number>();
+
+  say(subject: string, text: string, level: "warn" | "error" = "warn"): void {
+    for (const [other, untilMs] of this.#quietUntilMs) if (untilMs <= performance.now()) this.#quietUntilMs.delete(other);
+    if (this.#quietUntilMs.has(subject)) return;
+    this.#quietUntilMs.set(subject, performance.now() + QUIET_MS);
+    log[level](text);
+  }
+}

@@ -1,0 +1,45 @@
+/** Writes jobs to the outbox, in the caller's transaction. */
+
+import { crypto } from "../builtins.js";
+import { capturing } from "../capture.js";
+import type { Stored } from "../store.js";
+import { allReady, type Message } from "../message.js";
+import { type Database, dialectOf, run } from "./drivers.js";
+import { Reports } from "./reports.js";
+
+const ROWS_AT_ONCE = 100;
+const UNSERVED_MS = 30_000;
+const reports = new Reports();
+
+export function usesOutbox(tx: Database | undefined): tx is Database {
+  return tx !== undefined && !capturing.messages;
+}
+
+export async function insert(tx: Database, messages: Message[]): Promise<Stored[]> {
+  dialectOf(tx);
+  if ("idleCount" in tx)
+    throw new TypeError("a pool would write outside of your transaction; as tx, pass the client of pool.connect()");
+  const ready = allReady(messages);
+  if (ready) await ready;
+  const rows = messages.map((job) => {
+    // The cluster would refuse a numbered id of `newId` if its row commits long after a later one.
+    const [token, declaration] = [crypto.randomBytes(12).toString("hex"), job.declaration?.trim() ?? ""];
+    return [job.id ?? token, token, job.topic, declaration, job.lineOptions, job.terms, Buffer.from(job.body)] as const;
+  });
+  for (let start = 0; start < rows.length; start += ROWS_AT_ONCE) {
+    const piece = rows.slice(start, start + ROWS_AT_ONCE);
+    // Reading `wiber_outbox` here would make serializable transactions conflict with each other.
+    const statement =
+      "insert into wiber_outbox (job_id, token, queue, declaration, options, terms, body, created_ms) values " +
+      piece.map(() => "(?, ?, ?, ?, ?, ?, ?, NOW_MS)").join() +
+      " returning created_ms - (select served_ms from wiber_outbox_state) as unserved";
+    const unservedMs = Number((await run(tx, statement, ...piece.flat()))[0]?.unserved);
+    if (unservedMs > UNSERVED_MS)
+      reports.say(
+        "unserved",
+        `no relay has served the outbox for ${Math.floor(unservedMs / 1000)} s, so its jobs wait in the table ` +
+          "wiber_outbox; start a relay, or read its log",
+      );
+  }
+  return rows.map(([id]) => ({ id, duplicate: false, isAhead: true }));
+}
