@@ -62,3 +62,22 @@ def nodes(tmp_path: Path) -> Iterator[Nodes]:
     nodes = Nodes(tmp_path)
     yield nodes
     nodes.end()
+
+
+@pytest.fixture(scope="session")
+def shared_node(tmp_path_factory: pytest.TempPathFactory) -> Iterator[Nodes]:
+    node = Nodes(tmp_path_factory.mktemp("shared"), 1)
+    try:
+        node.start()
+        wait_for("the newest log format", lambda: int(node.ask("FORMAT")[0].split()[2]) >= 5)
+        yield node
+    finally:
+        node.end()
+
+
+@pytest.fixture
+def new_queue(shared_node: Nodes, monkeypatch: pytest.MonkeyPatch) -> Iterator[str]:
+    """An unused name of a queue on a node that tests share. `QUEUE` and `WIBER_ADDR` name both."""
+    monkeypatch.setenv("WIBER_ADDR", shared_node.addresses)
+    monkeypatch.setenv("QUEUE", name := f"q{os.urandom(6).hex()}")
+    yield name

@@ -209,6 +209,6 @@ def test_a_worker_stops_although_its_join_swallows_a_cancellation(monkeypatch: p
         await asyncio.sleep(5)
         raise AssertionError("the worker goes on")
 
-    monkeypatch.setattr("wiber.worker._Shift._be_member", join)
+    monkeypatch.setattr("wiber.shift.Shift._be_member", join)
     with wiber.Worker(wiber.Queue("q"), lambda _: None):
         wait_for("the join", lambda: steps)

@@ -9,7 +9,9 @@ from .errors import (
     Conflict,
     Defer,
     Denied,
+    InvalidData,
     JobCancelled,
+    JobCrashed,
     JobFailed,
     JobLost,
     OutcomeUnknown,
@@ -21,31 +23,42 @@ from .errors import (
     Skipped,
     TimedOut,
     Unavailable,
+    UnknownTask,
     WiberError,
+    WorkerStopped,
 )
 from .handle import JobHandle
-from .job import Job
-from .message import Message, Record
+from .job import Job, current_job
+from .message import JobOptions, Message, Record
+from .middleware import Middleware, NewJob, use
 from .queues import Queue
 from .records import Attempt, JobRecord, JobSummary, Steered
+from .runner import run
 from .schedules import Schedule, ScheduleRun
 from .subscription import Subscription
-from .worker import Worker, run
+from .tasks import AsyncTask, Task, TaskCall, TaskOptions
+from .worker import Worker, WorkerOptions
 
 __all__ = [
+    "AsyncTask",
     "Attempt",
     "Client",
     "Conflict",
     "Defer",
     "Denied",
+    "InvalidData",
     "Job",
     "JobCancelled",
+    "JobCrashed",
     "JobFailed",
     "JobHandle",
     "JobLost",
+    "JobOptions",
     "JobRecord",
     "JobSummary",
     "Message",
+    "Middleware",
+    "NewJob",
     "OutcomeUnknown",
     "Published",
     "Queue",
@@ -60,10 +73,18 @@ __all__ = [
     "Skipped",
     "Steered",
     "Subscription",
+    "Task",
+    "TaskCall",
+    "TaskOptions",
     "TimedOut",
     "Unavailable",
+    "UnknownTask",
     "WiberError",
     "Worker",
+    "WorkerOptions",
+    "WorkerStopped",
+    "current_job",
     "default_client",
     "run",
+    "use",
 ]

@@ -2,16 +2,17 @@
 
 from __future__ import annotations
 
+import functools
 import os
 import re
 import ssl
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from dataclasses import dataclass
 from datetime import datetime
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Literal
 
-from . import threads
+from . import threads, tracing
 from .cluster import Cluster
 from .errors import Seconds, seconds
 from .login import Secret
@@ -25,6 +26,8 @@ if TYPE_CHECKING:
 
 VARIABLES = ("WIBER_ADDR", "WIBER_TLS_CA", "WIBER_USER", "WIBER_PASSWORD", "WIBER_PASSWORD_FILE")
 _DEFAULT_ADDRESSES = "127.0.0.1:9101,127.0.0.1:9102,127.0.0.1:9103"
+#: While `wiber.testing` sets it, each client talks to the cluster that this makes for its timeout.
+stand_in: Callable[[float], Cluster] | None = None
 
 
 @dataclass(frozen=True)
@@ -67,8 +70,12 @@ def _address(text: str) -> str:
 class Client:
     """Talks to one cluster. It connects at its first use, and threads, event loops and forked children can share it.
 
-    What is not given comes from `WIBER_ADDR`, `WIBER_TLS_CA`, `WIBER_USER`, and `WIBER_PASSWORD_FILE` or
-    `WIBER_PASSWORD`. `tls` is the file of the CA, or `True` for the system's. A request tries the nodes for `timeout`.
+    Args:
+        addresses: Some of the nodes, as `host:port`. Default: `WIBER_ADDR`, or else this machine's ports 9101 to 9103.
+        tls: The file of the CA, or `True` for the system's. Default: `WIBER_TLS_CA`, or else no TLS.
+        user: The name for the login. Default: `WIBER_USER`, or else no login.
+        password: Default: the content of `WIBER_PASSWORD_FILE`, or else `WIBER_PASSWORD`.
+        timeout: A request tries the nodes for so many seconds. Default: 10.
     """
 
     def __init__(
@@ -92,14 +99,19 @@ class Client:
 
     @property
     def _cluster(self) -> Cluster:
-        if threads.process not in self._clusters:
-            self._clusters[threads.process] = Cluster(self._addresses, self._tls, self._login, self._timeout)
-        return self._clusters[threads.process]
+        if (key := (threads.this_process(), stand_in)) not in self._clusters:
+            make = stand_in or functools.partial(Cluster, self._addresses, self._tls, self._login)
+            self._clusters.setdefault(key, make(self._timeout))
+        return self._clusters[key]
 
     @on_loop
     async def apublish(self, topic: str, data: Any = None, **options: Unpack[Options]) -> Published:
         """Stores a message once, and returns when a majority has it on disk."""
-        return (await self._store([Message(topic, data, **options)]))[0]
+        with tracing.producer("send", topic) as span:
+            [stored] = await store(self._cluster, [Message(topic, data, **options)], True)
+            if span:
+                span.set_attribute(tracing.MESSAGE_ID, stored.id)
+        return Published(stored.id, stored.offset)
 
     publish = blocking(apublish)
 
@@ -118,7 +130,9 @@ class Client:
     async def _store(self, messages: list[Message]) -> list[Published]:
         if not messages:
             return []
-        answers = zip(await store(self._cluster, messages, True), messages, strict=True)
+        topics = {message.topic for message in messages}
+        with tracing.producer("send", topics.pop() if len(topics) == 1 else None, count=len(messages)):
+            answers = zip(await store(self._cluster, messages, True), messages, strict=True)
         return [Published(stored.id, stored.offset, stored.duplicate and bool(of.terms)) for stored, of in answers]
 
     @on_loop

@@ -13,7 +13,6 @@ import asyncio
 import logging
 import random
 import ssl
-import time
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
 from typing import Literal, TypeVar
@@ -22,6 +21,7 @@ from . import threads
 from .connection import Answer, Connection, NodeFailed
 from .declarations import Declarations
 from .errors import Denied, OutcomeUnknown, Refused, Unavailable
+from .message import Message
 from .waits import Waits
 
 T = TypeVar("T")
@@ -44,6 +44,9 @@ def needs_upgrade(what: str) -> Refused:
 
 
 class Cluster:
+    #: In a test without a cluster, it takes each message that would be stored.
+    capture: Callable[[Message], None] | None = None
+
     def __init__(self, given: list[str], tls: ssl.SSLContext | None, login: bytes, timeout: float) -> None:
         self.id = ""
         self.timeout = timeout
@@ -176,7 +179,7 @@ class Cluster:
 
     async def retry(self, attempt: Callable[[], Awaitable[T]]) -> T:
         """Repeats `attempt` until the timeout. After each round of the nodes, pauses a little longer."""
-        until, count = time.monotonic() + self.timeout, 0
+        until, count = threads.now() + self.timeout, 0
         reasons: dict[str, None] = {}
         while True:
             try:
@@ -185,7 +188,7 @@ class Cluster:
                 reasons[str(failure)] = None
             count += 1
             rounds, rest = divmod(count, len(self._addresses))
-            if time.monotonic() > until:
+            if threads.now() > until:
                 hint = "" if self.id else ". Start a cluster with `wiber up`, or set WIBER_ADDR"
                 raise Unavailable(f"no node could serve the request: {'; '.join(reasons)}{hint}")
             if rest == 0:

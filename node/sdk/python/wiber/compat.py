@@ -7,11 +7,11 @@ names of schedules.
 from __future__ import annotations
 
 import asyncio
-import time
 from collections.abc import Sequence
 from typing import Any
 from weakref import WeakKeyDictionary
 
+from . import threads
 from .cluster import Cluster, Request, log, needs_upgrade
 from .errors import Denied, Refused, Unavailable
 from .message import GROUP, JOB_NAME, RESULT_TTL, TYPE, Encoded, Message, Record, escaped, joined, line, new_id, type_of
@@ -95,7 +95,7 @@ async def look(cluster: Cluster, job: JobRef) -> JobFields:
 
 async def poll(cluster: Cluster, job: JobRef, is_ahead: bool, timeout: float | None) -> JobFields | None:
     """Returns the record of the job when it has ended, or `None` when the cluster has switched to format 5."""
-    began, turns = time.monotonic(), _turns.setdefault(cluster, asyncio.Semaphore(4))
+    began, turns = threads.now(), _turns.setdefault(cluster, asyncio.Semaphore(4))
     known = "no node has answered yet"
 
     async def ended() -> JobFields | None:
@@ -121,7 +121,7 @@ async def poll(cluster: Cluster, job: JobRef, is_ahead: bool, timeout: float | N
                 raise
             except Unavailable as error:
                 known = str(error)
-            await asyncio.sleep(min(0.5, 0.002 + (time.monotonic() - began) / 8))
+            await asyncio.sleep(min(0.5, 0.002 + (threads.now() - began) / 8))
 
     try:
         return await asyncio.wait_for(repeat(), timeout)

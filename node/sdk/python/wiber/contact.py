@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import time
-
+from . import threads
 from .connection import Connection
 from .message import GROUP, line
 
@@ -17,11 +16,11 @@ class Contact:
     def __init__(self, connection: Connection, queue: str) -> None:
         self._connection, self._command = connection, line("TAKEN", queue, GROUP)
         self._confirmed = self._doubts_until = 0.0
-        self._ran = time.monotonic()
+        self._ran = threads.now()
 
     def confirm(self) -> None:
         """Call it before a handler can block the interpreter. The refusal of an older node does no harm."""
-        now = time.monotonic()
+        now = threads.now()
         if now - self._confirmed >= _CONFIRMED_SECONDS:
             self._confirmed = now
             self._connection.send(self._command)
@@ -29,7 +28,7 @@ class Contact:
 
     def has_stalled(self) -> bool:
         """Returns whether the worker has just been frozen or blocked, so that a job may have gone to another one."""
-        now = time.monotonic()
+        now = threads.now()
         if now - self._ran > _STALL_SECONDS:
             self._doubts_until = now + _STALL_SECONDS
         self._ran = now

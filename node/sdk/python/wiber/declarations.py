@@ -5,7 +5,6 @@ from __future__ import annotations
 import asyncio
 import logging
 import math
-import time
 from dataclasses import dataclass
 from typing import TYPE_CHECKING
 
@@ -57,7 +56,7 @@ class Declarations:
             finally:
                 declared.pending = None
 
-        if not (known and (known.pending or trust is None or time.monotonic() - known.checked < trust)):
+        if not (known and (known.pending or trust is None or threads.now() - known.checked < trust)):
             declared.pending = threads.shared(work())
         if declared.pending:
             await asyncio.shield(declared.pending)
@@ -84,7 +83,7 @@ class Declarations:
         try:
             if not listed.document:
                 await self._send(declaration)
-            declared.checked = time.monotonic()
+            declared.checked = threads.now()
         except Denied as error:
             # The list also leaves out a queue to which the user may only publish.
             log.warning("the queue %s was deleted or changed, and cannot be declared: %s", queue, error)

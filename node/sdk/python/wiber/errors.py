@@ -90,6 +90,18 @@ class TimedOut(WiberError, TimeoutError):
     """A wait has ended, but the job goes on. In a handler: the job has run for `max_run`."""
 
 
+class WorkerStopped(WiberError):
+    """In a handler: the worker's grace time is over. The job goes back, and this attempt does not count."""
+
+
+class JobCrashed(WiberError):
+    """An attempt has ended without an answer: its process has died, or its worker was lost or frozen."""
+
+
+class UnknownTask(WiberError):
+    """The worker has no task with the job's name. The attempt has failed, and a newer worker may get the next one."""
+
+
 class Retry(Exception):
     """Fails this attempt like any exception, and sets the delay of the next one."""
 
@@ -110,3 +122,7 @@ class Defer(Exception):
 
 class Reject(Exception):
     """Makes the job a dead letter now."""
+
+
+class InvalidData(Reject):
+    """The job's data does not fit the annotations of its task, so the job is dead at once."""

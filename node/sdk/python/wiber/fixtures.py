@@ -5,21 +5,28 @@ from contextlib import ExitStack
 
 import pytest
 
-from .testing import Cluster, temporary_cluster
-from .worker import DECORATED
+from .runner import declared_workers
+from .testing import Captured, Cluster, capture, temporary_cluster
+
+
+@pytest.fixture
+def wiber_enqueued() -> Iterator[Captured]:
+    """Lists what the test enqueues. It needs no cluster, and reaches none."""
+    with capture() as captured:
+        yield captured
 
 
 @pytest.fixture
 def wiber_cluster() -> Iterator[Cluster]:
-    """A new, empty cluster. Queues without a client use it."""
-    with temporary_cluster() as cluster:
+    """A new, empty cluster. All queues and clients use it, whatever their addresses are."""
+    with temporary_cluster(exclusive=True) as cluster:
         yield cluster
 
 
 @pytest.fixture
 def wiber_workers(wiber_cluster: Cluster) -> Iterator[Cluster]:
-    """Like `wiber_cluster`, and runs the decorated workers of all imported modules."""
+    """Like `wiber_cluster`, and runs the tasks and decorated workers of all imported modules."""
     with ExitStack() as running:
-        for worker in DECORATED:
+        for worker in declared_workers():
             running.enter_context(worker)
         yield wiber_cluster

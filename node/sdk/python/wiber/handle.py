@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 import copy
-import time
-from typing import Any
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any, Generic
 
-from . import compat
+from . import compat, threads
 from .client import Client
 from .cluster import no_older_form
 from .errors import Denied, JobCancelled, JobFailed, JobLost, Refused, ResultMissing, Seconds, seconds
@@ -16,8 +16,17 @@ from .threads import blocking, on_loop
 
 __all__ = ["JobHandle", "State"]
 
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
 
-class JobHandle:
+    T_co = TypeVar("T_co", covariant=True, default=Any)
+else:
+    from typing import TypeVar
+
+    T_co = TypeVar("T_co", covariant=True)
+
+
+class JobHandle(Generic[T_co]):
     """Names a job. Another program gets the same with `Queue.job(id)`."""
 
     def __init__(
@@ -34,6 +43,7 @@ class JobHandle:
         #: Whether the enqueue has stored nothing, because this job already had the id or the unique name.
         self.duplicate = duplicate
         self._client, self._job = client, JobRef(queue, id, cluster, serial, offset)
+        self._rebuild: Callable[[Any], T_co] = lambda value: value
 
     @on_loop
     async def aget(self) -> JobRecord | None:
@@ -52,16 +62,26 @@ class JobHandle:
 
     state = blocking(astate)
 
-    @on_loop
-    async def aresult(self, timeout: Seconds | None = None, *, ahead: bool = False) -> Any:
+    async def aresult(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
         """Waits for the job's end, and returns the value of its handler. With `ahead`, it need not be stored yet.
 
         Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
         """
-        cluster, until = self._client._cluster, None if timeout is None else time.monotonic() + seconds(timeout)
+        return self._rebuild(await self._result(timeout, ahead))
+
+    def result(self, timeout: Seconds | None = None, *, ahead: bool = False) -> T_co:
+        """Waits for the job's end, and returns the value of its handler. With `ahead`, it need not be stored yet.
+
+        Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
+        """
+        return self._rebuild(blocking(self._result)(timeout, ahead))
+
+    @on_loop
+    async def _result(self, timeout: Seconds | None, ahead: bool) -> Any:
+        cluster, until = self._client._cluster, None if timeout is None else threads.now() + seconds(timeout)
 
         def left() -> float | None:
-            return until and max(until - time.monotonic(), 0)
+            return until and max(until - threads.now(), 0)
 
         while True:
             try:
@@ -72,8 +92,6 @@ class JobHandle:
                     raise
             if (job := await compat.poll(cluster, self._job, ahead, left())) is not None:
                 return self._outcome(job)
-
-    result = blocking(aresult)
 
     @on_loop
     async def aretry(self) -> bool:

@@ -4,15 +4,11 @@ from __future__ import annotations
 
 import asyncio
 import functools
-import time
-import traceback
-from collections.abc import Callable
-from concurrent.futures import Future
-from dataclasses import dataclass
-from typing import Any
+from typing import TYPE_CHECKING
 
 from . import compat, threads
-from .cluster import Cluster, Request, log
+from .attempt import Ended, Running
+from .cluster import Request, log
 from .connection import Connection
 from .errors import (
     Conflict,
@@ -22,57 +18,41 @@ from .errors import (
     JobLost,
     Refused,
     Reject,
-    Retry,
     TimedOut,
     Unavailable,
     WiberError,
+    WorkerStopped,
 )
+from .failure import Failure, delay_ms, report
 from .job import Job
-from .message import GROUP, RESULT_TTL, Encoded, encoded, escaped, joined, line, ms, needs_of
+from .message import GROUP, Encoded, escaped, joined, line, needs_of
+
+if TYPE_CHECKING:
+    from .shift import Shift
 
 #: Only the answer to an extension tells of a cancellation. After the loss of a node, the cluster waits just 6 s for one.
 _EXTEND_SECONDS, _HURRIED_SECONDS = 3, 0.5
-#: After `max_run`, a handler has this long to stop.
+#: After `max_run`, a handler in a thread has this long to stop.
 _STOP_SECONDS = 5
+#: The same for a process, and after the grace time.
+_LAST_SECONDS = 1
 _NO_ROOM_SECONDS = 60
-_MAX_DELAY_SECONDS = 30 * 86_400
-#: A node reads no larger result. It decides itself about a smaller one.
-_MAX_RESULT_BYTES = 8 << 20
-#: So many characters of an error's start, and of its end, fit into a line. The node cuts it further.
-_ERROR_HALF = 32_768
 _OVER = ("receipt_expired", "cancelled", "no_group")
-
-
-@dataclass
-class Ended:
-    """What a handler has returned or raised."""
-
-    value: Any = None
-    error: BaseException | None = None
-
-
-def _end(ended: asyncio.Future[Ended], outcome: Ended) -> None:
-    if not ended.done():
-        ended.set_result(outcome)
-
-
-def _sendable(text: str) -> str:
-    text = f"{text[:_ERROR_HALF]}…{text[-_ERROR_HALF:]}" if len(text) > 2 * _ERROR_HALF else text
-    return text.encode(errors="replace").decode()
 
 
 class Lease:
     task: asyncio.Task[None]
 
-    def __init__(self, cluster: Cluster, job: Job, via: Connection, max_run: float, stopping: asyncio.Event) -> None:
-        self._cluster, self._job, self._max_run, self._stopping = cluster, job, max_run, stopping
-        self._name = f"the job {job.id} of {job.topic}"
+    def __init__(self, shift: Shift, job: Job, via: Connection) -> None:
+        self._shift, self._cluster, self._stopping = shift, shift.cluster, shift.stopping
+        self.job, self._name, task = job, job._title, shift.worker._task_of(job)
+        self.max_run = task.max_run if task and task.max_run else shift.worker.max_run
         #: It ends before any answer but a finish, because such an answer can bring the job back at once.
         self.takes_receipts = True
-        self._taken = time.monotonic()
+        self._taken = threads.now()
         self._extending: asyncio.Task[None] | None = None
-        #: The handler's start and its end, while it runs.
-        self._running: tuple[float, asyncio.Future[Ended]] | None = None
+        #: The handler's start, and the end of the wait for it, while it runs.
+        self._running: tuple[float, asyncio.Future[None]] | None = None
         self._deadline: asyncio.Task[None] | None = None
         self.renew(job, via)
 
@@ -80,21 +60,28 @@ class Lease:
         self._receipt, self._via = delivery._fields["receipt"], via
         self._timeout = delivery._fields["ack_timeout_ms"] / 1000
 
-    async def run(self, places: asyncio.Semaphore, call: Callable[[Job], Future[Ended]], may_be_stale: bool) -> None:
+    async def run(self, may_be_stale: bool) -> None:
         try:
             if may_be_stale and await self._has_left():
                 return
-            error = await self._work(places, call)
-            self.takes_receipts = False
-            if error is not None:
-                await self._give_back(error)
+            ended = await self._work()
+            if ended.error is not None:
+                answer = await report(self._shift.caller, self.job, ended)
+                self.takes_receipts = False
+                await self._give_back(answer)
         except WiberError as error:
             if not (isinstance(error, Refused) and error.code in _OVER):
                 log.warning("%s may run again, because its answer may not be stored: %s", self._name, error)
         finally:
             self.takes_receipts = False
+            self._shift.forget(self)
             if self._extending:
                 self._extending.cancel()
+
+    def end_grace(self) -> None:
+        if self._running:
+            self.job._stop(WorkerStopped("the worker stops, and its grace time is over"))
+            asyncio.get_running_loop().call_later(_LAST_SECONDS, threads.settle, self._running[1], None)
 
     def watch(self) -> None:
         """Starts the tasks for extensions and for `max_run`. The worker calls it late, so that a short job needs none."""
@@ -107,48 +94,77 @@ class Lease:
         """Returns whether the cluster has given the job back while it was on its way."""
         receipt = self._receipt
         try:
-            await self._cluster.ask(line("EXTEND", self._job.topic, GROUP, receipt=receipt))
+            await self._cluster.ask(line("EXTEND", self.job.topic, GROUP, receipt=receipt))
         except WiberError as error:
             log.debug("cannot extend %s before its start: %s", self._name, error)
             if isinstance(error, Refused) and error.code == "cancelled":
                 # The job keeps its key until it is answered.
-                self._job._stop(JobCancelled("the job was cancelled"))
+                self.job._stop(JobCancelled("the job was cancelled"))
                 return False
             return isinstance(error, Refused) and error.code in _OVER and receipt == self._receipt
         return False
 
-    async def _work(self, places: asyncio.Semaphore, call: Callable[[Job], Future[Ended]]) -> BaseException | None:
-        """Returns why the job must be given back. The node holds a job without an answer for `max_run`."""
+    async def _work(self) -> Ended:
+        """Returns an error if the job must be given back. The node holds a job without an answer for `max_run`."""
         try:
-            async with places:
-                is_wanted = not (self._stopping.is_set() or self._job.stopped)
-                ended = await self._await_handler(call(self._job)) if is_wanted else Ended(error=Defer(0))
-            return await self._finish(ended.value) if ended.error is None else ended.error
+            async with self._shift.places:
+                if not (running := await self._start()):
+                    return Ended(error=Defer(0))
+                await self._await_handler(running)
+            ended = running.ended.result() if running.ended.done() else await self._abandon(running)
+            return Ended(error=await self._finish(ended.result)) if ended.error is None else ended
         except Exception as error:  # noqa: BLE001 - It becomes the job's error.
-            return error
+            return Ended(error=error)
 
-    async def _await_handler(self, ending: Future[Ended]) -> Ended:
-        loop = asyncio.get_running_loop()
-        ended: asyncio.Future[Ended] = loop.create_future()
-        ending.add_done_callback(lambda done: loop.call_soon_threadsafe(_end, ended, done.result()))
-        self._running = time.monotonic(), ended
+    async def _start(self) -> Running | None:
+        shift = self._shift
+        if self._stopping.is_set() or self.job.stopped:
+            return None
+        if shift.pool:
+            return await shift.pool.call(shift.worker, self.job, self._stopping)
+        if not (running := shift.caller.call(self.job)):
+            log.error("the worker of %s stops, because the event loop of its handler is closed", shift.name)
+            shift.stop(shift.worker.grace)
+        return running
+
+    async def _await_handler(self, running: Running) -> None:
+        over: asyncio.Future[None] = asyncio.get_running_loop().create_future()
+        running.ended.add_done_callback(lambda _: threads.settle(over, None))
+        self._running = threads.now(), over
         if self._extending:
             self._deadline = threads.spawn(self._limit(*self._running))
         try:
-            return await ended
+            await over
         finally:
             self._running = None
             if self._deadline:
                 self._deadline.cancel()
 
-    async def _limit(self, started: float, ended: asyncio.Future[Ended]) -> None:
-        await asyncio.sleep(started + self._max_run - time.monotonic())
-        self._job._stop(TimedOut(f"the job has run for more than {self._max_run:g} s"))
-        await asyncio.sleep(_STOP_SECONDS)
-        _end(ended, Ended(error=self._job.stopped))
+    async def _limit(self, started: float, over: asyncio.Future[None]) -> None:
+        await asyncio.sleep(started + self.max_run - threads.now())
+        self.job._stop(TimedOut(f"the job has run for more than {self.max_run:g} s"))
+        await asyncio.sleep(_LAST_SECONDS if self._shift.pool else _STOP_SECONDS)
+        threads.settle(over, None)
+
+    async def _abandon(self, running: Running) -> Ended:
+        """Deals with a handler that has not followed its signal."""
+        job, shift = self.job, self._shift
+        job._has_ended = True
+        if running.kill:
+            log.warning("%s has not stopped, so its process is killed: %s", self._name, job.stopped)
+            running.kill()
+            await running.ended
+        elif not running.has_begun:
+            job.stopped = WorkerStopped("the event loop of the handler is blocked or stopped")
+            # A program whose own loop is blocked can do nothing about the worker's end, and may recover.
+            if not (shift.caller.given_loop and shift.caller.given_loop.is_running()):
+                shift.fail(str(job.stopped))
+        elif not isinstance(job.stopped, WorkerStopped):
+            await shift.keep_key(self, running.ended)
+        return Ended(error=job.stopped, context=running.context)
 
     async def _extend(self) -> None:
-        job, waited, expired, late = self._job, 0.0, None, time.monotonic() - self._taken
+        job, waited, expired, late = self.job, 0.0, None, threads.now() - self._taken
         while True:
             pause = min(_HURRIED_SECONDS, self._timeout / 3)
             await asyncio.sleep(pause - late)
@@ -168,32 +184,18 @@ class Lease:
                     # The next pause gives a new delivery the time to arrive.
                     expired = receipt if isinstance(error, Refused) and error.code in _OVER else None
 
-    def _result(self, value: Any) -> Encoded | str | None:
-        """Returns the job's result, if it asks for one, or a text that says why the value cannot be sent."""
-        if RESULT_TTL not in self._job.headers:
-            return None
-        try:
-            result = encoded(value)
-            if len(result[1]) <= _MAX_RESULT_BYTES:
-                return result
-            problem = f"too_large: the value has more than {_MAX_RESULT_BYTES} bytes"
-        except Exception as error:  # noqa: BLE001 - It must not repeat the job.
-            problem = _sendable(repr(error))
-        log.warning("the result of %s cannot be stored: %s", self._name, problem)
-        return problem
-
     def _ending(self, result: Encoded | str | None) -> bytes:
         """Returns the command that ends the job, without the further messages that follow it."""
-        job, count = self._job, len(self._job._messages)
+        job, count = self.job, len(self.job._messages)
         if result is None:
             return line(f"BATCH {count} --ack" if count else "ACK", job.topic, GROUP, receipt=self._receipt)
         kind, body = result if isinstance(result, tuple) else (None, b"")
         options = {"type": kind, "missing": None if kind else escaped(result, "a cause"), "with": count or None}
         return line("DONE", job.topic, len(body), receipt=self._receipt, **options) + body + b"\n"
 
-    async def _finish(self, value: Any) -> BaseException | None:
+    async def _finish(self, result: Encoded | str | None) -> BaseException | None:
         """Ends the job together with its messages. Returns an error if the job must be given back instead."""
-        job, further, result, waits_since = self._job, self._job._messages, self._result(value), None
+        job, further, waits_since = self.job, self.job._messages, None
         older: compat.Finish | None = None
 
         def older_form() -> Request | None:
@@ -227,33 +229,24 @@ class Lease:
                     return Reject(f"its messages were refused: {error}")
                 elif not (isinstance(error, Denied) or code.startswith(("outage", "topic_full", "too_many", "needs_"))):
                     return error
-                elif self._stopping.is_set() or (waits_since and time.monotonic() - waits_since > self._max_run):
+                elif self._stopping.is_set() or (waits_since and threads.now() - waits_since > self.max_run):
                     log.warning("%s will run again, because its end cannot be stored: %s", self._name, error)
                     return None if code == "outage" else Defer(_NO_ROOM_SECONDS)
                 else:
                     if not waits_since:
                         log.warning("the end of %s waits: %s", self._name, error)
-                    waits_since = waits_since or time.monotonic()
+                    waits_since = waits_since or threads.now()
                     await asyncio.sleep(_HURRIED_SECONDS)
 
-    async def _give_back(self, error: BaseException) -> None:
-        job, receipt, older = self._job, self._receipt, None
-        if job.stopped:
-            log.info("%s was stopped: %s", self._name, job.stopped)
-            error = job.stopped if isinstance(job.stopped, TimedOut) else Defer(0)
-        delay = ms(min(error.delay, _MAX_DELAY_SECONDS)) if isinstance(error, Defer | Retry) else None
-        if isinstance(error, Defer):
-            scope = error.scope.replace("queue", "group")
-            command = line("DEFER", job.topic, GROUP, receipt=receipt, delay=delay, scope=scope)
+    async def _give_back(self, answer: Defer | Failure) -> None:
+        queue, receipt, older = self.job.topic, self._receipt, None
+        if isinstance(answer, Defer):
+            scope = answer.scope.replace("queue", "group")
+            command = line("DEFER", queue, GROUP, receipt=receipt, delay=delay_ms(answer, queue), scope=scope)
         else:
-            # The first frame is the library's.
-            error = error.with_traceback(error.__traceback__ and error.__traceback__.tb_next)
-            log.warning("%s has failed in attempt %d", self._name, job.attempt, exc_info=error)
-            text, rejects = _sendable("".join(traceback.format_exception(error)).strip()), isinstance(error, Reject)
-            kind = "".join(filter(str.isprintable, type(error).__name__))[:64] or None
-            about = {"error": escaped(text, "an error"), "kind": escaped(kind, "a kind")}
-            command = line("FAIL", job.topic, receipt=receipt, **about, delay=delay, reject=rejects)
-            older = functools.partial(compat.failure, job.topic, receipt, text, rejects, delay)
+            about = {"error": escaped(answer.text, "an error"), "kind": escaped(answer.kind, "a kind")}
+            command = line("FAIL", queue, receipt=receipt, **about, delay=answer.delay_ms, reject=answer.rejects)
+            older = functools.partial(compat.failure, queue, receipt, answer.text, answer.rejects, answer.delay_ms)
         while True:
             try:
                 await self._cluster.ask(command, older=older)

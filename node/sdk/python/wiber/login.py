@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import asyncio
-import functools
 import ipaddress
-import logging
 from collections.abc import Awaitable, Callable
 
 from .errors import Denied
+from .notices import warn_once
 
 Streams = tuple[asyncio.StreamReader, asyncio.StreamWriter]
 _ANSWER_SECONDS = 2
@@ -25,11 +24,6 @@ class Secret(bytes):
         return "<secret>"
 
     __str__ = __repr__
-
-
-@functools.cache
-def _warn_once(text: str) -> None:
-    logging.getLogger("wiber").warning("%s", text)
 
 
 async def _answer(streams: Streams, question: bytes) -> bytes:
@@ -66,5 +60,5 @@ async def open_plain(connect: Callable[[str], Awaitable[Streams]], host: str, lo
         if not answer.startswith((b"ERR unauthorized: wrong user", b"OK authenticated")):
             raise ConnectionError("the answer is not that of a node; is this the client port?")
         is_needed = answer.startswith(b"ERR") and await _answer(await connect(peer), _TLS_START) == _NO_TLS
-    _warn_once(_IN_CLEAR if is_needed else _NO_LOGIN)
+    warn_once(_IN_CLEAR if is_needed else _NO_LOGIN)
     return await connect(peer), login if is_needed else b""

@@ -16,6 +16,7 @@ from urllib.parse import quote
 
 from . import tracing
 from .errors import Refused, Seconds, seconds
+from .notices import change_in, warn_once
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
@@ -26,6 +27,7 @@ MAX_BATCH = 1_000
 #: A content type and a body.
 Encoded = tuple[str, bytes]
 _NO_NAMES = (type(None), bytes, dict, list, tuple, set)
+_JSON = json.JSONEncoder(ensure_ascii=False, allow_nan=False, separators=(",", ":"))
 _producers: dict[int, tuple[str, itertools.count[int]]] = {}
 
 
@@ -106,46 +108,51 @@ def refuse_others(options: Mapping[str, object], known: frozenset[str], what: st
 class Options(TypedDict, total=False):
     """The options of a message."""
 
-    #: Orders the job and names its lane. In a topic, the message is the key's new value.
     key: str | int | None
-    #: Within ten minutes, and for as long as it is delayed, a message with the same id is stored once.
+    """Orders the job and names its lane. In a topic, the message is the key's new value. Default: none."""
     id: str | int | None
-    #: The message enters its topic after this time, or `at` a date.
+    """Within ten minutes, and while it is delayed, a message with the same id is stored once. Default: a new one."""
     delay: Seconds | None
+    """The message enters its topic after so many seconds. Default: at once."""
     at: datetime | None
-    #: The record is deleted after this time, even if it is a job that has not run.
+    """The message enters its topic at this time. Default: at once."""
     ttl: Seconds | None
+    """The record is deleted after so many seconds, even if it is a job that has not run. Default: no limit."""
     headers: Mapping[str, str] | None
-    #: It is stored only if the topic ends at this offset, or if the key's value has this one (0: it has none).
+    """Texts that travel beside the data. Default: none."""
     expect: int | None
+    """It is stored only if the topic ends at this offset. Default: no condition."""
     expect_key: int | None
-    #: It deletes the value of its key.
+    """It is stored only if the key's value has this offset, or with 0, if it has none. Default: no condition."""
     ends_key: bool
+    """It deletes the value of its key. Default: `False`."""
 
 
 class JobOptions(Options, total=False):
     """The options of a job."""
 
-    #: Says what kind of job this is. Handlers see it, and searches select by it.
     name: str | None
-    #: Until this job has ended, another one with the same unique name is a duplicate.
+    """Says what kind of job this is. Handlers see it, and searches select by it. Default: its task's name, or none."""
     unique: str | int | None
-    #: By default a duplicate is not stored. With "replace", it cancels the other job, or follows it if that has started.
+    """Until this job has ended, another one with the same unique name is a duplicate. Default: none."""
     on_duplicate: Literal["keep", "replace"] | None
-    #: A replacement is due at most this long after the first job of its series.
+    """With "replace", a duplicate cancels the other job, or follows it if that has started. Default: "keep", which
+    does not store the duplicate."""
     max_delay: Seconds | None
-    #: From -2 to 2, by default 0. Within a lane, higher priorities start first.
+    """A replacement is due at most so many seconds after the first job of its series. Default: no limit."""
     priority: int | None
-    #: Replaces the queue's limit of attempts.
+    """From -2 to 2. Within a lane, higher priorities start first. Default: 0."""
     max_deliveries: int | None
+    """The attempts before the job is dead. Default: the limit of its task, or else of its queue."""
 
 
-def encoded(data: Any) -> Encoded:
+def encoded(data: Any, what: str) -> Encoded:
     if isinstance(data, bytes | bytearray | memoryview):
         return "application/octet-stream", bytes(data)
-    if isinstance(data, str):
-        return "text/plain", data.encode()
-    return "application/json", json.dumps(data, ensure_ascii=False, allow_nan=False, separators=(",", ":")).encode()
+    kind, text = ("text/plain", data) if isinstance(data, str) else ("application/json", _JSON.encode(data))
+    if change := change_in(data):
+        warn_once(f"in {what}, {change}; convert it first, or use a task, which rebuilds annotated types")
+    return kind, text.encode()
 
 
 def decoded(content_type: str | None, text: str | None, binary: str | None) -> Any:
@@ -178,7 +185,7 @@ def needs_of(messages: Iterable[Message]) -> set[bytes]:
     return {message.declaration for message in messages if message.declaration}
 
 
-def _terms_of(options: JobOptions) -> bytes:
+def terms_of(options: JobOptions) -> bytes:
     """Returns the options of `ENQUEUE` that need log format 5."""
     unique, on_duplicate = escaped(options.get("unique"), "a unique name"), options.get("on_duplicate")
     max_delay, priority, limit = ms(options.get("max_delay")), options.get("priority"), options.get("max_deliveries")
@@ -209,7 +216,7 @@ class Message:
 
     def __init__(self, topic: str, data: Any = None, **options: Unpack[Options]) -> None:
         refuse_others(options, Options.__optional_keys__, "a message")
-        kind, self.body = encoded(data)
+        kind, self.body = encoded(data, f"the data for {topic}")
         self.topic = word(topic, "a topic")
         self.id = None if options.get("id") is None else word(options["id"], "an id")
         self.headers = {TYPE: kind, **tracing.headers(), **(options.get("headers") or {})}
@@ -217,6 +224,8 @@ class Message:
         self.declaration: bytes | None = None
         #: The options of a job that need log format 5.
         self.terms = b""
+        #: The options as they were given, for `wiber.testing`.
+        self._given: Mapping[str, Any] = options
         self._options = line(
             *header_options(self.headers),
             key=escaped(options.get("key"), "a key"),
@@ -250,12 +259,15 @@ def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data
     if name := label(options.get("name"), "the name of a job"):
         rest["headers"][JOB_NAME] = name
     message = Message(queue, data, **rest)
-    message.declaration, message.terms = declaration, _terms_of(options) if options else b""
+    message.declaration, message.terms = declaration, terms_of(options) if options else b""
+    message._given = options
     return message
 
 
 def header_options(headers: Mapping[str, str]) -> list[str]:
-    for name in headers:
+    for name, value in headers.items():
+        if not isinstance(value, str):
+            warn_once(f"the header {name} of type {type(value).__name__} arrives as str; convert it first")
         if not re.fullmatch(r"[A-Za-z0-9._-]{1,64}", name):
             raise ValueError(f"the name of a header has 1 to 64 of A-Z a-z 0-9 . _ -, not {name!r}")
     return [f"--header {name}={quote(str(value))}" for name, value in headers.items()]

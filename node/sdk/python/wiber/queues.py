@@ -2,33 +2,57 @@
 
 from __future__ import annotations
 
-from collections.abc import AsyncIterator, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Any, Literal, overload
+import inspect
+from collections.abc import Callable, Coroutine, Iterable, Sequence
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
-from . import compat
-from .client import Client, default_client
-from .cluster import no_older_form
+from . import middleware, tracing
+from .client import Client
 from .errors import Refused, Seconds, WiberError
 from .handle import JobHandle
-from .message import GROUP, JobOptions, Message, escaped, job_message, line, ms, required, settings, word
-from .records import JobFilter, JobSummary, State, Steered, filter_options, summary_of
-from .schedules import Schedule, Schedules
-from .store import Stored, pieces, store
+from .message import JOB_NAME, JobOptions, Message, job_message, line, ms, settings, word
+from .notices import with_unit
+from .steering import Limit, Steering
+from .store import pieces, store
+from .tasks import AsyncTask, Task, TaskDecorator, TaskOptions
 from .threads import blocking, on_loop
-from .worker import DECORATED, Handler, Worker
+from .worker import DECORATED, Handler, Worker, WorkerOptions
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
-Limit = int | Literal["none"] | None
-_MAX_PAGE = 1_000
+P = ParamSpec("P")
+T = TypeVar("T")
 
 
-class Queue:
-    """A job queue. Its first use creates it, or changes the settings that are given; the others stay as they are.
+def _swallowed() -> WiberError:
+    return WiberError("the enqueue has failed, and middleware has swallowed the error; raise it again there")
 
-    A rate is a text such as `10/s` or `500/15m`, and `"none"` removes a limit. Each result is kept for `keep_result`;
-    with 0, the jobs of this object store none.
+
+class Queue(Steering):
+    """A job queue. Its first use creates it. Settings that are not given stay as they are.
+
+    The first enqueue or worker of a program applies the settings whose values have changed in the code, so an
+    operator's change survives a restart. Reading changes nothing. Times are seconds, and `"none"` removes a limit.
+
+    Args:
+        client: The cluster. Default: the one that `WIBER_ADDR` names.
+        order: With "key", the jobs of a key run one at a time, in their order. Default: "none".
+        max_deliveries: The attempts before a job is dead. Default: 10.
+        backoff: The delays after the first and further failures; the last one repeats. Default: 1 s, 5 s, 30 s,
+            2 min, 10 min, 30 min, 1 h.
+        jitter: Each of these delays is longer by up to this share of it. Default: 0.25.
+        ack_timeout: A job goes back if its worker has not extended it for so long. Workers do that by themselves, so
+            it does not limit a handler. Default: 30.
+        on_exhausted: With "hold", a dead job blocks its key. It needs `order="key"`. Default: "dead_letter".
+        lanes: So many of a key's first parts, up to 4, name its lane. Lanes take turns. Default: 0, for one lane.
+        rate: The most starts in a period, for all workers together, such as `10/s` or `500/15m`. Default: no limit.
+        max_running: The most jobs that run at once, in all workers together. Default: no limit.
+        lane_rate: Like `rate`, for each lane. Default: no limit.
+        lane_max_running: Like `max_running`, for each lane. Default: no limit.
+        keep_done: The data of an ended job stays so long. Default: an hour.
+        keep_result: The result of a job from this object stays so long; with 0, none is stored. Default: an hour.
     """
 
     def __init__(
@@ -60,17 +84,19 @@ class Queue:
             ack_timeout=ms(ack_timeout),
             on_exhausted=on_exhausted,
             lanes=lanes,
-            rate=rate,
+            rate=with_unit(rate),
             max_running=max_running,
-            lane_rate=lane_rate,
+            lane_rate=with_unit(lane_rate),
             lane_max_running=lane_max_running,
             keep_done=ms(keep_done),
         )
         self._declaration = line("QUEUE", self.name, **given)
+        self._tasks: dict[str, Task[..., Any]] = {}
 
     @property
-    def client(self) -> Client:
-        return self._client or default_client()
+    def _place(self) -> object:
+        """It is equal for the objects of one queue in one cluster."""
+        return self.name, self._client and frozenset(self._client._addresses)
 
     @on_loop
     async def adeclare(self) -> None:
@@ -82,19 +108,41 @@ class Queue:
 
     def message(self, data: Any = None, **options: Unpack[JobOptions]) -> Message:
         """Returns a job for `enqueue_many` or `Client.batch`."""
-        return job_message(self.name, self._declaration, self._keep_result_ms, data, options)
+        with ExitStack() as stack:
+            return self._begin(stack, "create", data, options)[0]
+        raise _swallowed()
 
-    def _handle(self, client: Client, job: Stored) -> JobHandle:
-        return JobHandle(client, self.name, job.id, job.offset, client._cluster.id, job.serial, job.duplicate)
-
-    @on_loop
     async def aenqueue(self, data: Any = None, **options: Unpack[JobOptions]) -> JobHandle:
         """Adds a job. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
+        with ExitStack() as stack:
+            return await self._store(*self._begin(stack, "send", data, options))
+        raise _swallowed()
+
+    def enqueue(self, data: Any = None, **options: Unpack[JobOptions]) -> JobHandle:
+        """Adds a job. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
+        with ExitStack() as stack:
+            return self._store_now(*self._begin(stack, "send", data, options))
+        raise _swallowed()
+
+    def _begin(self, stack: ExitStack, operation: str, data: Any, options: JobOptions) -> tuple[Message, Any]:
+        """Enters the span and the middleware, in the caller's thread. Returns the job's message, and the span."""
+        span = stack.enter_context(tracing.producer(operation, self.name, options.get("name")))
+        if middleware.used:
+            job = middleware.NewJob(self.name, options.get("name"), data, dict(options.get("headers") or {}))
+            middleware.enter(stack, "enqueue", job)
+            if job.headers or "headers" in options:
+                options = {**options, "headers": job.headers}
+        return job_message(self.name, self._declaration, self._keep_result_ms, data, options), span
+
+    @on_loop
+    async def _store(self, message: Message, span: Any) -> JobHandle:
         client = self.client
-        [stored] = await store(client._cluster, [self.message(data, **options)], False)
+        [stored] = await store(client._cluster, [message], False)
+        if span:
+            span.set_attribute(tracing.MESSAGE_ID, stored.id)
         return self._handle(client, stored)
 
-    enqueue = blocking(aenqueue)
+    _store_now = blocking(_store)
 
     async def aenqueue_many(self, jobs: Iterable[Any], **options: Unpack[JobOptions]) -> list[JobHandle]:
         """Adds any number of jobs in their order. Each is its data, which gets `options`, or comes from `message`.
@@ -143,8 +191,12 @@ class Queue:
             await add(piece[: len(piece) // 2])
             await add(piece[len(piece) // 2 :])
 
-        for piece in pieces(messages):
-            await add(piece)
+        with tracing.producer("send", self.name, count=len(messages)):
+            for piece in pieces(messages):
+                await add(piece)
+        for message, handle in zip(messages, enqueued, strict=True):
+            if task := self._tasks.get(message.headers.get(JOB_NAME, "")):
+                task._typed(handle)
         return enqueued
 
     def job(self, id: str | int) -> JobHandle:
@@ -152,222 +204,44 @@ class Queue:
         return JobHandle(self.client, self.name, word(id, "an id"))
 
     @overload
-    def worker(self, handler: Handler) -> Worker: ...
+    def task(
+        self, function: Callable[P, Coroutine[Any, Any, T]], /, **options: Unpack[TaskOptions]
+    ) -> AsyncTask[P, T]: ...
 
     @overload
-    def worker(
-        self,
-        *,
-        concurrency: int = 1,
-        max_run: Seconds = 3600,
-        cron: str | None = None,
-        zone: str | None = None,
-        name: str | None = None,
-        version: str | None = None,
-    ) -> Callable[[Handler], Worker]: ...
+    def task(self, function: Callable[P, T], /, **options: Unpack[TaskOptions]) -> Task[P, T]: ...
+
+    @overload
+    def task(self, /, **options: Unpack[TaskOptions]) -> TaskDecorator: ...
+
+    def task(self, function: Callable[..., Any] | None = None, /, **options: Unpack[TaskOptions]) -> Any:
+        """Makes a function a `Task` of this queue. `python -m wiber work MODULE` runs the jobs of all tasks.
+
+        Arguments and the result travel as JSON, and are rebuilt from the annotations. `TaskOptions` has the options.
+        """
+
+        def decorate(function: Callable[..., Any]) -> Task[..., Any]:
+            return (AsyncTask if inspect.iscoroutinefunction(function) else Task)(self, function, options)
+
+        return decorate if function is None else decorate(function)
+
+    @overload
+    def worker(self, handler: Handler, **options: Unpack[WorkerOptions]) -> Worker: ...
+
+    @overload
+    def worker(self, **options: Unpack[WorkerOptions]) -> Callable[[Handler], Worker]: ...
 
     def worker(self, handler: Handler | None = None, **options: Any) -> Worker | Callable[[Handler], Worker]:
-        """Makes a function a `Worker` of this queue. `python -m wiber work MODULE` runs all such functions."""
+        """Makes a function the `Worker` for every job of this queue. `python -m wiber work MODULE` runs it.
+
+        `WorkerOptions` has the options. For several functions on one queue, use `task`.
+        """
 
         def decorate(handler: Handler) -> Worker:
             DECORATED.append(Worker(self, handler, **options))
             return DECORATED[-1]
 
         return decorate if handler is None else decorate(handler)
-
-    async def _ask(self, verb: str, changes: bool = False, /, **options: object) -> Any:
-        command = line(verb, self.name, GROUP, **options)
-        return (await self.client._cluster.ask(command, changes=changes, needs=[self._declaration])).document
-
-    @on_loop
-    async def acounts(self) -> dict[State, int]:
-        """Returns the number of jobs in each state."""
-        command = line("QUEUES", name=self.name)
-        for queue in (await self.client._cluster.ask(command, needs=[self._declaration])).document:
-            return {**queue["counts"], "delayed": queue["scheduled"]}
-        raise Refused(f"no_group: the queue {self.name} was deleted")
-
-    counts = blocking(acounts)
-
-    @on_loop
-    async def ajobs(self, state: State | None = None, *, after: int = 0, limit: int = 100) -> list[dict[str, Any]]:
-        """Lists jobs `after` an offset, each with its `offset`, `id`, `key`, `state`, `attempt` and `error`.
-
-        Delayed jobs are listed only by their state, and have no offset.
-        """
-        if state != "delayed":
-            return list((await self._ask("JOBS", **settings(state=state, after=after, limit=limit)))["jobs"])
-        if after != 0:
-            raise ValueError("a delayed job has no offset to list after; raise the limit instead")
-        if await self.client._cluster.has_records():
-            found = await self.asearch(state=state, limit=limit)
-        else:
-            found = await compat.delayed(self.client._cluster, self.name, int(limit))
-        rest = {"offset": None, "state": state, "attempt": 0, "error": None, "worker": None}
-        return [{"id": job["id"], "key": job["key"], **rest} for job in found]
-
-    jobs = blocking(ajobs)
-
-    @on_loop
-    async def asearch(self, *, limit: int | None = 100, **conditions: Unpack[JobFilter]) -> list[JobSummary]:
-        """Returns the newest jobs that meet the conditions, delayed ones included. `limit=None` returns all."""
-        if limit is not None and not (isinstance(limit, int) and limit >= 1):
-            raise ValueError(f"a limit is a whole number from 1 up, not {limit!r}")
-        found: list[JobSummary] = []
-        async for step in self._steps(
-            {**filter_options(conditions), "limit": min(limit or _MAX_PAGE, _MAX_PAGE)}, False
-        ):
-            found += map(summary_of, step["jobs"])
-            if limit and len(found) >= limit:
-                break
-        return found[:limit]
-
-    search = blocking(asearch)
-
-    @on_loop
-    async def aretry_matching(self, **conditions: Unpack[JobFilter]) -> Steered:
-        """Runs the delayed and retrying jobs that meet the conditions now, and the dead ones again."""
-        return await self._steer("retry", conditions)
-
-    retry_matching = blocking(aretry_matching)
-
-    @on_loop
-    async def acancel_matching(self, **conditions: Unpack[JobFilter]) -> Steered:
-        """Cancels the jobs that meet the conditions."""
-        return await self._steer("cancel", conditions)
-
-    cancel_matching = blocking(acancel_matching)
-
-    async def _steer(self, steering: str, conditions: JobFilter) -> Steered:
-        # A variable that is None by mistake must not select every job.
-        if not conditions or None in conditions.values():
-            raise ValueError(f"to {steering} jobs, give at least one condition, and a value for each")
-        steps = [step async for step in self._steps({**filter_options(conditions), steering: True}, True)]
-        return Steered(sum(step["count"] for step in steps), sum(step["skipped"] for step in steps))
-
-    async def _steps(self, options: dict[str, object], changes: bool) -> AsyncIterator[Any]:
-        """Yields the steps of a search. A queue that does not exist yet has none."""
-        cluster, position, id = self.client._cluster, None, ""
-        try:
-            while position or not id:
-                command = line("SEARCH", self.name, **options, next=position)
-                answer = await cluster.ask(command, changes=changes, reads=not changes, older=no_older_form, cluster=id)
-                step = answer.document
-                position, id = step.get("next"), cluster.id
-                yield step
-        except Refused as error:
-            if error.code != "no_group":
-                raise
-
-    @on_loop
-    async def acancel_key(self, key: str | int) -> None:
-        """Cancels all jobs of a key, except the delayed ones."""
-        await self._ask("CANCEL", True, key=required(key, "a key"))
-
-    cancel_key = blocking(acancel_key)
-
-    @on_loop
-    async def apause(self) -> None:
-        await self._ask("PAUSE", True)
-
-    pause = blocking(apause)
-
-    @on_loop
-    async def aresume(self) -> None:
-        await self._ask("RESUME", True)
-
-    resume = blocking(aresume)
-
-    @on_loop
-    async def alanes(self) -> list[dict[str, Any]]:
-        """Lists the lanes, each with its counts, its settings, and `why` it waits."""
-        lanes: list[dict[str, Any]] = []
-        after = None
-        while True:
-            page = await self._ask("LANES", after=escaped(after, "a lane"))
-            lanes += page["lanes"]
-            if (after := page["next_after"]) is None:
-                return lanes
-
-    lanes = blocking(alanes)
-
-    @on_loop
-    async def aset_lane(
-        self,
-        lane: str,
-        *,
-        weight: int | None = None,
-        rate: str | None = None,
-        max_running: Limit = None,
-        paused: bool | None = None,
-    ) -> None:
-        """Changes the given settings of one lane."""
-        flag = None if paused is None else "yes" if paused else "no"
-        given = settings(weight=weight, rate=rate, max_running=max_running, paused=flag)
-        await self._ask("LANE", True, lane=escaped(lane, "a lane"), **given)
-
-    set_lane = blocking(aset_lane)
-
-    @on_loop
-    async def aschedule(
-        self,
-        name: str,
-        data: Any = None,
-        *,
-        cron: str | None = None,
-        zone: str | None = None,
-        every: Seconds | None = None,
-        key: str | None = None,
-        overlap: Literal["allow", "skip"] | None = None,
-        job_name: str | None = None,
-    ) -> None:
-        """Lets the cluster enqueue `data` by `cron` in a `zone`, or `every` so long.
-
-        Replaces this queue's schedule of the same name.
-        """
-        await self._schedules.set(
-            name, data, cron=cron, zone=zone, every=every, key=key, overlap=overlap, job_name=job_name
-        )
-
-    schedule = blocking(aschedule)
-
-    @on_loop
-    async def aunschedule(self, name: str) -> None:
-        """Deletes a schedule of this queue, if it exists."""
-        await self._schedules.delete(name)
-
-    unschedule = blocking(aunschedule)
-
-    @on_loop
-    async def aschedules(self) -> list[Schedule]:
-        """Lists this queue's schedules, each with its last runs."""
-        return await self._schedules.list()
-
-    schedules = blocking(aschedules)
-
-    @on_loop
-    async def apause_schedule(self, name: str) -> None:
-        """Leaves out the runs of a schedule until it is resumed. Declaring it again does not resume it."""
-        await self._schedules.steer(name, pause=True)
-
-    pause_schedule = blocking(apause_schedule)
-
-    @on_loop
-    async def aresume_schedule(self, name: str) -> None:
-        await self._schedules.steer(name, resume=True)
-
-    resume_schedule = blocking(aresume_schedule)
-
-    @on_loop
-    async def arun_schedule(self, name: str) -> JobHandle:
-        """Enqueues the job of a schedule now, also if that is paused."""
-        return self._handle(self.client, await self._schedules.run(name))
-
-    run_schedule = blocking(arun_schedule)
-
-    @property
-    def _schedules(self) -> Schedules:
-        return Schedules(self.client._cluster, self.name, self._declaration)
 
     def __repr__(self) -> str:
         return f"<Queue {self.name}>"

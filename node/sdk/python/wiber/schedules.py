@@ -66,7 +66,7 @@ class Schedules:
         """`declared` says that a worker declares the schedule."""
         if isinstance(data, bytes | bytearray | memoryview):
             raise TypeError("the data of a schedule is text or JSON")
-        cluster, (kind, body) = self._cluster, encoded(data)
+        cluster, (kind, body) = self._cluster, encoded(data, f"the data of the schedule {name}")
         job_name = escaped(label(job_name, "the name of a job"), "a name")
         command = line(
             "SCHEDULE",

@@ -41,6 +41,10 @@ async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicate
     With `refuses_duplicates`, a job with a known id refuses the batch, which only a `PUBLISH` does.
     """
     ids = tuple(message.id or new_id() for message in messages)
+    if cluster.capture:
+        for message in messages:
+            cluster.capture(message)
+        return list(map(Stored, ids))
     first = b"BATCH %d\n" % len(ids) if len(ids) > 1 else b""
     are_published = [bool(refuses_duplicates and of.declaration and of.id and not of.terms) for of in messages]
     try:

@@ -60,7 +60,7 @@ class Subscription:
 
     def _pop(self) -> Record | None:
         """Runs in the reader's thread, so that no record is on its way when the reader is cancelled."""
-        if self._process is not threads.process:
+        if self._process is not threads.this_process():
             raise WiberError("a subscription does not survive a fork; subscribe again in the child")
         try:
             event = self._events.popleft()

@@ -6,20 +6,42 @@ and a handler that blocks delays no connection. A forked child starts new thread
 
 import asyncio
 import functools
+import logging
 import os
 import queue
+import socket
 import threading
+import time
 from collections.abc import Callable, Coroutine
 from concurrent.futures import Future
 from typing import Any, ParamSpec, TypeVar
 
+from . import green
+
 P = ParamSpec("P")
 T = TypeVar("T")
+HANDLERS = "wiber handlers"
+#: Monotonic seconds that go on under freezegun, which replaces `time.monotonic` in every module.
+now: Callable[[], float] = (
+    functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)
+    if hasattr(time, "clock_gettime")
+    else functools.partial(time.monotonic)
+)
+
+
+class _Loop(asyncio.SelectorEventLoop):
+    def time(self) -> float:
+        return now()
+
+    async def getaddrinfo(self, host: Any, port: Any, **options: Any) -> Any:
+        """In asyncio's executor, a slow resolver would keep the process from ending."""
+        return await off_loop(lambda: socket.getaddrinfo(host, port, **options))
 
 
 class _Process:
     def __init__(self) -> None:
-        self.lock = threading.Lock()
+        self.pid = os.getpid()
+        self.greenlets: green.Greenlets | None = None
         self.loops: dict[str, asyncio.AbstractEventLoop] = {}
         self.tasks: set[asyncio.Task[Any]] = set()
         self.sockets: set[Any] = set()
@@ -28,15 +50,18 @@ class _Process:
 
 process = _Process()
 _inherited: list[_Process] = []
+_forks: dict[int, threading.Lock] = {}
 
 
 def _after_fork() -> None:
     global process
     # A child that kept a worker's connection open would hide the worker's end from the cluster.
     with open(os.devnull) as nothing:
-        for socket in process.sockets:
-            if socket.fileno() >= 0:
-                os.dup2(nothing.fileno(), socket.fileno(), inheritable=False)
+        for inherited in process.sockets:
+            if inherited.fileno() >= 0:
+                os.dup2(nothing.fileno(), inherited.fileno(), inheritable=False)
+    if process.greenlets:
+        process.greenlets.kill()
     # Finalizers would change the epoll instance, which the child shares with its parent.
     _inherited.append(process)
     process = _Process()
@@ -46,13 +71,43 @@ if hasattr(os, "register_at_fork"):
     os.register_at_fork(after_in_child=_after_fork)
 
 
+def this_process() -> _Process:
+    """Also notices a fork that has bypassed Python's hooks, as that of uWSGI does."""
+    if process.pid != os.getpid():
+        with _forks.setdefault(os.getpid(), threading.Lock()):
+            if process.pid != os.getpid():
+                _after_fork()
+    return process
+
+
 def loop(name: str = "wiber") -> asyncio.AbstractEventLoop:
-    """Returns the event loop of this name, and starts its thread if needed."""
-    with process.lock:
-        if name not in process.loops:
-            process.loops[name] = asyncio.new_event_loop()
-            threading.Thread(target=process.loops[name].run_forever, name=name, daemon=True).start()
-        return process.loops[name]
+    """Returns the event loop of this name, and starts its thread if needed.
+
+    It takes no lock, because one that was made before gevent's patch would block all greenlets.
+    """
+    own = this_process()
+    if name not in own.loops:
+        new = asyncio.new_event_loop() if name == HANDLERS else _Loop()
+        if own.loops.setdefault(name, new) is not new:
+            new.close()
+        elif green.is_patched():
+            own.greenlets = own.greenlets or green.Greenlets()
+            own.greenlets.start(lambda: _serve(new, name))
+        else:
+            threading.Thread(target=_serve, args=(new, name), name=name, daemon=True).start()
+    return own.loops[name]
+
+
+def _serve(loop: asyncio.AbstractEventLoop, name: str) -> None:
+    """Runs a loop again when a handler has stopped it."""
+    while True:
+        try:
+            loop.run_forever()
+        except (SystemExit, KeyboardInterrupt) as error:
+            # Under gevent, a signal's exception can arrive in any greenlet.
+            if name != HANDLERS:
+                raise
+            logging.getLogger("wiber").warning("a handler's task or callback has raised %r; the worker goes on", error)
 
 
 def spawn(work: Coroutine[Any, Any, T]) -> asyncio.Task[T]:
@@ -89,6 +144,37 @@ def in_thread(work: Callable[[], None]) -> None:
         inbox = queue.SimpleQueue()
         threading.Thread(target=serve, name="wiber handler", daemon=True).start()
     inbox.put(work)
+
+
+async def off_loop(work: Callable[[], T]) -> T:
+    """Like `asyncio.to_thread`, with `in_thread`."""
+    future = Future[T]()
+    future.set_running_or_notify_cancel()
+
+    def run() -> None:
+        try:
+            future.set_result(work())
+        except Exception as error:  # noqa: BLE001 - The caller raises it.
+            future.set_exception(error)
+
+    in_thread(run)
+    return await asyncio.wrap_future(future)
+
+
+async def first_of(*works: Coroutine[Any, Any, object]) -> None:
+    """Waits until one of them has ended, and cancels the others."""
+    tasks = list(map(spawn, works))
+    try:
+        for task in (await asyncio.wait(tasks, return_when=asyncio.FIRST_COMPLETED))[0]:
+            task.result()
+    finally:
+        for task in tasks:
+            task.cancel()
+
+
+def settle(future: asyncio.Future[T], value: T) -> None:
+    if not future.done():
+        future.set_result(value)
 
 
 def on_loop(method: Callable[P, Coroutine[Any, Any, T]]) -> Callable[P, Coroutine[Any, Any, T]]:

@@ -1,9 +1,18 @@
-"""Carries the trace of a request into its job, where OpenTelemetry is installed."""
+"""Spans by OpenTelemetry's conventions for messaging, where that is installed."""
+
+from __future__ import annotations
 
 import functools
 import importlib.util
-from collections.abc import Mapping
 from contextlib import AbstractContextManager, nullcontext
+from typing import TYPE_CHECKING, Any
+
+from .errors import Defer
+
+if TYPE_CHECKING:
+    from .job import Job
+
+MESSAGE_ID = "messaging.message.id"
 
 
 @functools.cache
@@ -21,12 +30,72 @@ def headers() -> dict[str, str]:
     return {name: found[name] for name in ("traceparent", "tracestate") if name in found}
 
 
-def span(queue: str, job_id: str, of_job: Mapping[str, str]) -> AbstractContextManager[object]:
-    if not _is_installed():
-        return nullcontext()
-    from opentelemetry import propagate, trace
+def _has_provider() -> bool:
+    from opentelemetry import trace
 
-    attributes = {"messaging.system": "wiber", "messaging.destination.name": queue, "messaging.message.id": job_id}
-    return trace.get_tracer("wiber").start_as_current_span(
-        f"process {queue}", propagate.extract(of_job), trace.SpanKind.CONSUMER, attributes
-    )
+    return not isinstance(trace.get_tracer_provider(), trace.ProxyTracerProvider)
+
+
+class _Span:
+    """A current span. Unlike OpenTelemetry's own manager, it knows which exceptions are no failures."""
+
+    def __init__(self, operation: str, topic: str | None, attributes: dict[str, Any], job: Job | None = None) -> None:
+        from opentelemetry import propagate, trace
+
+        attributes |= {
+            "messaging.system": "wiber",
+            "messaging.operation.name": operation,
+            "messaging.operation.type": operation,
+            "messaging.destination.name": topic,
+        }
+        self._job, self._parent = job, propagate.extract(job.headers) if job else None
+        creation = trace.get_current_span(self._parent).get_span_context()
+        # The messages of a batch carry the contexts in which they were made, and not that of their sending.
+        sender = trace.SpanKind.CLIENT if attributes.get("messaging.batch.message_count") else trace.SpanKind.PRODUCER
+        self._span = trace.get_tracer("wiber").start_span(
+            f"{operation} {topic}" if topic else operation,
+            self._parent,
+            trace.SpanKind.CONSUMER if job else sender,
+            {name: value for name, value in attributes.items() if value is not None},
+            [trace.Link(creation)] if job and creation.is_valid else None,
+        )
+
+    def __enter__(self) -> Any:
+        from opentelemetry import context, trace
+
+        self._token = context.attach(trace.set_span_in_context(self._span, self._parent))
+        return self._span
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        from opentelemetry import context, trace
+
+        try:
+            error = self._job._verdict(error) if self._job and error is not None else error
+            if error is not None and not isinstance(error, Defer):
+                self._span.set_attribute("error.type", type(error).__qualname__)
+                self._span.set_status(trace.StatusCode.ERROR, type(error).__qualname__)
+                self._span.record_exception(error)
+        finally:
+            context.detach(self._token)
+            self._span.end()
+
+
+def producer(
+    operation: str, topic: str | None, name: str | None = None, count: int | None = None
+) -> AbstractContextManager[Any]:
+    """Gives the span, or `None` if nothing is traced."""
+    if not (_is_installed() and _has_provider()):
+        return nullcontext()
+    return _Span(operation, topic, {"messaging.wiber.job.name": name, "messaging.batch.message_count": count})
+
+
+def consumer(job: Job) -> AbstractContextManager[object]:
+    if not (_is_installed() and ("traceparent" in job.headers or _has_provider())):
+        return nullcontext()
+    attributes = {
+        MESSAGE_ID: job.id,
+        "messaging.consumer.group.name": "workers",
+        "messaging.wiber.job.name": job.name,
+        "messaging.wiber.job.attempt": job.attempt,
+    }
+    return _Span("process", job.topic, attributes, job)

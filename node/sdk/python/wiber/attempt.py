@@ -1,0 +1,167 @@
+"""Calls a handler outside of the library's loop: in a fresh context, a span and the middleware."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+import sys
+from collections.abc import Awaitable, Callable
+from concurrent.futures import Future
+from contextlib import AsyncExitStack, ExitStack
+from contextvars import Context, copy_context
+from dataclasses import dataclass
+from typing import TYPE_CHECKING, Any
+
+from . import middleware, threads, tracing
+from .cluster import log
+from .failure import sendable
+from .job import CURRENT, Job
+from .message import RESULT_TTL, Encoded, encoded
+
+if TYPE_CHECKING:
+    from .worker import Worker
+
+#: A node reads no larger result. It decides itself about a smaller one.
+_MAX_RESULT_BYTES = 8 << 20
+#: Takes the value or the error of a coroutine.
+_Done = Callable[[Any, BaseException | None], None]
+
+
+@dataclass
+class Ended:
+    """What a handler has returned or raised."""
+
+    #: `None` if the job asks for no result. A text says why the value cannot be sent.
+    result: Encoded | str | None = None
+    error: BaseException | None = None
+    #: The context in which the error is reported, so that loggers see what the handler has set.
+    context: Context | None = None
+
+
+class Running:
+    """An attempt as its lease sees it."""
+
+    #: Ends it by force, if it runs in a process.
+    kill: Callable[[], None] | None = None
+    context: Context | None = None
+    has_begun = False
+
+    def __init__(self) -> None:
+        self.ended: asyncio.Future[Ended] = asyncio.get_running_loop().create_future()
+
+
+class Caller:
+    """Calls the handlers and hooks of one worker. It is made in the thread that starts the worker."""
+
+    def __init__(
+        self,
+        worker: Worker,
+        loop: asyncio.AbstractEventLoop | None,
+        in_thread: Callable[[Callable[[], None]], None] = threads.in_thread,
+    ) -> None:
+        self.worker, self.given_loop, self._in_thread = worker, loop, in_thread
+        self._is_async, self._context = inspect.iscoroutinefunction(worker.handler), copy_context()
+
+    def fresh_context(self, job: Job, is_async: bool = False) -> Context:
+        """As usual in Python, a thread begins with no variables, and a task with a copy of its starter's."""
+        context = self._context.copy() if is_async else Context()
+        context.run(CURRENT.set, job)
+        # Sentry changes its scopes in place, so attempts must not share them. The forks keep the program's tags.
+        scope: Any = getattr(sys.modules.get("sentry_sdk"), "Scope", None)
+        if hasattr(scope, "set_isolation_scope"):
+            context.run(scope.set_isolation_scope, self._context.run(scope.get_isolation_scope).fork())
+            context.run(scope.set_current_scope, self._context.run(scope.get_current_scope).fork())
+        return context
+
+    def call(self, job: Job) -> Running | None:
+        """Starts the handler, unless its event loop is closed."""
+        attempt = _Attempt(self, job)
+        is_async = attempt.task._is_async if attempt.task else self._is_async
+        context = attempt.context = self.fresh_context(job, is_async)
+        if not is_async:
+            self._in_thread(lambda: context.run(attempt.in_thread))
+        elif self.given_loop and self.given_loop.is_closed():
+            return None
+        else:
+            context.run(self._start_task, attempt.in_task, job, attempt.end)
+        return attempt
+
+    def awaited(self, value: Any, job: Job | None = None) -> Any:
+        """If a plain function has returned an awaitable, blocks its thread until that has ended on the loop."""
+        if not inspect.isawaitable(value):
+            return value
+        ended = Future[tuple[Any, BaseException | None]]()
+        self._start_task(lambda: value, job, lambda *outcome: ended.set_result(outcome))
+        result, error = ended.result()
+        if error is not None:
+            raise error
+        return result
+
+    def _start_task(self, start: Callable[[], Awaitable[Any]], job: Job | None, done: _Done) -> None:
+        """Runs `start` on the handlers' loop, in a copy of the current context. Stopping `job` cancels it."""
+        loop = self.given_loop or threads.loop(threads.HANDLERS)
+        # This stays if the task is cancelled before its first step.
+        outcome: tuple[Any, BaseException | None] = None, asyncio.CancelledError()
+
+        async def run() -> None:
+            nonlocal outcome
+            try:
+                if job and (task := asyncio.current_task()):
+                    job._notify = lambda: (
+                        job.stopped and not loop.is_closed() and loop.call_soon_threadsafe(task.cancel)
+                    )
+                    job.check()
+                outcome = await start(), None
+            except BaseException as error:  # noqa: BLE001 - It becomes the job's error.
+                outcome = None, error
+
+        loop.call_soon_threadsafe(lambda: threads.spawn(run()).add_done_callback(lambda _: done(*outcome)))
+
+
+class _Attempt(Running):
+    def __init__(self, caller: Caller, job: Job) -> None:
+        super().__init__()
+        self._caller, self._job, self.task = caller, job, caller.worker._task_of(job)
+        self._handler = self.task._run if self.task else caller.worker.handler
+        job._is_of_task = self.task is not None
+
+    def in_thread(self) -> None:
+        job, value, self.has_begun = self._job, None, True
+        try:
+            with tracing.consumer(job), ExitStack() as stack:
+                middleware.enter(stack, "attempt", job)
+                try:
+                    value = self._caller.awaited(self._handler(job), job)
+                finally:
+                    self.context = copy_context()
+        except BaseException as error:  # noqa: BLE001 - It becomes the job's error.
+            return self.end(None, error)
+        self.end(value, None)
+
+    async def in_task(self) -> Any:
+        job, self.has_begun = self._job, True
+        with tracing.consumer(job):
+            async with AsyncExitStack() as stack:
+                await middleware.enter_async(stack, job)
+                try:
+                    return await self._handler(job)
+                finally:
+                    self.context = copy_context()
+
+    def end(self, value: Any, error: BaseException | None) -> None:
+        self._job._has_ended, self._job._notify = True, lambda: None
+        ended = Ended(self._result(value)) if error is None else Ended(None, error, self.context)
+        self.ended.get_loop().call_soon_threadsafe(threads.settle, self.ended, ended)
+
+    def _result(self, value: Any) -> Encoded | str | None:
+        if RESULT_TTL not in self._job.headers:
+            return None
+        try:
+            result = encoded(self.task._dump_result(value) if self.task else value, f"a result of {self._job.topic}")
+            if len(result[1]) <= _MAX_RESULT_BYTES:
+                return result
+            problem = f"too_large: the value has more than {_MAX_RESULT_BYTES} bytes"
+        except BaseException as error:  # noqa: BLE001 - It must not repeat the job.
+            problem = sendable(f"{type(error).__name__}: {error}")
+        log.warning("the result of %s cannot be stored: %s", self._job._title, problem)
+        return problem

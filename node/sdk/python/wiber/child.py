@@ -1,0 +1,119 @@
+"""A child of `--processes`. Plain handlers run in its main thread, and the library's loop listens to the parent."""
+
+from __future__ import annotations
+
+import asyncio
+import faulthandler
+import io
+import os
+import pickle
+import queue
+import signal
+import socket
+import sys
+from collections.abc import Callable
+
+from . import threads
+from .attempt import Caller, Ended
+from .cluster import log
+from .failure import report
+from .job import Job
+from .processes import frame, names_of, receive
+
+_PR_SET_PDEATHSIG = 1
+
+
+def end_with_parent(parent: int, number: int) -> None:
+    """On Linux, the parent's end sends this signal, which also reaches a blocked interpreter."""
+    if sys.platform == "linux":
+        try:
+            import ctypes
+
+            ctypes.CDLL(None).prctl(_PR_SET_PDEATHSIG, ctypes.c_ulong(number))
+        except (ImportError, OSError) as error:
+            log.debug("cannot ask for a signal at the parent's end: %s", error)
+        if os.getppid() != parent:
+            sys.exit("wiber: the parent process has ended")
+
+
+def _resident_bytes() -> int:
+    try:
+        with open("/proc/self/statm") as file:
+            return int(file.read().split()[1]) * os.sysconf("SC_PAGE_SIZE")
+    except FileNotFoundError:
+        import resource
+
+        return resource.getrusage(resource.RUSAGE_SELF).ru_maxrss * (1 if sys.platform == "darwin" else 1024)
+
+
+def _leave_signals_to_parent() -> None:
+    """systemd signals every process of a service. Unlike `SIG_IGN`, a function is not inherited by programs."""
+    own = os.getpid()
+
+    def on_signal(number: int, _: object) -> None:
+        if os.getpid() != own:
+            signal.signal(number, signal.SIG_DFL)
+            signal.raise_signal(number)
+
+    for number in signal.SIGTERM, signal.SIGINT:
+        signal.signal(number, on_signal)
+
+
+async def _attempt(caller: Caller, job: Job, writer: asyncio.StreamWriter) -> None:
+    try:
+        running = caller.call(job)
+        assert running, "the library's loop for handlers is never closed"
+        ended = await running.ended
+        if ended.error is not None:
+            # The parent reports a stopped job, because it kills a child that takes too long after the signal.
+            ended = Ended(error=job.stopped or await report(caller, job, ended))
+        for message in job._messages:
+            # These may be objects of the program.
+            message._given, message.headers = {}, {str(name): str(value) for name, value in message.headers.items()}
+        writer.write(frame((ended, job._messages, _resident_bytes())))
+    except Exception:  # noqa: BLE001 - The parent fails the job.
+        log.exception("cannot answer for %s", job._title)
+        os._exit(1)
+
+
+async def _serve(descriptor: int, callers: dict[tuple[str, int], Caller]) -> None:
+    threads.process.sockets.add(link := socket.socket(fileno=descriptor))
+    reader, writer = await asyncio.open_connection(sock=link)
+    writer.write(frame("ready"))
+    job = None
+    while message := await receive(reader):
+        match message:
+            case "job", worker, fields:
+                threads.spawn(_attempt(callers[worker], job := Job(fields), writer))
+            case "signal", stopping, stopped if job:
+                job.stopping = stopping
+                if stopped:
+                    job._stop(stopped)
+    if job and not job._has_ended:
+        # The parent has died, so the job already runs elsewhere.
+        os.killpg(0, signal.SIGKILL)
+    writer.close()
+
+
+def main(descriptor: int) -> None:
+    _leave_signals_to_parent()
+    faulthandler.enable()
+    if isinstance(sys.stdout, io.TextIOWrapper):
+        # A kill must not lose what earlier jobs have printed.
+        sys.stdout.reconfigure(line_buffering=True)
+    os.set_inheritable(descriptor, False)
+    os.set_blocking(descriptor, True)
+    with open(descriptor, "rb", closefd=False) as link:
+        sys.argv, parent, load, wanted = pickle.loads(link.read(int.from_bytes(link.read(8), "big")))
+    end_with_parent(parent, signal.SIGKILL)
+    workers = pickle.loads(load)()
+    _leave_signals_to_parent()
+    inbox: queue.SimpleQueue[Callable[[], None] | None] = queue.SimpleQueue()
+    callers = {name: Caller(worker, None, inbox.put) for name, worker in zip(names_of(workers), workers, strict=True)}
+    if missing := set(wanted) - callers.keys():
+        sys.exit(f"wiber: the program no longer has a worker of {missing.pop()[0]}; restart it")
+    serving = threads.submit(_serve(descriptor, callers))
+    serving.add_done_callback(lambda _: inbox.put(None))
+    while work := inbox.get():
+        work()
+    serving.result()

@@ -1,0 +1,188 @@
+"""The options and the work of `python -m wiber work`, which the commands of frameworks share."""
+
+from __future__ import annotations
+
+import argparse
+import functools
+import importlib
+import logging
+import os
+import re
+import signal
+import sys
+import threading
+from collections.abc import Callable, Mapping, Sequence
+from pathlib import Path
+from typing import Any
+
+from . import reload
+from .child import end_with_parent
+from .cluster import log
+from .errors import WiberError
+from .processes import Load, Pool
+from .queues import Queue
+from .runner import NO_WORKER, declared_workers, serve
+from .tasks import Task
+from .worker import Worker
+
+_RELOAD_GRACE_SECONDS = 1
+#: With a grace time, the program's threads have so long after the workers' end.
+_EXIT_SECONDS = 3
+
+
+def _amount(units: Mapping[str, float], example: str) -> Callable[[str], float]:
+    def parse(text: str) -> float:
+        found = re.fullmatch(r"(\d+(?:\.\d+)?) ?([A-Za-z]+)", text)
+        if not found or found[2] not in units:
+            raise argparse.ArgumentTypeError(f"write a number and one of {', '.join(units)}, such as {example}")
+        return float(found[1]) * units[found[2]]
+
+    return parse
+
+
+def _count(text: str) -> int:
+    if not text.isdecimal() or int(text) < 1:
+        raise argparse.ArgumentTypeError("write a whole number from 1 up")
+    return int(text)
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    time = _amount({"ms": 0.001, "s": 1, "m": 60, "h": 3600, "d": 86_400}, "30s")
+    size = _amount({"MB": 1e6, "GB": 1e9, "MiB": 2**20, "GiB": 2**30}, "500MB")
+
+    def add(name: str, value: str, parse: Callable[[str], object], text: str, default: str) -> None:
+        parser.add_argument(name, metavar=value, type=parse, help=f"{text} (default: {default})")
+
+    add("--queues", "A,B", str, "work only for these queues", "all")
+    add("--concurrency", "N", _count, "run so many jobs of each queue at once", "as in the code, or 1")
+    add(
+        "--max-run", "TIME", time, "fail an attempt after so long, unless its task has a limit", "as in the code, or 1h"
+    )
+    add("--grace", "TIME", time, "so long after SIGTERM, give running jobs back", "as in the code, or wait for them")
+    add("--processes", "N", _count, "run jobs in so many child processes, one job in each", "threads")
+    add("--max-jobs-per-process", "N", _count, "replace a child after so many jobs", "never")
+    add("--max-memory-per-process", "SIZE", size, "replace a child that is larger after a job", "never")
+    add("--probe", "[HOST:]PORT", str, "answer GET /alive and GET /ready there", "nowhere")
+    add("--worker-name", "NAME", str, "the worker in the record of an attempt", "<host>:<pid>")
+    add("--worker-version", "VERSION", str, "your program's version in the record of an attempt", "none")
+    parser.add_argument("--reload", action="store_true", help="start again when a .py file below this folder changes")
+
+
+def _loaded(load: Load, queues: str | None) -> list[Worker]:
+    """Runs in the parent and in each child."""
+    workers = list(dict.fromkeys(load()))
+    if not log.hasHandlers():
+        logging.basicConfig(format="%(asctime)s %(levelname)s %(name)s: %(message)s")
+        log.setLevel(log.level or logging.INFO)
+    if not workers:
+        sys.exit(f"wiber: {NO_WORKER}")
+    known = {worker.queue.name for worker in workers}
+    wanted = known if queues is None else {name.strip() for name in queues.split(",")}
+    if unknown := wanted - known:
+        sys.exit(f"wiber: the program has no worker of the queue {min(unknown)!r}, only of {', '.join(sorted(known))}")
+    return [worker for worker in workers if worker.queue.name in wanted]
+
+
+def _configure(worker: Worker, options: Mapping[str, Any]) -> None:
+    given = {name: options.get(name) for name in ("concurrency", "max_run", "grace")}
+    given |= {"name": options.get("worker_name"), "version": options.get("worker_version")}
+    merged: Any = {**worker._options, **{name: value for name, value in given.items() if value is not None}}
+    if options.get("reload") and given["grace"] is None:
+        merged["grace"] = _RELOAD_GRACE_SECONDS
+    if size := options.get("processes"):
+        if (wanted := merged.get("concurrency", size)) > size:
+            log.warning(
+                "a process runs one job, so the concurrency of %s is %d, not %d", worker.queue.name, size, wanted
+            )
+        merged["concurrency"] = min(wanted, size)
+    worker._configure(merged)
+    worker._check()
+    if worker._tasks:
+        log.info(
+            "the worker of %s runs %s, %d at once", worker.queue.name, ", ".join(worker._tasks), worker.concurrency
+        )
+
+
+def _bound_exit(status: int) -> None:
+    """Python's exit waits for threads that a handler has left, such as those of `asyncio.to_thread`."""
+
+    def end_soon() -> None:
+        threading.Event().wait(_EXIT_SECONDS)
+        if left := [of.name for of in threading.enumerate() if not of.daemon and of is not threading.main_thread()]:
+            log.warning("the process ends although these threads still run: %s", ", ".join(left))
+            sys.stdout.flush()
+            os._exit(status)
+
+    threading.Thread(target=end_soon, daemon=True).start()
+
+
+def work(options: Mapping[str, Any], load: Load) -> None:
+    """Runs workers by the options of `add_options`, until SIGTERM or Ctrl-C. The process should end after it.
+
+    `load` sets the program up, and returns its workers. Each child process calls it, too, so it must be a function of
+    an importable module, or a `functools.partial` of one.
+    """
+    size, max_jobs, max_bytes = map(options.get, ("processes", "max_jobs_per_process", "max_memory_per_process"))
+    if not size and (max_jobs or max_bytes):
+        sys.exit("wiber: --max-jobs-per-process and --max-memory-per-process need --processes")
+    if 0 in (options.get("max_run"), max_bytes):
+        sys.exit("wiber: --max-run and --max-memory-per-process must be more than 0")
+    if size and (size > 1024 or os.name != "posix"):
+        sys.exit("wiber: --processes takes up to 1024, and does not work on Windows")
+    if options.get("reload"):
+        if reload.VARIABLE not in os.environ:
+            return reload.watch()
+        end_with_parent(int(os.environ.pop(reload.VARIABLE)), signal.SIGTERM)
+    load = functools.partial(_loaded, load, options.get("queues"))
+    workers = load()
+    try:
+        for worker in workers:
+            _configure(worker, options)
+    except (TypeError, ValueError) as error:
+        sys.exit(f"wiber: {error}")
+    try:
+        serve(workers, None, options.get("probe"), Pool(workers, load, size, max_jobs, max_bytes) if size else None)
+    except WiberError as error:
+        _bound_exit(1)
+        sys.exit(f"wiber: {error}")
+    if any(worker.grace is not None for worker in workers):
+        _bound_exit(0)
+
+
+def _imported(module: str) -> object:
+    if module.endswith(".py"):
+        sys.path.insert(0, str(Path(module).parent))
+        module = Path(module).stem
+    try:
+        return importlib.import_module(module)
+    except ModuleNotFoundError as error:
+        if not f"{module}.".startswith(f"{error.name}."):
+            raise
+        sys.exit(f"wiber: there is no module {module} in {Path.cwd()} or among the installed ones")
+
+
+def load_modules(names: Sequence[str]) -> list[Worker]:
+    """Imports `app` or `app.py` for all workers, and `app:mails` for one worker or the tasks of one queue."""
+    workers, places = list[Worker](), set[object]()
+    for name in names:
+        module, _, attribute = name.partition(":")
+        imported = _imported(module)
+        if not attribute:
+            workers += [of for of in vars(imported).values() if issubclass(type(of), Worker) and of._tasks is not None]
+        elif isinstance(named := getattr(imported, attribute, None), Worker):
+            workers.append(named)
+        elif isinstance(named, Queue):
+            places.add(named._place)
+        elif isinstance(named, Task):
+            sys.exit(f"wiber: a worker runs all tasks of a queue; write {module} --queues {named.queue.name}")
+        else:
+            sys.exit(f"wiber: {module} has no worker {attribute}")
+    takes_all = any(":" not in name for name in names)
+    try:
+        declared = declared_workers() if takes_all or places else []
+    except ValueError as error:
+        sys.exit(f"wiber: {error}")
+    served = {worker.queue._place for worker in workers if worker._tasks is not None}
+    return workers + [
+        of for of in declared if (takes_all or of.queue._place in places) and of.queue._place not in served
+    ]

@@ -1,0 +1,123 @@
+"""Logs failed attempts, and calls the hooks of dead jobs.
+
+The hooks run before the answer that makes the job dead. If the worker crashes in between, the cluster offers the job to
+another worker as a crashed one. So a hook runs at least once.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import traceback
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from . import middleware, threads
+from .cluster import Cluster, log
+from .errors import Defer, JobCrashed, Reject, Retry, WiberError
+from .job import Job
+from .message import line, ms
+from .notices import warn_once
+
+if TYPE_CHECKING:
+    from contextvars import Context
+
+    from .attempt import Caller, Ended
+
+_MAX_DELAY_SECONDS = 30 * 86_400
+#: So many characters of an error's start, and of its end, fit into a line. The node cuts it further.
+_ERROR_HALF = 32_768
+#: After so long, a job's answer waits no more for its hooks. The cluster offers a crashed job again after a minute.
+_HOOK_SECONDS = 30
+_CRASHES = {
+    "member_left": "its worker has crashed, or has lost its connection",
+    "ack_timeout": "its worker has not answered in time",
+    "not_acknowledged": "its worker's node was lost",
+}
+
+
+class Failure(Exception):
+    """A failed attempt that has been reported, as the cluster gets it."""
+
+    def __init__(self, text: str, kind: str | None, delay_ms: int | None, rejects: bool) -> None:
+        super().__init__(text, kind, delay_ms, rejects)
+        self.text, self.kind, self.delay_ms, self.rejects = text, kind, delay_ms, rejects
+
+
+def sendable(text: str) -> str:
+    text = f"{text[:_ERROR_HALF]}…{text[-_ERROR_HALF:]}" if len(text) > 2 * _ERROR_HALF else text
+    return text.encode(errors="replace").decode()
+
+
+def delay_ms(error: Defer | Retry, queue: str) -> int | None:
+    if error.delay > _MAX_DELAY_SECONDS:
+        warn_once(f"the delay of a {type(error).__name__} in {queue} is cut to 30 days; its unit is seconds")
+    return ms(min(error.delay, _MAX_DELAY_SECONDS))
+
+
+def _about(job: Job, error: BaseException) -> dict[str, Any]:
+    """Returns the options of a log call. They leave out the job's data, which may be secret."""
+    fields = {"queue": job.topic, "id": job.id, "name": job.name, "attempt": job.attempt}
+    return {"exc_info": (type(error), error, error.__traceback__), "extra": {"wiber_job": fields}}
+
+
+async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
+    """Reports the error of an attempt, and returns the answer for the cluster."""
+    assert ended.error is not None
+    if isinstance(ended.error, Failure):
+        return ended.error
+    if job.stopped:
+        log.info("%s was stopped: %s", job._title, job.stopped)
+    if isinstance(error := job._verdict(ended.error), Defer):
+        return Defer(error.delay, error.scope)
+    frames = ended.error.__traceback__
+    while frames and frames.tb_frame.f_globals.get("__package__") == __package__:
+        frames = frames.tb_next
+    error = error.with_traceback(frames)
+    failure = Failure(
+        sendable("".join(traceback.format_exception(error)).strip()),
+        "".join(filter(str.isprintable, type(error).__name__))[:64] or None,
+        delay_ms(error, job.topic) if isinstance(error, Retry) else None,
+        isinstance(error, Reject),
+    )
+    context = ended.context.copy() if ended.context else caller.fresh_context(job)
+    if failure.rejects or job.is_last_attempt:
+        await _report_death(caller, job, error, context)
+    else:
+        context.run(log.warning, "%s has failed in attempt %d", job._title, job.attempt, **_about(job, error))
+    return failure
+
+
+async def _report_death(caller: Caller, job: Job, error: BaseException, context: Context) -> None:
+    task = caller.worker._task_of(job)
+    job._has_ended, job._is_of_task = True, task is not None
+    hooks = [task.on_dead if task else None, caller.worker.on_dead, *(of.get("on_dead") for of in middleware.used)]
+
+    def call_hooks() -> None:
+        log.error("%s is dead after attempt %d", job._title, job.attempt, **_about(job, error))
+        for hook in filter(None, hooks):
+            try:
+                caller.awaited(hook(job, error))
+            except BaseException as own:  # noqa: BLE001 - The other hooks still run.
+                log.error("an on_dead hook has failed for %s", job._title, **_about(job, own))
+
+    calling = threads.spawn(threads.off_loop(lambda: context.run(call_hooks)))
+    if not (await asyncio.wait([calling], timeout=_HOOK_SECONDS))[0]:
+        log.error("the on_dead hooks of %s still run after %d s; the worker goes on", job._title, _HOOK_SECONDS)
+
+
+async def report_crashes(cluster: Cluster, caller: Caller, keep: Callable[[asyncio.Task[None]], None]) -> None:
+    """Reports the jobs of the worker's queue that have died without an answer. A stop waits for the tasks in `keep`."""
+    queue = caller.worker.queue.name
+
+    async def report_one(crash: dict[str, Any]) -> None:
+        job = Job({**crash["record"], "delivery": crash["deliveries"], "last": True})
+        error = JobCrashed(f"the last attempt has no answer: {_CRASHES.get(crash['reason'], crash['reason'])}")
+        await _report_death(caller, job, error, caller.fresh_context(job))
+        await cluster.ask(line("CRASHED", queue, reported=crash["ticket"]))
+
+    try:
+        while crash := (await cluster.ask(line("CRASHED", queue))).document:
+            keep(reporting := threads.shared(report_one(crash)))
+            await asyncio.shield(reporting)
+    except WiberError as error:
+        log.debug("cannot ask for the crashed jobs of %s: %s", queue, error)

@@ -1,0 +1,40 @@
+"""Runs the library's event loops under gevent.
+
+There a thread is a greenlet, but asyncio notes the running loop for the whole system thread. All other greenlets would
+see it: Django would refuse their queries, and `asyncio.run` would fail. So each switch of greenlets swaps that note.
+"""
+
+import asyncio
+import sys
+from collections.abc import Callable
+from typing import Any
+
+
+def is_patched() -> bool:
+    monkey = sys.modules.get("gevent.monkey")
+    return bool(monkey and monkey.is_module_patched("threading"))
+
+
+class Greenlets:
+    """The greenlets that run event loops."""
+
+    def __init__(self) -> None:
+        #: The running loop that each saw last. All other greenlets share the key `None`.
+        self._seen: dict[Any, asyncio.AbstractEventLoop | None] = {None: None}
+        self._other_tracer = sys.modules["greenlet"].settrace(self._on_switch)
+
+    def start(self, serve: Callable[[], None]) -> None:
+        self._seen[sys.modules["gevent"].spawn(serve)] = None
+
+    def kill(self) -> None:
+        """Unlike threads, greenlets go on in a forked child."""
+        for greenlet in self._seen.keys() - {None}:
+            greenlet.kill(block=False)
+
+    def _on_switch(self, event: str, pair: tuple[object, object]) -> None:
+        (origin, target), seen = pair, self._seen
+        if origin in seen or target in seen:
+            seen[origin if origin in seen else None] = asyncio._get_running_loop()
+            asyncio._set_running_loop(seen.get(target, seen[None]))
+        if self._other_tracer:
+            self._other_tracer(event, pair)

@@ -1,0 +1,39 @@
+"""Warns of calls that succeed, but change a value on its way."""
+
+import functools
+import logging
+import re
+from typing import Any
+
+_SCALARS = frozenset((str, int, float, bool, type(None)))
+
+
+@functools.lru_cache(maxsize=1024)
+def warn_once(text: str) -> None:
+    logging.getLogger("wiber").warning("%s", text)
+
+
+def change_in(value: Any) -> str | None:
+    """Names the first part of a value that JSON brings back as another type. The value must have no cycle."""
+    pending = [value]
+    while pending:
+        kind = type(part := pending.pop())
+        if kind is list:
+            pending += part
+        elif kind is dict:
+            for key in part:
+                if type(key) is not str:
+                    return f"a key of type {type(key).__name__} arrives as str"
+            pending += part.values()
+        elif kind not in _SCALARS:
+            arrives = next((base for base in (str, int, float, dict) if isinstance(part, base)), list)
+            return f"a value of type {kind.__name__} arrives as {arrives.__name__}"
+    return None
+
+
+def with_unit(rate: str | None) -> str | None:
+    """A node takes a bare period as milliseconds, but this library's times are seconds."""
+    if not re.fullmatch(r"\d+/\d+", bare := str(rate).replace(" ", "")):
+        return rate
+    warn_once(f'the period of the rate "{bare}" has no unit, and counts as seconds; write "{bare}s" or "{bare}ms"')
+    return f"{bare}s"

@@ -1,0 +1,205 @@
+"""Runs jobs in child processes, one job in each, so that a crash or a kill hits no other job.
+
+The parent keeps the memberships and the leases. A child is a new interpreter that loads the program itself, so it
+inherits no connection and no lock. Only the library's own objects are pickled, on a private pair of sockets.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import os
+import pickle
+import signal
+import socket
+import subprocess
+import sys
+from collections.abc import Callable, Sequence
+from typing import TYPE_CHECKING, Any
+
+from . import threads
+from .attempt import Ended, Running
+from .cluster import log
+from .errors import JobCrashed, WiberError
+from .job import Job
+from .worker import Worker
+
+if TYPE_CHECKING:
+    from typing_extensions import Self
+
+Load = Callable[[], Sequence[Worker]]
+#: A child that is no longer needed has so long for its `atexit` functions.
+_EXIT_SECONDS = 3
+#: After so many failed starts of a child in a row, the workers stop.
+_MAX_STARTS = 3
+_POLL_SECONDS = 0.5
+_BOOT = "import sys; sys.path[:] = sys.argv[2:]; from wiber.child import main; main(int(sys.argv[1]))"
+
+
+def frame(message: object) -> bytes:
+    data = pickle.dumps(message)
+    return len(data).to_bytes(8, "big") + data
+
+
+async def receive(reader: asyncio.StreamReader) -> Any:
+    """Returns the next message, or `None` when the other side has ended."""
+    try:
+        return pickle.loads(await reader.readexactly(int.from_bytes(await reader.readexactly(8), "big")))
+    except (EOFError, OSError):
+        return None
+
+
+def names_of(workers: Sequence[Worker]) -> list[tuple[str, int]]:
+    """Names each worker alike in parent and child, also if they import their modules in another order."""
+    queues = [worker.queue.name for worker in workers]
+    return [(queue, queues[:at].count(queue)) for at, queue in enumerate(queues)]
+
+
+def _cause(status: int) -> str:
+    if status >= 0:
+        return f"has exited with the status {status}"
+    name = next((known.name for known in signal.Signals if known == -status), f"signal {-status}")
+    meaning = "probably for lack of memory" if name == "SIGKILL" else signal.strsignal(-status)
+    return f"was killed by {name} ({meaning})"
+
+
+class _Child:
+    reader: asyncio.StreamReader
+    writer: asyncio.StreamWriter
+
+    def __init__(self) -> None:
+        self.socket, theirs = socket.socketpair()
+        with theirs:
+            # The flags of this interpreter, as `multiprocessing` passes them on.
+            flags = subprocess._args_from_interpreter_flags()  # type: ignore[attr-defined]
+            command = [sys.executable, *flags, "-c", _BOOT, str(theirs.fileno()), *map(str, sys.path)]
+            # In a session of its own, it gets no Ctrl-C, and can be killed together with what it has started.
+            self.process = subprocess.Popen(
+                command, stdin=subprocess.DEVNULL, pass_fds=[theirs.fileno()], start_new_session=True
+            )
+        self.work: tuple[Job, Running] | None = None
+
+    def send(self, *message: object) -> None:
+        if not self.writer.is_closing():
+            self.writer.write(frame(message))
+
+    async def exited(self, pause: float) -> None:
+        while self.process.poll() is None:  # noqa: ASYNC110 - asyncio's watchers of children do not work under gevent.
+            await asyncio.sleep(pause)
+
+    def kill(self) -> None:
+        # An answer that is just on its way must not make the child look idle.
+        self.writer.close()
+        # The group may be gone already, which macOS reports as a lack of permission.
+        with contextlib.suppress(ProcessLookupError, PermissionError):
+            os.killpg(self.process.pid, signal.SIGKILL)
+
+    async def end(self) -> str:
+        """Lets the child exit, and returns how it has ended."""
+        self.writer.close()
+        await threads.first_of(self.exited(0.01), asyncio.sleep(_EXIT_SECONDS))
+        status = self.process.returncode
+        if status is None or self.work:
+            self.kill()
+            await self.exited(0.01)
+        return f"the process {self.process.pid} {'has stopped answering' if status is None else _cause(status)}"
+
+
+class Pool:
+    """The children that all workers of a program share. Use it in `with`."""
+
+    def __init__(
+        self, workers: Sequence[Worker], load: Load, size: int, max_jobs: int | None, max_bytes: int | None
+    ) -> None:
+        self._names = dict(zip(workers, names_of(workers), strict=True))
+        self._setup = sys.argv, os.getpid(), pickle.dumps(load), list(self._names.values())
+        self._size, self._max_jobs, self._max_bytes = size, max_jobs, max_bytes
+        self._idle: list[_Child] = []
+        #: The jobs that wait for a child, the oldest first. The workers' concurrency bounds them.
+        self._turn, self._has_idle, self._closing = asyncio.Lock(), asyncio.Event(), asyncio.Event()
+        self._slots: list[asyncio.Task[None]] = []
+
+    def __enter__(self) -> Self:
+        #: It ends early if children cannot start.
+        self.ended = threads.submit(self._run())
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        threads.submit(self._close()).result()
+
+    async def _run(self) -> None:
+        self._slots = [threads.shared(self._keep_child()) for _ in range(self._size)]
+        await asyncio.wait(self._slots, return_when=asyncio.FIRST_COMPLETED)
+
+    async def _close(self) -> None:
+        self._closing.set()
+        for slot in (await asyncio.wait(self._slots))[0]:
+            slot.result()
+
+    async def call(self, worker: Worker, job: Job, stopping: asyncio.Event) -> Running | None:
+        """Starts the job in the next idle child, unless the worker or the job is stopped before."""
+        async with self._turn:
+            while not (self._idle or stopping.is_set()):
+                self._has_idle.clear()
+                await threads.first_of(self._has_idle.wait(), stopping.wait())
+        if stopping.is_set() or job.stopped:
+            return None
+        child, running = self._idle.pop(0), Running()
+        child.work, running.kill = (job, running), child.kill
+        child.send("job", self._names[worker], job._fields)
+        job._notify = lambda: None if running.ended.done() else child.send("signal", job.stopping, job.stopped)
+        return running
+
+    async def _keep_child(self) -> None:
+        failures = 0
+        while not self._closing.is_set():
+            try:
+                problem = await self._live(_Child())
+            except OSError as error:
+                problem = str(error)
+            failures = failures + 1 if problem else 0
+            if failures == _MAX_STARTS:
+                raise WiberError(f"a child process has failed to start {failures} times: {problem}")
+            if problem:
+                log.warning("a child process has failed to start: %s", problem)
+                await asyncio.sleep(_POLL_SECONDS)
+
+    async def _live(self, child: _Child) -> str | None:
+        """Follows a child to its end. Returns the cause if it has never become ready."""
+        is_ready = False
+
+        async def serve() -> None:
+            nonlocal is_ready
+            if is_ready := bool(await receive(child.reader)):
+                await self._serve(child)
+
+        child.reader, child.writer = await asyncio.open_connection(sock=child.socket)
+        child.send(*self._setup)
+        try:
+            # A process that the child has forked can keep the socket open.
+            await threads.first_of(serve(), child.exited(_POLL_SECONDS), self._closing.wait())
+        finally:
+            if child in self._idle:
+                self._idle.remove(child)
+            cause = await child.end()
+            if child.work:
+                threads.settle(child.work[1].ended, Ended(error=JobCrashed(cause)))
+        if is_ready and child.process.returncode and not child.work:
+            log.warning("%s while it had no job", cause)
+        return None if is_ready or self._closing.is_set() else cause
+
+    async def _serve(self, child: _Child) -> None:
+        """Offers a child to jobs, until it has ended or must be replaced."""
+        count = 0
+        while not child.writer.is_closing():
+            self._idle.append(child)
+            self._has_idle.set()
+            if not ((answer := await receive(child.reader)) and child.work):
+                return
+            (job, running), child.work, count = child.work, None, count + 1
+            ended, job._messages, size = answer
+            threads.settle(running.ended, ended)
+            if count == self._max_jobs or (self._max_bytes and size > self._max_bytes):
+                return log.info(
+                    "replacing the process %d after %d jobs, at %d MB", child.process.pid, count, size / 1e6
+                )

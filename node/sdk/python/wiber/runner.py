@@ -1,0 +1,96 @@
+"""Runs the workers of a program until a signal stops them."""
+
+from __future__ import annotations
+
+import os
+import queue
+import signal
+from collections.abc import Collection, Sequence
+from contextlib import ExitStack
+from typing import TYPE_CHECKING, Any
+
+from . import probes, threads
+from .cluster import log
+from .errors import Seconds, seconds
+from .tasks import DECLARED, Task
+from .worker import DECORATED, Worker
+
+if TYPE_CHECKING:
+    from .processes import Pool
+
+NO_WORKER = "there is no worker; decorate a function with @queue.task or @queue.worker"
+_signal_handlers: dict[signal.Signals, Any] = {}
+
+
+def _restore_signals() -> None:
+    while _signal_handlers:
+        signal.signal(*_signal_handlers.popitem())
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_restore_signals)
+
+
+def workers_of(tasks: Collection[Task[..., Any]]) -> list[Worker]:
+    """Returns a worker for each queue of these tasks."""
+    queues: dict[object, list[Task[..., Any]]] = {}
+    for task in tasks:
+        queues.setdefault(task.queue._place, []).append(task)
+    return [Worker(own[0].queue, own) for own in queues.values()]
+
+
+def declared_workers() -> list[Worker]:
+    """Returns the workers of `@queue.worker`, and one for each queue that has tasks."""
+    of_tasks = workers_of(DECLARED.values())
+    for worker in of_tasks:
+        if any(other.queue._place == worker.queue._place for other in DECORATED):
+            cause = f"the queue {worker.queue.name} has tasks, and a @queue.worker that would take their jobs"
+            raise ValueError(f"{cause}; make that a task, or give the tasks another queue")
+    return DECORATED + of_tasks
+
+
+def run(*workers: Worker, grace: Seconds | None = None, probe: int | str | None = None) -> None:
+    """Runs these workers, or else all tasks and decorated functions, until SIGTERM or Ctrl-C. Then lets their jobs end.
+
+    The program's own handler gets the first signal, too. A second one ends the process at once. Call it in the main thread.
+
+    Args:
+        grace: So long after the signal, running jobs go back without losing an attempt. Default: each worker's own.
+        probe: A port, or `host:port`, at which `GET /alive` and `GET /ready` are answered. Default: none.
+    """
+    if wrong := [worker for worker in workers if not isinstance(worker, Worker)]:
+        raise TypeError(f"run takes workers, such as wiber.Worker(queue, [task]), and not {wrong[0]!r}")
+    serve(workers or declared_workers(), None if grace is None else seconds(grace), probe, None)
+
+
+def serve(workers: Sequence[Worker], grace: float | None, probe: int | str | None, pool: Pool | None) -> None:
+    if not workers:
+        raise ValueError(NO_WORKER)
+    for worker in workers:
+        worker._check()
+    news: queue.SimpleQueue[object] = queue.SimpleQueue()
+
+    def on_signal(number: int, frame: object) -> None:
+        own = _signal_handlers.get(signal.Signals(number))
+        news.put(None)
+        if callable(own) and own is not signal.default_int_handler:
+            own(number, frame)
+
+    for number in (signal.SIGTERM, signal.SIGINT):
+        _signal_handlers[number] = signal.signal(number, on_signal)
+    with ExitStack() as stack:
+        stack.callback(_restore_signals)
+        if probe is not None:
+            stack.enter_context(probes.serving(probe, workers))
+        if pool:
+            stack.enter_context(pool).ended.add_done_callback(news.put)
+        for worker in workers:
+            worker._start(pool).ended.add_done_callback(news.put)
+        news.get()
+        for number in _signal_handlers:
+            signal.signal(number, signal.SIG_DFL)
+        log.info("stopping when the running jobs have ended")
+        stops = [threads.submit(worker.astop(grace)) for worker in workers]
+        for error in [stop.exception() for stop in stops]:
+            if error:
+                raise error

@@ -1,0 +1,292 @@
+"""A worker from its start to its stop: it joins its queue, stays in it through failures, and takes jobs."""
+
+from __future__ import annotations
+
+import asyncio
+import functools
+import json
+import os
+import socket
+from typing import TYPE_CHECKING, Any
+
+from . import threads
+from .attempt import Caller, Ended
+from .cluster import log
+from .connection import PATIENT_TICKS, Connection, NodeFailed
+from .contact import Contact
+from .errors import Refused, WiberError
+from .failure import report_crashes
+from .job import Job
+from .lease import Lease
+from .message import GROUP, escaped, line, ms
+from .schedules import Schedules
+
+if TYPE_CHECKING:
+    from .processes import Pool
+    from .worker import Worker
+
+_PING_SECONDS = 0.5
+#: A job gets its timers at most this long after its arrival.
+_WATCH_SECONDS = 0.05
+_CRASH_SECONDS = 2
+#: After the grace time, a stop waits so long for the handlers to end and for the cluster to take their jobs.
+_LEAVE_SECONDS = 5
+#: Each handler that cannot be stopped and keeps its key takes a connection. With more, the worker ends.
+_MAX_STUCK = 256
+
+
+class Shift:
+    def __init__(self, worker: Worker, caller: Caller, pool: Pool | None) -> None:
+        self.worker, self.name, self.caller, self.pool = worker, worker.queue.name, caller, pool
+        self.cluster = worker.queue.client._cluster
+        tasks = list((worker._tasks or {}).values())
+        self.declarations = dict.fromkeys([worker.queue._declaration, *(task.queue._declaration for task in tasks)])
+        self.longest_run = max([worker.max_run, *(task.max_run or 0 for task in tasks)])
+        #: The options of each schedule that the worker declares.
+        self.crons: dict[str, dict[str, Any]] = {
+            of.name: {"data": {}, "cron": of.cron, "zone": of.zone, "job_name": of.name} for of in tasks if of.cron
+        }
+        if worker.cron:
+            self.crons[self.name] = {"cron": worker.cron, "zone": worker.zone}
+        self.stopping, self._is_overdue = asyncio.Event(), asyncio.Event()
+        self._error: WiberError | None = None
+        # After a lost connection, the new node does not count the jobs that still run.
+        self.places = asyncio.Semaphore(worker.concurrency)
+        self.running: set[Lease] = set()
+        self._stuck: set[Lease] = set()
+        #: The queue's limit of attempts, if the nodes may be too old to mark the last one.
+        self._max_deliveries: int | None = None
+        self._must_rejoin = False
+        #: The newest lease of each job.
+        self.leases: dict[tuple[int, str], Lease] = {}
+        self.tasks: set[asyncio.Task[None]] = set()
+        self.has_joined = self.is_joined = False
+        #: The cluster in which the worker has last set its schedule, and whether it had log format 5.
+        self.scheduled_in = "", False
+        self.watch: asyncio.TimerHandle | None = None
+        self.introduction = line(
+            "WORKER",
+            escaped(worker.name or f"{socket.gethostname()[:64]}:{os.getpid()}", "a name"),
+            *(f"--schedule {escaped(name, 'a name')}" for name in self.crons),
+            version=escaped(worker.version, "a version"),
+        )
+        self.ended = threads.submit(self._run())
+
+    def stop(self, grace: float | None) -> None:
+        self.stopping.set()
+        for lease in self.running:
+            lease.job._announce_shutdown()
+        if grace is not None:
+            asyncio.get_running_loop().call_later(grace, self._end_grace)
+
+    def fail(self, cause: str) -> None:
+        if not self.stopping.is_set():
+            self._error = WiberError(f"the worker of {self.name} stops, because {cause}")
+            log.error("%s", self._error)
+            self.stop(self.worker.grace)
+
+    def _end_grace(self) -> None:
+        for lease in self.running:
+            lease.end_grace()
+        asyncio.get_running_loop().call_later(_LEAVE_SECONDS, self._is_overdue.set)
+
+    async def _run(self) -> None:
+        joining, stopping = threads.spawn(self._stay_joined()), threads.spawn(self.stopping.wait())
+        await asyncio.wait([joining, stopping], return_when=asyncio.FIRST_COMPLETED)
+        self.stop(None)
+        # Before Python 3.12, `asyncio.wait_for` swallows a cancellation that comes just as a connection opens.
+        while joining.cancel():
+            await asyncio.wait([joining], timeout=_PING_SECONDS)
+        await threads.first_of(self._drain(), self._is_overdue.wait())
+        for lease in self.running:
+            log.warning("%s may lose an attempt, because the grace time has ended before its answer", lease.job._title)
+        for task in self.tasks:
+            task.cancel()
+        if not joining.cancelled():
+            joining.result()
+        if self._error:
+            raise self._error
+
+    async def _drain(self) -> None:
+        while self.tasks:
+            await asyncio.wait(self.tasks)
+
+    async def _settings(self) -> dict[str, Any]:
+        """Returns the queue's settings, or nothing if the cluster does not tell them."""
+        try:
+            return next(iter((await self.cluster.ask(line("QUEUES", name=self.name))).document), {})
+        except WiberError as error:
+            log.debug("cannot read the settings of %s: %s", self.name, error)
+            return {}
+
+    async def keep_key(self, lease: Lease, ended: asyncio.Future[Ended]) -> None:
+        """Waits for a handler that cannot be stopped, if its answer would let the next job of its key run beside it."""
+        if lease.job.key is None or (await self._settings()).get("order") == "none":
+            return
+        log.error("%s cannot be stopped, and keeps its key while it runs; --processes would kill it", lease.job._title)
+        self._stuck.add(lease)
+        # A new membership does not count this job, so the next one gets its place.
+        self._must_rejoin = True
+        if len(self._stuck) > _MAX_STUCK:
+            self.fail(f"more than {_MAX_STUCK} of its handlers cannot be stopped")
+        while not (ended.done() or (self.stopping.is_set() and self.running <= self._stuck)):
+            await asyncio.wait([ended], timeout=_PING_SECONDS)
+
+    async def _learn_limit(self) -> None:
+        self._max_deliveries = (await self._settings()).get("max_deliveries") if self.cluster.is_older else None
+
+    async def _follow_deaths(self) -> None:
+        while True:
+            if not self.cluster.is_older:
+                await report_crashes(self.cluster, self.caller, self._keep)
+            await asyncio.sleep(_CRASH_SECONDS)
+            await self._learn_limit()
+
+    def _keep(self, task: asyncio.Task[None]) -> None:
+        self.tasks.add(task)
+        task.add_done_callback(self.tasks.discard)
+
+    async def _stay_joined(self) -> None:
+        cluster, problem = self.cluster, ""
+        while True:
+            try:
+                for declaration in self.declarations:
+                    await cluster.declarations.ensure(declaration)
+                if self.crons:
+                    await self._schedule()
+                await self._learn_limit()
+                await cluster.retry(functools.partial(self._be_member, cluster.id))
+                problem = ""
+            except WiberError as error:
+                if isinstance(error, Refused) and error.code == "no_group":
+                    cluster.declarations.forget_queue(self.worker.queue._declaration)
+                elif isinstance(error, Refused) and not self.has_joined:
+                    log.error("the worker of %s cannot start: %s", self.name, error)
+                    raise
+                if str(error) != problem:
+                    log.warning("the worker of %s waits: %s", self.name, problem := str(error))
+                await asyncio.sleep(_PING_SECONDS)
+
+    async def _schedule(self) -> None:
+        """Sets the schedules once in each cluster and format.
+
+        Later it only replaces a missing one, because a newer worker may have changed it.
+        """
+        cluster, worker = self.cluster, self.worker
+        schedules = Schedules(cluster, self.name, worker.queue._declaration)
+        try:
+            existing = [schedule["name"] for schedule in await schedules.list()] if self.has_joined else []
+            has_records = await cluster.has_records()
+            for name, options in self.crons.items():
+                if name not in existing or self.scheduled_in != (cluster.id, has_records):
+                    await schedules.set(name, **options, declared=True)
+            self.scheduled_in = cluster.id, has_records
+        except Refused as error:
+            if not self.has_joined:
+                raise
+            log.warning("the worker of %s cannot set its schedule again: %s", self.name, error)
+
+    async def _be_member(self, prepared: str) -> None:
+        """Joins at one node of the cluster that is `prepared`, and returns when that is lost."""
+        cluster, worker, last_receipt = self.cluster, self.worker, None
+        connection, is_member = await cluster.open(), True
+        if connection.cluster != prepared:
+            return connection.close()
+        contact = Contact(connection, self.name)
+
+        async def take(text: str) -> None:
+            nonlocal last_receipt
+            if text.startswith("RECORD ") and is_member:
+                fields = json.loads(text[7:])
+                last_receipt = fields["receipt"]
+                contact.confirm()
+                if self._max_deliveries and self.cluster.is_older:
+                    fields.setdefault("last", fields["delivery"] >= self._max_deliveries)
+                self._take(Job(fields), connection, contact.has_stalled())
+            elif text.startswith("ENDED "):
+                if text.split()[2] == "no_group":
+                    cluster.declarations.forget_queue(worker.queue._declaration)
+                connection.close(text)
+            elif text.startswith("SKIPPED "):
+                log.warning("the jobs %s to %s of %s were deleted before they ran", *text.split()[3:5], self.name)
+
+        work = line("WORK", self.name, GROUP, max_in_flight=worker.concurrency)
+        hold = line("HOLD", self.name, GROUP, **{"for": ms(self.longest_run)})
+        self._must_rejoin = False
+        try:
+            await cluster.revoke_lost(connection)
+            await connection.ask_if_known(self.introduction)
+            # The end of this connection counts as a crash, so it stays until `_leave` has ended.
+            connection.on_push, connection.closes_when_silent = take, False
+            try:
+                await _unless_silent(connection, work + hold, 2)
+            except NodeFailed as failure:
+                cluster.note_failure(connection, failure)
+                raise
+            contact.confirm()
+            self.has_joined = self.is_joined = True
+            log.info("the worker of %s has joined at %s", self.name, connection.address)
+            deaths = threads.spawn(self._follow_deaths())
+            try:
+                while not self._must_rejoin:
+                    await asyncio.wait([connection.closed], timeout=_PING_SECONDS)
+                    contact.has_stalled()
+                    await _unless_silent(connection, b"PING\n")
+            except NodeFailed as failure:
+                log.info("the worker of %s has lost its node: %s", self.name, failure)
+            finally:
+                deaths.cancel()
+        finally:
+            is_member = self.is_joined = False
+            if not (self.stopping.is_set() or self._must_rejoin):
+                cluster.avoid(connection.address)
+            self._keep(leaving := threads.spawn(self._leave(connection, last_receipt)))
+            leaving.add_done_callback(lambda _: connection.close())
+
+    async def _leave(self, connection: Connection, last_receipt: str | None) -> None:
+        """Gives back the jobs that are on their way, and waits until the others have ended."""
+        try:
+            await _unless_silent(connection, line("STOP", self.name, GROUP, after=last_receipt))
+        except (NodeFailed, Refused) as error:
+            log.debug("the worker of %s could not leave in order: %s", self.name, error)
+        while not connection.closed.done() and connection.leases:
+            await asyncio.wait(
+                list[asyncio.Future[Any]]([connection.closed, *connection.leases]), return_when=asyncio.FIRST_COMPLETED
+            )
+
+    def _take(self, job: Job, connection: Connection, may_be_stale: bool) -> None:
+        name = job.offset, job.id
+        lease = self.leases.get(name)
+        if lease and lease.takes_receipts:
+            # The job has come back while it runs here, and need not run again.
+            lease.renew(job, connection)
+        else:
+            lease = self.leases[name] = Lease(self, job, connection)
+            self.running.add(lease)
+            lease.task = threads.spawn(lease.run(may_be_stale))
+            self._keep(lease.task)
+        connection.leases.add(lease.task)
+        lease.task.add_done_callback(connection.leases.discard)
+        if not self.watch:
+            delay = min(_WATCH_SECONDS, job._fields["ack_timeout_ms"] / 3000, lease.max_run)
+            self.watch = asyncio.get_running_loop().call_later(delay, self._watch_leases)
+
+    def _watch_leases(self) -> None:
+        self.watch = None
+        for lease in self.running:
+            lease.watch()
+
+    def forget(self, lease: Lease) -> None:
+        self.running.discard(lease)
+        self._stuck.discard(lease)
+        if self.leases.get(name := (lease.job.offset, lease.job.id)) is lease:
+            del self.leases[name]
+
+
+async def _unless_silent(connection: Connection, commands: bytes, count: int = 1) -> None:
+    """Like `Connection.ask`, but a silent node keeps its connection."""
+    asking = threads.shared(connection.ask(commands, count))
+    while not (await asyncio.wait([asking], timeout=_PING_SECONDS))[0]:
+        if connection.silent_ticks > PATIENT_TICKS:
+            raise NodeFailed(f"{connection.address}: no answer", may_be_done=True)
+    asking.result()

@@ -1,0 +1,218 @@
+"""Tasks: functions whose calls are jobs. A job has the task's name, and the arguments by name as its data."""
+
+from __future__ import annotations
+
+import functools
+import inspect
+import sys
+import types
+import typing
+from collections.abc import Callable, Coroutine
+from pathlib import Path
+from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypedDict, TypeVar, overload
+
+from .errors import InvalidData, ResultMissing, Seconds, seconds
+from .handle import JobHandle
+from .job import Job
+from .message import JobOptions, Message, label, refuse_others, terms_of, word
+from .middleware import OnDead, checked_hook
+from .values import Codec, Compiler, Misfit, record
+
+if TYPE_CHECKING:
+    from typing_extensions import Unpack
+
+    from .queues import Queue
+
+P = ParamSpec("P")
+T = TypeVar("T")
+#: The tasks of all queues. A module that is loaded again replaces its own.
+DECLARED: dict[object, Task[..., Any]] = {}
+
+
+class TaskOptions(TypedDict, total=False):
+    """The options of a task."""
+
+    name: str | None
+    """The name of its jobs. Default: `<module>.<function>`. Set it before you move a function whose jobs are stored."""
+    max_deliveries: int | None
+    """The attempts before a job is dead. Default: the queue's limit."""
+    priority: int | None
+    """From -2 to 2. Within a lane, higher priorities start first. Default: 0."""
+    max_run: Seconds | None
+    """An attempt that runs so long is stopped and has failed. Default: the worker's limit, an hour."""
+    on_dead: OnDead | None
+    """Is called with the job and the error after the last failure, also if that was a crash. Default: none."""
+    cron: str | None
+    """Its worker sets a schedule with the task's name, which calls it without arguments. Default: none."""
+    zone: str | None
+    """The time zone of `cron`, such as `Europe/Berlin`. Default: UTC."""
+
+
+class TaskCall(Generic[P, T]):
+    """A task with options for its jobs. Arguments that do not fit the annotations raise `TypeError`."""
+
+    def __init__(self, task: Task[P, T], options: JobOptions) -> None:
+        self._task, self._options = task, options
+
+    def options(self, **options: Unpack[JobOptions]) -> TaskCall[P, T]:
+        """Returns the task with these further options, as in `send.options(delay=5).enqueue(…)`."""
+        refuse_others(options, JobOptions.__optional_keys__ - {"name"}, "the job of a task")
+        if (at := options.get("at")) and getattr(at, "tzinfo", None) is None:
+            raise TypeError("at is a datetime with a time zone, such as datetime.now(timezone.utc)")
+        if not all(isinstance(value, str) for value in (options.get("headers") or {}).values()):
+            raise TypeError("the value of a header is a str")
+        return TaskCall(self._task, {**self._options, **options})
+
+    def enqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
+        """Adds a job that calls the function with these arguments."""
+        task = self._task
+        return task._typed(task.queue.enqueue(task._data(args, kwargs), **self._options))
+
+    async def aenqueue(self, /, *args: P.args, **kwargs: P.kwargs) -> JobHandle[T]:
+        """Adds a job that calls the function with these arguments."""
+        task = self._task
+        return task._typed(await task.queue.aenqueue(task._data(args, kwargs), **self._options))
+
+    def message(self, /, *args: P.args, **kwargs: P.kwargs) -> Message:
+        """Returns the job for `Queue.enqueue_many`, `Client.batch` or `Job.enqueue`."""
+        return self._task.queue.message(self._task._data(args, kwargs), **self._options)
+
+
+def _module_of(function: Callable[..., object]) -> str:
+    """A script has the name by which a worker imports it."""
+    if function.__module__ not in ("__main__", "__mp_main__"):
+        return function.__module__
+    main = sys.modules[function.__module__]
+    return main.__spec__.name if main.__spec__ else Path(getattr(main, "__file__", "__main__")).stem
+
+
+class Task(TaskCall[P, T]):
+    """A function that `Queue.task` has decorated. Calling it runs it here, and `enqueue` lets a worker run it."""
+
+    def __init__(self, queue: Queue, function: Callable[P, Any], options: TaskOptions) -> None:
+        refuse_others(options, TaskOptions.__optional_keys__, "a task")
+        if not (callable(function) and hasattr(function, "__qualname__")):
+            raise TypeError(f'a task is a function, not {function!r}; to name it, write @queue.task(name="…")')
+        if inspect.isgeneratorfunction(function) or inspect.isasyncgenfunction(function):
+            raise TypeError(f"a task is a function that returns, but {function.__name__} yields")
+        functools.update_wrapper(self, function, updated=())
+        self.queue, self.function = queue, function
+        self.name = label(options.get("name"), "the name of a task") or f"{_module_of(function)}.{function.__name__}"
+        self.cron, self.zone = options.get("cron"), options.get("zone")
+        self.on_dead = checked_hook(options.get("on_dead"))
+        self.max_run = None if (limit := options.get("max_run")) is None else seconds(limit)
+        self._is_async, self._signature = inspect.iscoroutinefunction(function), inspect.signature(function)
+        parameters = self._signature.parameters.values()
+        self._takes_names = all(of.kind in (of.POSITIONAL_OR_KEYWORD, of.KEYWORD_ONLY) for of in parameters)
+        self._required = [
+            of.name
+            for of in parameters
+            if of.default is of.empty and of.kind not in (of.VAR_POSITIONAL, of.VAR_KEYWORD)
+        ]
+        defaults: Any = {name: options.get(name) for name in ("max_deliveries", "priority") if name in options}
+        terms_of(defaults)
+        super().__init__(self, defaults | {"name": self.name})
+        if self.max_run == 0:
+            raise ValueError("max_run must be more than 0 seconds")
+        if self.zone and not self.cron:
+            raise ValueError("zone needs a cron")
+        if self.cron and word(self.name, "the name of a task with a cron") and self._required:
+            raise TypeError(f"a cron calls {self.name} without arguments, so give {self._required[0]} a default")
+        self._origin = _module_of(function), function.__qualname__
+        add_task(queue._tasks, self)
+        DECLARED[queue.name, self.name, self._origin, queue._place] = self
+
+    def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> T:
+        return typing.cast(T, self.function(*args, **kwargs))
+
+    def job(self, id: str | int) -> JobHandle[T]:
+        """Like `Queue.job`, and the result has this task's type."""
+        return self._typed(self.queue.job(id))
+
+    @functools.cached_property
+    def _codecs(self) -> tuple[Codec, Codec]:
+        """Those of the arguments and the result. They are made late, because annotations may name later classes."""
+        compiler, fields = Compiler(), {}
+        try:
+            hints = typing.get_type_hints(self.function, include_extras=True)
+            for name, of in self._signature.parameters.items():
+                hint = hints.get(name, Any)
+                if hint is Job:
+                    raise TypeError("a task gets its arguments, and finds its job with wiber.current_job()")
+                if of.kind is of.VAR_POSITIONAL:
+                    hint = types.GenericAlias(tuple, (hint, ...))
+                elif of.kind is of.VAR_KEYWORD:
+                    hint = types.GenericAlias(dict, (str, hint))
+                elif of.default is None:
+                    hint = typing.Optional[hint]  # noqa: UP045 - Not every annotation has `|`.
+                fields[name] = compiler.codec(hint)
+            return record(fields, self._required), compiler.codec(hints.get("return", Any))
+        except NameError as error:
+            advice = "define or import it at the top level of its module, and not under TYPE_CHECKING"
+            raise TypeError(f"the task {self.name} needs its annotations, but the {error}; {advice}") from None
+        except TypeError as error:
+            raise TypeError(f"the task {self.name}: {error}") from None
+
+    def _data(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        dump = self._codecs[0].dump
+        try:
+            return dump(self._signature.bind(*args, **kwargs).arguments)
+        except (Misfit, TypeError) as error:
+            raise TypeError(f"the arguments do not fit the task {self.name}: {error}") from None
+
+    def _run(self, job: Job) -> Any:
+        function: Callable[..., Any] = self.function
+        try:
+            arguments = self._codecs[0].load({} if job.text in ("", "null") else job.data)
+        except (Misfit, ValueError, RecursionError) as error:
+            raise InvalidData(f"the data does not fit the task {self.name}: {error}") from None
+        if self._takes_names:
+            return function(**arguments)
+        bound = inspect.BoundArguments(self._signature, arguments)
+        bound.apply_defaults()
+        return function(*bound.args, **bound.kwargs)
+
+    def _dump_result(self, value: Any) -> Any:
+        try:
+            return self._codecs[1].dump(value)
+        except Misfit as misfit:
+            raise TypeError(f"the result does not fit the task {self.name}: {misfit}") from None
+
+    def _load_result(self, value: Any) -> Any:
+        try:
+            return self._codecs[1].load(value)
+        except Misfit as misfit:
+            raise ResultMissing(
+                f"the job is done, but its result does not fit the task {self.name}: {misfit}"
+            ) from None
+
+    def _typed(self, handle: JobHandle[Any]) -> JobHandle[T]:
+        handle._rebuild = self._load_result
+        return handle
+
+    def __repr__(self) -> str:
+        return f"<Task {self.name} of {self.queue.name}>"
+
+
+class AsyncTask(Task[P, T]):
+    """A task whose function is `async`."""
+
+    async def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> T:  # type: ignore[override]
+        return typing.cast(T, await self.function(*args, **kwargs))
+
+
+class TaskDecorator(Protocol):
+    @overload
+    def __call__(self, function: Callable[P, Coroutine[Any, Any, T]], /) -> AsyncTask[P, T]: ...
+
+    @overload
+    def __call__(self, function: Callable[P, T], /) -> Task[P, T]: ...
+
+
+def add_task(tasks: dict[str, Task[..., Any]], task: Task[..., Any]) -> None:
+    """Refuses a second function of the same name. The functions of one factory differ only in their closures."""
+    other = tasks.get(task.name, task)
+    if other._origin != task._origin or ("<" in task._origin[1] and other.function is not task.function):
+        both = " and ".join(".".join(of._origin) for of in (other, task))
+        raise ValueError(f"{both} are both the task {task.name} of {task.queue.name}; give one of them another name=")
+    tasks[task.name] = task

@@ -1,0 +1,76 @@
+"""For `./dev bench-tasks`: compares two processes with one, and tasks with plain handlers, on a private node.
+
+A worker gets a paused backlog, and is timed from the resumption to the last job's end. The rivals take turns.
+"""
+
+import os
+import statistics
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from pathlib import Path
+
+import wiber
+from nodes import Nodes
+
+plain, typed = wiber.Queue("plain"), wiber.Queue("typed")
+#: A queue, the options of its worker, and a function that makes a job.
+Rival = tuple[wiber.Queue, str, Callable[[], wiber.Message]]
+
+
+@plain.worker
+def handle(job: wiber.Job) -> int:
+    return len(job.data["to"]) + sum(range(job.data["count"]))
+
+
+@typed.task
+def send(to: str, count: int) -> int:
+    return len(to) + sum(range(count))
+
+
+def rate(rival: Rival, count: int) -> float:
+    queue, option, make = rival
+    command = [sys.executable, "-m", "wiber", "work", __file__, "--queues", queue.name, option]
+    with subprocess.Popen(command, stderr=subprocess.DEVNULL) as worker:
+        try:
+            queue.enqueue_many([make()] * 4)[-1].result(60)
+            queue.pause()
+            jobs = queue.enqueue_many([make()] * count)
+            began = time.monotonic()
+            queue.resume()
+            for job in jobs[-2:]:
+                job.result(600)
+            return count / (time.monotonic() - began)
+        finally:
+            worker.terminate()
+
+
+def compare(title: str, rounds: int, count: int, *rivals: Rival) -> None:
+    rates = [[rate(rival, count) for rival in rivals] for _ in range(rounds)]
+    first, second = map(statistics.median, zip(*rates, strict=True))
+    ratios = [one / other for one, other in rates]
+    spread = f"{statistics.median(ratios):.2f} times ({min(ratios):.2f} to {max(ratios):.2f})"
+    print(f"{title}: {first:,.1f} against {second:,.1f} jobs/s, {spread}", flush=True)
+
+
+def main(rows: list[str]) -> None:
+    if "processes" in rows:
+        rivals = [(typed, f"--processes={size}", lambda: send.message("ada", 3_000_000)) for size in (2, 1)]
+        compare("two processes against one", 5, 40, *rivals)
+    if "tasks" in rows:
+        of_task = typed, "--concurrency=64", lambda: send.message("ada", 1)
+        of_handler = plain, "--concurrency=64", lambda: plain.message({"to": "ada", "count": 1})
+        compare("a task against a plain handler", 9, 6_000, of_task, of_handler)
+
+
+if __name__ == "__main__":
+    with tempfile.TemporaryDirectory() as folder:
+        node = Nodes(Path(folder), 1)
+        try:
+            node.start()
+            os.environ["WIBER_ADDR"] = node.addresses
+            main(sys.argv[1:] or ["processes", "tasks"])
+        finally:
+            node.end()

@@ -1,0 +1,240 @@
+"""Python's workers: processes, stopping, probes, and handlers that misbehave."""
+
+import asyncio
+import http.client
+import os
+import signal
+import sys
+import threading
+from collections.abc import Callable
+from pathlib import Path
+
+import pytest
+import wiber
+from conftest import Program, Start
+from nodes import PATIENCE, Nodes, wait_for
+
+APP = """
+import asyncio, ctypes, logging, os, re, resource, signal, sys, time, wiber
+logging.basicConfig(stream=sys.stdout, level="INFO", format="%(message)s")
+resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
+queue, kept = wiber.Queue(os.environ["QUEUE"], max_deliveries=1), []
+
+def say(*words):
+    os.write(1, " ".join(map(str, words)).encode() + b"\\n")
+
+def until(condition):
+    while not condition():
+        time.sleep(0.02)
+
+@queue.task(name="run", on_dead=lambda job, error: say("dead", type(error).__name__))
+def run(code: str):
+    say("start", os.getpid())
+    return eval(code, {**globals(), "job": wiber.current_job()})
+
+@queue.task(name="spin", max_run=0.2)
+def spin():
+    re.match("(a+)+$", "a" * 60 + "b")
+
+@queue.task(name="linger")
+async def linger():
+    say("start", os.getpid())
+    await asyncio.to_thread(time.sleep, 600)
+"""
+Work = Callable[..., Program]
+
+
+@pytest.fixture
+def queue(new_queue: str) -> wiber.Queue:
+    return wiber.Queue(new_queue)
+
+
+@pytest.fixture
+def work(new_queue: str, start: Start, tmp_path: Path) -> Work:
+    (tmp_path / "app.py").write_text(APP)
+    return lambda *options, **variables: start(sys.executable, "-m", "wiber", "work", "app", *options, **variables)
+
+
+def run(queue: wiber.Queue, code: str) -> wiber.JobHandle:
+    return queue.enqueue({"code": code}, name="run")
+
+
+def is_gone(pid: int | str) -> bool:
+    state = os.popen(f"ps -o stat= -p {pid}").read().strip()
+    return not state or state.startswith("Z")
+
+
+def test_a_crash_or_a_kill_fails_only_its_own_job(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
+    worker, bystander = work("--processes", "2"), run(queue, "until(lambda: os.path.exists('go')) or job.attempt")
+    for job, cause in [
+        (run(queue, "ctypes.string_at(0)"), "JobCrashed.*SIGSEGV"),
+        (run(queue, "os.kill(os.getpid(), 9)"), "lack of memory"),
+        (queue.enqueue(name="spin"), "more than 0.2 s"),
+        (run(queue, "{}[1]"), "KeyError"),
+    ]:
+        with pytest.raises(wiber.JobFailed, match=cause):
+            job.result(PATIENCE)
+    (tmp_path / "go").touch()
+    assert bystander.result(PATIENCE) == 1
+    assert worker.said("dead") == ["JobCrashed", "JobCrashed", "KeyError"]
+    run(queue, "job.enqueue(run.options(id='next').message('queue.counts()[\"dead\"]'))").result(PATIENCE)
+    assert queue.job("next").result(PATIENCE) == 4
+
+
+def test_children_are_replaced_and_end_with_their_parent(queue: wiber.Queue, work: Work) -> None:
+    worker = work("--processes=1", "--max-jobs-per-process=2", "--max-memory-per-process=150MB")
+    for code in "1", "2", "kept.append(b'x' * 150_000_000)":
+        run(queue, code).result(PATIENCE)
+    run(queue, "say('asleep') or time.sleep(600)")
+    worker.await_line("asleep")
+    pids = worker.said("start")
+    assert list(map(pids.index, pids)) == [0, 0, 2, 3]
+    worker.process.kill()
+    wait_for("the end of all children", lambda: all(map(is_gone, pids)))
+
+
+def test_a_worker_ends_if_its_children_cannot_start(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
+    worker = work("--processes=1", "--max-jobs-per-process=1")
+    run(queue, "os.remove('app.py')").result(PATIENCE)
+    job = run(queue, "1")
+    assert worker.await_end() == 1
+    with wiber.Worker(queue, lambda job: job.attempt):
+        assert job.result(PATIENCE) == 1
+
+
+@pytest.mark.parametrize("places", ["--concurrency=3", "--processes=3"])
+def test_after_the_grace_time_jobs_go_back_with_their_attempt(places: str, queue: wiber.Queue, work: Work) -> None:
+    worker = work(places, "--grace=3s")
+    run(queue, "until(lambda: job.stopping) or say('stopping')")
+    jobs = run(queue, "time.sleep(600)"), queue.enqueue(name="linger")
+    wait_for("three jobs run", lambda: len(worker.said("start")) == 3)
+    # As systemd does it.
+    for pid in {worker.process.pid, *map(int, worker.said("start"))}:
+        os.kill(pid, signal.SIGTERM)
+    assert (worker.await_end(), worker.said("dead")) == (0, [])
+    assert "" in worker.said("stopping") and all(map(is_gone, worker.said("start")))
+    with wiber.Worker(queue, lambda job: job.attempt):
+        assert [job.result(PATIENCE) for job in jobs] == [1, 1]
+
+
+def test_probes_follow_an_outage_in_which_the_worker_can_stop(work: Work, nodes: Nodes) -> None:
+    worker = work("--probe=127.0.0.1:0", WIBER_ADDR=nodes.addresses)
+    port = int(worker.await_line("answering").split()[-1])
+
+    def status(path: str) -> int:
+        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
+        connection.request("GET", path)
+        with connection.getresponse() as response:
+            return response.status
+
+    wait_for("the start", lambda: status("/alive") == 200)
+    assert (status("/ready"), status("/other")) == (503, 404)
+    nodes.start()
+    wait_for("the join", lambda: status("/ready") == 200)
+    nodes.kill()
+    wait_for("the loss", lambda: (status("/alive"), status("/ready")) == (200, 503))
+    worker.process.terminate()
+    assert worker.await_end() == 0
+
+
+def test_reload_runs_new_code_also_after_a_syntax_error(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:
+    worker = work("--reload")
+    first = run(queue, "os.getpid()").result(PATIENCE)
+    (tmp_path / "app.py").write_text("open('broken', 'w'); exec('def')")
+    wait_for("the broken start", (tmp_path / "broken").exists)
+    (tmp_path / "new").write_text(APP + "kept.append('new')")
+    (tmp_path / "new").replace(tmp_path / "app.py")
+    assert run(queue, "kept").result(PATIENCE) == ["new"]
+    worker.process.terminate()
+    assert worker.await_end() == 0 and is_gone(first) and is_gone(worker.said("start")[-1])
+
+
+def test_a_stuck_handler_keeps_its_key_but_not_its_place(new_queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.1)
+    queue, release = wiber.Queue(new_queue, order="key", max_deliveries=1), threading.Event()
+    stuck, look = queue.task(lambda: release.wait(), name="stuck", max_run=0.1), queue.task(lambda: release.is_set())
+    jobs = [task.options(key=key).enqueue() for task, key in [(stuck, "a"), (look, "a"), (look, "b")]]
+    with wiber.Worker(queue):
+        assert jobs[2].result(PATIENCE) is False
+        assert [job.state() for job in jobs[:2]] == ["running", "waiting"]
+        release.set()
+        assert (jobs[1].result(PATIENCE), jobs[0].state()) == (True, "dead")
+        release.clear()
+        stuck.options(key="a").enqueue()
+        look.options(key="b").enqueue().result(PATIENCE)
+    release.set()
+    assert queue.counts()["dead"] == 2
+
+
+def test_without_an_order_a_stuck_handler_fails_at_once(new_queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.1)
+    queue, release = wiber.Queue(new_queue, max_deliveries=1), threading.Event()
+    with wiber.Worker(queue, lambda _: release.wait(), max_run=0.1), pytest.raises(wiber.JobFailed, match="more than"):
+        queue.enqueue(key="a").result(PATIENCE)
+    release.set()
+
+
+def test_a_worker_goes_on_whatever_a_handler_does_to_its_loop(new_queue: str) -> None:
+    abuses: list[Callable[[], object]] = [
+        lambda: asyncio.get_running_loop().stop(),
+        lambda: asyncio.get_running_loop().call_soon(sys.exit),
+        lambda: [task.cancel() for task in asyncio.all_tasks()],
+        sys.exit,
+    ]
+
+    async def handle(job: wiber.Job) -> int:
+        if job.attempt == 1:
+            abuses[job.data]()
+        await asyncio.sleep(0.01)
+        return job.attempt
+
+    queue = wiber.Queue(new_queue, backoff=[0])
+    with wiber.Worker(queue, handle):
+        assert [queue.enqueue(at).result(PATIENCE) for at in range(len(abuses))] == [1, 1, 2, 2]
+
+
+def test_a_worker_whose_loop_stays_blocked_ends(new_queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
+    monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.5)
+    queue, release = wiber.Queue(new_queue, max_deliveries=1), threading.Event()
+
+    async def block(_: wiber.Job) -> None:
+        release.wait(PATIENCE)
+
+    _, innocent = queue.enqueue_many([1, 2])
+    with pytest.raises(wiber.WiberError, match="is blocked"), wiber.Worker(queue, block, max_run=2) as worker:
+        wait_for("the worker's end", lambda: not worker.alive)
+    release.set()
+    with wiber.Worker(queue, lambda job: job.attempt):
+        assert innocent.result(PATIENCE) == 1
+
+
+def test_a_handler_can_stop_its_own_worker(queue: wiber.Queue) -> None:
+    worker: wiber.Worker = wiber.Worker(queue, lambda _: worker.stop())
+    with worker:
+        queue.enqueue().result(PATIENCE)
+        wait_for("the worker's end", lambda: not worker.alive)
+
+
+def test_an_outage_while_a_finish_declares_a_queue_costs_no_attempt(
+    tmp_path: Path, caplog: pytest.LogCaptureFixture
+) -> None:
+    node, attempts = Nodes(tmp_path, 1), []
+    client = wiber.Client(node.addresses, timeout=0.5)
+    first, further = (wiber.Queue(name, client=client, ack_timeout=600) for name in ("first", "further"))
+
+    def handle(job: wiber.Job) -> None:
+        attempts.append(job.attempt)
+        node.pause(0, len(attempts) == 1)
+        job.enqueue(further)
+
+    try:
+        node.start()
+        node.ask("QUEUE first")
+        node.ask("PUBLISH first 1 --id a\nx")
+        with wiber.Worker(first, handle):
+            wait_for("the outage", lambda: "the end of the job a of first waits" in caplog.text)
+            node.pause(0, False)
+            wait_for("the end", lambda: node.jobs("first")["counts"]["done"])
+        assert (attempts, node.jobs("further")["counts"]["waiting"]) == ([1], 1)
+    finally:
+        node.end()

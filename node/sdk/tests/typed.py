@@ -1,0 +1,50 @@
+"""What type checkers must know about tasks. `mypy --strict` fails for an ignored line that it would accept."""
+
+from collections.abc import Iterator
+from datetime import datetime
+from decimal import Decimal
+from typing import Any
+
+import wiber
+from typing_extensions import assert_type
+
+queue = wiber.Queue("typed")
+
+
+@queue.task
+def charge(user: int, at: datetime) -> Decimal:
+    return Decimal(user + at.day)
+
+
+@queue.task(max_deliveries=5, on_dead=lambda job, error: print(job.id, error))
+async def greet(name: str) -> list[str]:
+    return [name]
+
+
+class Tenant(wiber.Middleware):
+    def enqueue(self, job: wiber.NewJob) -> Iterator[None]:
+        yield
+
+    async def on_dead(self, job: wiber.Job, error: BaseException) -> None:
+        pass
+
+
+async def right(now: datetime, released: wiber.JobHandle) -> None:
+    assert_type(charge(1, now), Decimal)
+    assert_type(charge.enqueue(1, at=now), wiber.JobHandle[Decimal])
+    assert_type(charge.options(delay=5).enqueue(1, now).result(), Decimal)
+    assert_type(charge.job("a").result(), Decimal)
+    assert_type(await greet("Ada"), list[str])
+    assert_type(await (await greet.aenqueue("Ada")).aresult(), list[str])
+    assert_type(released.result(), Any)
+    assert_type(queue.counts()["dead"], int)
+    wiber.run(wiber.Worker(queue, [charge, greet], concurrency=2), wiber.Worker(queue, lambda job: job.attempt))
+
+
+def wrong(now: datetime) -> None:
+    charge.enqueue("1", now)  # type: ignore[arg-type]
+    charge.enqueue(1)  # type: ignore[call-arg]
+    greet.options(delay=5).message(name=1)  # type: ignore[arg-type]
+    greet.options(delay="5s")  # type: ignore[arg-type]
+    greet.enqueue("Ada").result().upper()  # type: ignore[attr-defined]
+    wiber.Worker(queue, grace="5s")  # type: ignore[arg-type]
