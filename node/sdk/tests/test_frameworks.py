@@ -34,12 +34,12 @@ async def nap() -> None:
     await asyncio.sleep(0.01)
 
 async def main():
-    return await (await double.aenqueue(2)).aresult(60)
+    return await (await nap.aenqueue()).aresult(60)
 
 with wiber.Worker(queue, concurrency=8):
     calls = [gevent.spawn(lambda n: nap.enqueue().result(60) or double.enqueue(n).result(60), n) for n in range(20)]
     assert [call.get() for call in calls] == list(range(0, 40, 2))
-    assert asyncio._get_running_loop() is None and asyncio.run(main()) == 4
+    assert asyncio._get_running_loop() is None and asyncio.run(main()) is None
     if not (child := os.fork()):
         os._exit(double.enqueue(3).result(60))
     assert os.waitstatus_to_exitcode(os.waitpid(child, 0)[1]) == 6

@@ -26,8 +26,8 @@ from .tasks import Task
 from .worker import Worker
 
 _RELOAD_GRACE_SECONDS = 1
-#: With a grace time, the program's threads have so long after the workers' end.
-_EXIT_SECONDS = 3
+#: With a grace time, the program's threads and `atexit` functions have so long at its exit.
+_EXIT_SECONDS = 4
 
 
 def _amount(units: Mapping[str, float], example: str) -> Callable[[str], float]:
@@ -105,14 +105,19 @@ def _configure(worker: Worker, options: Mapping[str, Any]) -> None:
 
 def _bound_exit(status: int) -> None:
     """Python's exit waits for threads that a handler has left, such as those of `asyncio.to_thread`."""
+    is_exiting = threading.Event()
 
     def end_soon() -> None:
+        is_exiting.wait()
         threading.Event().wait(_EXIT_SECONDS)
-        if left := [of.name for of in threading.enumerate() if not of.daemon and of is not threading.main_thread()]:
-            log.warning("the process ends although these threads still run: %s", ", ".join(left))
+        try:
+            log.warning("the process ends now, although one of its threads or exit functions still runs")
             sys.stdout.flush()
+        finally:
             os._exit(status)
 
+    # The functions of `atexit` run only after that wait.
+    threading._register_atexit(is_exiting.set)  # type: ignore[attr-defined]
     threading.Thread(target=end_soon, daemon=True).start()
 
 
