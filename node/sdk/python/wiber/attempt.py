@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import asyncio
 import inspect
-import sys
 from collections.abc import Awaitable, Callable
 from concurrent.futures import Future
 from contextlib import AsyncExitStack, ExitStack
@@ -12,7 +11,7 @@ from contextvars import Context, copy_context
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, Any
 
-from . import middleware, threads, tracing
+from . import middleware, sentry, threads, tracing
 from .cluster import log
 from .failure import sendable
 from .job import CURRENT, Job
@@ -66,11 +65,7 @@ class Caller:
         """As usual in Python, a thread begins with no variables, and a task with a copy of its starter's."""
         context = self._context.copy() if is_async else Context()
         context.run(CURRENT.set, job)
-        # Sentry changes its scopes in place, so attempts must not share them. The forks keep the program's tags.
-        scope: Any = getattr(sys.modules.get("sentry_sdk"), "Scope", None)
-        if hasattr(scope, "set_isolation_scope"):
-            context.run(scope.set_isolation_scope, self._context.run(scope.get_isolation_scope).fork())
-            context.run(scope.set_current_scope, self._context.run(scope.get_current_scope).fork())
+        sentry.fork_scopes(self._context, context)
         return context
 
     def call(self, job: Job) -> Running | None:

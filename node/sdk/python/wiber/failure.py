@@ -11,7 +11,7 @@ import traceback
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any
 
-from . import middleware, threads
+from . import middleware, sentry, threads
 from .cluster import Cluster, log
 from .errors import Defer, JobCrashed, Reject, Retry, WiberError
 from .job import Job
@@ -60,6 +60,12 @@ def _about(job: Job, error: BaseException) -> dict[str, Any]:
     return {"exc_info": (type(error), error, error.__traceback__), "extra": {"wiber_job": fields}}
 
 
+def _log_error(job: Job, error: BaseException, text: str, *values: object) -> None:
+    about = _about(job, error)
+    log.error(text, job._title, *values, **about)
+    sentry.capture_logged(error, about["extra"])
+
+
 async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
     """Reports the error of an attempt, and returns the answer for the cluster."""
     assert ended.error is not None
@@ -93,12 +99,12 @@ async def _report_death(caller: Caller, job: Job, error: BaseException, context:
     hooks = [task.on_dead if task else None, caller.worker.on_dead, *(of.get("on_dead") for of in middleware.used)]
 
     def call_hooks() -> None:
-        log.error("%s is dead after attempt %d", job._title, job.attempt, **_about(job, error))
+        _log_error(job, error, "%s is dead after attempt %d", job.attempt)
         for hook in filter(None, hooks):
             try:
                 caller.awaited(hook(job, error))
             except BaseException as own:  # noqa: BLE001 - The other hooks still run.
-                log.error("an on_dead hook has failed for %s", job._title, **_about(job, own))
+                _log_error(job, own, "an on_dead hook has failed for %s")
 
     calling = threads.spawn(threads.off_loop(lambda: context.run(call_hooks)))
     if not (await asyncio.wait([calling], timeout=_HOOK_SECONDS))[0]:

@@ -1,0 +1,22 @@
+"""Lets Sentry's SDK see each attempt on its own, and each dead job. It does nothing unless the program imports that."""
+
+import sys
+from contextvars import Context
+from typing import Any
+
+
+def fork_scopes(source: Context, target: Context) -> None:
+    """Sentry changes its scopes in place, so attempts must not share them. The forks keep the program's tags."""
+    scope: Any = getattr(sys.modules.get("sentry_sdk"), "Scope", None)
+    if hasattr(scope, "set_isolation_scope"):
+        target.run(scope.set_isolation_scope, source.run(scope.get_isolation_scope).fork())
+        target.run(scope.set_current_scope, source.run(scope.get_current_scope).fork())
+
+
+def capture_logged(error: BaseException, extra: dict[str, Any]) -> None:
+    """Up to version 2, Sentry reports each logged error by itself. Later ones do so only with an `event_level`."""
+    sdk: Any = sys.modules.get("sentry_sdk")
+    if getattr(sdk, "VERSION", "0.").startswith(("0.", "1.", "2.")):
+        return
+    if not getattr(sdk.get_client().get_integration("logging"), "_event_handler", None):
+        sdk.capture_exception(error, extras=extra)
