@@ -4,6 +4,7 @@ Each method that talks to the cluster has two forms: `enqueue` blocks, and `aenq
 `timedelta`.
 """
 
+from . import outbox
 from .client import Client, Published, default_client
 from .errors import (
     Conflict,
@@ -85,6 +86,7 @@ __all__ = [
     "WorkerStopped",
     "current_job",
     "default_client",
+    "outbox",
     "run",
     "use",
 ]

@@ -81,7 +81,7 @@ async def report(caller: Caller, job: Job, ended: Ended) -> Defer | Failure:
     error = error.with_traceback(frames)
     failure = Failure(
         sendable("".join(traceback.format_exception(error)).strip()),
-        "".join(filter(str.isprintable, type(error).__name__))[:64] or None,
+        caller.worker._kind_of(job, error) or None,
         delay_ms(error, job.topic) if isinstance(error, Retry) else None,
         isinstance(error, Reject),
     )

@@ -43,6 +43,8 @@ class JobHandle(Generic[T_co]):
         #: Whether the enqueue has stored nothing, because this job already had the id or the unique name.
         self.duplicate = duplicate
         self._client, self._job = client, JobRef(queue, id, cluster, serial, offset)
+        #: The job is a row of an outbox, so the cluster may not have it yet.
+        self._is_ahead = False
         self._rebuild: Callable[[Any], T_co] = lambda value: value
 
     @on_loop
@@ -79,6 +81,7 @@ class JobHandle(Generic[T_co]):
     @on_loop
     async def _result(self, timeout: Seconds | None, ahead: bool) -> Any:
         cluster, until = self._client._cluster, None if timeout is None else threads.now() + seconds(timeout)
+        ahead = ahead or (self._is_ahead and self._job.serial is None)
 
         def left() -> float | None:
             return until and max(until - threads.now(), 0)

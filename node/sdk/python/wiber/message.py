@@ -144,6 +144,9 @@ class JobOptions(Options, total=False):
     """From -2 to 2. Within a lane, higher priorities start first. Default: 0."""
     max_deliveries: int | None
     """The attempts before the job is dead. Default: the limit of its task, or else of its queue."""
+    tx: object
+    """A database connection or session. The job becomes a row of `wiber.outbox`, and exists only if the transaction
+    commits. Default: the job is stored at once."""
 
 
 def encoded(data: Any, what: str) -> Encoded:

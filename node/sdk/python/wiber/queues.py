@@ -13,6 +13,7 @@ from .errors import Refused, Seconds, WiberError
 from .handle import JobHandle
 from .message import JOB_NAME, JobOptions, Message, job_message, line, ms, settings, word
 from .notices import with_unit
+from .outbox import writing
 from .steering import Limit, Steering
 from .store import pieces, store
 from .tasks import AsyncTask, Task, TaskDecorator, TaskOptions
@@ -108,21 +109,44 @@ class Queue(Steering):
 
     def message(self, data: Any = None, **options: Unpack[JobOptions]) -> Message:
         """Returns a job for `enqueue_many` or `Client.batch`."""
+        if options.get("tx") is not None:
+            raise TypeError("a message is stored with its batch; pass tx to enqueue or enqueue_many")
         with ExitStack() as stack:
             return self._begin(stack, "create", data, options)[0]
         raise _swallowed()
 
     async def aenqueue(self, data: Any = None, **options: Unpack[JobOptions]) -> JobHandle:
         """Adds a job. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
+        tx = self._take_tx(options)
         with ExitStack() as stack:
-            return await self._store(*self._begin(stack, "send", data, options))
+            message, span = self._begin(stack, "send", data, options)
+            if tx is not None:
+                return self._ahead(message, (await writing.ainsert(tx, [message]))[0], span)
+            return await self._store(message, span)
         raise _swallowed()
 
     def enqueue(self, data: Any = None, **options: Unpack[JobOptions]) -> JobHandle:
         """Adds a job. `data` is `bytes`, `str`, or anything that `json.dumps` takes."""
+        tx = self._take_tx(options)
         with ExitStack() as stack:
-            return self._store_now(*self._begin(stack, "send", data, options))
+            message, span = self._begin(stack, "send", data, options)
+            if tx is not None:
+                return self._ahead(message, writing.insert(tx, [message])[0], span)
+            return self._store_now(message, span)
         raise _swallowed()
+
+    def _take_tx(self, options: JobOptions) -> object:
+        """While a test captures enqueues, no row is written."""
+        tx = options.pop("tx", None)
+        return None if tx is None or self.client._cluster.capture else tx
+
+    def _ahead(self, message: Message, id: str, span: Any = None) -> JobHandle:
+        """Returns the handle of a row in an outbox."""
+        handle, task = self.job(id), self._tasks.get(message.headers.get(JOB_NAME, ""))
+        handle._is_ahead = True
+        if span:
+            span.set_attribute(tracing.MESSAGE_ID, id)
+        return task._typed(handle) if task else handle
 
     def _begin(self, stack: ExitStack, operation: str, data: Any, options: JobOptions) -> tuple[Message, Any]:
         """Enters the span and the middleware, in the caller's thread. Returns the job's message, and the span."""
@@ -150,11 +174,17 @@ class Queue(Steering):
         A duplicate does not refuse the others. Many jobs take several commits, so an error lists those that were
         `enqueued` before it.
         """
-        return await self._enqueue_all(self._messages(jobs, options))
+        tx, messages = self._take_tx(options), self._messages(jobs, options)
+        if tx is not None:
+            return list(map(self._ahead, messages, await writing.ainsert(tx, messages)))
+        return await self._enqueue_all(messages)
 
     def enqueue_many(self, jobs: Iterable[Any], **options: Unpack[JobOptions]) -> list[JobHandle]:
         """The plain form of `aenqueue_many`."""
-        return blocking(self._enqueue_all)(self._messages(jobs, options))
+        tx, messages = self._take_tx(options), self._messages(jobs, options)
+        if tx is not None:
+            return list(map(self._ahead, messages, writing.insert(tx, messages)))
+        return blocking(self._enqueue_all)(messages)
 
     def _messages(self, jobs: Iterable[Any], options: JobOptions) -> list[Message]:
         """Runs in the caller's thread, because `jobs` may read a database."""

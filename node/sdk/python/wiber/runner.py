@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any
 from . import probes, threads
 from .cluster import log
 from .errors import Seconds, seconds
+from .outbox.relay import UNSTARTED
 from .tasks import DECLARED, Task
 from .worker import DECORATED, Worker
 
@@ -82,6 +83,8 @@ def serve(workers: Sequence[Worker], grace: float | None, probe: int | str | Non
         stack.callback(_restore_signals)
         if probe is not None:
             stack.enter_context(probes.serving(probe, workers))
+        for relay in list(UNSTARTED):
+            stack.enter_context(relay)
         if pool:
             stack.enter_context(pool).ended.add_done_callback(news.put)
         for worker in workers:

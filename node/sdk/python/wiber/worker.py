@@ -107,6 +107,9 @@ class Worker:
     def _task_of(self, job: Job) -> Task[..., Any] | None:
         return self._tasks.get(job.name or "") if self._tasks else None
 
+    def _kind_of(self, job: Job, error: BaseException) -> str:
+        return "".join(filter(str.isprintable, type(error).__name__))[:64]
+
     def _route(self, job: Job) -> Any:
         if task := self._task_of(job):
             return task._run(job)

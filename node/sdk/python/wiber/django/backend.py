@@ -1,0 +1,141 @@
+"""Enqueues Django's tasks, and reads their results."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Mapping
+from typing import Any
+from urllib.parse import unquote
+
+from django.apps import apps
+from django.core import checks
+from django.core.exceptions import ImproperlyConfigured
+from django.db import DEFAULT_DB_ALIAS, connections
+from django.tasks import task_backends
+from django.tasks.backends.base import BaseTaskBackend
+from django.tasks.exceptions import InvalidTask, TaskResultDoesNotExist
+from django.tasks.signals import task_enqueued
+
+from ..client import Client
+from ..errors import InvalidData, UnknownTask, seconds
+from ..message import JOB_NAME, decoded, refuse_others
+from ..outbox.drivers import checked, database_of
+from ..outbox.table import WAITING
+from ..queues import Queue
+from .results import AnyResult, AnyTask, data_of, find_task, result_of
+
+_OPTIONS = frozenset({"CLIENT", "QUEUES", "OUTBOX", "OUTBOX_KEEP"})
+#: Django promises that the id of a result has fewer than 64 characters. It is `<queue>:<24 digits>`.
+_QUEUE = r"[\w./:-]{1,38}"
+#: The backends that allow any queue, each with a queue that a task has named.
+NAMED_QUEUES: set[tuple[str, str]] = set()
+
+
+def backends() -> list[Backend]:
+    return [backend for backend in task_backends.all() if isinstance(backend, Backend)]
+
+
+class Backend(BaseTaskBackend):
+    """Stores each task as a job in the queue of the same name. Its `OPTIONS` are:
+
+    - `QUEUES`: the arguments of `wiber.Queue`, by the name of the queue. Default: none.
+    - `OUTBOX`: `True` or the alias of a database, whose transactions the tasks then join. Default: `False`.
+    - `OUTBOX_KEEP`: relayed rows stay so many seconds, for a restore of Wiber. Default: 0.
+    - `CLIENT`: a `wiber.Client`. Default: the one that `WIBER_ADDR` names.
+    """
+
+    supports_defer = supports_async_task = supports_get_result = supports_priority = True
+
+    def __init__(self, alias: str, params: dict[str, Any]) -> None:
+        super().__init__(alias, params)
+        outbox = self.options.get("OUTBOX")
+        #: The alias of the database that has the outbox.
+        self.outbox: str | None = DEFAULT_DB_ALIAS if outbox is True else outbox or None
+        self.client: Client | None = self.options.get("CLIENT")
+        self.queue_settings: Mapping[str, Mapping[str, Any]] = self.options.get("QUEUES", {})
+        try:
+            self.outbox_keep = seconds(self.options.get("OUTBOX_KEEP", 0))
+            self._check_options()
+        except (TypeError, ValueError) as error:
+            raise ImproperlyConfigured(f"in the OPTIONS of TASKS[{alias!r}]: {error}") from None
+
+    def _check_options(self) -> None:
+        refuse_others(self.options, _OPTIONS, "the backend")
+        if not isinstance(self.client, Client | None):
+            raise TypeError('CLIENT is a client, such as wiber.Client("host:9101")')
+        if not isinstance(self.queue_settings, Mapping):
+            raise TypeError('QUEUES has the settings of each queue, such as {"default": {"max_deliveries": 3}}')
+        if self.outbox and self.outbox not in connections:
+            raise ValueError(f"OUTBOX is True or an alias in DATABASES, not {self.outbox!r}")
+        for name in self.queue_settings:
+            if self.queues and name not in self.queues:
+                raise ValueError(f"the queue {name!r} has settings, but the backend's own QUEUES does not list it")
+            self.queue(name)
+
+    def check(self, **kwargs: Any) -> list[checks.CheckMessage]:
+        found: list[checks.CheckMessage] = []
+        if not apps.is_installed("wiber.django"):
+            found.append(checks.Error('The task backend needs "wiber.django" in INSTALLED_APPS.', id="wiber.E001"))
+        try:
+            if self.outbox:
+                checked(connections[self.outbox].vendor)
+        except TypeError as error:
+            found.append(checks.Error(str(error), id="wiber.E002"))
+        return found
+
+    def queue(self, name: str) -> Queue:
+        """Returns a queue with the client and the settings of this backend."""
+        return Queue(name, client=self.client, **self.queue_settings.get(name, {}))
+
+    def validate_task(self, task: AnyTask) -> None:
+        super().validate_task(task)
+        if not re.fullmatch(_QUEUE, task.queue_name):
+            raise InvalidTask(
+                f"The name of a queue has up to 38 letters, digits or . _ - : /, not {task.queue_name!r}."
+            )
+        if not self.queues:
+            NAMED_QUEUES.add((self.alias, task.queue_name))
+
+    def enqueue(self, task: AnyTask, args: Iterable[Any], kwargs: dict[str, Any]) -> Any:
+        self.validate_task(task)
+        data, sign = data_of(task, args, kwargs), (task.priority > 0) - (task.priority < 0)
+        job = self.queue(task.queue_name).enqueue(
+            data,
+            name=task.module_path,
+            priority=sign * (2 if abs(task.priority) >= 50 else 1),
+            at=task.run_after,
+            # An id may appear in a URL, so it must not tell the next one. Those of an outbox are random already.
+            id=None if self.outbox else os.urandom(12).hex(),
+            tx=connections[self.outbox] if self.outbox else None,
+        )
+        result = result_of(self.alias, task.queue_name, task, {"id": job.id, "data": data})
+        task_enqueued.send(type(self), task_result=result)
+        return result
+
+    def get_result(self, result_id: str) -> AnyResult:
+        found = re.fullmatch(rf"({_QUEUE}):([!-9;-~]{{1,256}})", str(result_id))
+        if not found or (self.queues and found[1] not in self.queues):
+            raise TaskResultDoesNotExist(result_id)
+        queue, id = found.groups()
+        # A row leaves the outbox after its job is stored, so this order misses none.
+        record = self._unrelayed(queue, id) or self.queue(queue).job(id).get()
+        if not record:
+            raise TaskResultDoesNotExist(result_id)
+        try:
+            return result_of(self.alias, queue, find_task(record["name"]), record)
+        except (UnknownTask, InvalidData) as error:
+            raise TaskResultDoesNotExist(f"{result_id}: {error}") from None
+
+    def _unrelayed(self, queue: str, id: str) -> Mapping[str, Any] | None:
+        if not self.outbox:
+            return None
+        # Each half has its index, so kept rows cost nothing.
+        half = "select options, body, error from wiber_outbox where queue = ? and job_id = ? and"
+        query = f"{half} {WAITING} union all {half} error is not null"
+        for options, body, error in database_of(connections[self.outbox]).run(query, queue, id, queue, id):
+            if name := re.search(rf" --header {JOB_NAME}=(\S+)", options):
+                data = decoded(None, bytes(body).decode(errors="replace"), None)
+                state = "refused" if error else "waiting"
+                return {"id": id, "name": unquote(name[1]), "data": data, "state": state, "error": error}
+        return None

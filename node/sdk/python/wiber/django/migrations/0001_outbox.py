@@ -1,0 +1,24 @@
+"""Creates the outbox also while it is turned off, because a migration does not run again when a setting changes."""
+
+from typing import Any
+
+from django.db import migrations
+
+from wiber.outbox import schema
+from wiber.outbox.drivers import NOW_MS
+
+
+def create(apps: Any, editor: Any) -> None:
+    if editor.connection.vendor in NOW_MS:
+        for statement in schema(editor.connection.vendor):
+            editor.execute(statement, None)
+
+
+def drop(apps: Any, editor: Any) -> None:
+    if editor.connection.vendor in NOW_MS:
+        for table in "wiber_outbox", "wiber_outbox_state":
+            editor.execute(f"drop table if exists {table}")
+
+
+class Migration(migrations.Migration):
+    operations = (migrations.RunPython(create, drop),)

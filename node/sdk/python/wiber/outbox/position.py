@@ -1,0 +1,122 @@
+"""A relay's side of the cluster: batches of jobs, each with the position that guards it.
+
+The position is a key whose value lists the rows of the last batch. A relay reads it, takes these rows out of the table,
+selects the next ones, and stores them with a new position that expects the old one. So a batch is stored only if all
+earlier ones had left the table when it was selected. No rule depends on time, or on the order of commits.
+"""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Sequence
+from typing import NamedTuple
+
+from ..cluster import Cluster, Request, no_older_form
+from ..errors import Denied, OutcomeUnknown, Refused, WiberError
+from ..message import RESULT_TTL, line, required
+
+TOPIC = "wiber.outbox"
+_DELAY = re.compile(r" --delay (\d+)")
+#: The `seq` and the `token` of rows.
+Listed = Sequence[tuple[int, str]]
+
+
+class Row(NamedTuple):
+    seq: int
+    token: str
+    queue: str
+    job_id: str
+    declaration: str
+    #: The options of `PUBLISH`, and the further ones of `ENQUEUE`, each after a space.
+    options: str
+    terms: str
+    body: bytes
+    created_ms: int
+
+    def is_sound(self) -> bool:
+        """Returns false for a row that would not be one job in the line protocol, as after an edit by hand."""
+        return bool(
+            re.fullmatch(r"[0-9a-f]+ \S+ \S+", f"{self.token} {self.queue} {self.job_id}")
+            and f"{self.declaration} ".startswith(f"QUEUE {self.queue} ")
+            and "\n" not in self.declaration + self.options + self.terms
+            and not isinstance(self.body, str)
+        )
+
+    def command(self, verb: str) -> bytes:
+        # A date counts from the insert, and is the same in each repeat, as that of a duplicate must be.
+        options = _DELAY.sub(lambda delay: f" --at {(self.created_ms + int(delay[1])) / 1000:.3f}", self.options)
+        if verb == "ENQUEUE":
+            options += self.terms + ("" if f" --header {RESULT_TTL}=" in options else " --keep-result 0")
+        return b"%b\n%b\n" % (f"{verb} {self.queue} {len(self.body)} --id {self.job_id}{options}".encode(), self.body)
+
+
+class Position:
+    def __init__(self, cluster: Cluster, cluster_id: str, identity: str) -> None:
+        self._cluster, self.cluster_id, self.identity = cluster, cluster_id, identity
+        self._key, self._offset, self._has_topic = required(identity, "the identity of an outbox"), 0, False
+
+    async def read(self) -> Listed:
+        """Returns the rows of the last batch. They must leave the table before the next rows are selected."""
+        records = (await self._cluster.ask(line("READ", TOPIC, key=self._key), cluster=self.cluster_id)).records
+        if not (records or self._has_topic):
+            await self._create_topic()
+        self._offset, self._has_topic = records[-1].offset if records else 0, True
+        return json.loads(records[-1].text)["rows"] if records else []
+
+    async def _create_topic(self) -> None:
+        """The cluster's retention spares only a topic with settings."""
+        try:
+            await self._cluster.ask(line("TOPIC", TOPIC, create=True, keep_per_key=1), cluster=self.cluster_id)
+        except Denied as error:
+            if (await self._cluster.ask(line("ORIGIN", TOPIC), reads=True)).words[2] == "-":
+                raise WiberError(f"{error}; run `wiber topics create {TOPIC} --keep-per-key 1` once") from None
+        except Refused as error:
+            if error.code != "topic_exists":
+                raise
+
+    async def advance(self, rows: Sequence[Row]) -> None:
+        """Stores the jobs. In a refusal, the position has the `index` 0, and the rows follow.
+
+        The position has no id, so the repeat of a stored batch gets `key_mismatch`, like the batch of a slower relay.
+        """
+        value = json.dumps({"rows": [row[:2] for row in rows]}, separators=(",", ":")).encode()
+        first = line("BATCH", len(rows) + 1) + line(
+            "PUBLISH", TOPIC, len(value), key=self._key, expect_key=self._offset
+        )
+
+        def request(verb: str) -> Request:
+            return b"".join([first, value, b"\n", *(row.command(verb) for row in rows)]), len(rows) + 2
+
+        try:
+            answer = await self._cluster.ask(
+                *request("ENQUEUE"),
+                needs=dict.fromkeys(f"{row.declaration}\n".encode() for row in rows),
+                cluster=self.cluster_id,
+                stores="enqueued",
+                older=lambda: None if any(row.terms for row in rows) else request("PUBLISH"),
+            )
+        except OutcomeUnknown as error:
+            if "id_expired" not in str(error):
+                raise
+            raise Refused("id_expired: the cluster cannot tell whether it has stored this numbered id") from None
+        self._offset = int(answer.lines[1].split()[3])
+
+    async def is_duplicate(self, row: Row, error: Refused) -> bool:
+        """Returns whether a refusal only says that the cluster has had this job before."""
+        if error.code != "id_conflict":
+            return error.code == "already_stored"
+        # No other row has this id, so the job was stored, and cancelled during its delay.
+        if row.job_id == row.token:
+            return True
+        if not _DELAY.search(row.options):
+            return False
+        # Two equal jobs with a delay differ in their dates.
+        try:
+            answer = await self._cluster.ask(line("JOB", row.queue, row.job_id), reads=True, older=no_older_form)
+        except Refused as other:
+            if other.code not in ("forbidden", "needs_upgrade"):
+                raise
+            return False
+        text = (answer.document or {}).get("text")
+        return text is not None and text.encode() == bytes(row.body)

@@ -1,0 +1,133 @@
+"""The outbox's tables, and what an operator does with them. The TypeScript library uses the same tables."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from datetime import datetime
+
+from ..client import Client, default_client
+from ..threads import blocking
+from .drivers import NOW_MS, Dialect, Rows, checked, database_of
+
+WAITING = "relayed_ms is null and error is null"
+
+
+def schema(dialect: Dialect = "postgresql") -> list[str]:
+    """Returns the statements of `create_table`, for a migration tool."""
+    is_sqlite = checked(dialect) == "sqlite"
+    serial = "integer primary key autoincrement" if is_sqlite else "bigint generated always as identity primary key"
+    # A failover of the database can hand out a `seq` again. The random `token` tells such rows apart.
+    return [
+        (
+            f"create table if not exists wiber_outbox (seq {serial}, token text not null, queue text not null, "
+            "job_id text not null, declaration text not null, options text not null, terms text not null, "
+            f"body {'blob' if is_sqlite else 'bytea'} not null, created_ms bigint not null, "
+            "relayed_ms bigint, error text)"
+        ),
+        f"create index if not exists wiber_outbox_waiting on wiber_outbox (seq) where {WAITING}",
+        "create index if not exists wiber_outbox_kept on wiber_outbox (relayed_ms) where relayed_ms is not null",
+        "create index if not exists wiber_outbox_refused on wiber_outbox (seq) where error is not null",
+        (
+            "create table if not exists wiber_outbox_state (one integer primary key check (one = 1), "
+            "identity text not null, cluster text, served_ms bigint not null)"
+        ),
+        first_state(dialect),
+    ]
+
+
+def first_state(dialect: Dialect) -> str:
+    return (
+        "insert into wiber_outbox_state (one, identity, served_ms) "
+        f"values (1, {_random(dialect)}, {NOW_MS[dialect]}) on conflict do nothing"
+    )
+
+
+def _random(dialect: Dialect) -> str:
+    return "lower(hex(randomblob(16)))" if dialect == "sqlite" else "cast(gen_random_uuid() as text)"
+
+
+def _creation(dialect: Dialect) -> list[str]:
+    if dialect == "sqlite":
+        return schema(dialect)
+    # In PostgreSQL, `if not exists` fails beside another creation, and for an index it waits for all writers.
+    lock, statements = "perform pg_advisory_xact_lock(hashtext('wiber_outbox'))", "; ".join(schema(dialect))
+    is_missing = "to_regclass('wiber_outbox') is null or to_regclass('wiber_outbox_state') is null"
+    return [f"do $$ begin if {is_missing} then {lock}; {statements}; end if; end $$"]
+
+
+def _run(connection: object, *statements: str) -> list[Rows]:
+    """Joins the caller's transaction. Without one, leaves none open."""
+    database = database_of(connection)
+    owes_commit = database.owes_commit()
+    results = [database.run(statement) for statement in statements]
+    if owes_commit:
+        database.connection.commit()
+    return results
+
+
+def create_table(connection: object) -> None:
+    """Creates `wiber_outbox` and `wiber_outbox_state` if they are missing. Commits, unless a transaction is open."""
+    _run(connection, *_creation(database_of(connection).dialect))
+
+
+async def acreate_table(connection: object) -> None:
+    """The form of `create_table` for an async connection."""
+    database = database_of(connection)
+    owes_commit = database.owes_commit()
+    for statement in _creation(database.dialect):
+        await database.arun(statement)
+    if owes_commit and (committing := database.connection.commit()):
+        await committing
+
+
+@dataclass(frozen=True)
+class Status:
+    """The state of an outbox. Times are seconds."""
+
+    #: The number of rows that are not relayed yet.
+    waiting: int
+    #: The age of the oldest of them, or 0.
+    lag: float
+    #: The number of rows that the cluster has refused for good. Their column `error` has the cause.
+    set_aside: int
+    #: The time since a relay last reached both the table and the cluster. A relay notes that every five seconds.
+    unserved: float
+
+
+def status(connection: object) -> Status:
+    """Returns the state of the outbox, for a health check. It needs no cluster."""
+    [[(waiting, lag_ms, set_aside, unserved_ms)]] = _run(
+        connection,
+        "select count(*), NOW_MS - min(created_ms), (select count(*) from wiber_outbox where error is not null), "
+        f"(select NOW_MS - served_ms from wiber_outbox_state) from wiber_outbox where {WAITING}",
+    )
+    return Status(waiting, max(lag_ms or 0, 0) / 1000, set_aside, max(unserved_ms or 0, 0) / 1000)
+
+
+def renew_identity(connection: object) -> None:
+    """Makes the outbox in a copy of a database independent of the original. Call it before a relay serves the copy."""
+    identity = _random(database_of(connection).dialect)
+    _run(connection, f"update wiber_outbox_state set identity = {identity}, cluster = null")
+
+
+def resume(connection: object, since: datetime | None, *, client: Client | None = None) -> int:
+    """Lets the relays go on with a restored or new cluster, and returns the number of rows that they relay again.
+
+    These are the kept rows that were relayed `since` the restored moment; with `None`, no rows. If the outbox belongs
+    to this cluster already, nothing changes.
+    """
+    if not (since is None or isinstance(since, datetime)):
+        raise TypeError(f"since is a datetime or None, not {since!r}")
+    cluster, database = (client or default_client())._cluster, database_of(connection)
+    blocking(cluster.ask)(b"PING\n", reads=True)
+    owes_commit = database.owes_commit()
+    again = since and database.run(
+        "update wiber_outbox set relayed_ms = null where relayed_ms >= ? "
+        "and (select cluster from wiber_outbox_state) <> ? returning 1",
+        int(since.timestamp() * 1000),
+        cluster.id,
+    )
+    database.run("update wiber_outbox_state set cluster = ?", cluster.id)
+    if owes_commit:
+        database.connection.commit()
+    return len(again or ())

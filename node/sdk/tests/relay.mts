@@ -1,0 +1,42 @@
+/** Like `relay.py`. With a verb in the place of the seconds, does what `test_outbox.py` otherwise does in Python. */
+
+import assert from "node:assert/strict";
+import pg from "pg";
+import { Queue, setLogger } from "wiber";
+import * as outbox from "wiber/outbox";
+
+const [connectionString, verb, argument = ""] = process.argv.slice(2);
+const pool = new pg.Pool({ connectionString, allowExitOnIdle: true });
+setLogger({ info: console.log, warn: console.log, error: console.log });
+
+async function write(queue: Queue): Promise<void> {
+  await Promise.all([1, 2, 3].map(() => outbox.createTable(pool)));
+  await pool.query("update wiber_outbox_state set served_ms = 0");
+  const tx = await pool.connect();
+  await assert.rejects(queue.enqueue("pool", { tx: pool }), /outside of your transaction/);
+  assert.throws(() => new outbox.Relay(tx), /needs a pg.Pool/);
+  const adapted = outbox.adapter(async (sql, values) => (await tx.query(sql, values)).rows);
+  const task = queue.task("greet", (text: string) => text);
+  const attempt = async (end: string) => {
+    await tx.query("begin");
+    await queue.enqueueMany([Buffer.from([0, 255]), { end }], { tx: adapted });
+    await task.enqueue("task", { tx });
+    const job = await queue.enqueue("grüß", { tx, key: "a b", priority: 1 });
+    await tx.query(end);
+    return job;
+  };
+  await attempt("rollback");
+  const result = (await attempt("commit")).result();
+  tx.release();
+  console.log("schema", JSON.stringify([outbox.schema(), outbox.schema("sqlite")]));
+  console.log("waiting", (await outbox.status(pool)).waiting);
+  console.log("result", await result);
+}
+
+if (verb === "write") await write(new Queue(argument));
+else if (verb === "resume") console.log("again", await outbox.resume(pool, new Date(argument)));
+else if (verb === "renew") await outbox.renewIdentity(pool);
+else {
+  new outbox.Relay(pool, { keepMs: Number(verb) * 1000 });
+  console.log("started");
+}
