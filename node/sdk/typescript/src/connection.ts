@@ -84,6 +84,7 @@ function failureOf(address: string, { lines }: Answer): Error {
 /** Commands that wait for their answer, in a linked list. */
 interface Waiting {
   count: number;
+  /** Short texts count their characters, which is much cheaper. */
   bytes: number;
   answer: Answer;
   resolve: ((answer: Answer) => void) | undefined;
@@ -201,7 +202,7 @@ export class Connection {
     if (this.#failure) return void reject?.(new NodeFailed(this.#failure.message));
     const waiting = {
       count,
-      bytes: Buffer.byteLength(commands),
+      bytes: commands.length < BYTES_PER_TICK ? commands.length : Buffer.byteLength(commands),
       answer: new Answer(),
       resolve,
       reject,
@@ -255,8 +256,8 @@ export class Connection {
     let rest = "";
     try {
       for await (const chunk of chunks) {
-        const [first = "", ...later] = chunk.split("\n");
-        const lines = [rest + first, ...later];
+        const lines = chunk.split("\n");
+        lines[0] = rest + lines[0];
         rest = lines.pop() ?? "";
         this.silentTicks = 0;
         if (rest.length > MAX_LINE_LENGTH) return this.close("a line is too long");

@@ -12,19 +12,22 @@ interface Sentry {
   getCurrentScope(): Scope;
 }
 
+type Carrier = { version: string } & Record<string, { acs?: Sentry }>;
+
 const FLUSH_MS = 2_000;
 /** The context in which the library was loaded. A worker may be created in that of a request. */
 const root = new hooks.AsyncResource("wiber");
 const newResource = () => new hooks.AsyncResource("wiber.attempt");
 
 function sentry(): Sentry | undefined {
-  const all = Reflect.get(globalThis, "__SENTRY__");
+  const all = (globalThis as { __SENTRY__?: Carrier }).__SENTRY__;
   return all?.[all.version]?.acs;
 }
 
 /** Keeps what `work` sets with `AsyncLocalStorage.enterWith` or `Sentry.setUser` from any other job. */
 export function inFreshContext<T>(work: () => T): T {
-  const [resource, tracker] = [root.runInAsyncScope(newResource), sentry()];
+  const resource = root.runInAsyncScope(newResource);
+  const tracker = sentry();
   return resource.runInAsyncScope(tracker ? () => tracker.withIsolationScope(work) : work);
 }
 

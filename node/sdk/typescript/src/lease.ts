@@ -90,6 +90,7 @@ export class Lease implements Run {
     private readonly shift: Shift,
     public delivery: Fields,
     public via: Connection,
+    private readonly onEnd: () => void,
   ) {
     this.#job = new Job(delivery, this);
     this.#route = shift.routeOf(delivery.headers?.[JOB_NAME]);
@@ -151,14 +152,18 @@ export class Lease implements Run {
     }
   }
 
-  async run(mayBeStale: boolean): Promise<void> {
-    if (!(mayBeStale && (await this.#hasLeft()))) {
-      const turn = this.shift.places.take();
-      if (turn) await turn;
-      await inFreshContext(() => inConsumerSpan(this.#job, () => this.#attempt()));
-    }
+  start(mayBeStale: boolean): void {
+    if (mayBeStale) return void this.#hasLeft().then((hasLeft) => (hasLeft ? this.#end() : this.start(false)));
+    const begin = () => void inFreshContext(() => inConsumerSpan(this.#job, () => this.#attempt()));
+    const turn = this.shift.places.take();
+    if (turn) void turn.then(begin);
+    else begin();
+  }
+
+  #end(): void {
     this.takesReceipts = false;
     this.ended.set();
+    this.onEnd();
   }
 
   async #attempt(): Promise<Failure | undefined> {
@@ -178,6 +183,7 @@ export class Lease implements Run {
       if (!OVER.includes(codeOf(error)))
         log.warn(`${this.#name} may run again, because its answer may not be stored: ${error}`);
     }
+    this.#end();
     return failure;
   }
 

@@ -87,7 +87,8 @@ export function encodedFor(topic: string, root: string, data: unknown): Encoded 
 export function encoded(data: unknown): Encoded {
   if (typeof data === "string") return ["text/plain", data];
   if (data instanceof JsonText) return ["application/json", data.text];
-  if (types.isArrayBuffer(data)) return encoded(new Uint8Array(data));
+  if ((data as ArrayBuffer | undefined)?.byteLength !== undefined && types.isArrayBuffer(data))
+    return encoded(new Uint8Array(data));
   if (ArrayBuffer.isView(data)) {
     return ["application/octet-stream", new Uint8Array(data.buffer, data.byteOffset, data.byteLength).slice()];
   }

@@ -6,6 +6,7 @@
 
 import { performance } from "./builtins.js";
 import { shared } from "./copies.js";
+import { watchLauncher } from "./launcher.js";
 import { log } from "./log.js";
 import type { Worker } from "./worker.js";
 
@@ -22,7 +23,12 @@ interface Shutdown {
 }
 
 /** The first copy of the library listens for all. */
-const state = shared("signals", { running: new Set<Running>(), listener: onSignal, wasSignalled: false });
+const state = shared("signals", {
+  running: new Set<Running>(),
+  listener: onSignal,
+  wasSignalled: false,
+  watchesLauncher: false,
+});
 export const { running } = state;
 let shutdown: Shutdown | undefined;
 
@@ -52,6 +58,12 @@ function onSignal(signal: NodeJS.Signals): void {
   }
 }
 
+function onLauncherEnd(): void {
+  if (state.wasSignalled || takers().length === 0) return;
+  log.warn("the npm script has ended, so this process stops; begin the script with `exec`, and npm waits for the jobs");
+  process.kill(process.pid, "SIGTERM");
+}
+
 async function stopAll(begun: Shutdown): Promise<void> {
   shutdown = begun;
   log.info("the workers stop, and let their running jobs end");
@@ -76,7 +88,10 @@ function setListening(isWanted: boolean): void {
 
 export function register(worker: Running): void {
   running.add(worker);
-  if (worker.takesSignals) setListening(true);
+  if (!worker.takesSignals) return;
+  setListening(true);
+  if (!state.watchesLauncher) watchLauncher(onLauncherEnd);
+  state.watchesLauncher = true;
 }
 
 export function unregister(worker: Running): void {

@@ -28,7 +28,7 @@ export class Latch {
 
   set(): void {
     this.isSet = true;
-    for (const wake of this.#waiting ?? []) wake();
+    if (this.#waiting) for (const wake of this.#waiting) wake();
     this.#waiting = undefined;
   }
 

@@ -38,7 +38,7 @@ const access = {
 const API = Symbol.for("opentelemetry.js.api.1");
 
 function api(): Api {
-  return Reflect.get(globalThis, API) ?? {};
+  return (globalThis as { [API]?: Api })[API] ?? {};
 }
 
 /** Returns the headers of the current span. The cluster lets only these two differ in a repeated message. */
@@ -51,7 +51,7 @@ export function traceHeaders(): Headers | undefined {
 }
 
 export function isTracing(): boolean {
-  return Reflect.get(globalThis, API)?.trace !== undefined;
+  return api().trace !== undefined;
 }
 
 /** The names are those of OpenTelemetry's conventions for messaging. */

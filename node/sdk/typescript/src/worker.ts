@@ -77,7 +77,9 @@ export class Worker<Data = unknown, Result = unknown> {
   readonly #shift: Shift;
   readonly #concurrency: number;
   #leases = new Map<string, Lease>();
-  #tasks = new Set<Promise<void>>();
+  /** The leases and other work that must end before the worker does. */
+  #busy = 0;
+  #idle: Latch | undefined;
   readonly #introduction: string;
   readonly #schedules = new Map<string, ScheduleOptions<unknown>>();
   readonly #graceMs: number | undefined;
@@ -182,16 +184,21 @@ export class Worker<Data = unknown, Result = unknown> {
     try {
       await this.#stayJoined();
     } finally {
-      while (this.#tasks.size > 0) await Promise.all(this.#tasks);
+      this.#idle = new Latch();
+      if (this.#busy > 0) await this.#idle.wait();
       clearTimeout(this.#watch);
       this.#done.set();
       unregister(this);
     }
   }
 
-  #keep(task: Promise<void>): void {
-    this.#tasks.add(task);
-    void task.then(() => this.#tasks.delete(task));
+  #keep(work: Promise<void>): void {
+    this.#busy++;
+    void work.then(() => this.#release());
+  }
+
+  #release(): void {
+    if (--this.#busy === 0) this.#idle?.set();
   }
 
   async #stayJoined(): Promise<void> {
@@ -313,13 +320,13 @@ export class Worker<Data = unknown, Result = unknown> {
       [known.delivery, known.via] = [fields, connection];
       return;
     }
-    const lease = new Lease(this.#shift, fields, connection);
-    this.#leases.set(name, lease);
-    const task = lease.run(mayBeStale).then(() => {
-      this.#tasks.delete(task);
+    const lease: Lease = new Lease(this.#shift, fields, connection, () => {
       if (this.#leases.get(name) === lease) this.#leases.delete(name);
+      this.#release();
     });
-    this.#tasks.add(task);
+    this.#leases.set(name, lease);
+    this.#busy++;
+    lease.start(mayBeStale);
     this.#watch ??= setTimeout(
       () => this.#watchLeases(),
       Math.min(WATCH_MS, fields.ack_timeout_ms / 3, this.#shift.maxRunMs),
@@ -329,7 +336,7 @@ export class Worker<Data = unknown, Result = unknown> {
   #watchLeases(): void {
     this.#watch = undefined;
     // In V8, each outgrown table of a collection points to the next. Once one is in the old heap, it keeps all later jobs alive.
-    [this.#leases, this.#tasks] = [new Map(this.#leases), new Set(this.#tasks)];
+    this.#leases = new Map(this.#leases);
     for (const lease of this.#leases.values()) lease.watch();
   }
 }
