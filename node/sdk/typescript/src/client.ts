@@ -1,6 +1,7 @@
 /** The client: topics, keys and batches. */
 
 import { fs, types } from "./builtins.js";
+import { refuseWhileCapturing } from "./capture.js";
 import { Cluster } from "./cluster.js";
 import { shared } from "./copies.js";
 import { milliseconds } from "./errors.js";
@@ -123,6 +124,7 @@ export class Client {
 
   /** Follows a topic or a pattern, through failovers. It keeps the process alive until it is closed. */
   async subscribe<Data = unknown>(topic: string, options: SubscribeOptions = {}): Promise<Subscription<Data>> {
+    refuseWhileCapturing();
     return new Subscription<Data>(this.cluster, word(topic, "a topic"), options).start();
   }
 

@@ -15,7 +15,7 @@ import type { ScheduleOptions } from "./schedules.js";
 import { type Schema, validate } from "./schema.js";
 
 export interface TaskOptions<Data = unknown> {
-  /** The attempts before a job of this task is dead. The default is the queue's limit. */
+  /** The attempts before a job of this task is dead. The default is the queue's limit, which a job of `cron` never exceeds. */
   maxDeliveries?: number;
   /** From -2 to 2, by default 0. Within a lane, higher priorities start first. */
   priority?: number;

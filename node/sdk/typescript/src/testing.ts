@@ -5,6 +5,7 @@ import { once } from "node:events";
 import { createInterface } from "node:readline";
 import { type Client, defaultClient, VARIABLES } from "./client.js";
 import { WiberError } from "./errors.js";
+import { log } from "./log.js";
 import { running } from "./signals.js";
 
 export { capture, type Enqueued } from "./capture.js";
@@ -57,6 +58,8 @@ export async function temporaryCluster(test?: TestContext): Promise<TemporaryClu
   const earlier = [...printed.keys()].map((name) => [name, process.env[name]] as const);
   Object.assign(process.env, Object.fromEntries(printed));
   const client = defaultClient();
+  for (const { queueName } of running)
+    log.warn(`the worker of ${queueName} takes the jobs of another cluster; create it after temporaryCluster`);
   const stop = async () => {
     await Promise.allSettled(
       [...running].filter((worker) => worker.cluster === client.cluster).map((worker) => worker.stop()),

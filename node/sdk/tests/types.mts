@@ -1,0 +1,57 @@
+/** What `tsc --strict` must know and reject. It is only compiled. */
+
+import { type Job, type JobHandle, type Json, Queue, Worker, type WorkerOptions } from "wiber";
+import { z } from "zod";
+
+type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
+declare function typeOf<Found>(value: Found): { is<Wanted>(proof: Same<Found, Wanted>): void };
+
+interface Mail {
+  to: string;
+  copies?: readonly string[];
+  replies?: Mail[];
+  extra?: Record<string, unknown>;
+  pair?: [number, { kind: "a" } | { kind: "b"; detail: unknown }];
+}
+
+const queue = new Queue("q");
+const send = queue.task("send", async (mail: Mail, job) => ({ to: mail.to, at: [job.time] }), {
+  onDead: (job) => typeOf(job.data).is<Mail>(true),
+});
+typeOf(await (await send.enqueue({ to: "a" })).result()).is<{ to: string; at: string[] }>(true);
+typeOf(await send({ to: "a" })).is<{ to: string; at: Date[] }>(true);
+// @ts-expect-error: a wrong type
+send.enqueue({ to: 7 });
+// @ts-expect-error: no data
+send.enqueue();
+// @ts-expect-error: a time without its unit
+send.message({ to: "a" }, { delay: 5 });
+// @ts-expect-error: a string would arrive
+queue.task("date", (data: { list: { at?: Date }[] }) => data);
+// @ts-expect-error: an empty object would arrive
+queue.task("map", (data: { seen: Set<string> }) => data);
+
+const remind = queue.task("remind", (data) => typeOf(data).is<{ at: Date; count: number }>(true), {
+  schema: z.object({ at: z.coerce.date<Date>(), count: z.number().default(1) }),
+  onDead: (job) => typeOf(job.data.at).is<string>(true),
+});
+typeOf(await remind.enqueue({ at: new Date() })).is<JobHandle<null>>(true);
+// @ts-expect-error: not the schema's input
+remind.enqueue({ at: new Date(), count: "1" });
+// @ts-expect-error: not the schema's output
+queue.task("other", (data: string) => data, { schema: z.number() });
+
+const tick = queue.task("tick", (): number | undefined => 1);
+typeOf(await tick.enqueue()).is<JobHandle<number | null>>(true);
+// @ts-expect-error: it takes no data
+tick.enqueue(1);
+queue.task("own", (mail: Json<{ at: Date }>) => typeOf(mail.at).is<string>(true));
+
+new Worker(queue, [send, remind, tick]);
+// @ts-expect-error: no task
+new Worker(queue, [() => {}]);
+
+const options: WorkerOptions = { concurrency: 2 };
+const worker = new Worker(new Queue<Mail>("q"), (job) => typeOf(job).is<Job<Mail>>(true), options);
+process.on("SIGTERM", worker.stop.bind(worker));
+export const all: Worker[] = [worker];
