@@ -2,6 +2,7 @@
 
 import json
 import os
+import signal
 import socket
 import subprocess
 import sys
@@ -60,6 +61,16 @@ def view(request, number):
 
 urlpatterns, application = [path("<int:number>", view)], get_wsgi_application()
 double.enqueue(0)  # With preloading, this connects before the fork.
+"""
+#: Django itself does not work if gevent patches after its import.
+WSGI = """
+def application(request, start):
+    doubled = double.enqueue(int(request["PATH_INFO"][1:])).result(60)
+    assert asyncio._get_running_loop() is None
+    start("200 OK", [])
+    return [b"%d" % doubled]
+
+double.enqueue(0)
 """
 FASTAPI = """
 import contextlib, fastapi
@@ -121,8 +132,10 @@ with wiber.Worker(queue):
 seen = [(of.get("user", {}).get("id"), of["tags"]["service"], of["exception"]["values"][0]["type"]) for of in events]
 assert seen == [("ada", "shop", "KeyError"), (None, "shop", "KeyError")] * 2, seen
 """
-GUNICORN = "gunicorn app --workers 2 --bind fd://{} --no-control-socket"
-UWSGI = "uwsgi --module app --master --processes 2 --threads 2 --die-on-term --http-socket fd://{}"
+GUNICORN = "gunicorn app --workers 2 --bind fd://{} --no-control-socket --graceful-timeout 5"
+UWSGI = (
+    "uwsgi --module app --master --processes 2 --threads 2 --die-on-term --worker-reload-mercy 5 --http-socket fd://{}"
+)
 
 
 @pytest.mark.parametrize(
@@ -157,7 +170,7 @@ def test_the_command_works_under_gevent(places: str, new_queue: str, start: Star
     [
         pytest.param(TASKS + DJANGO, f"{GUNICORN} -k gevent", id="gunicorn with gevent"),
         pytest.param(TASKS + DJANGO, f"{GUNICORN} --preload", id="gunicorn with preload"),
-        pytest.param(TASKS + DJANGO, f"{GUNICORN} -k gevent --preload", id="gunicorn with both"),
+        pytest.param(TASKS + WSGI, f"{GUNICORN} -k gevent --preload", id="gunicorn with both"),
         pytest.param(PATCH + TASKS + DJANGO, f"{GUNICORN} -k gevent --preload", id="gunicorn with an early patch"),
         pytest.param(TASKS + DJANGO, UWSGI, id="uwsgi"),
         pytest.param(TASKS + FASTAPI, "uvicorn app:application --fd {}", id="fastapi"),
@@ -170,15 +183,23 @@ def test_a_server_enqueues_waits_and_ends(code: str, command: str, start: Start,
         start(sys.executable, "-m", "wiber", "work", "tasks")
     with socket.create_server(("127.0.0.1", 0)) as listener, ThreadPoolExecutor(8) as threads:
         url = f"http://127.0.0.1:{listener.getsockname()[1]}"
-        server = subprocess.Popen(command.format(listener.fileno()).split(), cwd=tmp_path, pass_fds=[listener.fileno()])
+        server = subprocess.Popen(
+            command.format(listener.fileno()).split(),
+            cwd=tmp_path,
+            pass_fds=[listener.fileno()],
+            start_new_session=True,
+        )
         try:
             answers = threads.map(
                 lambda n: json.load(urllib.request.urlopen(f"{url}/{n}", timeout=PATIENCE)), range(40)
             )
             assert list(answers) == list(range(0, 80, 2))
-        finally:
             server.terminate()
             server.wait(PATIENCE)
+        finally:
+            if server.poll() is None:
+                os.killpg(server.pid, signal.SIGKILL)
+                server.wait()
 
 
 @dear
