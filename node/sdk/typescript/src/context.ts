@@ -17,6 +17,8 @@ type Carrier = { version: string } & Record<string, { acs?: Sentry }>;
 const FLUSH_MS = 2_000;
 /** The context in which the library was loaded. A worker may be created in that of a request. */
 const root = new hooks.AsyncResource("wiber");
+// It stays usable, and Jest does not list it as an open handle.
+root.emitDestroy();
 const newResource = () => new hooks.AsyncResource("wiber.attempt");
 
 function sentry(): Sentry | undefined {
