@@ -3,7 +3,10 @@
 import asyncio
 import json
 import os
+import re
 import sqlite3
+import subprocess
+import sys
 import time
 from collections.abc import Iterator
 from concurrent.futures import ThreadPoolExecutor
@@ -265,3 +268,42 @@ def test_each_table_and_each_renewed_copy_has_its_own_identity(shop: Shop, postg
         outbox.renew_identity(connection)
     assert shop.relay("typescript", "renew").await_end() == 0
     assert len({*identities, *shop.sql(query), *sql(other, query)}) == 4
+
+
+def test_the_command_runs_a_relay_beside_its_workers(shop: Shop, start: Start, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(
+        "import psycopg, wiber\n"
+        f"relay = wiber.outbox.Relay(lambda: psycopg.connect({shop.url!r}))\n"
+        "wiber.Queue('mails').worker(lambda job: job.data)\n"
+    )
+    worker = start(sys.executable, "-m", "wiber", "work", "app", WIBER_ADDR=shop.nodes.addresses)
+    assert shop.enqueue("echo")[0].result(PATIENCE) == "echo"
+    worker.process.terminate()
+    assert worker.await_end() == 0
+
+
+@each_relay
+def test_a_missing_right_is_reported_and_loses_no_row(shop: Shop, start: Start, language: str) -> None:
+    shop.nodes.kill()
+    shop.nodes.wiber("certs")
+    [digest] = re.findall(r"sha256:\w+", shop.nodes.wiber("certs", "--user", "relay"))
+    user = {
+        "name": "relay",
+        "password_hash": digest,
+        "publish": ["mails", "wiber.outbox"],
+        "subscribe": ["wiber.outbox"],
+    }
+    with shop.nodes.config.open("a") as config:
+        config.write(f"tls: {{ dir: certs }}\nusers: {json.dumps([user])}\n")
+    shop.nodes.start()
+    shop.queue.declare()
+    with psycopg.connect(shop.url) as tx:
+        for name in "mails", "wages", "mails":
+            wiber.Queue(name).enqueue(name, tx=tx)
+    login = {"WIBER_USER": "relay", "WIBER_PASSWORD_FILE": "certs/user-relay.password", "WIBER_TLS_CA": "certs/ca.pem"}
+    relay = start(*RELAYS[language], shop.url, "0", WIBER_ADDR=shop.nodes.addresses, **login)
+    advice = relay.await_line("the outbox is not relayed: forbidden").split("`")[-2]
+    subprocess.run([*advice.split(), "--addr", shop.nodes.addresses], check=True)
+    assert "forbidden" in relay.await_line("the jobs of wages wait")
+    wait_for("the other rows", lambda: shop.status().waiting == 1)
+    assert shop.stored() == ["mails", "mails"]

@@ -127,7 +127,7 @@ def test_speed(shop: Shop, language: str) -> None:
     shop.sql("select pg_stat_statements_reset()")
     time.sleep(5)
     [(calls, busy_ms)] = shop.sql("select sum(calls), sum(total_plan_time + total_exec_time) from pg_stat_statements")
-    count = len(shop.enqueue(*["x" * 100] * 50_000))
+    count = len(shop.enqueue(*["x" * 100] * 100_000))
     began = time.monotonic()
     wait_for("the jobs", lambda: shop.queue.counts()["waiting"] == count)
     rate, percentiles = count / (time.monotonic() - began), statistics.quantiles(latencies[1:], n=100)

@@ -120,6 +120,9 @@ class Deaths(middleware.Middleware):
 
 def _connect(alias: str) -> object:
     connection: Any = connections.create_connection(alias)
+    # The relay would hold one of the pool's few connections for good.
+    options = {name: value for name, value in connection.settings_dict["OPTIONS"].items() if name != "pool"}
+    connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
     # With `DEBUG`, Django would log and keep each poll.
     connection.make_debug_cursor = connection.make_cursor
     return connection

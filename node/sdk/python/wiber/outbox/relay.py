@@ -213,13 +213,16 @@ class _Mover:
         if not self._keep_ms:
             return 0
         old = f"select seq from wiber_outbox where relayed_ms < NOW_MS - {self._keep_ms} order by relayed_ms"
-        delete = f"delete from wiber_outbox where relayed_ms is not null and seq in ({old} limit {_MAX_PRUNED_ROWS})"
+        delete = (
+            f"delete from wiber_outbox where coalesce(relayed_ms, 0) > 0 and seq in ({old} limit {_MAX_PRUNED_ROWS})"
+        )
         return len(self._database.run(f"{delete} returning 1"))
 
     def _select(self) -> list[Row]:
         self._held = {queue: until for queue, until in self._held.items() if until > threads.now()}
         held = f" and queue not in ({', '.join('?' * len(self._held))})" if self._held else ""
-        oldest = f"select * from wiber_outbox where {WAITING}{held} order by seq limit {self._limit}"
+        # The statistics never expect a backlog. A limit that the planner cannot see makes it follow the index, not sort.
+        oldest = f"select * from wiber_outbox where {WAITING}{held} order by seq limit (select {self._limit})"
         size = "sum(length(body) + length(options) + length(terms)) over (order by seq)"
         sized = f"select *, {size} as bytes, row_number() over (order by seq) as place from ({oldest}) oldest"
         query = f"select {', '.join(Row._fields)} from ({sized}) sized where bytes <= {_MAX_BYTES} or place = 1"

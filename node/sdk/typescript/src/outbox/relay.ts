@@ -183,7 +183,7 @@ class Mover {
   async #prune(): Promise<number> {
     if (!this.keepMs) return 0;
     const old = `select seq from wiber_outbox where relayed_ms < NOW_MS - ${this.keepMs} order by relayed_ms`;
-    const isOld = `relayed_ms is not null and seq in (${old} limit ${MAX_PRUNED_ROWS})`;
+    const isOld = `coalesce(relayed_ms, 0) > 0 and seq in (${old} limit ${MAX_PRUNED_ROWS})`;
     return (await run(this.database, `delete from wiber_outbox where ${isOld} returning 1`)).length;
   }
 
@@ -191,7 +191,8 @@ class Mover {
     for (const [queue, untilMs] of this.#held) if (untilMs <= performance.now()) this.#held.delete(queue);
     const queues = [...this.#held.keys()];
     const held = queues.length > 0 ? ` and queue not in (${queues.map(() => "?")})` : "";
-    const oldest = `select * from wiber_outbox where ${WAITING}${held} order by seq limit ${this.#limit}`;
+    // The statistics never expect a backlog. A limit that the planner cannot see makes it follow the index, not sort.
+    const oldest = `select * from wiber_outbox where ${WAITING}${held} order by seq limit (select ${this.#limit})`;
     const size = "sum(length(body) + length(options) + length(terms)) over (order by seq)";
     const sized = `select *, ${size} as bytes, row_number() over (order by seq) as place from (${oldest}) oldest`;
     const query = `select ${COLUMNS} from (${sized}) sized where bytes <= ${MAX_BYTES} or place = 1 order by seq`;
