@@ -1,0 +1,116 @@
+"""Generates the reference pages from the libraries' sources, the programs' help and the gateway's OpenAPI document."""
+
+import json
+import os
+import re
+import socket
+import subprocess
+import sys
+import time
+import urllib.request
+from collections.abc import Iterator
+from contextlib import contextmanager
+from pathlib import Path
+
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
+PYTHON, TYPESCRIPT = ROOT / "node/sdk/python", ROOT / "node/sdk/typescript"
+PYTHON_MODULES = ["wiber", "wiber.testing", "wiber.outbox"]
+#: The programs get no other variables, because `--help` prints their values and the gateway obeys them.
+VARIABLES = {"PATH": os.environ["PATH"], "NO_COLOR": "1", "COLUMNS": "100"}
+GATEWAY_TIMEOUT_S = 120
+
+
+def write_python(out: Path) -> None:
+    """Writes a page for each public module, which mkdocstrings fills."""
+    out.mkdir()
+    for module in PYTHON_MODULES:
+        head = f"# Python: {module}\n\nThis page is generated from the library."
+        (out / f"{module}.md").write_text(f"{head} Begin with [the guide](../../python.md).\n\n::: {module}")
+
+
+def write_typescript(out: Path) -> None:
+    """Writes a page for each module that the package exports."""
+    exports = json.loads((TYPESCRIPT / "package.json").read_text())["exports"]
+    modules = dict.fromkeys(re.findall(r"dist/([\w/]+)\.js", json.dumps(exports)))
+    sources = [TYPESCRIPT / f"src/{module}.ts" for module in modules]
+    subprocess.run([HERE / "node_modules/.bin/typedoc", "--out", out, *sources], cwd=HERE, check=True)
+    (out / "README.md").unlink()
+    for page in list(out.glob("*.md")):
+        name = f"wiber/{page.stem}".removesuffix("/index")
+        head = f"# TypeScript: {name}\n\nThis page is generated from the library."
+        # These notes repeat the class's own heading, and link to anchors that TypeDoc does not write.
+        text = re.sub(r"^#+ (Inherited from|Overrides)\s+(```[^`]*```|.*)", "", page.read_text(), flags=re.MULTILINE)
+        page.write_text(f"{head} Begin with [the guide](../../typescript.md).\n\n{text}")
+
+
+def help_of(title: str, command: list[str]) -> str:
+    """Returns a section with the help of a command, and one for each of its subcommands."""
+    text = subprocess.check_output([*command, "--help"], text=True, env=VARIABLES, cwd=PYTHON)
+    level = "###" if command[0].endswith("wiber") and len(command) > 2 else "##"
+    section = f"\n{level} {title}\n\n```{{ .text .help }}\n{text.rstrip()}\n```\n"
+    listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
+    names = [name for name in re.findall(r"^  (\S+)", listed, re.MULTILINE) if name != "help"]
+    return section + "".join(help_of(f"{title} {name}", [*command, name]) for name in names)
+
+
+def commands(programs: Path) -> str:
+    page = "# Commands\n\nThis page has the `--help` of every command. Begin with [the guide](../cli.md).\n"
+    for name in "wiber", "wiber-node", "wiber-gateway":
+        page += help_of(name, [str(programs / name)])
+    return page + help_of("python -m wiber work", [sys.executable, "-B", "-m", "wiber", "work"])
+
+
+@contextmanager
+def absent_node() -> Iterator[int]:
+    """Reserves a client port and its admin port without listening, so that the gateway reaches no real cluster."""
+    for port in range(40_000, 41_000):
+        with socket.socket() as client, socket.socket() as admin:
+            try:
+                client.bind(("127.0.0.1", port))
+                admin.bind(("127.0.0.1", port + 100))
+            except OSError:
+                continue
+            yield port
+            return
+    sys.exit("The site needs two free ports between 40000 and 41100.")
+
+
+def ask_gateway(programs: Path, work: Path, paths: list[str]) -> list[str]:
+    """Starts a private gateway without nodes on a free port, and returns its answers."""
+    log = work / "gateway.log"
+    command = [str(programs / "wiber-gateway"), "--bind", "127.0.0.1:0", "--config", "cluster.yaml"]
+    deadline = time.monotonic() + GATEWAY_TIMEOUT_S
+    with log.open("w") as file, subprocess.Popen(command, cwd=work, env=VARIABLES, stdout=file, stderr=file) as gateway:
+        try:
+            while not (url := re.search(r"http://127\.0\.0\.1:\d+/", log.read_text())):
+                if gateway.poll() is not None or time.monotonic() > deadline:
+                    sys.exit(f"The gateway did not start:\n{log.read_text()}")
+                time.sleep(0.05)
+            direct = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+            return [direct.open(url[0] + path, timeout=GATEWAY_TIMEOUT_S).read().decode() for path in paths]
+        finally:
+            gateway.kill()
+
+
+def http(html: str) -> str:
+    """Takes the gateway's own rendering of OpenAPI. Its headings become Markdown, which the search and contents need."""
+    [text] = re.findall(r"</h1>(.*)</main>", html, re.DOTALL)
+    text = re.sub(r"<section[^>]*><h2>(.*?)</h2>", r"\n\n## \1\n\n", text)
+    heading = r"<article id='([^']+)'><h3>([^<]*)(.*?)</h3>"
+    text = re.sub(heading, r"\n\n### \2 { #\1 }\n\n<article><p>\3</p>", text)
+    text = text.replace("</section>", "").replace("<article>", "<div class='route'>").replace("</article>", "</div>")
+    head = "# HTTP API\n\nThis page is generated from [openapi.json](openapi.json). Begin with [the guide](../http.md)."
+    return f"{head}\n\n{text}\n"
+
+
+def write(programs: Path, out: Path, work: Path) -> None:
+    out.mkdir()
+    with absent_node() as port:
+        (work / "cluster.yaml").write_text(f"nodes: [{{ id: n1, host: 127.0.0.1, port: {port} }}]")
+        html, document = ask_gateway(programs, work, ["api/docs", "api/openapi.json"])
+    (out / "openapi.json").write_text(document)
+    (out / "http.md").write_text(http(html))
+    (out / "commands.md").write_text(commands(programs))
+    write_python(out / "python")
+    write_typescript(out / "typescript")

@@ -1,0 +1,125 @@
+# The settings of Zensical. build.py copies this file next to the prepared pages.
+site_name: Wiber
+site_description: A job queue and message log that you host yourself
+docs_dir: pages
+site_dir: site
+copyright: MIT OR Apache-2.0
+
+theme:
+  variant: classic
+  font: false
+  logo: assets/favicon.svg
+  favicon: assets/favicon.svg
+  palette:
+    - { media: "(prefers-color-scheme: light)", scheme: default, primary: custom, accent: custom }
+    - { media: "(prefers-color-scheme: dark)", scheme: slate, primary: custom, accent: custom }
+  features: [content.code.copy, content.tabs.link, navigation.footer, navigation.sections, navigation.tabs, toc.follow]
+extra_css: [assets/style/tokens.css, assets/style/fonts.css, assets/style/manual.css]
+extra:
+  # The search needs this script when the site is opened from files. By default it would come from a CDN.
+  polyfills: [assets/iframe-worker.js]
+
+# links.py checks the links, including those in HTML.
+validation: false
+
+plugins:
+  - search
+  - offline
+  - mkdocstrings:
+      handlers:
+        python:
+          paths: [!ENV WIBER_PYTHON_SOURCE]
+          options:
+            # The first one reads the comments that begin with `#:`.
+            extensions: [griffe_sphinx, twins]
+            filters: ["!^_", "^__call__$"]
+            inherited_members: true
+            members_order: source
+            merge_init_into_class: true
+            separate_signature: true
+            show_if_no_docstring: true
+            show_attribute_values: false
+            show_root_toc_entry: false
+            show_signature_annotations: true
+            show_source: false
+            signature_crossrefs: true
+
+markdown_extensions:
+  - attr_list
+  - tables
+  - pymdownx.highlight
+  - pymdownx.superfences
+  - pymdownx.tabbed: { alternate_style: true }
+  - pymdownx.tasklist: { custom_checkbox: true }
+  - toc:
+      permalink: true
+      toc_depth: 3
+      # The same anchors as on GitHub.
+      slugify: !!python/object/apply:pymdownx.slugs.slugify { kwds: { case: lower } }
+
+# This key must be the last one: build.py appends the pages that it does not list.
+nav:
+  - Start:
+      - Overview: index.md
+      - Tutorial: tutorial.md
+      - concepts.md
+      - Install: install.md
+      - dashboard.md
+      - celery.md
+      - bullmq.md
+  - Guides:
+      - Run jobs:
+          - work.md
+          - jobs.md
+          - schedules.md
+          - outbox.md
+      - Keep messages:
+          - topics.md
+      - Write a program:
+          - python.md
+          - django.md
+          - typescript.md
+          - Rust: library.md
+          - HTTP: http.md
+          - NATS: nats.md
+          - The wiber command: cli.md
+  - Operations:
+      - Go to production:
+          - Checklist: production.md
+          - sizing.md
+          - kubernetes.md
+          - security.md
+          - remote-access.md
+          - monitoring.md
+      - Operate a cluster:
+          - operations.md
+          - backup.md
+          - upgrade.md
+          - disks.md
+          - recovery.md
+          - troubleshooting.md
+  - Reference:
+      - Rules:
+          - Guarantees: guarantees.md
+          - Jobs: work-reference.md
+          - Lanes, priorities and limits: lanes.md
+          - Python and TypeScript: libraries.md
+          - time.md
+          - performance.md
+      - Libraries:
+          - reference/python/wiber.md
+          - reference/python/wiber.testing.md
+          - reference/python/wiber.outbox.md
+          - reference/typescript/index.md
+          - reference/typescript/testing.md
+          - reference/typescript/outbox.md
+      - Interfaces:
+          - reference/commands.md
+          - reference/http.md
+          - protocol.md
+          - configuration.md
+  - The code:
+      - Architecture: architecture.md
+      - internals.md
+      - simulation.md
+      - developing.md
