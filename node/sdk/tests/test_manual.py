@@ -1,7 +1,8 @@
 """Runs the examples of the manual as a new user would: from the packages, in an empty folder, on the default ports.
 
 A block whose first line names a file is written to that file. The other blocks of a language form one program. A
-`console` block has commands, each followed by lines that its output must contain; `…` stands for any text.
+`console` block has commands, each followed by lines that its output must contain; `…` stands for any text. A block whose
+first line ends in "with Celery" or "with BullMQ" shows that product, and is left out.
 """
 
 import os
@@ -18,12 +19,19 @@ from nodes import PATIENCE, ROOT, SDK, wait_for
 #: Each page runs in a network of its own.
 ISOLATED = ["unshare", "--net", "--pid", "--fork", "--kill-child", "--mount-proc", "--map-current-user", "--keep-caps"]
 PREPARATIONS = {
-    "python": 'python3 -m venv .venv\npip install "$PACKAGES"/python/*.whl',
+    # The tests' own pip saves the seconds that installing another one takes.
+    "python": 'python3 -m venv --without-pip .venv\npython -m pip install "$PACKAGES"/python/*.whl',
     "npm": 'npm init -y && npm install "$PACKAGES"/npm/*.tgz',
 }
+#: A page with both languages runs once for each, because their examples use the same queues.
 PAGES = {
     "README.md": PREPARATIONS["python"],
-    "docs/tutorial.md": "",
+    "docs/tutorial.md python": "",
+    "docs/tutorial.md ts": "",
+    "docs/work.md python": PREPARATIONS["python"] + "\nwiber up &",
+    "docs/work.md ts": PREPARATIONS["npm"] + "\nnpx wiber up &",
+    "docs/celery.md": PREPARATIONS["python"] + "\nwiber up &",
+    "docs/bullmq.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
     "docs/jobs.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/python.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/typescript.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
@@ -56,11 +64,27 @@ def run(command: str, expected: list[str]) -> None:
         (packages / "tools.pth").write_text(sysconfig.get_path("purelib"))
 
 
+def blocks_of(page: str) -> list[tuple[str, str]]:
+    """Returns the language and the text of each block to run."""
+    path, _, only = page.partition(" ")
+    text = (ROOT / path).read_text()
+    if path == "docs/tutorial.md":
+        text = text.split("## The same in TypeScript\n")[only == "ts"]
+    if path == "docs/work.md":
+        # The tests of the gateway and the command run the other workers.
+        text = text[: text.index("## Other workers\n")] + (SDK / "tests/work-checks.md").read_text()
+    return [
+        (language, code)
+        for language, code in re.findall(r"^```(\w+)\n(.*?)^```", text, re.DOTALL | re.MULTILINE)
+        if (not only or language in (only, "console")) and not re.match(r".* with (Celery|BullMQ)\n", code)
+    ]
+
+
 def follow(page: str) -> None:
     programs = {"python": "", "ts": ""}
     for command in PAGES[page].splitlines():
-        run(command, [])
-    for language, text in re.findall(r"^```(\w+)\n(.*?)^```", (ROOT / page).read_text(), re.DOTALL | re.MULTILINE):
+        run(command, ["Wiber: http"] if command.endswith("wiber up &") else [])
+    for language, text in blocks_of(page):
         if file := re.match(r"(#|//) (\S+\.\w+)\n", text):
             Path(file[2]).write_text(text)
         elif language == "console":
@@ -73,7 +97,8 @@ def follow(page: str) -> None:
         run("python page.py", [])
     if programs["ts"]:
         Path("page.mts").write_text(programs["ts"])
-        run("npx tsc --strict --module nodenext --target es2022 page.mts && node page.mjs", ["sent"])
+        types = "--types node" if '"node:' in programs["ts"] else ""
+        run(f"npx tsc {types} --strict --module nodenext --target es2022 page.mts && node page.mjs", ["sent"])
 
 
 @pytest.mark.parametrize("page", PAGES)
