@@ -13,6 +13,8 @@ TOP_PAGES = {"README.md": "index.md", "ARCHITECTURE.md": "architecture.md"}
 CODE_BLOCK = re.compile(r"(^ *```.*?^ *```$)", re.DOTALL | re.MULTILINE)
 BLOCK_BODY = r"\n(?:(?!```).*\n)*```\n"
 BOTH_LANGUAGES = re.compile(rf"^(```python{BLOCK_BODY})\n*(```(?:ts|js){BLOCK_BODY})", re.MULTILINE)
+#: A reader of the site sees no file names, so such a link gets the title of its page.
+LINK_BY_FILE_NAME = re.compile(r"\[[\w/-]+\.md\]\(([\w./-]+\.md)")
 #: The path of a relative link, without its anchor.
 LINK = re.compile(r"""(\]\(|\bsrc(?:set)?=")(?!\w+:)([^\s#)"]+)""")
 
@@ -64,9 +66,14 @@ def prepare(root: Path, out: Path) -> None:
             shutil.copy(target, copy)
         return link[1] + os.path.relpath(copy, (out / place(root, source)).parent)
 
+    def retitle(source: Path, link: re.Match[str]) -> str:
+        target = source.parent / link[1]
+        return f"[{target.read_text().splitlines()[0].lstrip('# ')}]({link[1]}" if target.is_file() else link[0]
+
     sources = [*(root / name for name in TOP_PAGES), *root.glob("docs/**/*.md")]
     for source in sources:
         page = out / place(root, source)
         page.parent.mkdir(parents=True, exist_ok=True)
-        text = outside_code(source.read_text(), partial(LINK.sub, partial(relink, source)))
+        text = outside_code(source.read_text(), partial(LINK_BY_FILE_NAME.sub, partial(retitle, source)))
+        text = outside_code(text, partial(LINK.sub, partial(relink, source)))
         page.write_text(with_tabs(in_site_dialect(text)))

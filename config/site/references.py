@@ -6,6 +6,7 @@ import re
 import socket
 import subprocess
 import sys
+import textwrap
 import time
 import urllib.request
 from collections.abc import Iterator
@@ -16,8 +17,9 @@ HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 PYTHON, TYPESCRIPT = ROOT / "node/sdk/python", ROOT / "node/sdk/typescript"
 PYTHON_MODULES = ["wiber", "wiber.testing", "wiber.outbox"]
+COLUMNS = 100
 #: The programs get no other variables, because `--help` prints their values and the gateway obeys them.
-VARIABLES = {"PATH": os.environ["PATH"], "NO_COLOR": "1", "COLUMNS": "100"}
+VARIABLES = {"PATH": os.environ["PATH"], "NO_COLOR": "1", "COLUMNS": str(COLUMNS)}
 GATEWAY_TIMEOUT_S = 120
 
 
@@ -44,11 +46,22 @@ def write_typescript(out: Path) -> None:
         page.write_text(f"{head} Begin with [the guide](../../typescript.md).\n\n{text}")
 
 
+def wrapped(text: str) -> str:
+    """Breaks the long lines of a help text. A description continues in its own column."""
+
+    def wrap(line: str) -> str:
+        start = re.match(r" +\S.{0,50}?  +| +", line)
+        indent = " " * start.end() if start else ""
+        return textwrap.fill(line, COLUMNS, subsequent_indent=indent, break_on_hyphens=False, break_long_words=False)
+
+    return "\n".join(map(wrap, text.splitlines()))
+
+
 def help_of(title: str, command: list[str]) -> str:
     """Returns a section with the help of a command, and one for each of its subcommands."""
     text = subprocess.check_output([*command, "--help"], text=True, env=VARIABLES, cwd=PYTHON)
     level = "###" if command[0].endswith("wiber") and len(command) > 2 else "##"
-    section = f"\n{level} {title}\n\n```{{ .text .help }}\n{text.rstrip()}\n```\n"
+    section = f"\n{level} {title}\n\n```text\n{wrapped(text)}\n```\n"
     listed = text.partition("\nCommands:\n")[2].partition("\n\n")[0]
     names = [name for name in re.findall(r"^  (\S+)", listed, re.MULTILINE) if name != "help"]
     return section + "".join(help_of(f"{title} {name}", [*command, name]) for name in names)

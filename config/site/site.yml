@@ -11,6 +11,7 @@ theme:
   logo: assets/favicon.svg
   favicon: assets/favicon.svg
   palette:
+    - { media: "(prefers-color-scheme)", primary: custom, accent: custom }
     - { media: "(prefers-color-scheme: light)", scheme: default, primary: custom, accent: custom }
     - { media: "(prefers-color-scheme: dark)", scheme: slate, primary: custom, accent: custom }
   features: [content.code.copy, content.tabs.link, navigation.footer, navigation.sections, navigation.tabs, toc.follow]
@@ -33,6 +34,7 @@ plugins:
             # The first one reads the comments that begin with `#:`.
             extensions: [griffe_sphinx, twins]
             filters: ["!^_", "^__call__$"]
+            docstring_section_style: list
             inherited_members: true
             members_order: source
             merge_init_into_class: true
