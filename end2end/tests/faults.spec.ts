@@ -1,4 +1,5 @@
 // The fault studio on real processes: each scenario does what it says, and no acknowledged message is lost.
+import { execFileSync } from 'node:child_process';
 import type { Page } from '@playwright/test';
 import { ADMIN, leaderOf } from '../fixtures/admin.ts';
 import type { Cluster } from '../fixtures/cluster.ts';
@@ -169,7 +170,10 @@ test.describe('with --allow-faults', () => {
     process.kill(second, 'SIGSTOP');
     await cluster.startGateway();
     await soon(kinds).toEqual(['cut', 'freeze']);
+    // The gateway must not know of this freeze, and it watches for one while it adopts a node. A signal also takes its time.
+    await soon(async () => (await get(`${cluster.url}/api/cluster`)).nodes[0].process.state).toBe('running');
     process.kill(first, 'SIGSTOP');
+    await soon(async () => execFileSync('ps', ['-o', 'state=', '-p', String(first)], { encoding: 'utf8' })).toContain('T');
     expect(await (await post(`${url}/heal`)).json()).toEqual({ not_healed: [expect.stringContaining('n1 does not answer')] });
     await act('resume');
     expect(await (await post(`${url}/heal`)).json()).toEqual({ not_healed: [] });
