@@ -20,7 +20,7 @@ from conftest import Program, Start
 from nodes import ROOT, SDK, Nodes, wait_for
 
 NODE, COMMIT = os.environ.get("WIBER_RELEASED_NODE", ""), os.environ.get("WIBER_RELEASED_COMMIT", "")
-LIBRARIES = ["old-python", "old-typescript", "new-python", "new-typescript"]
+LIBRARIES = ["old-python", "old-typescript", "old-rust", "new-python", "new-typescript", "new-rust"]
 pytestmark = pytest.mark.skipif(not (NODE and COMMIT), reason="it needs a release; run ./dev upgrade")
 
 
@@ -44,7 +44,8 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
     def run(name: str) -> Program:
         sdk = released if name.startswith("old") else SDK
         python, typescript = (sys.executable, f"{SDK}/tests/pairing.py"), ("node", f"{sdk}/build/pairing.mjs")
-        command = python if name.endswith("python") else typescript
+        rust = f"{NODE}-pairing" if name.startswith("old") else f"{os.environ['WIBER_BINARIES']}/examples/pairing"
+        command = {"python": python, "typescript": typescript, "rust": (rust,)}[name.split("-")[1]]
         return start(*command, name, *LIBRARIES, WIBER_ADDR=nodes.addresses, PYTHONPATH=f"{sdk}/python")
 
     def announced() -> list[str]:
@@ -57,16 +58,18 @@ def test_every_pairing_gets_its_results(upgrades: bool, released: Path, nodes: N
             (nodes.folder / f"round-{number}").touch()
         wait_for("jobs are under way", lambda: f"new-python.{first}" in announced())
         meanwhile()
-        wanted = {(queue, f"{name}.{first + 3}") for queue in LIBRARIES for name in LIBRARIES}
+        wanted = {(queue, f"{name}.{first + 2}") for queue in LIBRARIES for name in LIBRARIES}
 
         def has_all(program: Program) -> bool:
             return wanted <= {tuple(line.split()[:2]) for line in program.said("got")}
 
+        wait_for("all jobs are announced", lambda: {f"{name}.{first + 3}" for name in LIBRARIES} <= {*announced()})
         wait_for("every pairing goes on", lambda: all(map(has_all, programs.values())))
 
     def check(name: str) -> None:
         ids, program = announced(), programs[name]
-        ids += {id for id in ids if id.startswith(name)}
+        own = {id for id in ids if id.startswith(name)}
+        ids = [*own, *(id for id in ids if not name.endswith("rust") or int(id.split(".")[1]) % 4 != 3)]
         outcomes = [f"{id} {[id, id, 'nothing', 'dead'][int(id.split('.')[1]) % 4]}" for id in ids]
         expected = Counter(f"{queue} {outcome}" for queue in LIBRARIES for outcome in outcomes)
         wait_for(f"all waits of {name} end", lambda: len(program.said("got")) >= expected.total())
