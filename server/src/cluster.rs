@@ -94,6 +94,17 @@ impl Cluster {
         view
     }
 
+    /// Returns the highest log format that a node has reported.
+    pub(crate) fn log_format(&self) -> Option<u32> {
+        let builder = self.inner.builder.lock();
+        builder
+            .view()
+            .nodes
+            .iter()
+            .filter_map(|node| node.status.as_ref()?.log_format)
+            .max()
+    }
+
     /// Returns the id of the cluster, once a member has named it.
     pub(crate) fn id(&self) -> Option<String> {
         let builder = self.inner.builder.lock();

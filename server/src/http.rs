@@ -45,6 +45,7 @@ mod steering;
 mod topic_params;
 mod topics;
 mod trace;
+mod trace_context;
 mod unread_body;
 mod values;
 

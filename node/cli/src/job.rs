@@ -211,6 +211,13 @@ impl JobCommand {
             .stderr(Stdio::piped())
             // Ctrl-C on the terminal must reach only the worker.
             .process_group(0);
+        // OpenTelemetry passes a trace to a child process in these variables. That of the worker's own parent is not the job's.
+        for name in ["TRACEPARENT", "TRACESTATE"] {
+            let of_job = job.headers.get(&name.to_ascii_lowercase());
+            command
+                .env_remove(name)
+                .envs(of_job.map(|text| (name, value(text))));
+        }
         command
     }
 }

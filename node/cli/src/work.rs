@@ -31,7 +31,7 @@ Examples:
   wiber work words --group shout --parallel 4 --output shouted -- tr a-z A-Z
 
 The command reads the job from stdin. Its environment has WIBER_TOPIC, WIBER_GROUP, WIBER_ID, WIBER_OFFSET, WIBER_DELIVERY, WIBER_ENDS_KEY \
-and, if the job has them, WIBER_KEY and WIBER_JOB_NAME. Exit code 0 acknowledges the job. Any other asks for another attempt, with \
+and, if the job has them, WIBER_KEY, WIBER_JOB_NAME, TRACEPARENT and TRACESTATE. Exit code 0 acknowledges the job. Any other asks for another attempt, with \
 stderr as the error. If the job asks for its result, stdout is that result. The deadline is extended while the command runs. A new group starts with the oldest record. \
 A cancelled job is killed.
 
@@ -186,7 +186,8 @@ async fn run_job(
                 let result = job
                     .key
                     .into_iter()
-                    .fold(Publish::new(topic, stdout.clone()), Publish::key);
+                    .fold(Publish::new(topic, stdout.clone()), Publish::key)
+                    .traced(|name| job.line.headers.get(name).cloned());
                 if ends_key { result.end_key() } else { result }
             });
             Ok(JobResults::from(Vec::from_iter(result)).value(stdout))

@@ -5,6 +5,7 @@
 
 mod job;
 mod options;
+mod trace;
 
 use std::time::Duration;
 
@@ -195,7 +196,7 @@ pub struct Published {
     /// The record's offset. After [`Client::publish`], it is `None` for a duplicate, and may be `None` if a follower
     /// answered. It is `None` for a delayed message.
     pub offset: Option<u64>,
-    /// The record's Lamport time; `None` for a duplicate, and for a job from log format 5 on.
+    /// The record's Lamport time; `None` for a duplicate, and for a [`NewJob`] from log format 5 on.
     pub logical_time: Option<u64>,
     /// Whether the cluster already had a message with this id, for example because the answer to an earlier attempt was
     /// lost.

@@ -4,7 +4,7 @@ use axum::{Json, extract::State};
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::{body::JsonBody, records::Published};
+use super::{body::JsonBody, records::Published, trace_context::TraceContext};
 use crate::{
     batch_message::BatchMessage,
     messages::CHANGE_TIMEOUT,
@@ -39,6 +39,7 @@ struct BatchPublished {
 async fn publish(
     State(gateway): State<GatewayState>,
     _: QueryOf<NoParams>,
+    trace: TraceContext,
     JsonBody(Batch { messages }): JsonBody<Batch>,
 ) -> Result<Json<BatchPublished>, ApiError> {
     let client = gateway.messages.running_client()?;
@@ -46,7 +47,7 @@ async fn publish(
     let is_new = messages.iter().any(|message| message.id.is_none());
     let with_id = |mut message: BatchMessage| {
         let id = message.id.get_or_insert_with(|| client.make_id()).clone();
-        (message.into_publish(), id)
+        (trace.add_to(message.into_publish()), id)
     };
     let (batch, ids): (Vec<_>, Vec<_>) = messages.into_iter().map(with_id).unzip();
     let stored = client.send_batch(&batch, CHANGE_TIMEOUT).await;

@@ -14,7 +14,7 @@ use wiber_protocol::{
     pattern::Pattern,
 };
 
-use super::message::Message;
+use super::{message::Message, trace_context::TraceContext};
 use crate::{
     connections::{Connection, Waiting},
     messages::CHANGE_TIMEOUT,
@@ -129,6 +129,7 @@ async fn publish(
     State(gateway): State<GatewayState>,
     PathOf(topic): PathOf<String>,
     QueryOf(query): QueryOf<PublishQuery>,
+    trace: TraceContext,
     Message { body, headers }: Message,
 ) -> Result<Json<Published>, ApiError> {
     let options = query.options()?;
@@ -146,7 +147,7 @@ async fn publish(
     if let Some(end) = query.expect {
         publish = publish.expect(end);
     }
-    let published = client.send(&publish).await;
+    let published = client.send(&trace.add_to(publish)).await;
     let published = published.map_err(|error| request::publish_error(error, &id))?;
     Ok(Json(Published::new(published, is_new_id)))
 }

@@ -7,7 +7,7 @@ use schemars::JsonSchema;
 use wiber_client::{Client, Publish, PublishOptions, RecordDetails};
 use wiber_protocol::line::{check_group, check_id, check_key};
 
-use super::message::Message;
+use super::{message::Message, trace_context::TraceContext};
 use crate::{
     connections::{Connection, Waiting},
     messages::CHANGE_TIMEOUT,
@@ -63,6 +63,7 @@ async fn publish(
     PathOf(topic): PathOf<String>,
     Extension(connection): Extension<Arc<Connection>>,
     QueryOf(query): QueryOf<JobQuery>,
+    trace: TraceContext,
     Message { body, headers }: Message,
 ) -> Result<Json<RecordDetails>, ApiError> {
     Client::check_result_topic(&topic)?;
@@ -84,7 +85,7 @@ async fn publish(
         let job = headers
             .into_iter()
             .fold(job, |job, (key, value)| job.header(key, value));
-        client.send(&job.ask_result()).await
+        client.send(&trace.add_to(job.ask_result())).await
     };
     let query = WaitQuery {
         offset: published

@@ -1,6 +1,7 @@
 //! Tests the routes that name the jobs of a queue by their ids, with a real node.
 
 use serde_json::{Value, json};
+use wiber_testkit::{TIMEOUT, wait_for};
 
 use crate::{
     home::{Home, real_node},
@@ -298,4 +299,30 @@ fn an_older_format_takes_plain_jobs_and_names_the_switch_for_the_rest() {
         assert_eq!(refusal["code"], "needs_upgrade");
         assert!(refusal.to_string().contains("wiber switch-format"));
     }
+}
+
+#[test]
+fn a_job_gets_the_trace_of_its_request_unless_it_has_its_own() {
+    let home = real_node("");
+    let headers_of = |job: &str| {
+        let trace = [
+            ("traceparent", "request"),
+            ("tracestate", "a=1"),
+            ("tracestate", "b=2"),
+        ];
+        assert_eq!(
+            ask(home.port, "POST", "/api/queues/q/jobs", &trace, job).status,
+            200
+        );
+        let headers = &call(&home, "POST /api/groups/q/workers/pull", "{}", 200)["records"][0]["headers"];
+        json!([headers["traceparent"], headers["tracestate"]])
+    };
+    // The gateway learns the format of a new cluster with the next status.
+    wait_for("the trace arrives", TIMEOUT, || {
+        (headers_of("{}") == json!(["request", "a=1,b=2"])).then_some(())
+    });
+    assert_eq!(
+        headers_of(r#"{"headers":{"traceparent":"own"}}"#),
+        json!(["own", null])
+    );
 }

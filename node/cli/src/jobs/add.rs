@@ -138,7 +138,8 @@ impl AddOptions {
         let message = self
             .headers
             .iter()
-            .fold(message, |message, (key, value)| message.header(key, value));
+            .fold(message, |message, (key, value)| message.header(key, value))
+            .traced(|name| std::env::var(name.to_ascii_uppercase()).ok());
         NewJob::from(self.id.iter().fold(message, Publish::id)).options(self.of_job())
     }
 

@@ -15,7 +15,7 @@ use wiber_protocol::{
 
 use crate::{
     batch_message::{BatchMessage, StoredResult, check_one_delay},
-    http::body::JsonBody,
+    http::{body::JsonBody, trace_context::TraceContext},
     messages::CHANGE_TIMEOUT,
     openapi::{Routes, Section, schemas::MessageId},
     request::{
@@ -203,6 +203,7 @@ async fn enqueue(
     Extension(role): Extension<UserRole>,
     PathOf(queue): PathOf<String>,
     _: QueryOf<NoParams>,
+    trace: TraceContext,
     JsonBody(Enqueue { jobs, messages, job }): JsonBody<Enqueue>,
 ) -> Result<Json<Added>, ApiError> {
     check_topic(&queue)?;
@@ -222,7 +223,7 @@ async fn enqueue(
         .map(|mut message| (message.id.take(), message.into_publish()));
     let with_id = |(id, part): (Option<String>, Publish)| {
         let id = id.unwrap_or_else(|| client.make_id());
-        (part.id(&id), id)
+        (trace.add_to(part).id(&id), id)
     };
     let (parts, ids): (Vec<_>, Vec<_>) = jobs.chain(messages).map(with_id).unzip();
     let mut stored = match client.send_batch(&parts, CHANGE_TIMEOUT).await {

@@ -1,0 +1,29 @@
+//! Passes a trace on, in the headers of W3C Trace Context.
+
+use wiber_protocol::line::check_headers;
+
+use super::Publish;
+
+/// A node adds up to three headers to a job, which must still fit: its name and two numbers.
+const ADDED_BYTES: [usize; 3] = [270, 30, 40];
+
+impl Publish {
+    /// Continues a trace: adds the headers `traceparent` and `tracestate` with the values that `header` returns for these names.
+    ///
+    /// A trace never makes a message fail. So it is left out if the message has its own, or has no room for more headers.
+    #[must_use]
+    pub fn traced(mut self, header: impl Fn(&str) -> Option<String>) -> Self {
+        for name in ["traceparent", "tracestate"] {
+            let Some(value) = header(name).filter(|value| !value.is_empty()) else {
+                break;
+            };
+            let added = ADDED_BYTES.map(|bytes| (format!("_{bytes}"), " ".repeat(bytes)));
+            self.headers.push((name.to_owned(), value));
+            if check_headers(&[&self.headers[..], &added].concat()).is_err() {
+                self.headers.pop();
+                break;
+            }
+        }
+        self
+    }
+}

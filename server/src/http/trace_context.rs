@@ -1,0 +1,42 @@
+//! Gives the messages of a request its HTTP headers `traceparent` and `tracestate`, so that a trace goes on in their handlers.
+
+use std::convert::Infallible;
+
+use axum::{
+    extract::FromRequestParts,
+    http::{HeaderMap, request::Parts},
+};
+use wiber_client::Publish;
+
+use crate::{openapi::Describe, request::GatewayState};
+
+/// The headers of a request that is part of a trace.
+pub(super) struct TraceContext(Option<HeaderMap>);
+
+impl FromRequestParts<GatewayState> for TraceContext {
+    type Rejection = Infallible;
+
+    async fn from_request_parts(request: &mut Parts, gateway: &GatewayState) -> Result<Self, Infallible> {
+        // Before log format 4, a message that is sent again in another span would be a conflict.
+        let is_traced =
+            request.headers.contains_key("traceparent") && gateway.cluster.log_format() >= Some(4);
+        Ok(Self(is_traced.then(|| request.headers.clone())))
+    }
+}
+
+impl Describe for TraceContext {}
+
+impl TraceContext {
+    pub(super) fn add_to(&self, message: Publish) -> Publish {
+        message.traced(|name| {
+            // HTTP lets a sender split a list into several headers.
+            let parts = self
+                .0
+                .as_ref()?
+                .get_all(name)
+                .iter()
+                .map(|value| value.to_str().ok());
+            Some(parts.collect::<Option<Vec<_>>>()?.join(","))
+        })
+    }
+}
