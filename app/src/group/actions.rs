@@ -66,6 +66,7 @@ struct Counted {
     count: u64,
     more: bool,
     outdated: u64,
+    skipped: u64,
 }
 
 /// Jobs that are published or die after `until_ms` are spared, because the user has not seen them.
@@ -112,28 +113,31 @@ pub(super) async fn send(group_path: String, request: Request, until_ms: i64) ->
                 })?;
                 (all.count, all.more, next) = (all.count + step.count, step.is_full, step.next_after);
                 all.outdated += step.outdated;
+                all.skipped += step.skipped;
             }
         }
     }
-    let outdated = text_if(
+    let left_out = text_if(
         all.outdated > 0,
         format!(
             " Left out {} of a deleted topic of this name.",
             jobs(all.outdated)
         ),
+    ) + &text_if(
+        all.skipped > 0,
+        format!(
+            " Left out {} whose unique name another job has.",
+            jobs(all.skipped)
+        ),
     );
     Ok(match all {
-        Counted {
-            count: 0,
-            outdated: 1..,
-            ..
-        } => outdated.trim_start().to_owned(),
+        Counted { count: 0, .. } if !left_out.is_empty() => left_out.trim_start().to_owned(),
         Counted {
             count: 0, more: true, ..
         } => "The group takes no more jobs at once: redrive later.".to_owned(),
         _ => {
             told(all.count)
-                + &outdated
+                + &left_out
                 + &text_if(
                     all.more,
                     " The group takes no more at once: redrive the rest later.",

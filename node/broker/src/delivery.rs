@@ -10,7 +10,7 @@ pub(crate) mod dead_letters;
 mod describing;
 mod holding;
 mod jobs;
-mod letter;
+pub(crate) mod letter;
 mod life;
 mod listing;
 mod load;

@@ -8,6 +8,7 @@ mod access;
 mod audit;
 mod consumers;
 mod controls;
+mod crashes;
 mod following;
 mod group;
 mod jobs;

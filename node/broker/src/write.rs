@@ -76,6 +76,9 @@ pub fn weight(record: &Record) -> usize {
             WorkAction::Pull { max, .. } => usize::try_from(*max).unwrap_or(BATCH_RECORDS).max(16),
             WorkAction::Run { offsets, .. } | WorkAction::Cancel { offsets } => 4 * offsets.len().max(1),
             WorkAction::Declare(_)
+            | WorkAction::DeclareBy(..)
+            | WorkAction::ClaimCrash
+            | WorkAction::CrashReported { .. }
             | WorkAction::Define { .. }
             | WorkAction::SetLane { .. }
             | WorkAction::Dismiss { .. }

@@ -3,7 +3,13 @@
 use anyhow::Context as _;
 use clap::{Args, Subcommand};
 use wiber_client::{Client, GroupChanges, Queue, QueueChanges, QueueHandle};
-use wiber_protocol::{line::JobsCommand, pattern::Pattern, settings::Retention};
+use wiber_protocol::{
+    jobs::Difference,
+    line::JobsCommand,
+    pattern::Pattern,
+    settings::Retention,
+    settings::{GroupPolicy, TopicPolicy, Unit},
+};
 
 use crate::{
     exit::{UsageError, one_line, usage},
@@ -145,7 +151,7 @@ pub(crate) async fn declare(queue: &QueueHandle) -> anyhow::Result<Queue> {
 async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
     let queue = declare(queue).await?;
     let text = if is_json {
-        escaped(&serde_json::to_string(&queue)?)
+        escaped(&serde_json::to_string(&queue)?) + "\n"
     } else {
         let kept = match queue.retention {
             Retention::Done => format!(", keep done {}", units::exact_span(queue.keep_done_ms)),
@@ -153,12 +159,46 @@ async fn set(queue: &QueueHandle, is_json: bool) -> anyhow::Result<()> {
         };
         let verb = if queue.created { "created" } else { "set" };
         format!(
-            "{verb} {}: {}{kept}",
+            "{verb} {}: {}{kept}\n{}",
             one_line(&queue.name),
-            described(&queue.settings)
+            described(&queue.settings),
+            differences(&queue)
         )
     };
-    print(&(text + "\n")).map(drop)
+    print(&text).map(drop)
+}
+
+/// Returns a line for each setting that is not as the code of a program has declared it.
+fn differences(queue: &Queue) -> String {
+    let line = |Difference {
+                    setting, code, now, ..
+                }: &Difference| {
+        let field = GroupPolicy::FIELDS
+            .iter()
+            .chain(TopicPolicy::FIELDS)
+            .find(|field| field.name == setting)?;
+        let with_unit = |unit, number: u64| {
+            if unit == Unit::Ms {
+                units::exact_span(number)
+            } else {
+                number.to_string()
+            }
+        };
+        let shown = |text: &str| {
+            Some(field.kind.show(
+                &field.kind.parse(text, |_, digits| digits.parse().ok())?,
+                with_unit,
+            ))
+        };
+        Some(format!(
+            "{}: {} is {}, and {} in the code\n",
+            one_line(&queue.name),
+            field.option,
+            shown(now)?,
+            shown(code)?
+        ))
+    };
+    queue.differs.iter().filter_map(line).collect()
 }
 
 async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
@@ -169,6 +209,7 @@ async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
     }
     QUEUES.print_with_rare_column(&queues, options.json, |queue| queue.deferred_until_ms.is_some())?;
     for queue in queues.iter().filter(|_| !options.json) {
+        print(&differences(queue))?;
         if let Some(kept) = queue.kept_ms.map(units::whole_span) {
             print(&format!(
                 "{}: ended jobs stay for only {}, because of limits.max_ended_jobs, another limit or a full disk\n",

@@ -88,12 +88,12 @@ pub use wiber_protocol::{
     address::AddressError,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
     job::{
-        Attempt, AttemptOutcome, Enqueued, JobFilter, JobOptions, JobPage, JobRecord, JobStatus, OnDuplicate,
-        Steered, Steering, WorkerInfo,
+        Attempt, AttemptOutcome, Crashed, Enqueued, JobFilter, JobOptions, JobPage, JobRecord, JobStatus,
+        OnDuplicate, Steered, Steering, WorkerInfo,
     },
     jobs::{
-        DeferScope, JobCounts, JobList, JobQuery, JobState, JobsToCancel, JobsToRun, ListedJob, QUEUE_GROUP,
-        Queue, QueueChanges,
+        Declarer, DeferScope, Difference, JobCounts, JobList, JobQuery, JobState, JobsToCancel, JobsToRun,
+        ListedJob, QUEUE_GROUP, Queue, QueueChanges,
     },
     lanes::{LaneList, LaneRun, LaneWait, ListedLane},
     line::{

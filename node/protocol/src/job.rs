@@ -57,6 +57,8 @@ pub struct JobOptions {
     pub max_delay_ms: Option<u64>,
     /// The default is the job's header `result-ttl-ms`, or else an hour. With 0, the job does not ask for its result.
     pub keep_result_ms: Option<u64>,
+    /// Whether the job is answered like a message, so that a known id refuses its batch. It excludes `unique`.
+    pub is_sole: bool,
 }
 
 /// The answer to an enqueue.
@@ -71,6 +73,22 @@ pub struct Enqueued {
     /// Tells the job from others with the same id. It is absent if the cluster has no record of the job.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub serial: Option<u64>,
+}
+
+/// A worker has this long to report a [`Crashed`] job, which is offered to workers this often. Both belong to log format 5.
+pub const CRASH_CLAIM_MS: u64 = 60_000;
+pub const CRASH_OFFERS: u64 = 3;
+
+/// A job that is dead because its last attempt got no answer, so that no worker has seen it fail.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Crashed {
+    /// Names this death when the worker confirms its report.
+    pub ticket: u64,
+    /// `member_left`, `ack_timeout` or `not_acknowledged`, as in the dead letter.
+    pub reason: String,
+    pub deliveries: u64,
+    pub record: crate::line::RecordDetails,
 }
 
 /// Names one job of a queue.

@@ -37,6 +37,8 @@ pub struct Terms {
     pub user: Option<Arc<str>>,
     /// Whether the user may replace the jobs of other users.
     pub may_manage: bool,
+    /// Whether the job has the outcomes of a message, so that a known id refuses its batch.
+    pub is_sole: bool,
 }
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -88,7 +90,7 @@ wire_with!(
 
 wire! { Compact:
     enum JobOp { 0 => Enqueue(terms), 1 => Note { queue, receipt }, 2 => Worker(worker), 3 => Steer { steering, serials } }
-    struct Terms { priority, max_deliveries, unique, user, may_manage }
+    struct Terms { priority, max_deliveries, unique, user, may_manage, is_sole }
     struct Unique { name, replaces, max_delay_ms }
     struct WorkerInfo { name, version, schedules }
     enum Steering [Retry, Cancel]

@@ -1,7 +1,10 @@
 //! The documents about queues, and about the fate of a group's jobs (`docs/work.md`).
 
+mod code;
+
 use serde::{Deserialize, Serialize};
 
+pub use self::code::{Declarer, Difference};
 use crate::{
     codec::Compact,
     settings::{GroupChanges, GroupPolicy, Retention, Share},
@@ -265,6 +268,9 @@ pub struct Queue {
     /// Present while ended jobs go early, because of a limit or a full disk: how long they really stay, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_ms: Option<u64>,
+    /// The settings that were changed since the code of a program declared them.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub differs: Vec<Difference>,
 }
 
 impl Queue {

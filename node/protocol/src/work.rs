@@ -41,10 +41,18 @@ pub struct Settled {
     pub count: u64,
     /// The number of dead letters that cannot be redriven, because their topic has begun at offset 1 again.
     pub outdated: u64,
+    /// The number of dead jobs that were not redriven, because other jobs have their unique names.
+    #[serde(default, skip_serializing_if = "is_zero")]
+    pub skipped: u64,
     /// Whether the request stopped early, because the group has too many pending records. Repeat it later.
     pub is_full: bool,
     /// If set, the request has used up its time. The next one continues with these offsets of the dead-letter topic.
     pub rest: Option<Range<u64>>,
+}
+
+#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
+fn is_zero(count: &u64) -> bool {
+    *count == 0
 }
 
 /// The last acknowledgement, nack, rejection or deferral that has taken effect with a receipt.

@@ -5,7 +5,7 @@
 mod form;
 
 use crate::{
-    jobs::{DeferScope, QueueChanges},
+    jobs::{Declarer, DeferScope, QueueChanges},
     settings::LaneChanges,
     work::GroupChanges,
 };
@@ -58,6 +58,14 @@ pub enum WorkAction {
     },
     /// Creates the topic and the group of a queue as far as they are missing, and changes the named settings.
     Declare(QueueChanges),
+    /// Like `Declare`, for settings that stand in the code of a program.
+    DeclareBy(Declarer, QueueChanges),
+    /// Gives a worker the next job of a queue that has died without an answer. The outcome has its dead letter, or 0.
+    ClaimCrash,
+    /// Notes that a worker has told its application of the job with this dead letter.
+    CrashReported {
+        letter: u64,
+    },
     /// Makes retrying jobs due now. With `resumes`, also ends a `defer` of the whole group.
     Run {
         offsets: Vec<u64>,
@@ -225,6 +233,7 @@ impl WorkOp {
                 verdict: Verdict::Defer { .. },
                 ..
             } => 4,
+            WorkAction::DeclareBy(..) | WorkAction::ClaimCrash | WorkAction::CrashReported { .. } => 5,
             _ => 3,
         }
     }

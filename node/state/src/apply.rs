@@ -274,8 +274,12 @@ impl State {
             Key::listed(record.topic.clone(), &op.group),
             self.now().with(&self.topics),
         );
-        if let WorkAction::Declare(changes) = &op.action {
-            return self.declare(origin, &key, changes);
+        match &op.action {
+            WorkAction::Declare(changes) => return self.declare(origin, &key, changes),
+            WorkAction::DeclareBy(by, changes) => return self.declare_by(origin, &key, *by, changes),
+            WorkAction::ClaimCrash => return self.claim_crash(&key.topic),
+            WorkAction::CrashReported { letter } => return self.crash_reported(&key.topic, *letter),
+            _ => {}
         }
         let by_interest = self.format.at_least(4) && self.streams.keeps_by_interest(&key.topic);
         let covered = op

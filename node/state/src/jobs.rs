@@ -19,11 +19,15 @@ use std::{
     sync::Arc,
 };
 
-use wiber_protocol::{codec::Compact, jobs::QUEUE_GROUP, wire};
+use wiber_protocol::{
+    codec::Compact,
+    jobs::{QUEUE_GROUP, QueueChanges},
+    wire,
+};
 
 pub use self::card::StoredResult;
 pub(crate) use self::{
-    card::{Card, Claim, End, Run, Slot, digest},
+    card::{Card, Claim, Crash, End, Run, Slot, digest},
     cards::{Cards, PageKey},
     labels::Labels,
     page::{Page, Times},
@@ -154,6 +158,11 @@ impl Jobs {
     /// Returns whether the topic is a queue whose jobs have records.
     pub fn has_queue(&self, queue: &str) -> bool {
         self.by_queue.contains_key(queue)
+    }
+
+    /// Returns the value that the code of a program has last declared for each setting of a queue.
+    pub fn code_of(&self, queue: &str) -> Option<&QueueChanges> {
+        Some(&self.register(self.number_of(queue)?).code)
     }
 
     pub(crate) fn number_of(&self, queue: &str) -> Option<u64> {

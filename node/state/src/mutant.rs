@@ -159,6 +159,10 @@ pub enum Mutant {
     SuccessorNotHeld,
     /// Such a replacement still waits after that end.
     SuccessorNeverDue,
+    /// The first use of a queue applies all settings of the code.
+    StartUndoesOperator,
+    /// A job that has died in a crash is offered to the next worker at once.
+    CrashClaimedTwice,
     /// Only a job that is done ends its waits.
     WaitMissesEnd,
     /// The readers of a pattern get the results and errors of jobs.

@@ -60,6 +60,9 @@ pub struct Handled {
     /// The dead letters that a redrive has left out, because they come from a deleted topic of the same name.
     #[serde(default)]
     pub outdated: u64,
+    /// The dead jobs that a redrive has left out, because other jobs have their unique names.
+    #[serde(default)]
+    pub skipped: u64,
 }
 
 /// Returns the line of a job's error that names the cause, or else how its last attempt has ended.

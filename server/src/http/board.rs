@@ -204,7 +204,7 @@ async fn handle(
         (Action::Cancel, _) => group.cancel(JobsToCancel::Offsets(offsets)).await?,
         (Action::Redrive, _) => {
             let settled = redrive_current(&group, &offsets).await?;
-            handled.outdated = settled.outdated;
+            (handled.outdated, handled.skipped) = (settled.outdated, settled.skipped);
             if settled.is_full {
                 (handled.is_full, handled.next_after) = (true, Some(asked.after.unwrap_or(0)));
             }
@@ -231,6 +231,7 @@ async fn redrive_current(group: &Group, offsets: &[u64]) -> Result<Settled, Work
             }
             settled => {
                 let settled = settled?;
+                total.skipped += settled.skipped;
                 (total.count, total.is_full, open.end) =
                     (total.count + settled.count, settled.is_full, first);
             }

@@ -278,6 +278,9 @@ struct RedriveResult {
     /// The number of dead letters that were left out, because they come from a deleted topic of the same name.
     #[serde(skip_serializing_if = "Option::is_none")]
     outdated: Option<u64>,
+    /// The number of dead jobs that were left out, because other jobs have their unique names.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    skipped: Option<u64>,
     /// True if the group has no room for further pending records. Repeat the request later.
     #[serde(skip_serializing_if = "Option::is_none")]
     more: Option<bool>,
@@ -294,6 +297,7 @@ async fn redrive(
     Ok(Json(RedriveResult {
         redriven: settled.count,
         outdated: Some(settled.outdated).filter(|count| *count > 0),
+        skipped: Some(settled.skipped).filter(|count| *count > 0),
         more: settled.is_full.then_some(true),
     }))
 }

@@ -236,7 +236,11 @@ impl<'a> Requests<'a> {
     }
 
     /// Commits one change. Fails unless it had an effect.
-    async fn change_group(&self, key: &Key, action: WorkAction) -> Result<WorkOutcome, GroupRefusal> {
+    pub(crate) async fn change_group(
+        &self,
+        key: &Key,
+        action: WorkAction,
+    ) -> Result<WorkOutcome, GroupRefusal> {
         effect(self.commit_one(self.work_op(key, action)).await?)
     }
 

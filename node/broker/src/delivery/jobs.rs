@@ -25,6 +25,8 @@ pub struct Job {
     pub ack_timeout_ms: u64,
     /// The group's backoff after this attempt.
     pub backoff_ms: Option<u64>,
+    /// Whether a failure makes the job dead.
+    pub is_last: bool,
 }
 
 impl Job {
@@ -34,9 +36,13 @@ impl Job {
             group: Some((group, self.attempt)),
             late: false,
         };
-        self.committed
-            .view()
-            .write_job(how, &self.receipt, (self.ack_timeout_ms, self.backoff_ms), out);
+        self.committed.view().write_job(
+            how,
+            &self.receipt,
+            (self.ack_timeout_ms, self.backoff_ms),
+            self.is_last,
+            out,
+        );
     }
 }
 
@@ -79,14 +85,23 @@ impl JobReader {
         let loaded = self.replica.load_each(&self.key, &offsets, max_bytes).await?;
         let (read, unread) = grants.split_at(loaded.len());
         *grants = unread;
-        let definition = self
-            .group(&self.replica.state.read())
-            .map(|group| group.definition.clone());
-        let backoff_ms = definition.as_ref().map_or(&[][..], |of| &of.settings.backoff_ms);
+        let terms = self.group(&self.replica.state.read()).map(|group| {
+            let last = read
+                .iter()
+                .filter(|grant| Some(grant.attempt) >= group.max_attempts(grant.offset));
+            (
+                group.definition.clone(),
+                last.map(|grant| grant.offset).collect::<Vec<_>>(),
+            )
+        });
+        let (backoff_ms, last) = terms
+            .as_ref()
+            .map_or((&[][..], &[][..]), |(of, last)| (&of.settings.backoff_ms, last));
         let (mut jobs, mut unreadable) = (Vec::with_capacity(read.len()), None);
         for (grant, found) in read.iter().zip(loaded) {
             match found {
                 Ok(Some(committed)) => jobs.push(Job {
+                    is_last: last.binary_search(&grant.offset).is_ok(),
                     committed,
                     attempt: grant.attempt.try_into().unwrap_or(u32::MAX),
                     receipt: self.receipts.text(self.receipt(grant)),

@@ -164,7 +164,7 @@ pub(super) fn original_offset(letter: &Record, key: &Key) -> Option<u64> {
 }
 
 /// Turns a dead letter of this consumer back into its original. One from before log format 4 keeps its own times and node.
-pub(super) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>, DecodeError> {
+pub(crate) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>, DecodeError> {
     let Some(offset) = original_offset(&letter.record, key) else {
         return Ok(None);
     };
@@ -186,7 +186,7 @@ pub(super) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>
     }))
 }
 
-pub(super) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
+pub(crate) fn header<'a>(record: &'a Record, name: &str) -> Option<&'a str> {
     let (_, value) = record.headers.iter().find(|(key, _)| key == name)?;
     Some(value)
 }

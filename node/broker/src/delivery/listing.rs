@@ -154,6 +154,9 @@ impl Replica {
         (queue.retention, queue.keep_done_ms) = (policy.retention, policy.keep_done_ms);
         queue.deferred_until_ms = self.deferred_until_ms(state, &key);
         queue.settings = group.definition.settings.clone();
+        if let Some(code) = state.jobs.code_of(name) {
+            queue.differs = queue.differences_from(code);
+        }
         queue.notice = (policy.retention != Retention::Done).then(|| {
             format!(
                 "the topic {name} keeps its done jobs; to have them deleted, run `wiber topics set {name} --retention done`"

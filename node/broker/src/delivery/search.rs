@@ -68,7 +68,7 @@ impl Replica {
             }
             most = STEP_JOBS;
         }
-        page.next = next.map(|[offset, delayed]| format!("{offset}-{delayed}"));
+        page.next = next.map(|[offset, delayed, newer]| format!("{offset}-{delayed}-{newer}"));
         Ok(page)
     }
 
@@ -147,13 +147,13 @@ impl Replica {
                 (name, read.unread_below)
             };
             let (found, next) = self
-                .search_step(queue, &JobFilter::default(), ([end, 0], STEP_JOBS))
+                .search_step(queue, &JobFilter::default(), ([end, 0, 0], STEP_JOBS))
                 .await?;
             if let Some(read) = self.older_ids.lock().get_mut(&name) {
                 let records = found.iter().map(|(job, _)| &job.view.record);
                 read.serials
                     .extend(records.filter_map(|job| Some((Signal::of_id(queue, &job.id), job.serial?))));
-                read.unread_below = read.unread_below.min(next.map_or(0, |[offset, _]| offset));
+                read.unread_below = read.unread_below.min(next.map_or(0, |[offset, ..]| offset));
             }
         }
     }

@@ -1,7 +1,9 @@
 //! Queues, and what people do with jobs: list, run and cancel them, and steer their lanes.
 
 use wiber_protocol::{
-    jobs::{JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges, Whereabouts},
+    jobs::{
+        Declarer, JobList, JobQuery, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges, Whereabouts,
+    },
     lanes::LaneList,
     progress::Harm,
     rpc::PublishOutcome,
@@ -17,9 +19,14 @@ use crate::{
 
 impl Session {
     /// Creates a queue, or changes the named settings. If that changes nothing, the right to publish or to subscribe is enough.
-    pub async fn declare_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, GroupRefusal> {
+    pub async fn declare_queue(
+        &self,
+        name: &str,
+        changes: QueueChanges,
+        by: Option<Declarer>,
+    ) -> Result<Queue, GroupRefusal> {
         let has_named_keys = changes.group.keys.is_some();
-        let queue = self.change_queue(name, changes).await?;
+        let queue = self.change_queue(name, changes, by).await?;
         Ok(if has_named_keys { queue } else { self.shown(queue) })
     }
 
@@ -28,7 +35,12 @@ impl Session {
         queue
     }
 
-    async fn change_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, GroupRefusal> {
+    async fn change_queue(
+        &self,
+        name: &str,
+        changes: QueueChanges,
+        by: Option<Declarer>,
+    ) -> Result<Queue, GroupRefusal> {
         let key = Key::group(name, QUEUE_GROUP);
         let rights = [TopicRight::Publish, TopicRight::Subscribe, TopicRight::Manage];
         if rights
@@ -36,7 +48,10 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok())
         {
             let replica = self.strong_replica().await?;
-            if let Some(queue) = replica.declared(name, &changes) {
+            // What is remembered of the code decides about later changes, so only a manager may add to it.
+            if let Some((queue, has_news)) = replica.declared(name, &changes, by)
+                && !(has_news && self.replica_for(&key, true).await.is_ok())
+            {
                 return Ok(queue);
             }
         }
@@ -46,7 +61,7 @@ impl Session {
         entry.describe(details.trim_start());
         let declare = async {
             let replica = self.replica_for(&key, true).await?;
-            self.requests().declare(&replica, name, changes).await
+            self.requests().declare(&replica, name, changes, by).await
         };
         let result = declare.await;
         entry.end(audit::of_group(&result, |_| None));

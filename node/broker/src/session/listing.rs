@@ -1,6 +1,7 @@
 //! Lists topics, groups, delayed messages and nodes, without what the user may not see.
 
 use wiber_protocol::{
+    address::host_and_port,
     group_op::nats_consumer,
     line::{GroupDetails, GroupLine, NodesLine, OriginLine, TopicDetails},
     pattern::Pattern,
@@ -9,7 +10,10 @@ use wiber_protocol::{
 use wiber_state::{Key, Kind};
 
 use super::{AccessError, Session};
-use crate::{platform::pauses::share_thread, refusal::Unavailable, replica::Replica, rights::SubjectUse};
+use crate::{
+    platform::pauses::share_thread, refusal::Unavailable, replica::Replica, replica::leader::Leader,
+    rights::SubjectUse,
+};
 
 impl Session {
     /// Lists up to `limit` topics that match `pattern` and sort after `after`, from this node's state.
@@ -84,6 +88,18 @@ impl Session {
     /// Returns the cluster's id and its members, which every user may know.
     pub fn nodes(&self) -> Result<NodesLine, Unavailable> {
         self.broker.serving()?.nodes().ok_or(Unavailable::NotLoaded)
+    }
+
+    /// Returns the client address of the leader, if that is another node. Like the list of nodes, it needs no right.
+    pub fn other_leader(&self) -> Option<String> {
+        let replica = self.broker.replica.get()?;
+        let Leader::Other { member, .. } = replica.leader() else {
+            return None;
+        };
+        replica
+            .links
+            .current(&member)
+            .map(|member| host_and_port(&member.host, member.port))
     }
 }
 

@@ -208,7 +208,7 @@ impl Session {
                 filter
                     .next
                     .clone()
-                    .unwrap_or_else(|| format!("{0}-{0}", u64::MAX))
+                    .unwrap_or_else(|| format!("{0}-{0}-{0}", u64::MAX))
             };
             steered.next = if is_full { Some(again()) } else { page.next };
             Ok(steered)
@@ -267,7 +267,7 @@ impl Session {
         })
     }
 
-    async fn check_format(&self) -> Result<(), GroupRefusal> {
+    pub(super) async fn check_format(&self) -> Result<(), GroupRefusal> {
         let has_records = self.log_format().await? >= JOBS_FORMAT;
         has_records
             .then_some(())

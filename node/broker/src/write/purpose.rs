@@ -110,13 +110,16 @@ pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option
         // A holder leaves only once, and the members of any group must be able to.
         WorkAction::Leave { .. } => return Some(Expiry),
         // A worker declares the queues of its further jobs before it finishes.
-        WorkAction::Declare(_) if !is_queue => return (state.log_format() >= 4).then_some(Storing),
+        WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => {
+            return (state.log_format() >= 4).then_some(Storing);
+        }
         WorkAction::Answer { verdict, .. } => match verdict {
             Verdict::Ack | Verdict::Reject { .. } | Verdict::Extend | Verdict::Unsent => Consuming,
             Verdict::Nack { .. } | Verdict::Defer { .. } => Retrying,
         },
         WorkAction::Settle { redrives: true, .. } | WorkAction::Dismiss { .. } => Retrying,
         WorkAction::Declare(_)
+        | WorkAction::DeclareBy(..)
         | WorkAction::Define { .. }
         | WorkAction::SetLane { .. }
         | WorkAction::Join(_)
@@ -125,6 +128,8 @@ pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option
         | WorkAction::Run { .. }
         | WorkAction::Cancel { .. }
         | WorkAction::Abandon { .. }
+        | WorkAction::ClaimCrash
+        | WorkAction::CrashReported { .. }
         | WorkAction::Settle { redrives: false, .. } => Consuming,
     };
     is_queue.then_some(purpose)

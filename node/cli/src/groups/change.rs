@@ -192,6 +192,11 @@ impl Change {
                     "{} dead letters come from a deleted topic of the same name; publish them again, or drop them",
                     settled.outdated
                 );
+                anyhow::ensure!(
+                    settled.skipped == 0,
+                    "{} jobs stay dead, because other jobs have their unique names; redrive them when those have ended, or drop them",
+                    settled.skipped
+                );
                 Ok(())
             }
         }

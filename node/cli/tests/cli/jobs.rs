@@ -299,3 +299,49 @@ fn a_backup_has_the_records_of_jobs_and_an_export_says_that_it_lacks_them() {
     restore(&mut cluster, &backup);
     assert_eq!(document(&cluster, "jobs show q a"), record);
 }
+
+#[test]
+fn a_trace_passes_from_an_added_job_to_its_command_and_its_output() {
+    let (cluster, trace) = (
+        Cluster::start(1),
+        "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
+    );
+    let _worker = worker(&cluster, "--output out", r#"printf %s "${TRACEPARENT-none}""#);
+    let mut add = cluster.command(&["jobs", "add", "q", "x", "--wait", "--timeout", "1m"]);
+    assert_eq!(
+        add.env("TRACEPARENT", trace).output().unwrap().stdout,
+        trace.as_bytes()
+    );
+    assert_eq!(document(&cluster, "history out")["headers"]["traceparent"], trace);
+    assert_eq!(add.env_remove("TRACEPARENT").output().unwrap().stdout, b"none");
+}
+
+#[test]
+fn a_redrive_names_the_jobs_whose_unique_names_are_taken() {
+    let cluster = Cluster::start(1);
+    let _worker = worker(&cluster, "", "exit 1");
+    says(
+        &cluster,
+        "jobs add q x --unique u --max-deliveries 1 --wait --timeout 1m",
+        1,
+        "is dead",
+    );
+    cluster.ok("jobs add q y --unique u --delay 1h");
+    says(&cluster, "groups redrive q workers --all", 1, "1 jobs stay dead");
+}
+
+#[test]
+fn the_list_of_queues_says_where_a_setting_differs_from_the_code() {
+    let cluster = Cluster::start(1);
+    cluster.ok("queues set q");
+    let mut program = TcpStream::connect(("127.0.0.1", cluster.port(0))).unwrap();
+    program.write_all(b"QUEUE q --rate 100/1000 --by use\n").unwrap();
+    std::io::Read::read_exact(&mut program, &mut [0]).unwrap();
+    for line in ["queues set q --rate 1/m", "queues"] {
+        let said = cluster.ok(line);
+        assert!(
+            said.ends_with("q: rate is 1/1m, and 100/1s in the code\n"),
+            "{said}"
+        );
+    }
+}

@@ -227,6 +227,7 @@ counts! {
     TaskReplaced "tasks: job replaced before its start",
     TaskHeld "tasks: successor waits for the job with its unique name",
     TaskSteered "tasks: job retried or cancelled by its id",
+    TaskCrashClaimed "tasks: worker is told of a job that died without an answer",
     TaskRecord "tasks: record agrees with the log and the workers",
     TaskAwaited "tasks: wait ends with its job",
     NotesHidden "tasks: record of a pattern is no note",

@@ -166,6 +166,10 @@ pub enum Broken {
     SuccessorNotHeld,
     /// The replacement of a running job still waits after its end.
     SuccessorNeverDue,
+    /// The first use of a queue applies all settings of the code.
+    StartUndoesOperator,
+    /// A job that has died in a crash is offered to the next worker at once.
+    CrashClaimedTwice,
     /// Only a job that is done ends its waits.
     WaitMissesEnd,
     /// The readers of a pattern get the results and errors of jobs.
@@ -216,6 +220,8 @@ impl Broken {
             | Self::RecordMissesFailure
             | Self::SuccessorNotHeld
             | Self::SuccessorNeverDue
+            | Self::StartUndoesOperator
+            | Self::CrashClaimedTwice
             | Self::WaitMissesEnd
             | Self::NotesMatchPatterns
             | Self::CardsMiscounted
@@ -311,6 +317,8 @@ impl Broken {
             Self::RecordMissesFailure
             | Self::SuccessorNotHeld
             | Self::SuccessorNeverDue
+            | Self::StartUndoesOperator
+            | Self::CrashClaimedTwice
             | Self::WaitMissesEnd
             | Self::NotesMatchPatterns
             | Self::CardsMiscounted => settings.use_tasks(Tasks::Plain),
@@ -460,6 +468,8 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::RecordMissesFailure) => Some(Mutant::RecordMissesFailure),
         Some(Broken::SuccessorNotHeld) => Some(Mutant::SuccessorNotHeld),
         Some(Broken::SuccessorNeverDue) => Some(Mutant::SuccessorNeverDue),
+        Some(Broken::StartUndoesOperator) => Some(Mutant::StartUndoesOperator),
+        Some(Broken::CrashClaimedTwice) => Some(Mutant::CrashClaimedTwice),
         Some(Broken::WaitMissesEnd) => Some(Mutant::WaitMissesEnd),
         Some(Broken::NotesMatchPatterns) => Some(Mutant::NotesMatchPatterns),
         Some(Broken::CardsMiscounted) => Some(Mutant::Breaks(Invariant::Cards)),

@@ -44,6 +44,9 @@ pub struct RecordDetails {
     /// How long a nack without a delay puts this job off. Missing if the group has no backoff.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backoff_ms: Option<u64>,
+    /// Whether this is the job's last attempt, so that a failure makes it dead.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub last: bool,
 }
 
 impl RecordDetails {
@@ -74,6 +77,7 @@ impl RecordDetails {
             receipt,
             ack_timeout_ms,
             backoff_ms,
+            last,
         } = serde_json::from_str(&line[RECORD.len()..])?;
         Ok(Self {
             line: plain,
@@ -85,6 +89,7 @@ impl RecordDetails {
             receipt,
             ack_timeout_ms,
             backoff_ms,
+            last,
         })
     }
 }
@@ -102,6 +107,8 @@ struct Rest {
     receipt: Option<String>,
     ack_timeout_ms: Option<u64>,
     backoff_ms: Option<u64>,
+    #[serde(default)]
+    last: bool,
 }
 
 impl Deref for RecordDetails {

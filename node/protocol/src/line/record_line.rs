@@ -97,16 +97,17 @@ impl RecordView<'_> {
     }
 
     /// Like [`Self::write_record_with`], with the receipt of the delivery, the group's acknowledgement timeout, and its backoff
-    /// after this attempt.
+    /// after this attempt. `is_last` says that a failure makes the job dead.
     pub fn write_job(
         &self,
         how: HandedOut<'_>,
         receipt: &dyn fmt::Display,
         (timeout_ms, backoff_ms): (u64, Option<u64>),
+        is_last: bool,
         out: &mut Vec<u8>,
     ) {
         out.extend_from_slice(RECORD.as_bytes());
-        self.write_json_with(how, Some((receipt, timeout_ms, backoff_ms)), out);
+        self.write_json_with(how, Some((receipt, timeout_ms, backoff_ms, is_last)), out);
     }
 
     /// Appends a line that has only the JSON document.
@@ -117,7 +118,7 @@ impl RecordView<'_> {
     fn write_json_with(
         &self,
         how: HandedOut<'_>,
-        job: Option<(&dyn fmt::Display, u64, Option<u64>)>,
+        job: Option<(&dyn fmt::Display, u64, Option<u64>, bool)>,
         out: &mut Vec<u8>,
     ) {
         put(out, r#"{"topic":"#, self.topic);
@@ -171,7 +172,10 @@ impl RecordView<'_> {
             }
             out.push(b'}');
         }
-        if let Some((receipt, timeout_ms, backoff_ms)) = job {
+        if let Some((receipt, timeout_ms, backoff_ms, is_last)) = job {
+            if is_last {
+                out.extend_from_slice(br#","last":true"#);
+            }
             push_fmt(out, format_args!(r#","receipt":"{receipt}""#));
             put(out, r#","ack_timeout_ms":"#, &timeout_ms);
             if let Some(backoff_ms) = backoff_ms {

@@ -29,6 +29,9 @@ wire! { Compact:
         11 => Cancel { offsets },
         12 => SetLane { lane, changes },
         13 => Dismiss { harms },
+        14 => DeclareBy(by, changes),
+        15 => ClaimCrash,
+        16 => CrashReported { letter },
     }
     struct Joiner { token, max_in_flight, limit, extends, address }
     enum Parting { 0 => Left { sent }, 1 => Dismissed { sent }, 2 => Detached { sent }, 3 => Excused }

@@ -146,10 +146,13 @@ impl Reader<'_> {
             Ok(request) => request,
             Err(error) => return self.step(Step::Line(error_line(error))).await,
         };
-        // A wait must not hold up the next enqueue.
+        // These requests must not hold up the next enqueue.
         let has_turn = !matches!(
             request,
-            JobRequest::Wait { .. } | JobRequest::Unwait { .. } | JobRequest::Format
+            JobRequest::Wait { .. }
+                | JobRequest::Unwait { .. }
+                | JobRequest::Format
+                | JobRequest::Crashed { .. }
         );
         if line_bytes > LONG_COMMAND_BYTES {
             self.await_answers().await?;

@@ -45,7 +45,12 @@ async fn answer(session: &Session, command: JobsCommand) -> Vec<u8> {
         JobsCommand::FindQueue(name) => return listed(session.queue(&name).await.map(Vec::from_iter)),
         JobsCommand::Queue { name, changes } => {
             key = Key::group(name, QUEUE_GROUP);
-            let queue = session.declare_queue(&key.topic, changes).await;
+            let queue = session.declare_queue(&key.topic, changes, None).await;
+            queue.map(|queue| WorkReply::Queue(Box::new(queue)))
+        }
+        JobsCommand::QueueBy { name, changes, by } => {
+            key = Key::queue(name);
+            let queue = session.declare_queue(&key.topic, changes, Some(by)).await;
             queue.map(|queue| WorkReply::Queue(Box::new(queue)))
         }
         JobsCommand::Pause { group, paused } => {

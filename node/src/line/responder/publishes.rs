@@ -124,7 +124,11 @@ impl Responder<'_> {
         outcome: PublishOutcome,
         forwarded: bool,
     ) {
-        if request == Some(&Request::Enqueue) && self.answer_enqueue(topic, id, outcome) {
+        // A job with `--sole` counts as a publish, but has these refusals of a job.
+        let is_sole_refused = request == Some(&Request::Publish)
+            && matches!(outcome, PublishOutcome::NoSuchGroup | PublishOutcome::Job(_));
+        if (request == Some(&Request::Enqueue) || is_sole_refused) && self.answer_enqueue(topic, id, outcome)
+        {
             return;
         }
         let (is_new_verb, limits) = (request.is_some(), || self.session.limits());

@@ -42,6 +42,7 @@ impl Responder<'_> {
                 self.waits.iter().for_each(|waits| waits.remove(tag));
                 JobReply::Unwaited(tag).write(&mut self.out);
             }
+            JobRequest::Leader => JobReply::Leader(self.session.other_leader()).write(&mut self.out),
             JobRequest::Worker(worker) => {
                 JobReply::Worker(worker.name.clone()).write(&mut self.out);
                 self.session.name_worker(worker);
@@ -129,6 +130,13 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
                 .await
                 .map(JobReply::Steered),
         ),
+        JobRequest::Crashed { queue, reported } => {
+            let claimed = match reported {
+                Some(ticket) => session.crash_reported(queue, *ticket).await.map(|()| None),
+                None => session.claim_crash(queue, &account).await,
+            };
+            (&**queue, claimed.map(|job| JobReply::Crashed(job.map(Box::new))))
+        }
         _ => return refusals::written(|out| LineError::Unknown.write(out)),
     };
     refusals::written(|out| match reply {

@@ -77,7 +77,7 @@ impl State {
             } else if record.client_id
                 && let Some(first) = ids.insert((&record.topic, &record.id), record)
             {
-                let is_same_job = terms_of(record).is_some()
+                let is_same_job = terms_of(record).is_some_and(|terms| !terms.is_sole)
                     && content(&self.to_repeat(first)) == content(&self.to_repeat(record));
                 (!is_same_job).then_some(PublishOutcome::Conflict)
             } else if is_optional(record) {

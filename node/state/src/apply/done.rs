@@ -5,11 +5,12 @@
 use std::sync::Arc;
 
 use wiber_protocol::{
-    jobs::QueueChanges,
+    jobs::{Declarer, QueueChanges},
     record::Origin,
     rpc::PublishOutcome,
     settings::{Retention, TopicPolicy},
     topic_op::TopicAction,
+    work_op::WorkOutcome,
 };
 
 use crate::{
@@ -56,6 +57,31 @@ impl State {
         }
         let env = self.now().with(&self.topics);
         self.consumers.declare(origin, key.clone(), &changes.group, env)
+    }
+
+    /// Declares a queue for the code of a program, and remembers the values that this applies.
+    pub(super) fn declare_by(
+        &mut self,
+        origin: Origin,
+        key: &Key,
+        by: Declarer,
+        changes: &QueueChanges,
+    ) -> PublishOutcome {
+        let code = self
+            .jobs
+            .code_of(&key.topic)
+            .filter(|_| !mutant::is_broken(Mutant::StartUndoesOperator));
+        let applied = code.map_or_else(|| changes.clone(), |code| by.applies(changes, code));
+        let outcome = self.declare(origin, key, &applied);
+        self.follow_jobs();
+        if let PublishOutcome::Work(WorkOutcome::Done(_) | WorkOutcome::Created) = outcome
+            && let Some(number) = self.jobs.number_of(&key.topic)
+        {
+            self.jobs.edit(number, |register| {
+                register.code = register.code.and(&applied).into();
+            });
+        }
+        outcome
     }
 
     /// Follows a change of a topic's settings.

@@ -3,11 +3,13 @@
 //! | file | rules for |
 //! |---|---|
 //! | `jobs/enqueue.rs` | new jobs, duplicates and unique names |
+//! | `jobs/crashes.rs` | jobs that have died without an answer |
 //! | `jobs/notes.rs` | results and errors |
 //! | `jobs/steering.rs` | retrying and cancelling |
 //! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
 
 mod check;
+mod crashes;
 mod enqueue;
 mod notes;
 mod steering;
@@ -97,10 +99,13 @@ impl State {
                     .edit(number, slot, |card| card.end_run(outcome, date_ms));
             }
             JobEvent::Doomed => self.set_end(number, slot, JobState::Cancelled, |_| {}),
-            JobEvent::Dead { letter } => self.set_end(number, slot, JobState::Dead, |card| {
-                card.end_run(AttemptOutcome::WorkerLost, date_ms);
-                card.letter = Some(letter);
-            }),
+            JobEvent::Dead { letter } => {
+                self.set_end(number, slot, JobState::Dead, |card| {
+                    card.end_run(AttemptOutcome::WorkerLost, date_ms);
+                    card.letter = Some(letter);
+                });
+                self.note_crash(number, slot);
+            }
             JobEvent::Ended(state) => self.end_job(number, slot, state),
             JobEvent::Redriven => self.reopen(number, slot),
             JobEvent::Dropped => {

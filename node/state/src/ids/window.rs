@@ -299,6 +299,7 @@ pub(crate) fn content(record: &Record) -> u64 {
         let terms = extras.terms().map(|terms| Terms {
             user: None,
             may_manage: false,
+            is_sole: false,
             ..terms.clone()
         });
         let terms = terms.filter(|terms| *terms != Terms::default());

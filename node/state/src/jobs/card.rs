@@ -66,6 +66,16 @@ pub(crate) struct End {
     pub key: Option<u64>,
     /// The id of the job that has replaced this one.
     pub successor: Option<String>,
+    pub crash: Option<Crash>,
+}
+
+/// The death of a job of which no worker has told its application yet.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Crash {
+    /// How many workers have claimed it.
+    pub offers: u64,
+    /// When the next worker may claim it, by the replicated clock.
+    pub due_ms: u64,
 }
 
 /// Where the result of a job is.
@@ -98,7 +108,8 @@ wire! { Compact:
     enum Slot { 0 => Offset(offset), 1 => Delayed(number) }
     struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter }
     struct Run { attempt, worker, version, start_ms, end, error }
-    struct End { state, clock_ms, date_ms, result, key, successor }
+    struct End { state, clock_ms, date_ms, result, key, successor, crash }
+    struct Crash { offers, due_ms }
     enum StoredResult { 0 => None, 1 => Note(offset), 2 => Released(offset), 3 => NoRoom }
     struct Claim { name, series_ms, deadline_ms, held }
     enum Due { 0 => ClockMs(ms), 1 => ClusterUs(us) }

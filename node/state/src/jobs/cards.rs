@@ -28,6 +28,7 @@ struct Indexes {
     names: BTreeSet<((u64, u64), Slot)>,
     keys: BTreeSet<(u64, u64)>,
     letters: BTreeSet<((u64, u64), u64)>,
+    crashes: BTreeSet<((u64, u64), u64)>,
     finished: u64,
     bytes: usize,
 }
@@ -39,6 +40,8 @@ struct Facts {
     key: Option<u64>,
     /// With the number of the register, which the two digests include.
     letter: Option<(u64, u64)>,
+    /// When an unreported crash is due, also with that number.
+    crash: Option<(u64, u64)>,
     is_finished: bool,
 }
 
@@ -48,6 +51,10 @@ impl Facts {
             name: card.claimed_name(),
             key: card.end.as_ref().and_then(|end| end.key),
             letter: card.letter.map(|letter| (number, letter)),
+            crash: card
+                .end
+                .as_ref()
+                .and_then(|end| Some((number, end.crash?.due_ms))),
             is_finished: card.finished_ms().is_some(),
         }
     }
@@ -58,6 +65,7 @@ impl Indexes {
         reindex(&mut self.names, &slot, old.name, new.name);
         reindex(&mut self.keys, &slot.number(), old.key, new.key);
         reindex(&mut self.letters, &slot.number(), old.letter, new.letter);
+        reindex(&mut self.crashes, &slot.number(), old.crash, new.crash);
         self.finished = self.finished + u64::from(new.is_finished) - u64::from(old.is_finished);
     }
 
@@ -189,6 +197,15 @@ impl Cards {
             .letters
             .range(((number, letters.start), 0)..((number, letters.end), 0));
         found.next().map(|(_, offset)| Slot::Offset(*offset))
+    }
+
+    /// Returns the slot of the first unreported crash that is due.
+    pub(crate) fn due_crash(&self, number: u64, now_ms: u64) -> Option<Slot> {
+        let mut due = self
+            .indexes
+            .crashes
+            .range(((number, 0), 0)..=((number, now_ms), u64::MAX));
+        due.next().map(|(_, offset)| Slot::Offset(*offset))
     }
 
     /// Adds a card at a free slot.

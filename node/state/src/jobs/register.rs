@@ -2,7 +2,11 @@
 
 use std::{ops::Range, sync::Arc};
 
-use wiber_protocol::{codec::Compact, jobs::JobState, wire};
+use wiber_protocol::{
+    codec::Compact,
+    jobs::{JobState, QueueChanges},
+    wire,
+};
 
 use super::card::{Card, Slot};
 
@@ -22,6 +26,8 @@ pub(crate) struct Register {
     /// When a job last went early, by the replicated clock, and how long after its end that was.
     pub early: Option<(u64, u64)>,
     pub is_closed: bool,
+    /// The value that the code of a program has last declared for each setting.
+    pub code: Arc<QueueChanges>,
 
     /// The cards from the first slot to below the second one must be compared with the topic and the group.
     pub unreviewed: Option<(Slot, Slot)>,
@@ -33,7 +39,7 @@ pub(crate) struct Register {
 
 wire! { Compact:
     struct Register {
-        queue, dead_topic, first_offset, next_delayed, start, purged, early, is_closed, unreviewed, adopts_after, has_lost_letters,
+        queue, dead_topic, first_offset, next_delayed, start, purged, early, is_closed, code, unreviewed, adopts_after, has_lost_letters,
     }
 }
 

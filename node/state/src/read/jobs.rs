@@ -2,15 +2,18 @@
 //!
 //! The state has no texts but ids and names. So an answer is a [`JobView`], which says where the rest is in the log.
 
+mod search;
+
 use std::{ops::RangeInclusive, sync::Arc};
 
 use wiber_protocol::{
-    job::{Attempt, JobFilter, JobRecord, JobRef, JobStatus},
+    job::{Attempt, JobRecord, JobRef, JobStatus},
     job_op::NOTES_TOPIC,
     jobs::{JobState, ListedJob, RESULTS_PREFIX},
     record::{Origin, Record},
 };
 
+pub use self::search::SearchPosition;
 use crate::{
     State,
     consumers::Key,
@@ -22,10 +25,6 @@ use crate::{
 
 /// [`State::kept_ms`] reports a job that went early for this long.
 const EARLY_SHOWN_MS: u64 = 3_600_000;
-/// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
-const VISITS: usize = 1_024;
-/// Cluster time can step back, so a search by time looks this much further.
-const CLOCK_SLACK_MS: u64 = 60_000;
 
 /// What the state knows of a job.
 #[derive(Clone, Debug, Default)]
@@ -58,9 +57,6 @@ pub enum JobData {
     Letter(u64),
     Delayed(Origin),
 }
-
-/// Where a search goes on: below an offset, and below the number of a delayed job.
-pub type SearchPosition = [u64; 2];
 
 impl State {
     /// Returns how much of [`Self::max_ended_jobs`] is in use.
@@ -380,87 +376,6 @@ impl State {
                 .get(&register.queue)
                 .and_then(|topic| topic.previous_stored(end)),
         )
-    }
-
-    /// Does one step of a search, newest first. Returns up to `most` jobs that may match, each with the position behind it, and
-    /// where to go on. The caller must check the conditions that need the job's message.
-    pub fn search_jobs(
-        &self,
-        queue: &str,
-        filter: &JobFilter,
-        (mut position, most): (SearchPosition, usize),
-        now_ms: u64,
-    ) -> (Vec<(JobView, SearchPosition)>, Option<SearchPosition>) {
-        let mut found = Vec::new();
-        let Some(number) = self.jobs.number_of(queue) else {
-            return (found, None);
-        };
-        match filter.state {
-            Some(JobStatus::Delayed) => position[0] = 0,
-            None | Some(JobStatus::Cancelled) => {}
-            Some(_) => position[1] = 0,
-        }
-        let register = self.jobs.register(number);
-        let arrival_ms = |card: &Card| {
-            if card.id.is_empty() {
-                0
-            } else {
-                card.enqueued_ms + card.release.map_or(0, |(_, ms)| ms)
-            }
-        };
-        let below = |end: Slot| self.jobs.cards.within(number, end.with(0)..end).rev().peekable();
-        let (mut stored, mut delayed) = (
-            below(Slot::Offset(position[0])),
-            below(Slot::Delayed(position[1])),
-        );
-        for _ in 0..VISITS {
-            let next = stored
-                .peek()
-                .map(|(slot, card)| (slot.number(), arrival_ms(card)));
-            let is_older = next.is_none_or(|(offset, _)| offset < register.first_offset);
-            let older = is_older
-                .then(|| self.older_job_below(register, position[0]))
-                .flatten();
-            let of_card = delayed.next_if(|(_, card)| next.is_none_or(|(_, ms)| ms <= card.enqueued_ms));
-            let (slot, card) = match (
-                of_card.or_else(|| stored.next_if(|(slot, _)| older <= slot.offset())),
-                older,
-            ) {
-                (Some((slot, card)), _) => (slot, Some(card)),
-                (None, Some(offset)) => (Slot::Offset(offset), None),
-                (None, None) => return (found, None),
-            };
-            position[usize::from(slot.offset().is_none())] = slot.number();
-            let known_ms = card.as_ref().map(arrival_ms).filter(|ms| *ms > 0);
-            if known_ms.is_some_and(|ms| Some(ms + CLOCK_SLACK_MS) < filter.since_ms) {
-                return (found, None);
-            }
-            if self.may_match(register, slot, card.as_ref(), filter)
-                && let Some(standing) = self.standing(number, slot, card.as_ref(), now_ms)
-                && filter.state.is_none_or(|state| state == standing.0)
-            {
-                found.push((self.view(register, slot, card, standing), position));
-            }
-            if found.len() >= most {
-                break;
-            }
-        }
-        (found, Some(position))
-    }
-
-    /// Checks the name and the key of a job, as far as they are known without its message.
-    fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
-        let has_name = |name: &str| {
-            // An adopted card has not seen the headers of its delayed message.
-            let complete =
-                card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
-            complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))
-        };
-        let has_key = |key: &str| {
-            slot.offset()
-                .is_none_or(|offset| self.key_of_job(register, offset, || card?.letter) == Some(key))
-        };
-        filter.name.as_deref().is_none_or(has_name) && filter.key.as_deref().is_none_or(has_key)
     }
 
     /// Like [`crate::Consumer::list_jobs`]. For a queue, the list also has all ended jobs that have cards.

@@ -1,6 +1,7 @@
 //! Tests the records of jobs. After each entry, the state is checked and replaced by its restored snapshot.
 
 mod keeping;
+mod programs;
 mod unique;
 
 use wiber_protocol::{
@@ -267,7 +268,7 @@ impl Case {
 
     /// Returns the ids that a search finds in steps of two jobs.
     fn listed(&self, state: Option<JobStatus>) -> String {
-        let (mut filter, mut ids, mut next) = (JobFilter::default(), Vec::new(), Some([u64::MAX; 2]));
+        let (mut filter, mut ids, mut next) = (JobFilter::default(), Vec::new(), Some([u64::MAX; 3]));
         filter.state = state;
         while let Some(position) = next {
             let found;
@@ -433,4 +434,24 @@ fn the_records_follow_a_move_of_the_group() {
         ("waiting waiting waiting", 0)
     );
     assert_eq!(case.records(NOTES_TOPIC), 0);
+}
+
+#[test]
+fn a_search_finds_each_delayed_job_once_although_it_becomes_due_meanwhile() {
+    let mut case = Case::new();
+    case.apply(
+        ["a", "b", "c", "d"]
+            .map(|id| job_with(id, Some(Terms::default()), Some(500)))
+            .into(),
+    );
+    let (mut ids, mut next) = (Vec::new(), Some([u64::MAX; 3]));
+    while let Some(position) = next {
+        let found;
+        (found, next) = case
+            .state
+            .search_jobs("q", &JobFilter::default(), (position, 1), case.clock_ms);
+        ids.extend(found.into_iter().map(|(view, _)| view.record.id));
+        case.wait(500);
+    }
+    assert_eq!(ids, ["d", "a", "b", "c"]);
 }

@@ -138,3 +138,51 @@ fn a_wait_ends_with_its_queue_and_a_node_that_is_cut_off_sends_its_waiters_away(
     cluster.set_cut(follower, 1);
     waiter.expect_end();
 }
+
+#[test]
+fn a_worker_learns_of_a_last_attempt_and_another_one_of_its_crash() {
+    let (cluster, mut conn) = queue(3);
+    conn.ask("ENQUEUE q 1 --id a --name send --max-deliveries 2\nx");
+    for last in [Value::Null, true.into()] {
+        let mut worker = cluster.conn(0);
+        worker.ask("WORK q workers");
+        assert_eq!(record(&worker.line())["last"], last);
+    }
+    let mut other = cluster.conn(cluster.follower());
+    other.check("WAIT q a --tag 1", "OK waiting 1");
+    assert_eq!(document(&other.line(), "JOBEND 1 ")["state"], "dead");
+    let crash = document(&other.ask("CRASHED q"), "OK crashed ");
+    let job = &crash["record"];
+    assert_eq!(
+        [
+            &crash["reason"],
+            &job["topic"],
+            &job["id"],
+            &job["text"],
+            &job["headers"]["job-name"]
+        ],
+        ["member_left", "q", "a", "x", "send"]
+    );
+    conn.check("CRASHED q", "OK crashed null");
+    conn.check(
+        &format!("CRASHED q --reported {}", crash["ticket"]),
+        "OK crashed null",
+    );
+}
+
+#[test]
+fn a_sole_job_is_answered_like_a_message_and_needs_its_queue() {
+    let (_cluster, mut conn) = queue(1);
+    assert!(
+        conn.ask("ENQUEUE q 1 --sole --id a\nx")
+            .starts_with("OK published a 1 ")
+    );
+    conn.check("ENQUEUE q 1 --id b --delay 9000 --sole\nx", "OK delayed b");
+    conn.check(
+        "BATCH 2\nENQUEUE q 1 --sole --id a\nx\nENQUEUE q 1 --sole --id c\nx",
+        "OK batch 2",
+    );
+    conn.expect("OK duplicate a 1");
+    conn.expect("ERR batch_refused c");
+    assert!(conn.ask("ENQUEUE other 1 --sole\nx").starts_with("ERR no_group"));
+}

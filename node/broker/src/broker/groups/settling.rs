@@ -22,6 +22,7 @@ const REQUEST_TIME: Duration = Duration::from_millis(500);
 /// One request.
 struct Settling<'a> {
     requests: Requests<'a>,
+    replica: &'a Replica,
     key: Key,
     redrives: bool,
     scope: u64,
@@ -57,6 +58,7 @@ impl Requests<'_> {
         };
         let mut request = Settling {
             requests: *self,
+            replica,
             key,
             redrives,
             scope,
@@ -79,10 +81,10 @@ impl Requests<'_> {
             .is_none_or(|consumer| consumer.definition.rules.has_dead_letters);
         let settled = match letters {
             Letters::Offsets(offsets) if !keeps_letters && scope == 0 => {
-                request.given_up(replica, Some(&offsets)).await
+                request.given_up(Some(&offsets)).await
             }
-            Letters::Offsets(offsets) => request.named(replica, offsets, within).await,
-            _ => request.all(replica, within).await,
+            Letters::Offsets(offsets) => request.named(offsets, within).await,
+            _ => request.all(within).await,
         };
         match settled {
             // Any other refusal would say that nothing was done.
@@ -94,18 +96,13 @@ impl Requests<'_> {
 
 impl Settling<'_> {
     /// Checks every offset before it changes anything.
-    async fn named(
-        &mut self,
-        replica: &Replica,
-        mut offsets: Vec<u64>,
-        mut within: Range<u64>,
-    ) -> Result<(), GroupRefusal> {
+    async fn named(&mut self, mut offsets: Vec<u64>, mut within: Range<u64>) -> Result<(), GroupRefusal> {
         offsets.sort_unstable();
         offsets.dedup();
         let mut found = Vec::new();
         while !within.is_empty() {
             found.extend(
-                replica
+                self.replica
                     .next_letters(&self.key, &mut within, Some(&offsets))
                     .await?,
             );
@@ -126,7 +123,7 @@ impl Settling<'_> {
         Ok(())
     }
 
-    async fn all(&mut self, replica: &Replica, mut within: Range<u64>) -> Result<(), GroupRefusal> {
+    async fn all(&mut self, mut within: Range<u64>) -> Result<(), GroupRefusal> {
         let until = Instant::now() + REQUEST_TIME;
         while !self.result.is_full {
             if Instant::now() >= until {
@@ -134,20 +131,20 @@ impl Settling<'_> {
                 break;
             }
             if within.is_empty() {
-                let parked = replica.parked_without_letter(&self.key);
+                let parked = self.replica.parked_without_letter(&self.key);
                 let is_last = parked.len() < STEP_LETTERS;
                 self.commit(parked).await?;
                 if is_last {
                     // A request that worked with older nodes must not switch the log format.
-                    if replica.log_format.current() >= 4 {
-                        self.given_up(replica, None).await?;
+                    if self.replica.log_format.current() >= 4 {
+                        self.given_up(None).await?;
                     }
                     break;
                 }
-                replica.await_read_index().await?;
+                self.replica.await_read_index().await?;
                 continue;
             }
-            let found = replica.next_letters(&self.key, &mut within, None).await?;
+            let found = self.replica.next_letters(&self.key, &mut within, None).await?;
             let usable = found.iter().filter(|found| !(found.is_outdated && self.redrives));
             let letters: Vec<_> = usable.map(|found| found.letter).collect();
             self.result.outdated += (found.len() - letters.len()) as u64;
@@ -157,8 +154,9 @@ impl Settling<'_> {
     }
 
     /// Settles the messages that a NATS consumer has given up without a dead letter: all, or those with the `named` offsets.
-    async fn given_up(&mut self, replica: &Replica, named: Option<&[u64]>) -> Result<(), GroupRefusal> {
-        let all: Vec<_> = replica
+    async fn given_up(&mut self, named: Option<&[u64]>) -> Result<(), GroupRefusal> {
+        let all: Vec<_> = self
+            .replica
             .state
             .read()
             .consumers
@@ -184,11 +182,17 @@ impl Settling<'_> {
         let action = WorkAction::Settle {
             redrives: self.redrives,
             scope: self.scope,
-            letters,
+            letters: letters.clone(),
         };
         let outcome = self.requests.change_group(&self.key, action).await?;
         if let WorkOutcome::Done(count) | WorkOutcome::Full(count) = outcome {
             self.result.count += count;
+            if self.redrives && self.key.is_queue() && count < letters.len() as u64 {
+                self.replica.await_read_index().await?;
+                let state = self.replica.state.read();
+                let is_skipped = |letter: &&Letter| state.skips_redrive(&self.key.topic, letter.offset);
+                self.result.skipped += letters.iter().filter(is_skipped).count() as u64;
+            }
         }
         self.result.is_full = matches!(outcome, WorkOutcome::Full(_));
         Ok(())

@@ -1,7 +1,7 @@
 //! Declares queues, changes lanes, and runs and cancels jobs. A request for many jobs takes several commits.
 
 use wiber_protocol::{
-    jobs::{JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
+    jobs::{Declarer, JobsToCancel, JobsToRun, QUEUE_GROUP, Queue, QueueChanges},
     progress::Harm,
     rpc::PublishOutcome,
     settings::{LaneChanges, LaneConfig},
@@ -17,11 +17,20 @@ const STEP_JOBS: usize = 4_096;
 const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
 impl Replica {
-    /// Returns the queue if a declaration would change nothing.
-    pub(crate) fn declared(&self, name: &str, changes: &QueueChanges) -> Option<Queue> {
-        let queue = self.queue(&self.state.read(), name)?;
-        let has_topic = self.state.read().topics.existing(name).is_some();
-        (has_topic && queue.has_settings(changes)).then_some(queue)
+    /// Returns the queue if a declaration would change no setting, and whether it has values to remember as those of the code.
+    pub(crate) fn declared(
+        &self,
+        name: &str,
+        changes: &QueueChanges,
+        by: Option<Declarer>,
+    ) -> Option<(Queue, bool)> {
+        let state = self.state.read();
+        let (queue, code) = (self.queue(&state, name)?, state.jobs.code_of(name));
+        let applied = by
+            .unwrap_or(Declarer::Declare)
+            .applies(changes, code.unwrap_or(&QueueChanges::default()));
+        let has_news = by.and(code).is_some_and(|code| code.and(&applied) != *code);
+        (state.topics.existing(name).is_some() && queue.has_settings(&applied)).then_some((queue, has_news))
     }
 }
 
@@ -31,9 +40,15 @@ impl Requests<'_> {
         replica: &Replica,
         name: &str,
         changes: QueueChanges,
+        by: Option<Declarer>,
     ) -> Result<Queue, GroupRefusal> {
         let key = Key::group(name, QUEUE_GROUP);
-        let outcome = self.change_group(&key, WorkAction::Declare(changes)).await?;
+        // A declaration must not make the log switch to format 5.
+        let action = match by.filter(|_| self.broker.has_job_records()) {
+            Some(by) => WorkAction::DeclareBy(by, changes),
+            None => WorkAction::Declare(changes),
+        };
+        let outcome = self.change_group(&key, action).await?;
         replica
             .await_read_index()
             .await

@@ -156,6 +156,7 @@ impl Writer {
             }),
             user: session.user().map(Into::into),
             may_manage,
+            is_sole: options.is_sole,
         };
         Ok(Message {
             job_op: Some(JobOp::Enqueue(terms).into()),

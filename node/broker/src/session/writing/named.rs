@@ -74,7 +74,7 @@ impl Named {
                 Command::Work(op) => Some(Request::Work(op.clone())),
                 Command::Topic(op) => Some(op.into()),
                 Command::Note { .. } => Some(Request::Note),
-                _ if record.extras().terms().is_some() => Some(Request::Enqueue),
+                _ if record.extras().terms().is_some_and(|terms| !terms.is_sole) => Some(Request::Enqueue),
                 _ => record.binary_safe.then_some(Request::Publish),
             };
             named.special.extend(request.map(|request| (at, request)));

@@ -11,9 +11,9 @@ use std::{
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use wiber_protocol::{
-    job::keep_result_ms,
-    jobs::{QUEUE_GROUP, Queue, QueueChanges},
-    line::{JobsCommand, MAX_LISTED, WorkReply},
+    job::{Crashed, JobOptions, keep_result_ms},
+    jobs::{Declarer, QUEUE_GROUP, Queue, QueueChanges},
+    line::{JobReply, JobRequest, JobsCommand, MAX_LISTED, WorkReply},
 };
 
 use super::{Group, WorkError, Worker, jobs::line_of};
@@ -98,7 +98,11 @@ impl Group {
     /// Declares the queue of this group's topic.
     pub(super) async fn declare(&self, changes: QueueChanges) -> Result<Queue, WorkError> {
         let name = self.topic.to_string();
-        let command = line_of(&JobsCommand::Queue { name, changes })?;
+        self.send_declaration(&JobsCommand::Queue { name, changes }).await
+    }
+
+    async fn send_declaration(&self, command: &JobsCommand) -> Result<Queue, WorkError> {
+        let command = line_of(command)?;
         let result = |line: &str| match WorkReply::parse(line)? {
             WorkReply::Queue(queue) => Some(*queue),
             _ => None,
@@ -134,6 +138,41 @@ impl QueueHandle {
         Ok(queue)
     }
 
+    /// Like [`Self::declare`], and the queue remembers these settings as those of the code. With [`Declarer::Use`], a start of the
+    /// program then keeps an operator's changes. It needs nodes of version 0.3.0.
+    pub async fn declare_by(&self, by: Declarer) -> Result<Queue, WorkError> {
+        let (name, changes) = (self.group.topic.to_string(), QueueChanges::clone(&self.changes));
+        let queue = self
+            .group
+            .send_declaration(&JobsCommand::QueueBy { name, changes, by })
+            .await?;
+        self.is_declared.store(true, Relaxed);
+        Ok(queue)
+    }
+
+    /// Takes the next job that has died without an answer, if there is one. Unless [`Self::crash_reported`] follows within a
+    /// minute, the job is offered again, three times in all.
+    pub async fn next_crash(&self) -> Result<Option<Crashed>, WorkError> {
+        self.ask_about_crash(None).await
+    }
+
+    /// Confirms that the application has been told of a job from [`Self::next_crash`].
+    pub async fn crash_reported(&self, job: &Crashed) -> Result<(), WorkError> {
+        self.ask_about_crash(Some(job.ticket)).await.map(drop)
+    }
+
+    async fn ask_about_crash(&self, reported: Option<u64>) -> Result<Option<Crashed>, WorkError> {
+        let (queue, mut command) = (self.group.topic.to_string(), Vec::new());
+        JobRequest::Crashed { queue, reported }.write(&mut command)?;
+        let result = |line: &str| match JobReply::parse(line)? {
+            JobReply::Crashed(job) => Some(job.map(|job| *job)),
+            _ => None,
+        };
+        self.group
+            .ask_line(&command.into(), Repeat::Idempotent, result)
+            .await
+    }
+
     /// Adds a job. The errors are those of [`Client::send`]; if the declaration fails, the job is not sent.
     /// [`Self::add`] has more options, and returns a handle.
     pub async fn enqueue(&self, body: impl Into<Bytes>) -> Result<Published, PublishError> {
@@ -158,9 +197,9 @@ impl QueueHandle {
             }
             return client.inner.send_one(&job, &id, until).await;
         }
-        let enqueued = NewJob::from(job.clone())
-            .keep_result(Duration::ZERO)
-            .to(&job.topic);
+        let mut terms = job.job.as_deref().map_or_else(JobOptions::default, Clone::clone);
+        (terms.keep_result_ms, terms.is_sole) = (Some(0), terms.unique.is_none());
+        let enqueued = NewJob::from(job.clone()).options(terms).to(&job.topic);
         loop {
             match client.inner.send_one(&enqueued, &id, until).await {
                 Err(error) if error.lacks_queue() && *job.topic == *self.group.topic => {

@@ -164,6 +164,7 @@ impl Group {
             };
             total.count += step.count;
             total.outdated += step.outdated;
+            total.skipped += step.skipped;
             (total.is_full, rest) = (step.is_full, step.rest);
         }
         let has_all = matches!(&letters, Letters::Offsets(named) if named.len() as u64 == total.count);

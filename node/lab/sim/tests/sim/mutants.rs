@@ -323,6 +323,16 @@ fn a_replacement_that_never_runs_is_detected() {
 }
 
 #[test]
+fn a_start_that_undoes_the_setting_of_an_operator_is_detected() {
+    is_detected_as(Broken::StartUndoesOperator, "the declarations give");
+}
+
+#[test]
+fn a_crash_that_two_workers_report_at_once_is_detected() {
+    is_detected_as(Broken::CrashClaimedTwice, "is no crash to report");
+}
+
+#[test]
 fn a_wait_that_misses_its_end_is_detected() {
     is_detected_as(Broken::WaitMissesEnd, "outlasts its job");
 }

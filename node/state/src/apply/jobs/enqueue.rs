@@ -83,6 +83,7 @@ impl State {
     /// Returns the outcome of a job whose id the cluster still remembers.
     fn first_answer(&self, number: u64, record: &Record, terms: &Terms) -> Option<PublishOutcome> {
         let outcome = match self.repetition(record, self.topics.get(&record.topic)) {
+            of_message if terms.is_sole => return of_message,
             Some(PublishOutcome::Duplicate { offset: 0 }) => {
                 let newest = self.newest_with_id(number, &record.id);
                 JobOutcome::Repeated {
@@ -143,6 +144,13 @@ impl State {
         }
     }
 
+    /// Returns whether a redrive leaves out the job at `offset` because of its unique name.
+    pub fn skips_redrive(&self, queue: &str, offset: u64) -> bool {
+        self.jobs
+            .number_of(queue)
+            .is_some_and(|number| self.is_name_taken(number, Slot::Offset(offset)))
+    }
+
     /// Returns whether the job in `slot` is dead, and another job has its unique name by now.
     pub(super) fn is_name_taken(&self, number: u64, slot: Slot) -> bool {
         self.name_of_dead(number, slot)
@@ -198,7 +206,12 @@ impl State {
         }
         let mut due = record.extras().delay.map(|delay| Due::of(delay, self.clock_ms));
         let Some(unique) = &terms.unique else {
-            return self.place_job(number, origin, record, due).1;
+            let (_, outcome) = self.place_job(number, origin, record, due);
+            return if terms.is_sole && due.is_some() {
+                PublishOutcome::Delayed
+            } else {
+                outcome
+            };
         };
         let Rivals {
             kept,

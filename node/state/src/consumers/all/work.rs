@@ -45,8 +45,11 @@ impl Consumers {
             WorkAction::Define { start, changes } => {
                 return (self.define_group(origin, key.clone(), *start, changes, env), None);
             }
-            // The state declares a queue, because that concerns the topic, too.
-            WorkAction::Declare(_) => None,
+            // The state applies these, because they concern the topic or the cards, too.
+            WorkAction::Declare(_)
+            | WorkAction::DeclareBy(..)
+            | WorkAction::ClaimCrash
+            | WorkAction::CrashReported { .. } => None,
             WorkAction::Run { offsets, resumes } => self.edit_and_dispatch(key, env, |group, context| {
                 WorkOutcome::Done(group.run(offsets, *resumes, context))
             }),

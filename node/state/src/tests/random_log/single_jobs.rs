@@ -17,7 +17,7 @@ impl RandomLog {
             5 => {
                 let (found, _) = self
                     .state
-                    .search_jobs("S", &JobFilter::default(), ([u64::MAX; 2], 30), 0);
+                    .search_jobs("S", &JobFilter::default(), ([u64::MAX; 3], 30), 0);
                 let serials = found
                     .iter()
                     .filter_map(|(view, _)| view.record.serial)

@@ -10,8 +10,9 @@ use std::{
 
 use tokio::time::sleep;
 use wiber_client::{
-    AttemptOutcome, DeferScope, Detailed, GroupOptions, JobFailure, JobValue, NewJob, OnDuplicate, Publish,
-    PublishError, QUEUE_GROUP, QueueChanges, RecordDetails, Refusal, TopicAction, WorkError, WorkerInfo,
+    AttemptOutcome, Declarer, DeferScope, Detailed, GroupOptions, JobFailure, JobValue, NewJob, OnDuplicate,
+    Publish, PublishError, QUEUE_GROUP, QueueChanges, RecordDetails, Refusal, TopicAction, WorkError,
+    WorkerInfo,
 };
 use wiber_protocol::job::JOBS_FORMAT;
 
@@ -85,6 +86,9 @@ impl Program {
         if dice.permille(300) {
             job = job.delay(dice.pause(1, 800));
         }
+        if self.has_records() && dice.permille(200) {
+            job = job.max_deliveries(1);
+        }
         if self.has_records() && dice.permille(650) {
             job = job.unique(dice.pick(&["a", "a", "b", "c"]));
             job = match dice.between(0, 4) {
@@ -127,6 +131,13 @@ impl Program {
         loop {
             sleep(PAUSE).await;
             let is_named = self.has_records();
+            let queue = self.client.queue(TASKS);
+            if is_named
+                && let Some(Some(job)) = self.accept(queue.next_crash().await)
+                && self.dice.permille(500)
+            {
+                self.accept(queue.crash_reported(&job).await);
+            }
             if self.dice.permille(800) {
                 let pulled = self
                     .client
@@ -209,11 +220,16 @@ impl Program {
         true
     }
 
-    async fn declare_tasks(&self) {
+    fn task_settings(&self) -> QueueChanges {
         let mut changes = QueueChanges::default();
         changes.keep_done_ms = Some(self.dice.pick(&[0, 1_000, 600_000]));
         (changes.group.ack_timeout_ms, changes.group.max_deliveries) = (Some(ACK_TIMEOUT_MS), Some(3));
-        changes.group.backoff_ms = Some(vec![0, 400]);
+        changes.group.backoff_ms = Some(vec![0, self.dice.between(390, 400)]);
+        changes
+    }
+
+    async fn declare_tasks(&self) {
+        let changes = self.task_settings();
         while self
             .allow(self.client.declare_queue(TASKS, changes.clone()).await)
             .is_none()
@@ -249,6 +265,23 @@ impl Program {
                 56..60 if self.deletes_tasks() => {
                     self.change(TASKS, TopicAction::Delete).await;
                     self.declare_tasks().await;
+                }
+                60..68 => self.declare_tasks().await,
+                68..78 => {
+                    let by = self.dice.pick(&[
+                        Declarer::Reader,
+                        Declarer::Use,
+                        Declarer::Use,
+                        Declarer::Use,
+                        Declarer::Declare,
+                    ]);
+                    self.allow(
+                        self.client
+                            .queue(TASKS)
+                            .settings(self.task_settings())
+                            .declare_by(by)
+                            .await,
+                    );
                 }
                 _ => self.read_task(id).await,
             }

@@ -5,6 +5,7 @@
 //! takes a job's state from the cards, which are what it checks. A job may leave the queue only for a cause in the log.
 
 mod answers;
+mod programs;
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,10 +37,10 @@ pub(super) struct Tasks {
     /// The last entry.
     index: u64,
     clients: answers::Reports,
+    programs: programs::Programs,
 }
 
 #[derive(Debug, Default)]
-#[expect(clippy::struct_excessive_bools, reason = "they are independent")]
 struct Job {
     id: String,
     /// The ids of its duplicates.
@@ -59,7 +60,8 @@ struct Job {
     is_older: bool,
     /// From this log index on, the cluster may delete the record of the ended job.
     kept_until: Option<u64>,
-    is_deleted: bool,
+    /// The entry that has deleted its queue.
+    deleted_at: Option<u64>,
 }
 
 impl Job {
@@ -84,7 +86,7 @@ pub(super) fn concerns(record: &Record) -> bool {
 /// Compares the records of a node that has applied the same entries as the reference.
 pub(super) fn compare(world: &World, who: &str, state: &State, reference: &State) {
     let [found, expected] = [state, reference].map(|state| {
-        let (views, _) = state.search_jobs(TASKS, &JobFilter::default(), ([u64::MAX; 2], 32), state.clock_ms);
+        let (views, _) = state.search_jobs(TASKS, &JobFilter::default(), ([u64::MAX; 3], 32), state.clock_ms);
         let records = views
             .into_iter()
             .map(|(view, _)| (view.record, view.result, view.errors));
@@ -113,9 +115,12 @@ impl Tasks {
                 .filter(|(record, _)| concerns(record))
             {
                 self.apply(world, record, *outcome, state);
+                if let Err(fault) = self.programs.follow(world, record, *outcome, state.clock_ms) {
+                    world.fail(format!("in entry {}, {fault}", self.index));
+                }
             }
         }
-        if let Err(fault) = self.audit(world, state) {
+        if let Err(fault) = self.audit(world, state).and_then(|()| self.programs.audit(state)) {
             world.fail(format!("after entry {}, {fault}", self.index));
         }
         let ended = self.jobs.iter().filter(|job| job.end().is_some()).count() as u64;
@@ -239,14 +244,17 @@ impl Tasks {
         for job in self.jobs.iter_mut().filter(|job| deletes || job.offset.is_some()) {
             job.kept_until.get_or_insert(self.index);
             job.is_purged |= job.end().is_none();
-            if deletes && !std::mem::replace(&mut job.is_deleted, true) {
-                // A wait that has not looked since the job's end says so, too.
+            if deletes && job.deleted_at.is_none() {
+                job.deleted_at = Some(self.index);
+                // An end in this very entry stays in the account.
                 let is_new_end = job.end().is_some() && job.ends.contains_key(&self.index);
                 job.ends
                     .insert(self.index + u64::from(is_new_end), Some(JobStatus::Cancelled));
             }
         }
-        self.ids.retain(|_, _| !deletes);
+        if deletes {
+            (self.ids, self.programs) = Default::default();
+        }
     }
 
     /// Compares the account with the jobs that are delayed or in the group.
@@ -263,7 +271,7 @@ impl Tasks {
             let is_pending = job.offset.is_some_and(|offset| pending.contains_key(&offset));
             let waits = match job.offset {
                 Some(offset) => listed.iter().any(|listed| listed.offset == offset),
-                None => !job.is_deleted && state.delayed.get(&key.topic, &job.id).is_some(),
+                None => job.deleted_at.is_none() && state.delayed.get(&key.topic, &job.id).is_some(),
             };
             job.has_started |= is_pending;
             if job.serial.is_none() {

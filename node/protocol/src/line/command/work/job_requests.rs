@@ -16,8 +16,8 @@ use super::{
 };
 use crate::{
     job::{
-        Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES, Steered, Steering,
-        WorkerInfo,
+        Crashed, Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES, Steered,
+        Steering, WorkerInfo,
     },
     jobs::{LISTED_JOBS, MAX_FIND_BYTES, MAX_LISTED_JOBS},
     line::push_fmt,
@@ -32,6 +32,7 @@ const USAGE_SEARCH: LineError = LineError::Usage(
 );
 const USAGE_WAIT: LineError = LineError::Usage("WAIT <queue> <id> --tag <n> [--serial <n>] [--ahead]");
 const USAGE_UNWAIT: LineError = LineError::Usage("UNWAIT <tag>");
+const USAGE_CRASHED: LineError = LineError::Usage("CRASHED <queue> [--reported <ticket>]");
 const BAD_STATE: LineError = LineError::Usage(
     "the state of a job is delayed, waiting, running, retrying, dead, done, cancelled or lost",
 );
@@ -39,12 +40,14 @@ const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 1 to 1000 
 const BAD_NEXT: LineError =
     LineError::Usage("next is the value that the previous answer had under this name");
 
-/// A request about the jobs of a queue. All but the first two need log format 5.
+/// A request about the jobs of a queue. All but the first three need log format 5.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[non_exhaustive]
 pub enum JobRequest {
     /// Asks for the cluster's log format.
     Format,
+    /// Asks for the leader, where a worker saves a hop for each job.
+    Leader,
     /// Describes the worker of this connection's later memberships and pulls.
     Worker(WorkerInfo),
     Get {
@@ -77,6 +80,11 @@ pub enum JobRequest {
     Unwait {
         tag: u64,
     },
+    /// Takes the next job that has died without an answer, or with `reported` confirms the one with this ticket.
+    Crashed {
+        queue: String,
+        reported: Option<u64>,
+    },
 }
 
 impl Options<'_> {
@@ -98,16 +106,17 @@ impl JobFilter {
         })
     }
 
-    /// Returns where the search goes on: below an offset, and below the number of a delayed job.
+    /// Returns the three numbers that say where the search goes on.
     #[doc(hidden)]
-    pub fn position(&self) -> Result<[u64; 2], LineError> {
+    pub fn position(&self) -> Result<[u64; 3], LineError> {
         let Some(next) = &self.next else {
-            return Ok([u64::MAX; 2]);
+            return Ok([u64::MAX; 3]);
         };
-        let (offset, delayed) = next.split_once('-').ok_or(BAD_NEXT)?;
-        number(offset)
-            .and_then(|offset| Ok([offset, number(delayed)?]))
-            .map_err(|_| BAD_NEXT)
+        let numbers: Result<Vec<_>, _> = next.splitn(3, '-').map(number).collect();
+        numbers
+            .ok()
+            .and_then(|numbers| numbers.try_into().ok())
+            .ok_or(BAD_NEXT)
     }
 
     /// Checks the lengths, and the form of `next`.
@@ -140,6 +149,7 @@ impl JobRequest {
         let (verb, rest) = next_word(str::from_utf8(line).ok()?);
         let parsed = match verb {
             "FORMAT" => Self::read(rest, USAGE_FORMAT, |_| Ok(Self::Format)),
+            "LEADER" => Self::read(rest, LineError::Usage("LEADER"), |_| Ok(Self::Leader)),
             "WORKER" => Self::worker(rest),
             "JOB" => Self::of_job(rest, USAGE_JOB, |queue, job, options| {
                 Ok(match options.steering() {
@@ -174,6 +184,14 @@ impl JobRequest {
                     job,
                     tag,
                     is_ahead,
+                })
+            }),
+            "CRASHED" => take_topic(rest, USAGE_CRASHED).and_then(|(queue, rest)| {
+                Self::read(rest, USAGE_CRASHED, |options| {
+                    Ok(Self::Crashed {
+                        queue: queue.to_owned(),
+                        reported: options.number("--reported")?,
+                    })
                 })
             }),
             "UNWAIT" => number(rest.trim())
@@ -230,7 +248,8 @@ impl JobRequest {
     /// Checks the names and the ranges.
     pub fn check(&self) -> Result<(), LineError> {
         match self {
-            Self::Format | Self::Unwait { .. } => Ok(()),
+            Self::Format | Self::Leader | Self::Unwait { .. } => Ok(()),
+            Self::Crashed { queue, .. } => check_topic(queue),
             Self::Worker(worker) => {
                 check(worker.schedules.len() <= MAX_WORKER_SCHEDULES, USAGE_WORKER)?;
                 let mut texts = worker
@@ -256,6 +275,7 @@ impl JobRequest {
         self.check()?;
         match self {
             Self::Format => push_words(out, &["FORMAT"]),
+            Self::Leader => push_words(out, &["LEADER"]),
             Self::Worker(worker) => {
                 push_words(out, &["WORKER "]);
                 push_encoded(out, &worker.name);
@@ -286,6 +306,10 @@ impl JobRequest {
                     push_words(out, &["", "--ahead"]);
                 }
             }
+            Self::Crashed { queue, reported } => {
+                push_words(out, &["CRASHED", queue]);
+                push_given(out, "reported", *reported);
+            }
             Self::Unwait { tag } => push_fmt(out, format_args!("UNWAIT {tag}")),
         }
         if let Self::Steer { steering, .. } | Self::SteerAll { steering, .. } = self {
@@ -312,6 +336,8 @@ impl JobRequest {
 #[non_exhaustive]
 pub enum JobReply {
     Format(u32),
+    /// The client address of the leader, if that is another node.
+    Leader(Option<String>),
     /// The worker's name.
     Worker(String),
     Enqueued(Enqueued),
@@ -323,6 +349,7 @@ pub enum JobReply {
     /// The tag of the wait.
     Waiting(u64),
     Unwaited(u64),
+    Crashed(Option<Box<Crashed>>),
     /// The end of the wait with this tag. The line is no answer to a command, and can come between any two.
     /// The record lacks the job's data, key and attempts. `None` stands for a job that the cluster does not know, or no longer.
     #[serde(skip)]
@@ -339,9 +366,11 @@ impl JobReply {
         }
         match self {
             Self::Format(format) => line(out, "OK format", format),
+            Self::Leader(address) => line(out, "OK leader", address),
             Self::Worker(name) => line(out, "OK worker", name),
             Self::Enqueued(job) => line(out, "OK enqueued", job),
             Self::Job(job) => line(out, "OK job", job),
+            Self::Crashed(job) => line(out, "OK crashed", job),
             Self::Page(page) => line(out, "OK page", page),
             Self::Steered(steered) => line(out, "OK steered", steered),
             Self::Waiting(tag) => line(out, "OK waiting", tag),

@@ -18,7 +18,7 @@ use crate::{
 };
 
 const USAGE_ENQUEUE: LineError = LineError::Usage(
-    "ENQUEUE <queue> <bytes> [<options of PUBLISH>] [--name <name>] [--priority <n>] [--max-deliveries <n>] [--keep-result <ms>] [--unique <name> [--on-duplicate keep|replace] [--max-delay <ms>]]",
+    "ENQUEUE <queue> <bytes> [<options of PUBLISH>] [--name <name>] [--priority <n>] [--max-deliveries <n>] [--keep-result <ms>] [--sole | --unique <name> [--on-duplicate keep|replace] [--max-delay <ms>]]",
 );
 const USAGE_DONE: LineError = LineError::Usage(
     "DONE <queue> <bytes> --receipt <receipt> [--type <content type> | --missing <cause>] [--with <count>]",
@@ -91,7 +91,8 @@ pub(super) fn push_text(out: &mut Vec<u8>, name: &str, text: Option<&str>) {
 }
 
 impl JobOptions {
-    const WORDS: [&str; 7] = [
+    const WORDS: [&str; 8] = [
+        "--sole",
         "--name",
         "--priority",
         "--max-deliveries",
@@ -117,6 +118,7 @@ impl JobOptions {
             on_duplicate: options.read("--on-duplicate", on_duplicate)?.unwrap_or_default(),
             max_delay_ms: options.millis("--max-delay")?,
             keep_result_ms: options.millis("--keep-result")?,
+            is_sole: options.take("--sole").is_some(),
         })
     }
 
@@ -135,6 +137,7 @@ impl JobOptions {
             .check()?;
         }
         let replaces = self.on_duplicate == OnDuplicate::Replace;
+        check(!self.is_sole || self.unique.is_none(), USAGE_ENQUEUE)?;
         match &self.unique {
             Some(name) => check((1..=MAX_NAME_BYTES).contains(&name.len()), BAD_UNIQUE)?,
             None => check(!replaces, NEEDS_UNIQUE)?,
@@ -156,6 +159,9 @@ impl JobOptions {
         }
         push_given(out, "max-delay", self.max_delay_ms);
         push_given(out, "keep-result", self.keep_result_ms);
+        if self.is_sole {
+            out.extend_from_slice(b" --sole");
+        }
     }
 }
 
@@ -209,7 +215,11 @@ impl<'a> JobWrite<'a> {
             let Some(name) = JobOptions::WORDS.into_iter().find(|name| *name == option) else {
                 return of_message.take(option, rest);
             };
-            let (value, rest) = take_word(rest, USAGE_ENQUEUE)?;
+            let (value, rest) = if name == "--sole" {
+                ("", rest)
+            } else {
+                take_word(rest, USAGE_ENQUEUE)?
+            };
             own.given.push((name, value));
             check(own.given.len() <= JobOptions::WORDS.len(), USAGE_ENQUEUE).map(|()| rest)
         });

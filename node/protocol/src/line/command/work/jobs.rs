@@ -14,8 +14,8 @@ use super::{
 };
 use crate::{
     jobs::{
-        JobQuery, JobState, JobsToCancel, JobsToRun, MAX_FIND_BYTES, MAX_LISTED_JOBS, MAX_NAMED_JOBS,
-        QueueChanges,
+        Declarer, JobQuery, JobState, JobsToCancel, JobsToRun, MAX_FIND_BYTES, MAX_LISTED_JOBS,
+        MAX_NAMED_JOBS, QueueChanges,
     },
     lanes::LISTED_LANES,
     line::MAX_LISTED,
@@ -24,7 +24,8 @@ use crate::{
     settings::{LaneChanges, LanePolicy, TopicChanges},
 };
 
-const USAGE_QUEUE: LineError = LineError::Usage("QUEUE <name> [<settings of a group>] [--keep-done <ms>]");
+const USAGE_QUEUE: LineError =
+    LineError::Usage("QUEUE <name> [<settings of a group>] [--keep-done <ms>] [--by reader|use|declare]");
 const USAGE_QUEUES: LineError = LineError::Usage("QUEUES (--name <name> | [--after <name>] [--limit <n>])");
 const USAGE_PAUSE: LineError = LineError::Usage("PAUSE|RESUME <topic> <group>");
 const USAGE_RUN: LineError =
@@ -67,6 +68,12 @@ pub enum JobsCommand {
     Queue {
         name: String,
         changes: QueueChanges,
+    },
+    /// Like `Queue`, for settings that stand in the code of a program.
+    QueueBy {
+        name: String,
+        changes: QueueChanges,
+        by: Declarer,
     },
     /// Lists the queues whose names sort after `after`. A `limit` above [`MAX_LISTED`] is reduced.
     Queues {
@@ -172,7 +179,16 @@ impl JobsCommand {
                         keep_done_ms: options.millis("--keep-done")?,
                     };
                     let name = name.to_owned();
-                    Ok(Self::Queue { name, changes })
+                    let named = |word: &str| {
+                        Declarer::ALL
+                            .into_iter()
+                            .find(|by| by.word() == word)
+                            .ok_or(USAGE_QUEUE)
+                    };
+                    Ok(match options.read("--by", named)? {
+                        Some(by) => Self::QueueBy { name, changes, by },
+                        None => Self::Queue { name, changes },
+                    })
                 })
             }),
             "QUEUES" => Self::read(rest, USAGE_QUEUES, |options| {
@@ -279,7 +295,7 @@ impl JobsCommand {
     /// Checks the names and the ranges.
     pub fn check(&self) -> Result<(), LineError> {
         match self {
-            Self::Queue { name, changes } => {
+            Self::Queue { name, changes } | Self::QueueBy { name, changes, .. } => {
                 check_topic(name)?;
                 check(Pattern::new(name).is_ok_and(|name| name.is_literal()), ONE_TOPIC)?;
                 let of_topic = TopicChanges {
@@ -331,10 +347,13 @@ impl JobsCommand {
     pub fn write(&self, out: &mut Vec<u8>) -> Result<(), LineError> {
         self.check()?;
         match self {
-            Self::Queue { name, changes } => {
+            Self::Queue { name, changes } | Self::QueueBy { name, changes, .. } => {
                 push_words(out, &["QUEUE", name]);
                 push_values(out, &changes.group.values());
                 push_given(out, "keep-done", changes.keep_done_ms);
+                if let Self::QueueBy { by, .. } = self {
+                    push_option(out, "by", by.word());
+                }
             }
             Self::Queues { after, limit } => {
                 push_words(out, &["QUEUES"]);
@@ -429,6 +448,7 @@ mod tests {
             "QUEUE q --order key --jitter 0.5 --backoff-crashes-from none --keep-done 0",
             "QUEUES --after q --limit 5",
             "QUEUES --name q",
+            "QUEUE q --keep-done 0 --by use",
             "PAUSE t g",
             "RESUME t g",
             "RUN t g --all",

@@ -121,10 +121,16 @@ impl Job {
     /// Returns the ends that the job had during a request.
     fn ends_during(&self, request: &Request) -> impl Iterator<Item = Option<JobStatus>> {
         let before = self.ends.range(..=request.since).next_back();
+        // A wait that has not looked between the job's end and the deletion of its queue reports the deletion.
+        let deletion = self
+            .deleted_at
+            .filter(|index| *index <= request.until)
+            .map(|_| Some(JobStatus::Cancelled));
         before
             .into_iter()
             .chain(self.ends.range(request.since..=request.until))
             .map(|(_, end)| *end)
+            .chain(deletion)
     }
 
     fn may_have_gone(&self, request: &Request) -> bool {
@@ -210,7 +216,7 @@ impl Tasks {
             (
                 end.is_some()
                     && job.successor.is_some()
-                    && !job.is_deleted
+                    && job.deleted_at.is_none()
                     && record.successor != job.successor,
                 "it has another successor",
             ),

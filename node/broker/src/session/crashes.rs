@@ -1,0 +1,69 @@
+//! Gives workers the jobs that have died without an answer, so that they can tell their applications.
+
+use std::sync::Arc;
+
+use wiber_protocol::{
+    job::Crashed,
+    line::RecordDetails,
+    work_op::{WorkAction, WorkOutcome},
+};
+use wiber_state::{Committed, Key};
+
+use super::Session;
+use crate::{budget::output::Account, delivery::letter, refusal::GroupRefusal};
+
+impl Session {
+    /// Claims the next such job of a queue. Every worker asks regularly, so it costs no commit and no strong read if there is none.
+    pub async fn claim_crash(
+        &self,
+        queue: &str,
+        account: &Arc<Account>,
+    ) -> Result<Option<Crashed>, GroupRefusal> {
+        let key = Key::queue(queue);
+        let replica = self.replica_for(&key, false).await?;
+        let is_due = {
+            let state = replica.state.read();
+            state.has_due_crash(queue, replica.deliveries.clock_ms(state.clock_ms))
+        };
+        if !is_due {
+            return Ok(None);
+        }
+        let WorkOutcome::Done(offset @ 1..) =
+            self.requests().change_group(&key, WorkAction::ClaimCrash).await?
+        else {
+            return Ok(None);
+        };
+        // The claim may have got a job that has died after this node's last entry.
+        replica
+            .await_read_index()
+            .await
+            .map_err(|_| GroupRefusal::Unknown)?;
+        let _room = account.room_for_answer(0).await;
+        let found = replica
+            .load(&Key::group(key.dead_topic(), ""), &[offset], 1)
+            .await?;
+        Ok(found.into_iter().flatten().find_map(|dead| described(dead, &key)))
+    }
+
+    /// Confirms that the application has been told of a claimed job.
+    pub async fn crash_reported(&self, queue: &str, ticket: u64) -> Result<(), GroupRefusal> {
+        let key = Key::queue(queue);
+        self.replica_for(&key, false).await?;
+        self.check_format().await?;
+        self.requests()
+            .change_group(&key, WorkAction::CrashReported { letter: ticket })
+            .await
+            .map(drop)
+    }
+}
+
+/// Returns `None` for a record that is no dead letter of this queue, which means that its topic was deleted after the claim.
+fn described(dead: Committed, key: &Key) -> Option<Crashed> {
+    let (mut crashed, mut line) = (Crashed::default(), Vec::new());
+    crashed.ticket = dead.offset;
+    letter::header(&dead.record, "dead-reason")?.clone_into(&mut crashed.reason);
+    crashed.deliveries = letter::header(&dead.record, "dead-deliveries")?.parse().ok()?;
+    letter::restored(dead, key).ok()??.view().write_record(&mut line);
+    crashed.record = RecordDetails::parse(String::from_utf8_lossy(&line).trim_end()).ok()?;
+    Some(crashed)
+}

@@ -1,0 +1,103 @@
+//! The settings of a queue that stand in the code of a program.
+//!
+//! A program declares its queue at every start. That must not undo what an operator has changed since, such as a lower rate
+//! during an incident. So the queue remembers what code has declared, and a start applies only the values that are new.
+
+use serde::{Deserialize, Serialize};
+
+use super::{Queue, QueueChanges};
+use crate::{
+    codec::Compact,
+    settings::{Kind, Retention},
+    wire,
+};
+
+/// Why a program declares a queue. Each of these creates a queue that is missing.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Declarer {
+    /// It reads the queue, and changes no setting.
+    Reader,
+    /// It enqueues or works. Only the values that differ from those which code has declared last are applied.
+    Use,
+    /// It asks for the declaration explicitly, so all values are applied.
+    Declare,
+}
+
+wire! { Compact: enum Declarer [Reader, Use, Declare] }
+
+impl Declarer {
+    pub const ALL: [Self; 3] = [Self::Reader, Self::Use, Self::Declare];
+
+    pub fn word(self) -> &'static str {
+        ["reader", "use", "declare"][self as usize]
+    }
+
+    /// Returns the part of `changes` to apply to an existing queue, for which programs have declared `code` so far.
+    pub fn applies(self, changes: &QueueChanges, code: &QueueChanges) -> QueueChanges {
+        match self {
+            Self::Reader => QueueChanges::default(),
+            Self::Declare => changes.clone(),
+            Self::Use => {
+                let (mut values, known) = (changes.group.values(), code.group.values());
+                values.0.retain(|value| !known.0.contains(value));
+                QueueChanges {
+                    group: (&values).into(),
+                    keep_done_ms: changes.keep_done_ms.filter(|ms| Some(*ms) != code.keep_done_ms),
+                }
+            }
+        }
+    }
+}
+
+impl QueueChanges {
+    /// Returns the settings of both. Where both name a setting, it has the value of `later`.
+    #[must_use]
+    pub fn and(&self, later: &Self) -> Self {
+        let mut values = self.group.values();
+        values.0.extend(later.group.values().0);
+        Self {
+            group: (&values).into(),
+            keep_done_ms: later.keep_done_ms.or(self.keep_done_ms),
+        }
+    }
+}
+
+/// A setting whose value is not the one that the code of a program has declared. Times are in milliseconds.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct Difference {
+    pub setting: String,
+    pub code: String,
+    pub now: String,
+}
+
+impl Queue {
+    /// Compares the settings with those of the code. It leaves out the pattern of keys, which not every user may see.
+    pub fn differences_from(&self, code: &QueueChanges) -> Vec<Difference> {
+        let (declared, mut all) = (code.group.values().0, Vec::new());
+        let mut compare = |setting: &str, [code, now]: [String; 2]| {
+            all.extend((code != now).then(|| Difference {
+                setting: setting.to_owned(),
+                code,
+                now,
+            }));
+        };
+        for (field, now) in self.settings.all().0 {
+            if let Some((_, code)) = declared
+                .iter()
+                .find(|(of, _)| of.tag == field.tag && of.kind != Kind::Keys)
+            {
+                compare(
+                    field.name,
+                    [code, &now].map(|value| field.kind.show(value, |_, number| number.to_string())),
+                );
+            }
+        }
+        if let Some(ms) = code.keep_done_ms.filter(|_| self.retention == Retention::Done) {
+            compare("keep_done_ms", [ms, self.keep_done_ms].map(|ms| ms.to_string()));
+        }
+        all
+    }
+}

@@ -1,0 +1,79 @@
+//! Hands each job that has died without an answer to one worker, which tells its application.
+//!
+//! A worker that fails a last attempt reports that death itself. After a crash or a timeout, no worker knows of it. So the job's
+//! card has a mark until a worker confirms its report. The report may crash that worker, too. Therefore a claim runs out, and
+//! the number of claims is limited. A retry or a cancellation replaces the job's end, and so removes the mark.
+
+use wiber_protocol::{
+    job::{AttemptOutcome, CRASH_CLAIM_MS, CRASH_OFFERS},
+    rpc::PublishOutcome,
+    work_op::WorkOutcome,
+};
+
+use crate::{
+    State,
+    jobs::{Card, Crash, Slot},
+    mutant::{self, Mutant},
+};
+
+fn change_mark(card: &mut Card, change: impl FnOnce(Option<Crash>) -> Option<Crash>) {
+    if let Some(end) = &mut card.end {
+        end.crash = change(end.crash);
+    }
+}
+
+impl State {
+    /// Marks a job that has just died, unless a worker has answered its last attempt.
+    pub(super) fn note_crash(&mut self, number: u64, slot: Slot) {
+        self.jobs.cards.edit(number, slot, |card| {
+            if let Some((AttemptOutcome::TimedOut | AttemptOutcome::WorkerLost, _)) =
+                card.runs.last().and_then(|run| run.end)
+            {
+                change_mark(card, |_| Some(Crash::default()));
+            }
+        });
+    }
+
+    /// Returns whether a claim at `now_ms` of the replicated clock would get a job.
+    pub fn has_due_crash(&self, queue: &str, now_ms: u64) -> bool {
+        self.due_crash(queue, now_ms).is_some()
+    }
+
+    fn due_crash(&self, queue: &str, now_ms: u64) -> Option<(u64, Slot)> {
+        let number = self.jobs.number_of(queue)?;
+        Some((number, self.jobs.cards.due_crash(number, now_ms)?))
+    }
+
+    pub(in crate::apply) fn claim_crash(&mut self, queue: &str) -> PublishOutcome {
+        let due_ms = if mutant::is_broken(Mutant::CrashClaimedTwice) {
+            0
+        } else {
+            self.clock_ms + CRASH_CLAIM_MS
+        };
+        let claim = |mark: Option<Crash>| {
+            let offers = mark?.offers + 1;
+            (offers < CRASH_OFFERS).then_some(Crash { offers, due_ms })
+        };
+        let letter = self.due_crash(queue, self.clock_ms).and_then(|(number, slot)| {
+            self.jobs
+                .cards
+                .edit(number, slot, |card| change_mark(card, claim))?
+                .letter
+        });
+        PublishOutcome::Work(WorkOutcome::Done(letter.unwrap_or(0)))
+    }
+
+    pub(in crate::apply) fn crash_reported(&mut self, queue: &str, letter: u64) -> PublishOutcome {
+        if let Some(number) = self.jobs.number_of(queue)
+            && let Some(slot) = self
+                .jobs
+                .cards
+                .first_of_letters(number, letter..letter.saturating_add(1))
+        {
+            self.jobs.cards.edit(number, slot, |card| {
+                change_mark(card, |mark| mark.filter(|crash| crash.offers == 0));
+            });
+        }
+        PublishOutcome::Work(WorkOutcome::Done(0))
+    }
+}

@@ -1,0 +1,132 @@
+//! Searches the jobs of a queue in steps, newest first.
+//!
+//! Jobs with offsets and delayed jobs are two lists, which a search merges by their times. Between two steps, a delayed job can
+//! become due and move to the top of the first list. So each step first looks for such jobs among the new offsets.
+
+use wiber_protocol::job::{JobFilter, JobStatus};
+
+use super::JobView;
+use crate::{
+    State,
+    jobs::{Card, Register, Slot},
+};
+
+/// One step of a search visits at most this many jobs, and so holds the state's lock for about a millisecond.
+const VISITS: usize = 1_024;
+/// Cluster time can step back, so a search by time looks this much further.
+const CLOCK_SLACK_MS: u64 = 60_000;
+
+/// Where a search goes on: below an offset, below the number of a delayed job, and from an offset on for jobs that became due.
+pub type SearchPosition = [u64; 3];
+
+impl State {
+    /// Does one step of a search, newest first. Returns up to `most` jobs that may match, each with the position behind it, and
+    /// where to go on. The caller must check the conditions that need the job's message.
+    pub fn search_jobs(
+        &self,
+        queue: &str,
+        filter: &JobFilter,
+        (mut position, most): (SearchPosition, usize),
+        now_ms: u64,
+    ) -> (Vec<(JobView, SearchPosition)>, Option<SearchPosition>) {
+        let mut found = Vec::new();
+        let Some(number) = self.jobs.number_of(queue) else {
+            return (found, None);
+        };
+        match filter.state {
+            Some(JobStatus::Delayed) => position[0] = 0,
+            None | Some(JobStatus::Cancelled) => {}
+            Some(_) => position[1] = 0,
+        }
+        let register = self.jobs.register(number);
+        let matching = |slot, card: Option<Card>| {
+            self.may_match(register, slot, card.as_ref(), filter)
+                .then_some(())?;
+            let standing = self.standing(number, slot, card.as_ref(), now_ms)?;
+            filter
+                .state
+                .is_none_or(|state| state == standing.0)
+                .then(|| self.view(register, slot, card, standing))
+        };
+        let end = self.topics.next_offset(queue);
+        position = [
+            position[0].min(end),
+            position[1].min(register.next_delayed),
+            position[2].min(end),
+        ];
+        if position[1] > 0 && filter.state != Some(JobStatus::Delayed) {
+            let newer = self
+                .jobs
+                .cards
+                .within(number, Slot::Offset(position[2])..Slot::Offset(end));
+            for (visits, (slot, card)) in newer.enumerate() {
+                position[2] = slot.number() + 1;
+                if card.release.is_some_and(|(delayed, _)| delayed < position[1]) {
+                    found.extend(matching(slot, Some(card)).map(|view| (view, position)));
+                }
+                if visits >= VISITS || found.len() >= most {
+                    return (found, Some(position));
+                }
+            }
+        }
+        position[2] = end;
+        let arrival_ms = |card: &Card| {
+            if card.id.is_empty() {
+                0
+            } else {
+                card.enqueued_ms + card.release.map_or(0, |(_, ms)| ms)
+            }
+        };
+        let below = |end: Slot| self.jobs.cards.within(number, end.with(0)..end).rev().peekable();
+        let (mut stored, mut delayed) = (
+            below(Slot::Offset(position[0])),
+            below(Slot::Delayed(position[1])),
+        );
+        for _ in 0..VISITS {
+            if delayed.peek().is_none() {
+                position[1] = 0;
+            }
+            let next = stored
+                .peek()
+                .map(|(slot, card)| (slot.number(), arrival_ms(card)));
+            let is_older = next.is_none_or(|(offset, _)| offset < register.first_offset);
+            let older = is_older
+                .then(|| self.older_job_below(register, position[0]))
+                .flatten();
+            let of_card = delayed.next_if(|(_, card)| next.is_none_or(|(_, ms)| ms <= card.enqueued_ms));
+            let (slot, card) = match (
+                of_card.or_else(|| stored.next_if(|(slot, _)| older <= slot.offset())),
+                older,
+            ) {
+                (Some((slot, card)), _) => (slot, Some(card)),
+                (None, Some(offset)) => (Slot::Offset(offset), None),
+                (None, None) => return (found, None),
+            };
+            position[usize::from(slot.offset().is_none())] = slot.number();
+            let known_ms = card.as_ref().map(arrival_ms).filter(|ms| *ms > 0);
+            if known_ms.is_some_and(|ms| Some(ms + CLOCK_SLACK_MS) < filter.since_ms) {
+                return (found, None);
+            }
+            found.extend(matching(slot, card).map(|view| (view, position)));
+            if found.len() >= most {
+                break;
+            }
+        }
+        (found, Some(position))
+    }
+
+    /// Checks the name and the key of a job, as far as they are known without its message.
+    fn may_match(&self, register: &Register, slot: Slot, card: Option<&Card>, filter: &JobFilter) -> bool {
+        let has_name = |name: &str| {
+            // An adopted card has not seen the headers of its delayed message.
+            let complete =
+                card.filter(|card| !card.id.is_empty() && (card.is_enqueued || slot.offset().is_some()));
+            complete.is_none_or(|card| self.jobs.labels.text(card.name) == Some(name))
+        };
+        let has_key = |key: &str| {
+            slot.offset()
+                .is_none_or(|offset| self.key_of_job(register, offset, || card?.letter) == Some(key))
+        };
+        filter.name.as_deref().is_none_or(has_name) && filter.key.as_deref().is_none_or(has_key)
+    }
+}
