@@ -16,7 +16,7 @@ def cluster(log_format: int, nodes: Nodes, monkeypatch: pytest.MonkeyPatch) -> N
     nodes.start()
     nodes.ask("PUB t x")
     client = wiber.Client(nodes.addresses)
-    monkeypatch.setattr("wiber.queues.default_client", lambda: client)
+    monkeypatch.setattr("wiber.steering.default_client", lambda: client)
     return nodes
 
 

@@ -3,8 +3,10 @@
 import asyncio
 import contextvars
 import enum
+import json
+import sys
 import threading
-from collections.abc import AsyncIterator, Callable, Iterator
+from collections.abc import AsyncIterator, Callable, Iterator, Sequence
 from contextlib import ExitStack
 from dataclasses import dataclass, field
 from datetime import date, datetime, timedelta, timezone
@@ -15,7 +17,7 @@ from uuid import UUID
 import pydantic
 import pytest
 import wiber
-from nodes import PATIENCE, Nodes
+from nodes import PATIENCE, Nodes, wait_for
 from opentelemetry import trace
 from opentelemetry.sdk.trace import TracerProvider
 from opentelemetry.sdk.trace.export import SimpleSpanProcessor
@@ -94,7 +96,7 @@ def task_of(hint: Any) -> wiber.Task[..., Any]:
         (dict[UserId, set[Color]], {7: {Color.RED}}, {"7": ["red"]}),
         (tuple[int, Literal["a"]], (1, "a"), [1, "a"]),
         (float | int, 1, 1),
-        (datetime | date, NOW, "2030-01-02T03:04:05.678000+00:00"),
+        (datetime | date, NOW.date(), "2030-01-02"),
         (Annotated[int, "note"] | None, None, None),
         (dict, {"1": [None]}, {"1": [None]}),
     ],
@@ -110,6 +112,7 @@ def test_an_argument_is_json_and_is_rebuilt(hint: Any, value: Any, sent: Any, wi
     [
         (int, True, "value must be int, not bool"),
         (list[Tree], [Oak(Decimal(1))], r"value\[0\] must be Tree, not Oak"),
+        (Sequence[str], "abc", "must be list, not str"),
         (date, NOW, "not datetime"),
         (float, float("nan"), "finite"),
         (Any, NOW, "needs an annotation"),
@@ -126,6 +129,13 @@ def test_an_argument_is_json_and_is_rebuilt(hint: Any, value: Any, sent: Any, wi
 def test_a_task_refuses_what_would_arrive_changed(hint: Any, value: Any, cause: str) -> None:
     with pytest.raises(TypeError, match=cause):
         task_of(hint).message(value)
+
+
+def test_an_annotation_can_name_a_later_class() -> None:
+    names: dict[str, Any] = {"wiber": wiber, "__name__": "app"}
+    hint = "Later" if sys.version_info >= (3, 14) else "'Later'"
+    exec(f"@wiber.Queue('q').task\ndef early(of: {hint}): pass\nLater = int", names)  # noqa: S102
+    assert names["early"].message(1).body == b'{"of":1}'
 
 
 def test_wrong_declarations_are_refused() -> None:
@@ -281,3 +291,37 @@ def test_the_fixtures_reach_no_other_cluster(
     request.getfixturevalue("wiber_workers")
     assert task.enqueue().result(PATIENCE) == "ran"
     assert [job["state"] for job in shared_node.jobs(new_queue)["jobs"]] == ["waiting"]
+
+
+def test_an_operators_setting_stays_until_the_code_changes(log_format: int, nodes: Nodes) -> None:
+    def after(limit: int, call: Callable[[wiber.Queue], object]) -> Any:
+        with wiber.Client(nodes.addresses, timeout=PATIENCE) as client:
+            call(wiber.Queue("q", client=client, max_deliveries=limit))
+        return json.loads(nodes.ask("QUEUES --name q")[0].split(" ", 2)[2])[0]["max_deliveries"]
+
+    nodes.start()
+    wait_for("the format", lambda: log_format == 4 or int(nodes.ask("FORMAT")[0].split()[2]) == log_format)
+    assert after(3, wiber.Queue.counts) == after(3, wiber.Queue.enqueue) == 3
+    nodes.ask("QUEUE q --max-deliveries 7")
+    assert after(4, lambda queue: (queue.counts(), queue.jobs(), queue.lanes(), queue.pause())) == 7
+    assert after(3, wiber.Queue.enqueue) == (7 if log_format == 5 else 3)
+    assert after(3, wiber.Queue.declare) == 3
+    assert after(4, lambda queue: (queue.counts(), queue.enqueue())) == 4
+
+
+def test_a_batch_with_ids_declares_a_deleted_queue_again(
+    new_queue: str, shared_node: Nodes, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setattr("wiber.cluster._TRUST_SECONDS", 600)
+    queue = wiber.Queue(new_queue)
+
+    def store(*ids: str) -> list[wiber.Published]:
+        return queue.client.batch(queue.message(id=id) for id in ids)
+
+    assert [job.offset for job in store("a", "b") + store("c") + store("c")] == [1, 2, 3, 3]
+    with pytest.raises(wiber.Conflict, match="already_stored b") as refused:
+        store("d", "b")
+    assert refused.value.index == 1
+    shared_node.ask(f"TOPIC {new_queue} --delete")
+    store("e", "f")
+    assert '"waiting":2' in shared_node.ask(f"QUEUES --name {new_queue}")[0]

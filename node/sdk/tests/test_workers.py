@@ -13,6 +13,7 @@ import pytest
 import wiber
 from conftest import Program, Start
 from nodes import PATIENCE, Nodes, wait_for
+from wiber import threads
 
 APP = """
 import asyncio, ctypes, logging, os, re, resource, signal, sys, time, wiber
@@ -81,6 +82,14 @@ def test_a_crash_or_a_kill_fails_only_its_own_job(queue: wiber.Queue, work: Work
     assert queue.job("next").result(PATIENCE) == 4
 
 
+def test_another_worker_reports_a_job_that_has_died_with_its_worker(queue: wiber.Queue, work: Work) -> None:
+    job, dead = run(queue, "os._exit(1)"), []
+    assert work().await_end() == 1
+    with wiber.Worker(queue, print, on_dead=lambda job, error: dead.append((job.id, job.name, job.data, type(error)))):
+        wait_for("the hook", lambda: dead)
+    assert dead == [(job.id, "run", {"code": "os._exit(1)"}, wiber.JobCrashed)]
+
+
 def test_children_are_replaced_and_end_with_their_parent(queue: wiber.Queue, work: Work) -> None:
     worker = work("--processes=1", "--max-jobs-per-process=2", "--max-memory-per-process=150MB")
     for code in "1", "2", "kept.append(b'x' * 150_000_000)":
@@ -135,6 +144,25 @@ def test_probes_follow_an_outage_in_which_the_worker_can_stop(work: Work, nodes:
     wait_for("the loss", lambda: (status("/alive"), status("/ready")) == (200, 503))
     worker.process.terminate()
     assert worker.await_end() == 0
+
+
+def test_a_client_moves_to_the_leader_unless_that_has_failed_it(nodes: Nodes) -> None:
+    nodes.start()
+    nodes.ask("PUB t x")
+
+    def is_as_expected() -> bool:
+        follower = nodes.addresses.split(",")[nodes.follower()]
+        with wiber.Client(nodes.addresses, timeout=PATIENCE) as client:
+            client.publish("t")
+            cluster, reached = client._cluster, []
+            for _ in range(2):
+                cluster._next = follower
+                reached.append(threads.submit(cluster.retry(cluster.open)).result().address)
+                cluster.avoid(reached[-1])
+        return reached[0] != follower == reached[1]
+
+    # An election can spoil a try.
+    wait_for("a move, and then none", is_as_expected)
 
 
 def test_reload_runs_new_code_also_after_a_syntax_error(queue: wiber.Queue, work: Work, tmp_path: Path) -> None:

@@ -15,7 +15,7 @@ import random
 import ssl
 from collections import Counter
 from collections.abc import Awaitable, Callable, Collection
-from typing import Literal, TypeVar
+from typing import TypeVar
 
 from . import threads
 from .connection import Answer, Connection, NodeFailed
@@ -58,6 +58,7 @@ class Cluster:
         #: The given addresses, and those of further members that have answered. `_next` is the one in use.
         self._addresses = list(given)
         self._next = random.choice(given)
+        self._avoided = ""
         self._has_majority = False
         self._connections: set[Connection] = set()
         self._link: asyncio.Task[Connection] | None = None
@@ -86,7 +87,7 @@ class Cluster:
         needs: Collection[bytes] = (),
         cluster: str = "",
         final: Collection[str] = (),
-        stores: Literal["enqueued", "published"] | None = None,
+        stores: bool = False,
         reads: bool = False,
         older: Callable[[], Request | None] | None = None,
     ) -> Answer:
@@ -96,11 +97,11 @@ class Cluster:
         that out. `reads` says that they change nothing, although their verb can. With `cluster`, no other one gets the
         commands; a function makes them for the id of the cluster that gets them.
 
-        With `stores`, they add jobs to the needed queues, so a deleted one is declared again. A published job would not
-        tell of that. `older` returns what a cluster before log format 5 gets instead. Without such a form, the request
+        With `stores`, they add jobs to the needed queues, so a deleted one is declared again.
+        `older` returns what a cluster before log format 5 gets instead. Without such a form, the request
         fails there.
         """
-        is_open, may_declare_again = False, stores is not None
+        is_open, may_declare_again = False, stores
         is_read = reads or (isinstance(commands, bytes) and commands.startswith(_READS))
 
         async def attempt() -> Answer:
@@ -136,9 +137,9 @@ class Cluster:
                 else:
                     raise
 
-    async def _link_for(self, needs: Collection[bytes], stores: str | None) -> Connection:
+    async def _link_for(self, needs: Collection[bytes], stores: bool) -> Connection:
         """Declares the queues that a request needs, and returns the shared connection."""
-        trust = _TRUST_SECONDS if stores == "published" or (stores and self.is_older) else None
+        trust = _TRUST_SECONDS if stores and self.is_older else None
         try:
             for declaration in needs:
                 await self.declarations.ensure(declaration, trust)
@@ -194,7 +195,7 @@ class Cluster:
             if rest == 0:
                 await asyncio.sleep(min(0.5, 0.01 * 2 ** min(rounds, 6)) * random.uniform(0.5, 1))
 
-    async def open(self, asks_format: bool = False) -> Connection:
+    async def open(self, asks_format: bool = False, seeks_leader: bool = True) -> Connection:
         """Makes one attempt to open a connection of its own."""
         if not self.id:
             await self._count_votes()
@@ -206,9 +207,10 @@ class Cluster:
                     await self._count_votes()
                 if connection.cluster != self.id:
                     raise NodeFailed(f"{address}: it is in the cluster {connection.cluster}, not in {self.id}")
-                await connection.take_name()
-                if asks_format:
-                    await self._ask_format(connection)
+                if not (leader := await self._leader_beside(connection) if seeks_leader else None):
+                    await connection.take_name()
+                    if asks_format:
+                        await self._ask_format(connection)
             except BaseException:
                 connection.close()
                 raise
@@ -220,9 +222,19 @@ class Cluster:
             # This raises `Denied` if no node accepts this client.
             await self._count_votes()
             raise NodeFailed(f"{address}: {error}") from None
+        if leader:
+            connection.close()
+            self._next = leader
+            return await self.open(asks_format, seeks_leader=False)
         self._connections.add(connection)
         connection.closed.add_done_callback(lambda _: self._connections.discard(connection))
         return connection
+
+    async def _leader_beside(self, connection: Connection) -> str | None:
+        """Returns the leader, if it is another of the given nodes and has not just failed. It saves each change a hop."""
+        answer = await connection.ask_if_known(b"LEADER\n") if len(self._given) > 1 else None
+        leader = answer.document if answer else None
+        return leader if leader in self._given and leader != self._avoided else None
 
     async def open_for_waits(self) -> Connection:
         """Like `open`. A client that only waits must learn the other members, too."""
@@ -230,6 +242,7 @@ class Cluster:
         return await self.open()
 
     def avoid(self, address: str) -> None:
+        self._avoided = address
         if address == self._next:
             at = self._addresses.index(address) + 1 if address in self._addresses else 0
             self._next = self._addresses[at % len(self._addresses)]

@@ -6,7 +6,7 @@ import asyncio
 import logging
 import math
 from dataclasses import dataclass
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Literal
 
 from . import threads
 from .errors import Denied
@@ -27,6 +27,11 @@ class _Declared:
 
 def _queue_of(declaration: bytes) -> str:
     return declaration.split()[1].decode()
+
+
+def by(declaration: bytes, who: Literal["use", "declare", "reader"]) -> bytes:
+    """Says who declares. `use`, the default, applies what has changed in the code, and a `reader` changes nothing."""
+    return b"%b --by %b\n" % (declaration.rstrip(), who.encode())
 
 
 class Declarations:
@@ -61,6 +66,9 @@ class Declarations:
         if declared.pending:
             await asyncio.shield(declared.pending)
 
+    def assume(self, declaration: bytes) -> None:
+        self._known.setdefault(declaration, _Declared())
+
     def forget(self, declaration: bytes) -> None:
         self._known.pop(declaration, None)
 
@@ -74,8 +82,20 @@ class Declarations:
         self._known.clear()
 
     async def _send(self, declaration: bytes) -> None:
-        if notice := (await self._cluster.ask(declaration, changes=True)).document.get("notice"):
+        cluster, queue = self._cluster, _queue_of(declaration)
+        settings, _, who = declaration.rstrip().partition(b" --by ")
+        if await cluster.has_records():
+            command = declaration if who else by(declaration, "use")
+        elif who == b"reader" and (await cluster.ask(line("QUEUES", name=queue))).document:
+            return
+        else:
+            command = settings + b"\n"
+        answer = (await cluster.ask(command, changes=True)).document
+        if notice := answer.get("notice"):
             log.warning("%s", notice)
+        for of in () if who else answer.get("differs", ()):
+            text = "the queue %s keeps an operator's %s of %s; declare() applies the code's %s"
+            log.info(text, queue, of["setting"], of["now"], of["code"])
 
     async def _check(self, declaration: bytes, declared: _Declared) -> None:
         queue = _queue_of(declaration)

@@ -210,7 +210,7 @@ class Lease:
                     joined(self._ending(result), [message.encode(message.id) for message in further]),
                     len(further) + 1,
                     needs=needs_of(further),
-                    stores="enqueued" if further else None,
+                    stores=bool(further),
                     older=older_form,
                 )
                 return None

@@ -245,13 +245,16 @@ class Message:
         """About the bytes that it takes in a batch, without its id."""
         return len(self.body) + len(self._options) + len(self.terms)
 
-    def encode(self, id: str | None, is_published: bool = False) -> bytes:
-        """Returns its command. That of a job is `ENQUEUE`, unless it `is_published`."""
+    def encode(self, id: str | None, is_published: bool = False, is_sole: bool = False) -> bytes:
+        """Returns its command. That of a job is `ENQUEUE`, unless it `is_published`.
+
+        If a job `is_sole`, its duplicate refuses the batch.
+        """
         words = f"{self.topic} {len(self.body)}{f' --id {id}' if id else ''} ".encode() + self._options
         if is_published or not self.declaration:
             return b"PUBLISH %b\n%b\n" % (words, self.body)
         keeping = b"" if RESULT_TTL in self.headers else b" --keep-result 0"
-        return b"ENQUEUE %b%b%b\n%b\n" % (words, self.terms, keeping, self.body)
+        return b"ENQUEUE %b%b%b\n%b\n" % (words, b" --sole" if is_sole else self.terms, keeping, self.body)
 
 
 def job_message(queue: str, declaration: bytes, keep_result_ms: int | None, data: Any, options: JobOptions) -> Message:

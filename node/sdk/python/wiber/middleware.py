@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import inspect
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator
 from contextlib import AsyncExitStack, ExitStack, asynccontextmanager, contextmanager
 from dataclasses import dataclass
@@ -80,12 +81,21 @@ def use(middleware: Middleware) -> Callable[[], None]:
     return remove
 
 
+def signature_of(function: Callable[..., object], **options: Any) -> inspect.Signature:
+    """Does not evaluate the annotations, which may name later classes."""
+    if sys.version_info >= (3, 14):
+        import annotationlib
+
+        options["annotation_format"] = annotationlib.Format.FORWARDREF
+    return inspect.signature(function, **options)
+
+
 def checked_hook(hook: OnDead | None) -> OnDead | None:
     """Refuses a wrong hook now, and not when the first job dies."""
     if hook is None or inspect.isbuiltin(hook):
         return hook
     try:
-        inspect.signature(hook, follow_wrapped=False).bind(None, None)
+        signature_of(hook, follow_wrapped=False).bind(None, None)
     except TypeError as error:
         raise TypeError(f"on_dead is a function of the job and the error: {error}") from None
     if inspect.isgeneratorfunction(hook) or inspect.isasyncgenfunction(hook):

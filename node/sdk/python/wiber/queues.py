@@ -9,6 +9,7 @@ from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
 
 from . import middleware, tracing
 from .client import Client
+from .declarations import by
 from .errors import Refused, Seconds, WiberError
 from .handle import JobHandle
 from .message import JOB_NAME, JobOptions, Message, job_message, line, ms, settings, word
@@ -101,9 +102,11 @@ class Queue(Steering):
 
     @on_loop
     async def adeclare(self) -> None:
-        """Creates or changes the queue now, instead of at its first use."""
-        self.client._cluster.declarations.forget(self._declaration)
-        await self.client._cluster.declarations.ensure(self._declaration)
+        """Creates the queue now, or applies all of the given settings, also over an operator's changes."""
+        declarations, declaration = self.client._cluster.declarations, by(self._declaration, "declare")
+        declarations.forget(declaration)
+        await declarations.ensure(declaration)
+        declarations.assume(self._declaration)
 
     declare = blocking(adeclare)
 

@@ -82,7 +82,7 @@ class Schedules:
                 else await compat.schedule_target(cluster, self._queue, name, job_name)
             ),
         )
-        answer = await cluster.ask(command, changes=True, needs=[self._declaration], stores="enqueued")
+        answer = await cluster.ask(command, changes=True, needs=[self._declaration], stores=True)
         if warning := answer.document.get("warning"):
             log.warning("the schedule %s: %s", name, warning)
 

@@ -8,6 +8,7 @@ from typing import TYPE_CHECKING, Any, Literal
 from . import compat
 from .client import Client, default_client
 from .cluster import no_older_form
+from .declarations import by
 from .errors import Refused, Seconds
 from .handle import JobHandle
 from .message import GROUP, escaped, line, required, settings
@@ -38,13 +39,15 @@ class Steering:
 
     async def _ask(self, verb: str, changes: bool = False, /, **options: object) -> Any:
         command = line(verb, self.name, GROUP, **options)
-        return (await self.client._cluster.ask(command, changes=changes, needs=[self._declaration])).document
+        # The settings of a lane build on those of the code.
+        need = self._declaration if verb == "LANE" else by(self._declaration, "reader")
+        return (await self.client._cluster.ask(command, changes=changes, needs=[need])).document
 
     @on_loop
     async def acounts(self) -> dict[State, int]:
         """Returns the number of jobs in each state."""
         command = line("QUEUES", name=self.name)
-        for queue in (await self.client._cluster.ask(command, needs=[self._declaration])).document:
+        for queue in (await self.client._cluster.ask(command, needs=[by(self._declaration, "reader")])).document:
             return {**queue["counts"], "delayed": queue["scheduled"]}
         raise Refused(f"no_group: the queue {self.name} was deleted")
 

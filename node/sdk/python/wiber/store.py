@@ -38,7 +38,7 @@ def _stored_of(text: str, sent_id: str, message: Message) -> Stored:
 async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicates: bool) -> list[Stored]:
     """Stores the messages in one commit.
 
-    With `refuses_duplicates`, a job with a known id refuses the batch, which only a `PUBLISH` does.
+    With `refuses_duplicates`, a job with a known id refuses the batch.
     """
     ids = tuple(message.id or new_id() for message in messages)
     if cluster.capture:
@@ -46,14 +46,16 @@ async def store(cluster: Cluster, messages: Sequence[Message], refuses_duplicate
             cluster.capture(message)
         return list(map(Stored, ids))
     first = b"BATCH %d\n" % len(ids) if len(ids) > 1 else b""
-    are_published = [bool(refuses_duplicates and of.declaration and of.id and not of.terms) for of in messages]
+    are_sole = [bool(refuses_duplicates and of.declaration and of.id and not of.terms) for of in messages]
     try:
         answer = await cluster.ask(
-            joined(first, list(map(Message.encode, messages, ids, are_published))),
+            joined(
+                first, [of.encode(id, is_sole=is_sole) for of, id, is_sole in zip(messages, ids, are_sole, strict=True)]
+            ),
             len(ids) + bool(first),
             changes=True,
             needs=needs_of(messages),
-            stores="published" if any(are_published) else "enqueued",
+            stores=True,
             older=lambda: compat.published(first, messages, ids),
         )
     except OutcomeUnknown as error:

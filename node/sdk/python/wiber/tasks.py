@@ -15,7 +15,7 @@ from .errors import InvalidData, ResultMissing, Seconds, seconds
 from .handle import JobHandle
 from .job import Job
 from .message import JobOptions, Message, label, refuse_others, terms_of, word
-from .middleware import OnDead, checked_hook
+from .middleware import OnDead, checked_hook, signature_of
 from .values import Codec, Compiler, Misfit, record
 
 if TYPE_CHECKING:
@@ -101,7 +101,7 @@ class Task(TaskCall[P, T]):
         self.cron, self.zone = options.get("cron"), options.get("zone")
         self.on_dead = checked_hook(options.get("on_dead"))
         self.max_run = None if (limit := options.get("max_run")) is None else seconds(limit)
-        self._is_async, self._signature = inspect.iscoroutinefunction(function), inspect.signature(function)
+        self._is_async, self._signature = inspect.iscoroutinefunction(function), signature_of(function)
         parameters = self._signature.parameters.values()
         self._takes_names = all(of.kind in (of.POSITIONAL_OR_KEYWORD, of.KEYWORD_ONLY) for of in parameters)
         self._required = [

@@ -18,7 +18,7 @@ from collections import abc
 from collections.abc import Callable, Collection, Mapping
 from datetime import date, datetime, time, timedelta
 from decimal import Decimal
-from enum import Enum
+from enum import Enum, EnumMeta
 from pathlib import PurePath
 from typing import Any, NamedTuple
 from uuid import UUID
@@ -126,27 +126,51 @@ def _literal(choices: tuple[Any, ...]) -> Codec:
 def _union(members: list[Codec]) -> Codec:
     dumps, loads = zip(*members, strict=True)
 
-    def first(converts: tuple[Convert, ...], value: Any) -> tuple[int, Any]:
-        misfits = []
+    def fitting(converts: tuple[Convert, ...], value: Any) -> dict[int, Any]:
+        found, misfits = {}, []
         for at, convert in enumerate(converts):
             try:
-                return at, convert(value)
+                found[at] = convert(value)
             except Misfit as misfit:
                 misfits.append(str(misfit))
-        raise Misfit(f"fits no type of its union: {'; '.join(misfits)}")
+        if not found:
+            raise Misfit(f"fits no type of its union: {'; '.join(misfits)}")
+        return found
+
+    def choose(sent: Any) -> tuple[int, Any]:
+        """Prefers a member that loses nothing: a model may ignore fields, and `datetime` also reads a date."""
+        found = list(fitting(loads, sent).items())
+        for at, value in found if len(found) > 1 else ():
+            with contextlib.suppress(Misfit):
+                if dumps[at](value) == sent:
+                    return at, value
+        return found[0]
 
     def dump(value: Any) -> Any:
-        at, sent = first(dumps, value)
-        if at and (read := first(loads, sent))[0] != at:
-            raise Misfit(f"would arrive as {type(read[1]).__name__}, which comes first in its union and looks the same")
+        found = fitting(dumps, value)
+        at, read = choose(sent := found[min(found)])
+        if at not in found:
+            raise Misfit(f"would arrive as {type(read).__name__}, which comes first in its union and looks the same")
         return sent
 
-    return Codec(dump, lambda value: first(loads, value)[1])
+    return Codec(dump, lambda value: choose(value)[1])
 
 
-def _collection(kind: type, build: Convert, item: Codec) -> Codec:
+def _optional(codec: Codec) -> Codec:
     return Codec(
-        lambda items: [_at(at, item.dump, value) for at, value in enumerate(_expect(items, kind))],
+        lambda value: None if value is None else codec.dump(value),
+        lambda value: None if value is None else codec.load(value),
+    )
+
+
+def _collection(kind: type, build: type, item: Codec) -> Codec:
+    def dump(items: Any) -> list[Any]:
+        # These are iterable, but would arrive in pieces.
+        expected = build if isinstance(items, str | bytes | Mapping) else kind
+        return [_at(at, item.dump, value) for at, value in enumerate(_expect(items, expected))]
+
+    return Codec(
+        dump,
         lambda items: build(_at(at, item.load, value) for at, value in enumerate(_expect(items, list))),
     )
 
@@ -265,8 +289,13 @@ class Compiler:
         if kind is typing.Literal:
             return _literal(of)
         if kind in (typing.Union, types.UnionType):
-            # `float` also takes an int, which must stay one if the union allows that.
-            return _union([self.codec(member) for member in sorted(of, key=lambda member: member is not int)])
+            # `float` also takes an int, and `str` the member of an enum, so they come last.
+            members = sorted(
+                of, key=lambda one: one is float or (one is str and any(isinstance(other, EnumMeta) for other in of))
+            )
+            codecs = [self.codec(member) for member in members if member is not type(None)]
+            codec = codecs[0] if len(codecs) == 1 else _union(codecs)
+            return _optional(codec) if len(codecs) < len(of) else codec
         if kind is tuple and of and of[-1] is not ...:
             return _tuple(list(map(self.codec, of)))
         if kind is tuple or kind in _LISTS or kind in _SETS:
@@ -278,6 +307,11 @@ class Compiler:
             named = self._named
             named[hint] = Codec(lambda value: named[hint].dump(value), lambda value: named[hint].load(value))
             variables = dict(zip(getattr(kind, "__parameters__", ()), of, strict=False))
+            for base in getattr(kind, "__orig_bases__", ()):
+                inherited = zip(
+                    getattr(typing.get_origin(base), "__parameters__", ()), typing.get_args(base), strict=False
+                )
+                variables = {name: variables.get(given, given) for name, given in inherited} | variables
             is_alias = type(kind).__name__ == "TypeAliasType"
             named[hint] = self.codec(kind.__value__, variables) if is_alias else self._of_class(kind, variables)
         return self._named[hint]

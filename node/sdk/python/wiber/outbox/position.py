@@ -93,7 +93,7 @@ class Position:
                 *request("ENQUEUE"),
                 needs=dict.fromkeys(f"{row.declaration}\n".encode() for row in rows),
                 cluster=self.cluster_id,
-                stores="enqueued",
+                stores=True,
                 older=lambda: None if any(row.terms for row in rows) else request("PUBLISH"),
             )
         except OutcomeUnknown as error:
