@@ -46,8 +46,8 @@ export interface Asking {
   final?: string[];
   /** The declarations of the queues that the commands need. */
   needs?: (string | undefined)[];
-  /** The commands add jobs to these queues, so a deleted one is declared again. A published job would not tell of that. */
-  stores?: "enqueued" | "published";
+  /** The commands add jobs to these queues, so a deleted one is declared again. */
+  stores?: boolean;
   /** The commands change nothing, although their verb can. */
   reads?: boolean;
   /** Returns what a cluster before log format 5 gets instead. Without such a form, the request fails there. */
@@ -117,7 +117,7 @@ export class Cluster {
     const attempts = { beganMs: performance.now(), count: 0 };
     const isRead = () => asking.reads || (typeof commands === "string" && READS.test(commands));
     let isOpen = false;
-    let mayDeclareAgain = asking.stores !== undefined;
+    let mayDeclareAgain = asking.stores;
     try {
       for (;;) {
         let link: Connection | undefined;
@@ -159,7 +159,7 @@ export class Cluster {
 
   /** Declares the queues that a request needs, and returns the shared connection. Usually both are ready. */
   #linkFor({ needs = [], stores, until }: Asking): Connection | Promise<Connection> {
-    const trustMs = stores === "published" || (stores && this.isOlder) ? TRUST_MS : undefined;
+    const trustMs = stores && this.isOlder ? TRUST_MS : undefined;
     const pending = needs.map((needed) => needed && this.declarations.ensure(needed, trustMs, until));
     if (this.#link && !this.#link.isRetired && !pending.some(Boolean)) return this.#link;
     const prepare = async () => {

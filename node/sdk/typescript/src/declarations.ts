@@ -14,6 +14,18 @@ interface Declared {
   checkedMs: number;
 }
 
+interface Answered {
+  notice?: string;
+  differs?: { setting: string; code: string; now: string }[];
+}
+
+const READER = " --by reader\n";
+
+/** Returns the form of a declaration that creates a missing queue, and never changes one. */
+export function forReader(declaration: string): string {
+  return declaration.trimEnd() + READER;
+}
+
 function queueOf(declaration: string): string | undefined {
   return declaration.trimEnd().split(" ")[1];
 }
@@ -56,8 +68,10 @@ export class Declarations {
     return declared.pending;
   }
 
-  forget(declaration: string): void {
-    this.#known.delete(declaration);
+  /** Applies all settings, also those that an operator has changed. */
+  async apply(declaration: string): Promise<void> {
+    await this.#send(this.#cluster, declaration, "declare");
+    this.#known.set(declaration, { pending: undefined, checkedMs: Number.NEGATIVE_INFINITY });
   }
 
   /** Forgets all finished declarations of the same queue, because it was deleted. */
@@ -70,9 +84,20 @@ export class Declarations {
     this.#known.clear();
   }
 
-  async #send(cluster: Asker, declaration: string): Promise<void> {
-    const { notice } = (await cluster.ask(declaration, { changes: true })).document<{ notice?: string }>();
+  async #send(cluster: Asker, declaration: string, by = "use"): Promise<void> {
+    const [name, isReader] = [queueOf(declaration), declaration.endsWith(READER)];
+    // Before log format 5, each declaration applies its settings.
+    if (isReader && !(await cluster.hasRecords())) {
+      if ((await cluster.ask(line(["QUEUES"], { name }))).document<unknown[]>().length > 0) return;
+    }
+    const answer = await cluster.ask(isReader ? declaration : line([declaration.trimEnd()], { by }), {
+      changes: true,
+      older: () => [declaration.replace(READER, "\n"), 1],
+    });
+    const { notice, differs = [] } = answer.document<Answered>();
     if (notice) log.warn(notice);
+    for (const { setting, code, now } of isReader ? [] : differs)
+      log.info(`an operator has changed ${setting} of the queue ${name} from ${code} to ${now}; declare() undoes that`);
   }
 
   async #check(cluster: Asker, declaration: string, declared: Declared): Promise<void> {

@@ -293,7 +293,7 @@ export class Lease implements Run {
         await this.shift.cluster.ask(joined(this.#ending(result), parts), {
           count: further.length + 1,
           needs: further.map((of) => of.declaration),
-          stores: further.length > 0 ? "enqueued" : undefined,
+          stores: further.length > 0,
           until: this.shift.abandoning,
           older: () => {
             older ??= new compat.Finish(this.delivery, result);

@@ -220,11 +220,12 @@ export class Message {
     return Buffer.byteLength(this.#body) + this.#headerOptions.length + this.#options.length + this.terms.length;
   }
 
-  /** @internal Returns its command. That of a job is `ENQUEUE`, unless it `isPublished`. */
-  encode(id: string | undefined, isPublished = false): Commands {
+  /** @internal Returns its command. That of a job is `ENQUEUE`, unless it `isPublished`. A duplicate that `isSole` refuses its batch. */
+  encode(id: string | undefined, isPublished = false, isSole = false): Commands {
     const words = `${this.topic} ${Buffer.byteLength(this.#body)}${option("id", id)}${this.#headerOptions}${this.#options}`;
     if (isPublished || this.declaration === undefined) return framed(`PUBLISH ${words}`, this.#body);
-    return framed(`ENQUEUE ${words}${this.terms}${RESULT_TTL in this.headers ? "" : " --keep-result 0"}`, this.#body);
+    const terms = isSole ? `${this.terms} --sole` : this.terms;
+    return framed(`ENQUEUE ${words}${terms}${RESULT_TTL in this.headers ? "" : " --keep-result 0"}`, this.#body);
   }
 }
 

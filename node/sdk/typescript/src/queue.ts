@@ -3,6 +3,7 @@
 import { type Client, defaultClient } from "./client.js";
 import { NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
+import { forReader } from "./declarations.js";
 import { codeOf, milliseconds, Refused, WiberError } from "./errors.js";
 import { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
@@ -93,7 +94,7 @@ interface Step extends Steered {
   next?: string | null;
 }
 
-/** A job queue. Its first use creates it, or changes the settings that are given. */
+/** A job queue. Its first use creates it. The first enqueue, worker or schedule applies the settings that the code has changed. */
 export class Queue<Data = unknown, Result = unknown> {
   readonly name: string;
   /** @internal */
@@ -135,10 +136,9 @@ export class Queue<Data = unknown, Result = unknown> {
     return this.#client ?? defaultClient();
   }
 
-  /** Creates or changes the queue now, instead of at its first use. */
+  /** Creates the queue now, or applies all given settings, also over an operator's changes. */
   async declare(): Promise<void> {
-    this.client.cluster.declarations.forget(this.declaration);
-    await this.client.cluster.declarations.ensure(this.declaration);
+    await this.client.cluster.declarations.apply(this.declaration);
   }
 
   /**
@@ -234,7 +234,9 @@ export class Queue<Data = unknown, Result = unknown> {
 
   /** Returns the number of jobs in each state. */
   async counts(): Promise<Record<JobState, number>> {
-    const answer = await this.client.cluster.ask(line(["QUEUES"], { name: this.name }), { needs: [this.declaration] });
+    const answer = await this.client.cluster.ask(line(["QUEUES"], { name: this.name }), {
+      needs: [forReader(this.declaration)],
+    });
     const [queue] = answer.document<{ counts: Record<JobState, number>; scheduled: number }[]>();
     if (!queue) throw new Refused(`no_group: the queue ${this.name} was deleted`);
     return { ...queue.counts, delayed: queue.scheduled };
@@ -369,6 +371,8 @@ export class Queue<Data = unknown, Result = unknown> {
 
   async #ask<T>(verb: string, changes: boolean, options?: Record<string, unknown>): Promise<T> {
     const command = line([verb, this.name, GROUP], options);
-    return (await this.client.cluster.ask(command, { changes, needs: [this.declaration] })).document();
+    // The settings of a lane depend on those of its queue.
+    const needs = [verb === "LANE" ? this.declaration : forReader(this.declaration)];
+    return (await this.client.cluster.ask(command, { changes, needs })).document();
   }
 }

@@ -90,7 +90,7 @@ export class Schedules {
         ? { queue, jobName, declared }
         : await compat.scheduleTarget(cluster, queue, name, jobName)),
     });
-    const answer = await cluster.ask(command, { changes: true, needs: [this.declaration], stores: "enqueued" });
+    const answer = await cluster.ask(command, { changes: true, needs: [this.declaration], stores: true });
     const { warning } = answer.document<{ warning?: string }>();
     if (warning) log.warn(`the schedule ${name}: ${warning}`);
   }

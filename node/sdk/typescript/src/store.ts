@@ -31,10 +31,7 @@ function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {
   return { id, duplicate: duplicate && !(isOwnId && id === sentId), offset, serial };
 }
 
-/**
- * Stores the messages in one commit. With `refusesDuplicates`, a job with a known id refuses the batch, which only a
- * `PUBLISH` does.
- */
+/** Stores the messages in one commit. With `refusesDuplicates`, a job with a known id refuses the batch. */
 export async function store(cluster: Cluster, messages: Message[], refusesDuplicates: boolean): Promise<Stored[]> {
   const preparing = allReady(messages);
   if (preparing) await preparing;
@@ -45,15 +42,14 @@ export async function store(cluster: Cluster, messages: Message[], refusesDuplic
   }
   const first = ids.length > 1 ? `BATCH ${ids.length}\n` : "";
   const count = ids.length + (first ? 1 : 0);
-  const isPublished = (of: Message) =>
-    refusesDuplicates && of.declaration !== undefined && of.id !== undefined && of.terms === "";
-  const parts = messages.map((of, at) => of.encode(ids[at], isPublished(of)));
+  const isSole = (of: Message) => refusesDuplicates && of.id !== undefined && of.terms === "";
+  const parts = messages.map((of, at) => of.encode(ids[at], false, isSole(of)));
   try {
     const { lines } = await cluster.ask(joined(first, parts), {
       count,
       changes: true,
       needs: messages.map((of) => of.declaration),
-      stores: messages.some(isPublished) ? "published" : "enqueued",
+      stores: true,
       older: () => compat.published(first, messages, ids),
     });
     return ids.map((id, at) => storedOf(lines[first ? at + 1 : at] ?? "", id, messages[at]?.id === undefined));

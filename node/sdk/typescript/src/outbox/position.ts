@@ -99,7 +99,7 @@ export class Position {
         count,
         needs: [...new Set(rows.map((row) => `${row.declaration}\n`))],
         cluster: this.clusterId,
-        stores: "enqueued",
+        stores: true,
         older: () => (rows.some((row) => row.terms) ? undefined : [commands("PUBLISH"), count]),
       });
       this.#offset = Number(lines[1]?.split(" ")[3]);
