@@ -1,14 +1,15 @@
-/** When the library declares a queue, and what that changes. */
+/** What the library does before its first job: it chooses a node, and declares the queue. */
 
 import assert from "node:assert/strict";
 import { execFileSync } from "node:child_process";
-import { Socket } from "node:net";
+import { once } from "node:events";
+import { connect, Socket } from "node:net";
 import { after, test } from "node:test";
 import { Client, Queue, Worker } from "wiber";
 import { temporaryCluster } from "wiber/testing";
 import { isOlder, logged, until } from "./support.mjs";
 
-const { client, stop } = await temporaryCluster();
+const { addresses, client, stop } = await temporaryCluster();
 after(stop);
 
 test("an outage while a finish declares a further queue costs no attempt", async (t) => {
@@ -56,4 +57,21 @@ test("a batch of jobs with ids declares a queue that was just deleted", { skip: 
   await assert.rejects(add("gf"), { code: "already_stored", index: 1 });
   assert.equal((await queue.counts()).waiting, 2);
   assert.doesNotMatch(lines.join(), /warn/);
+});
+
+test("a worker joins at the leader if it was given that address", async () => {
+  const joinedAt = async (given: string) => {
+    const [lines, worker] = [logged(), new Worker(new Queue("led", { client: new Client(given) }), () => {})];
+    await until(() => worker.joined);
+    await worker.stop();
+    return `${/joined at (\S+)/.exec(lines.join("\n"))?.[1]}`;
+  };
+  const leads = async (address: string) => {
+    const socket = connect(Number(address.split(":")[1]), "127.0.0.1");
+    socket.write("LEADER\n");
+    return `${await once(socket, "data").finally(() => socket.destroy())}` === "OK leader null\n";
+  };
+  // An election can spoil a round.
+  for (let [row, misses] = [0, 0]; row < 10; row++)
+    if (!(await leads(await joinedAt(addresses)))) assert(++misses < 4, "the workers join at followers");
 });

@@ -67,6 +67,8 @@ export class Cluster {
   /** The given addresses, and those of further members that have answered. `#next` is the one in use. */
   #addresses: string[];
   #next: string;
+  /** The address that has failed last. Other nodes may still take it for the leader. */
+  #avoided = "";
   #hasMajority = false;
   readonly #connections = new Set<Connection>();
   #link: Connection | undefined;
@@ -225,7 +227,12 @@ export class Cluster {
   /** Makes one attempt to open a connection of its own. */
   async open(asksFormat = false): Promise<Connection> {
     if (!this.id) await this.#countVotes();
-    const address = this.#next;
+    return this.#openAt(this.#next, asksFormat, this.given.length > 1);
+  }
+
+  /** With `prefersLeader`, it moves on to the leader if that has a given address: a follower serves jobs a third slower. */
+  async #openAt(address: string, asksFormat: boolean, prefersLeader: boolean): Promise<Connection> {
+    let leader: string | null | undefined;
     let connection: Connection | undefined;
     try {
       connection = await Connection.open(address, this.#access);
@@ -234,12 +241,22 @@ export class Cluster {
         throw new NodeFailed(`${address}: it is in the cluster ${connection.cluster}, not in ${this.id}`);
       await connection.takeName();
       if (asksFormat) await connection.askFormat();
+      if (prefersLeader) leader = (await connection.askIfKnown("LEADER\n"))?.document();
     } catch (error) {
       connection?.close();
       this.avoid(address);
       // This throws `Denied` if no node accepts this client.
       if (error instanceof Refused) await this.#countVotes();
       throw new NodeFailed((error as Error).message);
+    }
+    if (leader && leader !== this.#avoided && this.given.includes(leader)) {
+      connection.close();
+      this.#next = leader;
+      return this.#openAt(leader, asksFormat, false).catch((error) => {
+        log.info(`cannot reach the leader, so ${address} serves: ${error}`);
+        this.#next = address;
+        return this.#openAt(address, asksFormat, false);
+      });
     }
     this.#connections.add(connection);
     connection.closed.listen(() => this.#connections.delete(connection));
@@ -253,6 +270,7 @@ export class Cluster {
   }
 
   avoid(address: string): void {
+    this.#avoided = address;
     if (address === this.#next)
       this.#next = this.#addresses[this.#addresses.indexOf(address) + 1] ?? this.#addresses[0] ?? "";
   }
