@@ -64,6 +64,8 @@ export interface Shift {
   stopping: Latch;
   /** The grace time is over, and the handlers have had their moment to end. */
   abandoning: Latch;
+  /** The last answers have had their time, too, and are not repeated. */
+  givingUp: Latch;
 }
 
 type Failure = { error: unknown };
@@ -141,7 +143,7 @@ export class Lease implements Run {
   async #hasLeft(): Promise<boolean> {
     const { receipt, topic } = this.delivery;
     try {
-      await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.abandoning });
+      await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.givingUp });
       return false;
     } catch (error) {
       log.info(`cannot extend ${this.#name} before its start: ${error}`);
@@ -294,7 +296,7 @@ export class Lease implements Run {
           count: further.length + 1,
           needs: further.map((of) => of.declaration),
           stores: further.length > 0,
-          until: this.shift.abandoning,
+          until: this.shift.givingUp,
           older: () => {
             older ??= new compat.Finish(this.delivery, result);
             return older.request(receipt, further);
@@ -337,7 +339,7 @@ export class Lease implements Run {
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
     const delay = wishedMs && Math.min(wishedMs, MAX_DELAY_MS);
     if (delay !== wishedMs) log.warn(`${this.#name} waits for 30 days, the longest delay, and not for ${wishedMs} ms`);
-    const [{ delivery }, asking] = [this, { until: this.shift.abandoning } as Asking];
+    const [{ delivery }, asking] = [this, { until: this.shift.givingUp } as Asking];
     const { receipt } = delivery;
     let command: string;
     if (error instanceof Defer) {

@@ -50,6 +50,8 @@ const PING_MS = 500;
 const WATCH_MS = 50;
 /** After the grace time, a handler has this long to stop. */
 const LAST_MS = 1_000;
+/** Then its answer is repeated for so long, which covers an election. */
+const ANSWER_MS = 3_000;
 
 /** Like `Connection.ask`, but a silent node keeps its connection. */
 async function unlessSilent(connection: Connection, commands: string, count = 1): Promise<void> {
@@ -131,6 +133,7 @@ export class Worker<Data = unknown, Result = unknown> {
       places: new Places(concurrency),
       stopping: new Latch(),
       abandoning: new Latch(),
+      givingUp: new Latch(),
     };
     this.#warnOfRivals();
     register(this);
@@ -166,6 +169,7 @@ export class Worker<Data = unknown, Result = unknown> {
     this.#isGraceOver = true;
     for (const lease of this.#leases.values()) lease.interrupt();
     this.#done.listen(after(LAST_MS, () => this.#shift.abandoning.set()));
+    this.#done.listen(after(LAST_MS + ANSWER_MS, () => this.#shift.givingUp.set()));
   }
 
   #warnOfRivals(): void {
