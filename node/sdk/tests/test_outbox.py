@@ -39,9 +39,12 @@ def postgres() -> Iterator[Postgres]:
 @pytest.fixture
 def node(tmp_path: Path) -> Iterator[Nodes]:
     node = Nodes(tmp_path, 1)
-    node.start()
-    yield node
-    node.end()
+    try:
+        node.start()
+        node.ask("PUB ready yes")
+        yield node
+    finally:
+        node.end()
 
 
 @pytest.fixture
