@@ -118,7 +118,7 @@ def test_after_the_grace_time_jobs_go_back_with_their_attempt(places: str, queue
     jobs = run(queue, "time.sleep(600)"), queue.enqueue(name="linger")
     wait_for("three jobs run", lambda: len(worker.said("start")) == 3)
     # As systemd does it.
-    for pid in {worker.process.pid, *map(int, worker.said("start"))}:
+    for pid in dict.fromkeys([*map(int, worker.said("start")), worker.process.pid]):
         os.kill(pid, signal.SIGTERM)
     assert (worker.await_end(), worker.said("dead")) == (0, [])
     assert "" in worker.said("stopping") and all(map(is_gone, worker.said("start")))
@@ -186,12 +186,12 @@ def test_a_stuck_handler_keeps_its_key_but_not_its_place(new_queue: str, monkeyp
         assert jobs[2].result(PATIENCE) is False
         assert [job.state() for job in jobs[:2]] == ["running", "waiting"]
         release.set()
-        assert (jobs[1].result(PATIENCE), jobs[0].state()) == (True, "dead")
+        assert jobs[1].result(PATIENCE) is True
         release.clear()
         stuck.options(key="a").enqueue()
         look.options(key="b").enqueue().result(PATIENCE)
     release.set()
-    assert queue.counts()["dead"] == 2
+    wait_for("both are dead", lambda: queue.counts()["dead"] == 2)
 
 
 def test_without_an_order_a_stuck_handler_fails_at_once(new_queue: str, monkeypatch: pytest.MonkeyPatch) -> None:

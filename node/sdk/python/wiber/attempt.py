@@ -43,7 +43,8 @@ class Running:
     #: Ends it by force, if it runs in a process.
     kill: Callable[[], None] | None = None
     context: Context | None = None
-    has_begun = False
+    #: Whether the event loop has yet to start the handler.
+    awaits_loop = False
 
     def __init__(self) -> None:
         self.ended: asyncio.Future[Ended] = asyncio.get_running_loop().create_future()
@@ -78,6 +79,7 @@ class Caller:
         elif self.given_loop and self.given_loop.is_closed():
             return None
         else:
+            attempt.awaits_loop = True
             context.run(self._start_task, attempt.in_task, job, attempt.end)
         return attempt
 
@@ -121,7 +123,7 @@ class _Attempt(Running):
         job._is_of_task = self.task is not None
 
     def in_thread(self) -> None:
-        job, value, self.has_begun = self._job, None, True
+        job, value = self._job, None
         try:
             with tracing.consumer(job), ExitStack() as stack:
                 middleware.enter(stack, "attempt", job)
@@ -134,7 +136,7 @@ class _Attempt(Running):
         self.end(value, None)
 
     async def in_task(self) -> Any:
-        job, self.has_begun = self._job, True
+        job, self.awaits_loop = self._job, False
         with tracing.consumer(job):
             async with AsyncExitStack() as stack:
                 await middleware.enter_async(stack, job)

@@ -154,7 +154,7 @@ class Lease:
             log.warning("%s has not stopped, so its process is killed: %s", self._name, job.stopped)
             running.kill()
             await running.ended
-        elif not running.has_begun:
+        elif running.awaits_loop:
             job.stopped = WorkerStopped("the event loop of the handler is blocked or stopped")
             # A program whose own loop is blocked can do nothing about the worker's end, and may recover.
             if not (shift.caller.given_loop and shift.caller.given_loop.is_running()):
