@@ -1,7 +1,7 @@
 //! Applies a batch of records. Refused records, delayed records and changes to topics and consumer groups get no offset,
 //! and readers skip them. Dead letters are the exception: they are stored like messages.
 //!
-//! This module coordinates the parts of the state. What concerns one part alone is a method of that part.
+//! This module coordinates the parts of the state. A rule that concerns only one part is a method of that part.
 
 mod admission;
 mod done;
@@ -175,7 +175,7 @@ impl State {
         keyed.map(|run| &run[0].topic).filter(replaces).collect()
     }
 
-    /// Lets the consumers see deletions before others with another cause follow.
+    /// Shows the deletions so far to the consumers, before further records are deleted for a different cause.
     fn follow_losses(&mut self) {
         if self.format.at_least(4) && self.topics.has_losses() {
             self.review_losses();
@@ -298,7 +298,7 @@ impl State {
 
     /// Notes that the dead letter of the record at `offset` was just stored.
     fn dead_letter_stored(&mut self, key: &Key, offset: u64) {
-        // A rejected message is no longer open, and has had its advisory.
+        // A rejected message has no last grant, so it gets no second advisory here.
         if let Some(grant) = self
             .consumers
             .get(key)

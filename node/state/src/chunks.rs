@@ -1,4 +1,4 @@
-//! Where cleaning has copied records to.
+//! Finds records after cleaning has copied them to another place in the log.
 //!
 //! The index of the log entry to which a record was first written stays its address for ever. A *chunk* is a log entry
 //! with copies of all live records of a range of such addresses. The ranges do not overlap, so reading the chunks by
@@ -85,7 +85,7 @@ impl Chunks {
         }
     }
 
-    /// The log is deleted up to the entry `cut`.
+    /// Checks that the chunks do not overlap, and that all are stored after `cut`, the last deleted log entry.
     pub(super) fn check(&self, cut: Option<LogId>) -> Checked {
         let edges = self
             .starting_at(0)

@@ -1,4 +1,4 @@
-//! What a record asks of the state.
+//! Classifies a record as a message or as one of the changes that the state can apply.
 //!
 //! Messages and changes share one stored form, the [`Record`], whose optional fields tell them apart.
 

@@ -96,7 +96,7 @@ impl Checkpoint {
 }
 
 impl Sum {
-    /// Returns what a snapshot of format 1 has instead of a delta.
+    /// Returns the end of each topic. A snapshot of format 1 stores this list instead of a delta.
     pub(super) fn into_topic_ends(mut self) -> Result<Vec<TopicEnd>, DecodeError> {
         let mut ends = Vec::new();
         while let Some((name, topic)) = self.next_topic()? {

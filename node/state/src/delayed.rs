@@ -1,5 +1,5 @@
-//! The delayed records. They are in the log but have no offset. When one is due, the leader publishes a copy
-//! (`timers.rs`), which removes it from this list. So a second copy from another leader is refused.
+//! The delayed records. They are in the log but have no offset. When a record is due, the leader publishes a copy
+//! (`timers.rs`). Applying the copy removes the record from this list, so a second copy from another leader is refused.
 
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
@@ -102,7 +102,7 @@ impl Delayed {
         self.by_name.insert(name, waiting);
     }
 
-    /// Returns whether the record was waiting.
+    /// Changes when a delayed record is due. Returns false if there is no such record.
     pub(super) fn set_due(&mut self, topic: &Arc<str>, id: &str, due: Due) -> bool {
         let name = (topic.clone(), id.into());
         let Some(&waiting) = self.by_name.get(&name) else {
@@ -120,7 +120,7 @@ impl Delayed {
         self.encoded_bytes += encoded_bytes(name);
     }
 
-    /// Returns whether the record was waiting.
+    /// Removes a delayed record. Returns false if there is no such record.
     pub(super) fn remove(&mut self, name: &Name) -> bool {
         let Some(waiting) = self.by_name.remove(name) else {
             return false;

@@ -228,8 +228,8 @@ impl Sum {
 
     /// Adds the next delta.
     pub(super) fn add(&mut self, delta: Delta) -> Result<(), DecodeError> {
-        // Later deltas replace the rows of earlier ones, so merging them now and then frees memory. A merge applies
-        // the retention, so it must precede this delta's: the delta may exempt a topic before it expires the others.
+        // Later deltas replace the rows of earlier deltas, so an occasional merge frees memory. Merge before taking this
+        // delta's `expired`: a merge applies retention, and this delta may have exempted a topic from it.
         let slack_bytes = if mutant::has_tiny_steps() { 0 } else { 32 << 20 };
         if self.readers.len() > 1 && self.unread_bytes > 3 * self.merged_bytes + slack_bytes {
             let merged = self.take_topics()?;

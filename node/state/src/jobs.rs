@@ -41,7 +41,8 @@ use crate::{
 
 #[derive(Clone, Debug, Default)]
 pub struct Jobs {
-    /// By a number that tells a queue from a deleted one of its name, whose cards are still being removed.
+    /// The registers by their numbers. The number distinguishes a queue from a deleted queue of the same name, whose cards
+    /// are still being removed.
     registers: Journaled<u64, Register>,
     /// The numbers of the open registers, by their queues and by their dead-letter topics.
     by_queue: BTreeMap<Arc<str>, u64>,
@@ -59,7 +60,7 @@ pub struct Jobs {
     pub news: JobNews,
 }
 
-/// What the last entry has done that waits must look at.
+/// The events of the last entry that concern clients who wait for a job.
 #[derive(Clone, Debug, Default)]
 pub struct JobNews {
     pub signals: Vec<Signal>,
@@ -67,7 +68,7 @@ pub struct JobNews {
     pub concerns_all: bool,
 }
 
-/// The hash of an event that a wait sleeps for. A collision only makes the wait look once more.
+/// The hash of an event that a client waits for. A collision only causes a needless wake-up.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Signal(u64);
 
@@ -265,7 +266,7 @@ impl Jobs {
         }
     }
 
-    /// `notes` are the offsets that the hidden topic has.
+    /// Checks the indexes, and that the cards refer to exactly the `notes`: the offsets stored in the hidden topic.
     pub(crate) fn check(&self, notes: impl Iterator<Item = u64>) -> Checked {
         let (rebuilt, mut needed) = (Self::new(self.saved()), Vec::new());
         let mut is_found = true;

@@ -30,7 +30,7 @@ impl<K, V> Deref for Journaled<K, V> {
 }
 
 impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
-    /// Makes changes that are saved already, oldest first.
+    /// Applies changes that are already saved, oldest first, without noting them as new changes.
     pub(super) fn replay(&mut self, changes: impl IntoIterator<Item = (K, Option<V>)>) {
         for (key, value) in changes {
             match value {
@@ -55,7 +55,7 @@ impl<K: Ord + Clone, V: Clone> Journaled<K, V> {
     pub(super) fn edit<T>(&mut self, key: &K, change: impl FnOnce(&mut V) -> T) -> Option<T> {
         let value = self.map.get_mut(key)?;
         let noted = self.changed.entry(key.clone()).or_default();
-        // A shared value would have to be copied.
+        // Drop the journal's clone first. Otherwise, a value in an `Arc` would be shared, and `change` would have to copy it.
         *noted = None;
         let result = change(value);
         *noted = Some(value.clone());

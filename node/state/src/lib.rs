@@ -200,7 +200,8 @@ impl State {
         if !matches!(change, Change::Records(_)) {
             self.index.growing.retained_bytes += self.format.retained_bytes(entry_bytes, 0);
         }
-        // The rest of the previous entry's work is not saved, so it must decide nothing.
+        // Reset the budget. The previous entry's remainder is not saved, so using it would make a restarted node decide
+        // differently.
         self.sweeps.work = sweeps::work_per_entry();
         let mut applied = Applied::default();
         match change {
@@ -261,7 +262,7 @@ impl State {
             self.erase_jobs_on();
         }
         if self.format.at_least(4) && self.topics.has_losses() {
-            // Unlike the list of losses, the reviews are saved.
+            // Turn the losses into reviews, because only reviews are saved in a checkpoint.
             for (name, offsets) in self.topics.take_losses() {
                 self.follow_deleted_jobs(&name, &offsets);
                 self.streams.reviews.insert(name, 0);
@@ -308,8 +309,8 @@ impl State {
         self.index.check(self.next_index())
     }
 
-    /// In a debug build, panics if [`Self::check`] fails. The larger the state, the fewer values of `turn` have a check, so
-    /// that its cost for each entry is constant. A state that would take more than a few milliseconds has none.
+    /// In a debug build, panics if [`Self::check`] fails. A larger state is checked for fewer values of `turn`, so that the
+    /// average cost per entry stays constant. A state whose check would take more than a few milliseconds is never checked.
     fn debug_check(&self, turn: u64) {
         const BYTES_PER_TURN: u64 = 1 << 10;
         const MAX_BYTES: u64 = 64 << 10;

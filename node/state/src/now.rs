@@ -13,9 +13,9 @@ const EARLIER_EXPIRIES_PER_ENTRY: usize = 8_192;
 pub(crate) struct Now {
     pub log_index: u64,
     pub term: u64,
-    /// The replicated clock, which stands while the cluster is down.
+    /// The replicated clock, which pauses while the cluster is down.
     pub clock_ms: u64,
-    /// Cluster time in Unix milliseconds, for what is only shown.
+    /// Cluster time in Unix milliseconds. It is used only for display.
     pub date_ms: u64,
     pub format: Format,
 }

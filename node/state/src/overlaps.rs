@@ -9,12 +9,12 @@ use wiber_protocol::pattern::Pattern;
 
 type Bits = u128;
 
-/// The patterns of a set, by what they have at one position.
+/// The patterns of a set, indexed by their part at one position.
 #[derive(Default)]
 struct Level<'a> {
-    /// Those that are long enough.
+    /// The patterns that have a part at this position.
     present: Bits,
-    /// Those whose last part it is.
+    /// The patterns that end at this position.
     last: Bits,
     by_part: BTreeMap<&'a str, Bits>,
 }
@@ -25,7 +25,7 @@ impl Level<'_> {
     }
 }
 
-/// Has the levels for each [`Bits::BITS`] patterns.
+/// A set of patterns, split into groups of [`Bits::BITS`]. Each group has one level for each position.
 pub(crate) struct PatternSet<'a>(Vec<Vec<Level<'a>>>);
 
 impl<'a> PatternSet<'a> {

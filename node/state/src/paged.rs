@@ -1,6 +1,6 @@
 //! A sorted map for up to millions of items. Its pages are dense, and a clone shares them until they change.
 //!
-//! A sealed segment has a clone of each consumer that changed. So that must take neither the time nor the memory of a copy.
+//! Sealing a segment clones every consumer that has changed. Shared pages make that cheap in time and memory.
 
 use std::{
     cmp::Ordering,
@@ -13,7 +13,7 @@ use std::{
 use bytes::BytesMut;
 use wiber_protocol::codec::{DecodeError, Reader, Wire, put_varint};
 
-/// The size of a page decides nothing.
+/// Returns the maximum number of items in a page. It affects only speed and memory.
 fn page_items() -> usize {
     if crate::mutant::has_tiny_steps() { 4 } else { 64 }
 }
@@ -34,8 +34,8 @@ type Page<K, V> = Arc<VecDeque<(K, V)>>;
 
 #[derive(Clone)]
 pub(crate) struct Paged<K, V> {
-    /// Each page has a key that is above those of earlier pages, and, but for the first page, not above its own. Only a sole
-    /// page can be empty.
+    /// The pages, each with a separator key. The separator is above all keys of earlier pages. Except in the first page, it
+    /// is at most the page's first key. A page can be empty only if it is the only page.
     pages: VecDeque<(K, Page<K, V>)>,
     len: usize,
 }

@@ -1,14 +1,14 @@
 //! The revoked connections, whose records `apply` refuses ([`wiber_protocol::revocation`]).
 //!
-//! A node can be frozen for any time, so no name may simply be dropped. When there are too many, the older names of one user are
-//! replaced by a log index, and every connection of this user that was opened before that index counts as revoked. That includes
-//! the forgotten ones, because a connection is opened before its revocation. It also includes some that are still in use. Their
-//! clients learn that nothing was changed, and connect again.
+//! A frozen node can submit a record at any later time, so a revocation must hold for ever. To bound the memory, the older
+//! names of a user are replaced by a log index. Every connection that this user opened before that index then counts as
+//! revoked. This covers the forgotten names, because a connection is opened before it is revoked. It also covers some
+//! connections that are still in use. Their clients are told that nothing was changed, and connect again.
 //!
-//! The user with the most names forgets. So a user who revokes without end costs no other user a connection.
+//! Names are always forgotten for the user who has the most. So a user who revokes endlessly cannot disconnect other users.
 //!
-//! While a cluster turns TLS on, one client logs in at some nodes and not at others. So a name also counts between a user and the
-//! connections without a login, which have all rights anyway.
+//! While a cluster turns TLS on, a client logs in at some nodes and not at others. So a user's revocation also applies to a
+//! connection of that name without a login, and the reverse. Connections without a login have all rights anyway.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Adds up the files of the index one at a time, so that the memory of a start or a cut follows the size of the state.
+//! Rebuilds the state from the index files, one file at a time. So a start or a cut needs memory in proportion to the state,
+//! not to all files.
 //!
 //! A checkpoint is written whole, and so is a consumer that has changed. Both can be megabytes that differ from the
 //! previous segment in a few places. So from log format 4 on, a segment's file is *packed*: it has patches for them.
@@ -29,7 +30,7 @@ use crate::{
 /// The first log format with packed files.
 const PACKED_FORMAT: u32 = 4;
 
-/// Packs one segment after the other. The first one, and any after a gap, needs no earlier file.
+/// Packs consecutive segments. The first segment, and the first after a gap, can be read without an earlier file.
 #[derive(Default)]
 pub struct Packer {
     next_index: u64,

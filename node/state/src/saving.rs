@@ -119,7 +119,7 @@ impl State {
     pub fn is_segment_full(&self) -> bool {
         let (topics, delayed) = (self.topics.changed(), self.delayed.by_name.changed());
         let changes = if self.format.at_least(3) {
-            // Each part counts by the time that sealing needs for it.
+            // Each part is weighted by the time that sealing needs for one of its changes.
             topics * 4
                 + (delayed + self.consumers.changed() + self.streams.tasks.by_name.changed()) * 2
                 + self.ids.sealing_cost()

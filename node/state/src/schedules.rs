@@ -1,5 +1,5 @@
 //! The schedules, each with its next run. The leader publishes a run with the schedule's *revision*, and applying the run
-//! changes that. So a run is stored once, whichever leaders try.
+//! changes the revision. So a run is stored once, even if several leaders publish it.
 //!
 //! A topic and a name identify a schedule. Its *key* is the name, or `<name> <queue>` if it belongs to a queue. A space sorts
 //! before every character of a name, so the schedules of one name are neighbours.

@@ -47,7 +47,7 @@ pub struct Stream {
 /// Begins a hashed id. No header of a NATS message can contain it.
 const HASHED: char = '\n';
 
-/// Returns what a stream keeps of an erased id. That is enough to tell whether a publisher expects it.
+/// Returns the hash that replaces an erased id. It is enough to check the last id that a publisher expects.
 fn hashed(id: &str) -> String {
     format!("{HASHED}{}", &blake3::hash(id.as_bytes()).to_hex()[..32])
 }
@@ -72,7 +72,7 @@ pub struct Streams {
     /// The last log entry that defined or deleted a consumer.
     pub consumers_revision: u64,
     pub(crate) time: cluster_time::ClusterTime,
-    /// When the consumers of a topic next look for deleted messages among their pending ones, see `consumers/losses.rs`.
+    /// When the consumers of each topic next check their pending messages for deletions. See `consumers/all/losses.rs`.
     pub(crate) reviews: BTreeMap<Arc<str>, u64>,
     pub(crate) copies: BTreeMap<Arc<str>, StreamCopy>,
     /// The serial number of the last leader task or advisory.
@@ -80,7 +80,7 @@ pub struct Streams {
     /// The subjects of advisories that streams store, each with its stream. This and the next field follow from the definitions.
     listeners: Vec<(Pattern, Arc<str>)>,
     pub(crate) longest_window_ms: u64,
-    /// A checkpoint has none of these, because the deltas have them.
+    /// The tasks are saved in the deltas, not in the checkpoint.
     pub tasks: LeaderTasks,
     /// What the current entry tells the subscribers of core NATS.
     pub(crate) news: Vec<News>,

@@ -21,7 +21,7 @@ use crate::{
     topic::{Purge, Work},
 };
 
-/// The work of one entry for the sweeps that wait, and again for its own requests: about 4 ms each.
+/// Returns a budget of about 4 ms. Each entry has one such budget for the waiting sweeps, and another for its own requests.
 pub(super) fn work_per_entry() -> Work {
     Work(small_records() * Work::REMOVAL)
 }
@@ -31,7 +31,8 @@ pub(super) fn small_records() -> u64 {
     if mutant::has_tiny_steps() { 8 } else { 4_096 }
 }
 
-/// The work for a request in an entry that has none left. It covers the whole history of a key in a bucket.
+/// Returns the budget that a request gets even if its entry has none left. It is enough to purge the whole history of a key
+/// in a bucket.
 pub(super) fn least_work() -> Work {
     Work(work_per_entry().0 / 32)
 }
@@ -63,7 +64,7 @@ pub(super) struct Sweep {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Task {
-    /// If the flag is set, [`Self::Pending`] follows.
+    /// Deletes the records that a purge selects. If the flag is set, [`Self::Pending`] follows.
     Records(Purge, bool),
     /// Makes the stream's consumers stop waiting for deleted messages, from this consumer and offset on. The pattern has
     /// the subjects of the purge, if one was the cause.
@@ -71,8 +72,8 @@ pub(super) enum Task {
     /// Makes the topic's groups follow the deletion of their pending records, from this group and offset on. It looks only at
     /// records below the last offset.
     Jobs(Arc<str>, u64, u64),
-    /// Cancels the redriven jobs that a purge selects, from this consumer and [`Purge::next`] on. Their dead letters would
-    /// stand in for them.
+    /// Cancels the redriven jobs that a purge selects, from this consumer and [`Purge::next`] on. Otherwise, they would still
+    /// be delivered from their dead letters.
     Redriven(Key, Purge),
     /// Finds the records from this offset on that were ended before the topic had `retention: done`. The consumer is the one whose
     /// dead letters they are.
@@ -100,7 +101,8 @@ impl Sweeps {
         self.queue.iter().any(is_meant)
     }
 
-    /// Returns whether `topic` is about to be deleted. It takes nothing meanwhile, because that would be deleted with it.
+    /// Returns whether `topic` is being deleted. The topic refuses new records meanwhile, because the sweep would delete
+    /// them.
     pub(super) fn is_deleting(&self, topic: &str) -> bool {
         self.deleting.contains(topic)
     }
@@ -123,7 +125,8 @@ impl Sweeps {
         }
     }
 
-    /// Returns whether `topic` has a sweep with this kind of task. If that deletes unwanted messages, it will begin again.
+    /// Returns whether `topic` already has a sweep with this kind of task. Makes an existing `Unwanted` or `Ended` task run
+    /// again from the start.
     pub(super) fn repeat(&mut self, topic: &str, task: &Task) -> bool {
         let is_same =
             |sweep: &&mut Sweep| *sweep.topic == *topic && discriminant(&sweep.task) == discriminant(task);
@@ -167,5 +170,5 @@ impl Sweeps {
     }
 }
 
-/// A request that its entry has not finished, with the records that it will still delete as far as they are known.
+/// `Some` if a request continues as a sweep, with the number of records still to delete, or 0 if that is unknown.
 pub(super) type Unfinished = Option<u64>;

@@ -28,7 +28,7 @@ pub(crate) use self::{
 };
 use crate::{Invariant, mutant};
 
-/// Up to this many rows are copied into a new table, if that spares deleting all others one by one.
+/// If a trim leaves at most this many rows, they are copied into a new table instead of deleting all other rows one by one.
 fn few_rows() -> usize {
     if mutant::has_tiny_steps() { 2 } else { 256 }
 }
@@ -59,7 +59,7 @@ pub struct Table {
     removed: Vec<u64>,
     /// The rows that the current change of the topic has deleted from the middle.
     pub(super) dropped: Vec<u64>,
-    /// How many of them newer records of their keys have replaced.
+    /// The number of dropped rows that were replaced by newer records of their keys.
     pub(super) displaced: u64,
     /// All rows below this offset have [`Life::Lasting`].
     lasting_below: u64,
@@ -148,7 +148,7 @@ impl Table {
         self.bytes
     }
 
-    /// Returns at least the size of the keys in the stored form, where light rows share theirs.
+    /// Returns an upper bound for the encoded size of the keys. Light rows with the same key store it only once.
     pub(super) fn key_bytes(&self) -> u64 {
         self.key_bytes + if self.light_rows > 0 { self.keys.bytes } else { 0 }
     }
@@ -278,7 +278,8 @@ impl Table {
         self.starting_at(start).nth(few_rows()).is_none()
     }
 
-    /// Like [`Self::trim`], if that leaves few of many rows. Returns the old rows then, and otherwise does nothing.
+    /// A fast [`Self::trim`] for a large table of which few rows remain. Returns the old table, or `None` without a change in
+    /// any other case.
     pub(super) fn keep_few_from(&mut self, start: u64) -> Option<Self> {
         if self.records() <= 2 * few_rows() as u64 || !self.has_few_from(start) {
             return None;

@@ -3,6 +3,9 @@
 //!
 //! A stored record is either a row of the topic's [`Table`], or part of a [`Span`]. Neither changes when cleaning copies
 //! the record, so cleaning has no influence on any decision.
+//!
+//! A span describes many consecutive records in constant space. So records without a key or a time to live usually take no
+//! memory of their own.
 
 mod change;
 mod ends;
@@ -82,8 +85,9 @@ struct Rare {
     copied: Vec<CopiedRun>,
     generation: u64,
     deleted_ms: Option<u64>,
-    /// For ages by cluster time: the cluster's downtime before they began. The topic's clock is the replicated clock plus
-    /// the downtime since then. For imported records, they began long before the cluster.
+    /// Set if the records age by cluster time: the cluster's downtime before that was turned on. The topic's clock is the
+    /// replicated clock plus all later downtime. An import makes this value negative, so that records can be older than the
+    /// cluster.
     uncounted_ms: Option<i64>,
 }
 

@@ -43,11 +43,11 @@ pub struct Totals {
     pub records: u64,
     /// The stored records with a key or a time to live.
     pub tracked_records: u64,
-    /// Those of them that count for the limit. See [`crate::Row::is_light`].
+    /// The tracked records that count for the cluster's limit. See [`crate::Row::is_light`].
     pub limited_records: u64,
     /// An estimate of the records that nobody has ended, in the topics with `retention: done`.
     pub open_jobs: u64,
-    /// The results of jobs that are stored by the released convention.
+    /// The released results: the results of jobs that are stored in `results.<queue>`.
     pub results: u64,
     pub(super) weight: u64,
     pub(super) encoded_bytes: u64,
@@ -260,7 +260,8 @@ impl Topics {
         self.edit_for(Cause::Purge, name, 0, change)
     }
 
-    /// Changes a known topic to delete records that no consumer waits for. Returns those from the middle.
+    /// Changes a known topic to delete records that no consumer waits for. Returns the offsets that were deleted from the
+    /// topic's middle.
     pub(super) fn consume(&mut self, name: &Arc<str>, change: impl FnOnce(&mut Topic)) -> Vec<u64> {
         let dropped = self.edit_for(Cause::Consumption, name, 0, |topic| {
             change(topic);
@@ -343,7 +344,8 @@ impl Topics {
         }
     }
 
-    /// Makes a topic's index for lanes of so many `parts` reach the offset `end`. A sole lane needs none.
+    /// Extends a topic's index of the lanes with this number of `parts` up to the offset `end`. With 0 parts, no index is
+    /// needed.
     pub(super) fn index_lanes(&mut self, name: &str, parts: u64, end: u64) {
         if let Some(table) = self
             .by_name
@@ -449,7 +451,7 @@ impl Topics {
             .min()
     }
 
-    /// Deletes the next records that have expired by `clock_ms`. Returns their topic, and the row whose time was over.
+    /// Deletes the next records that have expired by `clock_ms`. Returns their topic, and the key that may need a marker.
     pub(super) fn expire_next(
         &mut self,
         clock_ms: u64,
@@ -512,7 +514,7 @@ impl Topics {
             topic.check(name)?;
             rebuilt.update(name, Facts::default(), Facts::of(name, topic));
         }
-        // `latest` depends on which topics it has dropped.
+        // `latest` is not compared, because its contents depend on which topics it has dropped earlier.
         let [own, other] = [&self.summary, &rebuilt]
             .map(|of| (of.totals, &of.due, &of.aged, &of.done, &of.results, &of.deleted));
         Invariant::Totals.require(own == other, &[])

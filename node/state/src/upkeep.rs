@@ -12,7 +12,7 @@ use crate::{
     weight::weight,
 };
 
-/// A change to every topic. It takes several locks of the state, but no other entry comes in between.
+/// A change to every topic. It runs in steps that release the state's lock, but no other entry is applied in between.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Walk {
     /// Retention has deleted the records up to this entry.
@@ -74,7 +74,7 @@ impl UpkeepState {
                 self.add_chunk(log_index, chunk, topics);
             }
             Upkeep::Cut { last_index } => self.cut_log(*last_index, Some(log_index), index),
-            // These change the log's format, which is not this part's.
+            // These steps change the log's format, so `State::begin` applies them.
             Upkeep::Limits(_) | Upkeep::Format(..) => {}
         }
     }
@@ -95,7 +95,8 @@ impl UpkeepState {
         is_step
     }
 
-    /// Changes the next topics of the walk, if there is one. Returns whether this step has ended one that deletes records.
+    /// Changes the next topics of the current walk, if any. Returns whether this step has completed a walk that deletes
+    /// records.
     pub(crate) fn walk_on(&mut self, topics: &mut Topics) -> bool {
         let Some(walk) = self.walk.take() else {
             return false;
@@ -151,7 +152,8 @@ impl UpkeepState {
     }
 }
 
-/// A copy must weigh what a survey will count for it. Otherwise it could look dead, and be copied for ever.
+/// Returns the weight of a chunk, computed as a survey would. Otherwise, live copies could look partly dead and be copied
+/// again for ever.
 fn weight_of(chunk: &Chunk, topics: &Topics) -> u64 {
     let sizes = chunk.records.iter().map(|copied| {
         let topic = topics.get(&copied.record.topic);

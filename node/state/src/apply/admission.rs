@@ -1,4 +1,7 @@
 //! Decides whether messages may be stored, without changing the state.
+//!
+//! An atomic batch is stored whole or not at all, so all its records are checked first. `Claims` adds up the room that the
+//! earlier records will need, so that the batch as a whole stays within the limits.
 
 use std::{
     borrow::Cow,
@@ -17,7 +20,7 @@ use crate::{
     ids::{content, without_trace},
 };
 
-/// What the earlier records of an atomic batch will take once they are stored.
+/// The room under each limit that the earlier records of an atomic batch will use once they are stored.
 #[derive(Default)]
 pub(super) struct Claims<'a> {
     /// Whether more records follow. A single record needs no claims.
@@ -27,7 +30,7 @@ pub(super) struct Claims<'a> {
     new_topics: BTreeSet<&'a str>,
     tracked: u64,
     delayed: u64,
-    /// The delayed jobs that replacements will cancel, and the others.
+    /// The number of delayed jobs that the batch will replace. `cancelled` counts the other jobs that it may replace.
     pub(super) freed_delayed: u64,
     pub(super) cancelled: usize,
     /// The queue and the offset of the job that the batch finishes. Its unique name counts as free.
@@ -48,7 +51,8 @@ impl Claims<'_> {
         }
     }
 
-    /// Returns the number of records that a topic which refuses new ones would have.
+    /// Returns how many records `topic` would have after the batch. This is known only for a topic that refuses records when
+    /// full.
     pub(super) fn records_of(&self, topic: &str) -> Option<u64> {
         self.sizes.get(topic).map(|(records, _)| *records)
     }
@@ -56,8 +60,8 @@ impl Claims<'_> {
 
 impl State {
     /// Returns the outcomes of an atomic batch that must not be stored, or `None` to store all of its records. All
-    /// expectations refer to the state before the batch.
-    /// A record that `is_optional` refuses no others, and neither does a job that is a duplicate.
+    /// expectations refer to the state before the batch. The batch does not fail because of a duplicate job, or because a
+    /// record that `is_optional` has no room.
     pub(super) fn batch_refusal(
         &self,
         records: &[Record],
@@ -109,7 +113,7 @@ impl State {
         {
             return Some(PublishOutcome::TopicBusy);
         }
-        // A dead letter has these fields only for the headers of its original.
+        // A dead letter has a `stream_message` only to keep the headers of its original, so the stream's rules do not apply.
         if let Some(message) = &extras.stream_message
             && !Command::of(record).is_dead_letter()
         {
@@ -146,7 +150,7 @@ impl State {
         }
     }
 
-    /// Returns what a retry of `record` must repeat.
+    /// Returns `record` in the form that is compared with its retries. From log format 4 on, that form has no trace headers.
     pub(super) fn to_repeat<'a>(&self, record: &'a Record) -> Cow<'a, Record> {
         if self.format.at_least(4) {
             without_trace(record)
@@ -155,7 +159,8 @@ impl State {
         }
     }
 
-    /// A message from before the switch to format 4 is remembered with its trace headers.
+    /// Returns the outcome for a record whose id is already known. Compares the record with and then without its trace
+    /// headers, because messages from before log format 4 are remembered with these headers.
     pub(super) fn repetition(&self, record: &Record, topic: Option<&Topic>) -> Option<PublishOutcome> {
         match self.exact_repetition(record, topic)? {
             PublishOutcome::Conflict => self.exact_repetition(&self.to_repeat(record), topic),
@@ -174,7 +179,7 @@ impl State {
                 PublishOutcome::Conflict
             });
         }
-        // As a duplicate, the record would be acknowledged and never delivered.
+        // The id belongs to a cancelled message. `Duplicate` would report success for a message that is never delivered.
         if record.extras().delay.is_some() && self.is_cancelled(&record.topic, &record.id) {
             return Some(PublishOutcome::Conflict);
         }
@@ -241,7 +246,7 @@ impl State {
     }
 }
 
-/// Returns the terms of a job that is being enqueued. Its later copies have them, too, and are no new jobs.
+/// Returns the terms of a job that is being enqueued. Returns `None` for a later copy of the job, such as its dead letter.
 pub(super) fn terms_of(record: &Record) -> Option<&Terms> {
     record
         .extras()

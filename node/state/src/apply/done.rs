@@ -1,6 +1,8 @@
-//! Queues, and `retention: done`: deletes a record when a group has ended it, no consumer needs it, and it is old.
+//! Declares queues, and deletes finished records from topics with `retention: done`.
 //!
-//! The answer that makes all three true deletes the record. If age comes last, the topic's cursor does (`topic/ends.rs`).
+//! A record is deleted when three conditions hold: a group has ended it, no other consumer needs it, and `keep_done` has
+//! passed. If a worker's answer meets the last condition, the same entry deletes the record. If the record is still too
+//! young, the topic's cursor deletes it later (`topic/ends.rs`).
 
 use std::sync::Arc;
 
@@ -23,7 +25,7 @@ use crate::{
 
 /// The description of the dead-letter topic of a queue. Only a redrive or a drop ends its records.
 const LETTERS: &str = "keeps dead letters until they are redriven or dropped";
-/// So many records are deleted in one change of their topic.
+/// Maximum number of records that one change of a topic deletes.
 const STEP: usize = 64;
 
 fn holds_letters(topic: &Topic) -> bool {
@@ -59,7 +61,8 @@ impl State {
         self.consumers.declare(origin, key.clone(), &changes.group, env)
     }
 
-    /// Declares a queue for the code of a program, and remembers the values that this applies.
+    /// Declares a queue on behalf of a program. Remembers the applied values, so that the program's next start does not undo
+    /// an operator's changes.
     pub(super) fn declare_by(
         &mut self,
         origin: Origin,
@@ -84,7 +87,8 @@ impl State {
         outcome
     }
 
-    /// Follows a change of a topic's settings.
+    /// Starts or stops tracking ended records after a topic's settings have changed. `deleted_done` says whether the topic
+    /// had `retention: done` before.
     pub(super) fn follow_settings(&mut self, name: &Arc<str>, deleted_done: bool) {
         if !self.topics.get(name).is_some_and(Topic::deletes_done) {
             if deleted_done {
@@ -108,7 +112,8 @@ impl State {
         }
     }
 
-    /// Gives the dead-letter topic of a queue its settings, unless it has a user's. Returns whether it had none.
+    /// Gives the dead-letter topic of a queue `retention: done` and the queue's `keep_done`, unless a user has configured
+    /// that topic. Returns whether the topic got these settings for the first time.
     pub(super) fn keep_letters(&mut self, queue: &str, dead: &Arc<str>) -> bool {
         let Some(queue) = self.topics.get(queue).filter(|queue| queue.deletes_done()) else {
             return false;
@@ -149,7 +154,7 @@ impl State {
         }
     }
 
-    /// Looks at all ended records again, because a consumer is deleted or needs others.
+    /// Makes the topic check all ended records again, because a consumer was deleted or now selects different records.
     fn reconsider(&mut self, name: &Arc<str>) {
         if self.topics.get(name).is_some_and(Topic::deletes_done) {
             self.topics.edit(name, 0, |topic| topic.revisit(0, u64::MAX));
@@ -185,7 +190,8 @@ impl State {
         }
     }
 
-    /// Notes it for `wiber queues` if the record that is about to be deleted is a job that goes before its time.
+    /// Call this before deleting a record. If its job ended less than `keep_done` ago, notes the early deletion for
+    /// `wiber queues`.
     fn note_if_early(&mut self, name: &Arc<str>, offset: Option<u64>) {
         let keep_ms = self
             .topics
@@ -199,7 +205,8 @@ impl State {
         }
     }
 
-    /// Deletes those of `offsets` that can go. The consumer `by` no longer needs them, and with `ends` has ended them.
+    /// Deletes the records at `offsets` that are ended, old enough and needed by no consumer. `by` is the consumer that has
+    /// just released the records, and `ends` says whether that ends them.
     fn retire(
         &mut self,
         name: &Arc<str>,
@@ -213,7 +220,7 @@ impl State {
         let lead_ms = topic.lead_ms(self.streams.time.downtime_ms);
         let is_ended =
             |offset: &u64| topic.next_stored(*offset) == Some(*offset) && (ends || topic.is_ended(*offset));
-        // Each offset gets whether it can go, or `None` if the cursor shall decide later.
+        // Decide for each offset whether its record can be deleted. `None` leaves the decision to the topic's cursor.
         let verdicts = offsets.iter().copied().filter(is_ended).map(|offset| {
             let decides = work.0 > 0 && self.is_old(name, topic, offset, lead_ms);
             (offset, decides.then(|| !self.keeps(name, offset, by, work)))
@@ -238,7 +245,8 @@ impl State {
         });
     }
 
-    /// Returns whether done records must go early, so that `incoming` records and later ones can have keys.
+    /// Returns whether `incoming` more records bring the cluster to 90% of its limit of tracked records. Done records are
+    /// then deleted early, to leave room for new records with keys.
     pub(crate) fn is_short_of_keys(&self, incoming: usize) -> bool {
         let limit = self.cluster_limits().tracked_records;
         self.topics.totals().limited_records + incoming as u64 >= limit - limit / 10

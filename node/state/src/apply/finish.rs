@@ -1,4 +1,5 @@
-//! Finish: an acknowledgement and the job's results as one atomic batch, fenced by the receipt.
+//! Applies a *finish*: an acknowledgement and the job's results as one atomic batch. The batch takes effect only if its
+//! receipt is current, so a job that runs twice does not publish its results twice.
 //!
 //! The dedup window remembers each message of a finish under the receipt, so that a repeat gets the first answer.
 
@@ -99,7 +100,8 @@ impl State {
         Some(std::iter::once(first).chain(rest).collect())
     }
 
-    /// Returns whether a message is the result of a queue's job by the released convention. It cannot refuse its finish.
+    /// Returns whether a message is a released result (see `jobs/notes.rs`). A finish succeeds even if such a result has no
+    /// room.
     fn is_released_result(&self, finish: &Finish<'_>, message: &Record) -> bool {
         let extras = message.extras();
         message.topic.strip_prefix(RESULTS_PREFIX) == Some(&*finish.key.topic)
@@ -121,7 +123,8 @@ impl State {
         if !self.is_released_result(finish, message) {
             return self.accept(origin, message);
         }
-        // A released worker takes any refusal for that of the whole finish. This is the only success without an offset that it knows.
+        // A worker with an older library treats any refusal as a failure of the whole finish. So a dropped result is reported
+        // as `Delayed`, the only success without an offset that such a worker understands.
         self.store_released_result(&finish.key.topic, finish.receipt.offset, message)
             .unwrap_or(PublishOutcome::Delayed)
     }

@@ -44,7 +44,8 @@ impl State {
         outcome
     }
 
-    /// Fails unless a pass is open and has written the stream's last offset, which must be `end` if that is given.
+    /// Fails unless a pass of the import is open and nothing else has appended to the stream since. If `end` is given, it
+    /// must be the stream's last offset.
     fn require_pass(&self, name: &str, end: Option<u64>) -> Changed {
         let last = self.topics.high_watermark(name);
         let is_open = self.streams.copy(name) == Some(StreamCopy { last, is_open: true });
@@ -86,7 +87,7 @@ impl State {
                 let topic = self.topics.get(name).ok_or(PublishOutcome::NoSuchTopic)?;
                 let first = topic.first_offset_in_growing(0);
                 let is_too_far = first <= *end && last.saturating_sub(first) > MAX_SEGMENT_OFFSETS;
-                // In the next segment, the request succeeds.
+                // End the index segment, so that a retry of the request succeeds in the next segment.
                 self.index.growing.is_ended |= is_too_far;
                 let is_in_entry = topic.growing_runs(now.log_index).next().is_some();
                 let is_valid = (*end..=MAX_SEQUENCE).contains(last);

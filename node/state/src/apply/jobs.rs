@@ -50,7 +50,7 @@ impl State {
         self.jobs.open(Register {
             dead_topic: Key::queue(queue.clone()).dead_topic().into(),
             first_offset,
-            // A queue that is made again after its deletion thus begins with other serials.
+            // A queue that is deleted and created again must not reuse the serials of its delayed jobs.
             next_delayed: first_offset.saturating_add(self.next_index()),
             start: self.topics.log_start_offset(&queue),
             adopts_after: (self.delayed.count_in(&queue) > 0).then(|| "".into()),
@@ -137,7 +137,8 @@ impl State {
         let (date_ms, mut oldest) = (self.now().date_ms, None);
         let card = self.edit_card(number, slot, |card| {
             card.end_run(AttemptOutcome::WorkerLost, date_ms);
-            // The new attempt may turn out as unsent, so it displaces no other one yet.
+            // Trim before adding the attempt. It may be withdrawn as unsent, and must not have displaced an older attempt
+            // then.
             oldest = (card.runs.len() > Card::KEPT_RUNS).then(|| card.runs.remove(1));
             card.runs.push(Run {
                 start_ms: card.since_enqueue(date_ms),
@@ -158,7 +159,7 @@ impl State {
         }
     }
 
-    /// Takes back the end of a job that was redriven, or that its group will reach again after a move.
+    /// Marks an ended job as open again, because it was redriven or its group was moved back.
     fn reopen(&mut self, number: u64, slot: Slot) {
         let (loses_name, mut end) = (self.is_name_taken(number, slot), None);
         self.jobs.cards.edit(number, slot, |card| {
@@ -182,7 +183,8 @@ impl State {
         });
     }
 
-    /// Every end of a job passes here. `change` does what differs between them.
+    /// Records the end of a job on its card. All kinds of end use this function, and `change` makes the edits specific to one
+    /// kind.
     fn set_end(&mut self, number: u64, slot: Slot, state: JobState, change: impl Fn(&mut Card)) {
         let (now, register) = (self.now(), self.jobs.register(number));
         let (queue, mut name, mut earlier) = (register.queue.clone(), None, None);
@@ -221,7 +223,7 @@ impl State {
         self.job_has_ended(&queue, slot, &card);
     }
 
-    /// Tells whoever else follows the ends of jobs.
+    /// Reports the end of a job to the schedules, and to the clients that wait for the job.
     fn job_has_ended(&mut self, queue: &Arc<str>, slot: Slot, card: &Card) {
         if let (Slot::Offset(offset), Some(state)) = (slot, card.state()) {
             self.schedules.note_state(queue, offset, state.into());

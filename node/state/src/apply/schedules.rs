@@ -1,4 +1,7 @@
 //! Applies the changes and the runs of schedules.
+//!
+//! A due run names the revision of its schedule and carries the next plan. So one record both publishes the job and advances
+//! the schedule, and a run that was prepared for an older revision is refused.
 
 use wiber_protocol::{
     jobs::QUEUE_GROUP,
@@ -20,7 +23,7 @@ impl State {
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return refusal;
         }
-        // The deletion would take a new schedule with it.
+        // The topic's deletion is still running, and would also delete a new schedule.
         if self.sweeps.is_deleting(&record.topic) {
             return PublishOutcome::TopicBusy;
         }
@@ -54,7 +57,7 @@ impl State {
             outcome,
             end: None,
         };
-        // Only its client learns of a requested run that is refused or repeated.
+        // A manual run that stored no job is reported to its client, but is left out of the schedule's history.
         if is_due || run.offset().is_some() {
             self.schedules.end_run(self.now(), topic, name, run, plan);
         }

@@ -1,4 +1,4 @@
-//! Applies changes to streams and to their consumers, and passes on what these mean for the other parts.
+//! Applies changes to streams and their consumers, and updates the affected topics and sweeps.
 
 use std::sync::Arc;
 
@@ -105,7 +105,7 @@ impl State {
             StreamRefusal::TopicHasOtherLimits,
         )?;
         let mut settings = topic.bounds().clone().with(&settings.all().into_iter().collect());
-        // NATS has no such setting, so a NATS client must not lift it.
+        // NATS has no equivalent of this setting, so a NATS client's update must not clear it.
         settings.deny_delete = topic.bounds().deny_delete;
         self.topics
             .edit(name, log_index, |topic| topic.configure(settings));
@@ -184,7 +184,7 @@ impl State {
                     StreamRefusal::Outdated,
                 )?;
                 self.consumers.reset(&key, *offset, env);
-                // A sequence that the stream has not reached is probably a mistake.
+                // A reset past the end of the stream is probably a mistake, so it does not trigger the deletion of messages.
                 *offset <= self.topics.next_offset(&key.topic)
             }
             ConsumerOp::Delete => self.consumers.remove(&key).then_some(true).ok_or(gone)?,

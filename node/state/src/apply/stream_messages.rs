@@ -16,7 +16,7 @@ use crate::{
 
 /// A wildcard in a message may cover at most this many keys, so that applying the message is quick.
 pub const WILDCARD_KEYS: usize = 1_024;
-/// The marker that purges a key is at most this large. A full bucket must take it.
+/// Maximum size of the marker that purges a key. Even a full bucket must accept such a marker.
 const MARKER_BYTES: u64 = 384;
 
 impl State {
@@ -140,7 +140,7 @@ impl State {
         is_refused.then_some(PublishOutcome::Stream(StreamRefusal::WorkQueueNeedsKeys))
     }
 
-    /// Updates the stream of a record that was just stored at `offset`, if its topic is one.
+    /// Applies the stream's rules to a record that was just stored at `offset`. Does nothing if the topic is not a stream.
     pub(super) fn stored_in_stream(&mut self, record: &Record, scope: u64, offset: u64) {
         let Some(definition) = self.streams.note_stored(record) else {
             return;

@@ -1,4 +1,7 @@
 //! Carries out the sweeps (`crate::sweeps`), which delete from topics, consumers and streams alike.
+//!
+//! A large deletion in one entry would delay all other writes. So each entry has a budget of `Work`, and a sweep that
+//! exhausts the budget continues in later entries.
 
 use std::sync::Arc;
 

@@ -1,4 +1,6 @@
 //! Applies requests to create, configure, purge and delete topics.
+//!
+//! The dedup window remembers the id of each request, so a retry gets the first outcome and deletes nothing more.
 
 use std::sync::Arc;
 
@@ -141,7 +143,8 @@ impl State {
         self.ids.window.known_outcome(&mark, scope).is_some()
     }
 
-    /// Returns the record and the scope by which the dedup window remembers a cancellation. No message id has a space.
+    /// Returns the record and the scope by which the dedup window remembers a cancellation. The record's id contains a space,
+    /// so it cannot collide with a message id.
     fn cancellation(&self, name: &Arc<str>, id: &str) -> (Record, u64) {
         let mark = Record {
             topic: name.clone(),
@@ -168,7 +171,7 @@ impl State {
             return Err(PublishOutcome::TooManyTopics);
         }
         if let Some(deleted) = self.topics.get(name).filter(|_| from_one) {
-            // Readers count the offsets within an entry, so these must be consecutive.
+            // Readers derive offsets by counting the records of an entry, so the offsets cannot restart within an entry.
             if deleted.last_log_index == log_index {
                 return Err(PublishOutcome::TopicBusy);
             }

@@ -23,7 +23,7 @@ pub struct Directory {
 }
 
 impl Directory {
-    /// An entry with fewer topics is searched by each of its readers.
+    /// An entry with fewer topics gets no directory: each reader scans the entry itself.
     pub const MANY_TOPICS: usize = 64;
 
     pub fn is_needed_for(entry: &Entry) -> bool {

@@ -30,7 +30,7 @@ pub struct Outline {
 struct Found {
     /// The position in the batch and the Lamport time of each record.
     records: Vec<(usize, u64)>,
-    /// These have no checksums yet.
+    /// The pieces, still without their checksums.
     pieces: Vec<Piece>,
 }
 
@@ -116,7 +116,7 @@ impl Outline {
         }))
     }
 
-    /// Divides a whole entry. Returns `None` if it is too small for that.
+    /// Splits the outline of a whole entry into pieces. Returns `None` if the entry is too small to be worth splitting.
     pub fn pieces(&self) -> Option<Pieces> {
         let payload = self.batch.bytes();
         let checked = |piece: &Piece| Piece {
@@ -146,7 +146,7 @@ impl Pieces {
         self.all[..behind].last().filter(|_| offset < self.end_offset)
     }
 
-    /// Returns `None` if `bytes` differ from what the piece had when the whole entry was checked.
+    /// Outlines one piece from its `bytes`. Returns `None` if they do not match the piece's checksum.
     pub fn outline(&self, piece: &Piece, bytes: Bytes, note: &EntryNote) -> Option<Outline> {
         if crc32c::crc32c(&bytes) != piece.checksum {
             return None;

@@ -1,4 +1,5 @@
-//! The list of all consumers. Every change of one goes through [`Consumers::update`], which keeps the indexes of the list in step.
+//! The list of all consumers. Every change of a consumer goes through [`Consumers::update`], which keeps the list's indexes
+//! up to date.
 
 mod by_filter;
 mod erasing;
@@ -48,22 +49,22 @@ pub const MAX_CONSUMERS: usize = 100_000;
 /// All consumers, sorted by topic.
 #[derive(Clone, Debug, Default)]
 pub struct Consumers {
-    /// A sealed segment shares the consumers, and each is copied at its next change.
+    /// The consumers are shared with sealed segments, and copied on write.
     all: Journaled<Key, Arc<Consumer>>,
     summary: Summary,
     /// The number of NATS consumers of each stream.
     of_streams: BTreeMap<Arc<str>, usize>,
-    /// By [`Kind`].
+    /// One index of filters for each [`Kind`].
     filters: [Filters; 2],
     /// The groups that wait for a matching record, and are otherwise idle.
     idle: ByFilter,
     /// The consumers whose ledgers wait for a matching record.
     quiet: ByFilter,
-    /// The offsets that consumers have ended in the current entry, as far as that can delete records.
+    /// The offsets that consumers have ended in the current entry, and whose records may now be deleted.
     ended: Vec<(Key, Ended, Vec<u64>)>,
-    /// What the records of jobs have not followed yet, each with its queue.
+    /// The reports that are not yet applied to the cards of jobs, each with the name of its queue.
     pub(crate) reports: Vec<(Arc<str>, Report)>,
-    /// The rest of the current entry, see [`crate::State::begin`].
+    /// The erasure that the current entry has yet to finish. See [`crate::State::begin`].
     erasing: Option<Erasing>,
     /// The tokens of the members for which the current entry has news.
     woken: Vec<u64>,
@@ -177,7 +178,7 @@ impl Consumers {
     /// does nothing then.
     pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
-            // This spares most calls the key of the search.
+            // Return early, so that most calls do not allocate a key for the search.
             retries.last().filter(|(last_ms, _)| *last_ms > clock_ms)?;
             let mut later = retries.range((clock_ms + 1, Key::group("", ""))..);
             later.next().map(|(retry_ms, _)| *retry_ms)

@@ -49,7 +49,7 @@ impl Era {
         self >= Self::Format4
     }
 
-    /// Whether the errors of workers share a limit, and a shortened one keeps its end instead of its start.
+    /// Whether the error texts of workers share a size limit, and a truncated text keeps its end instead of its start.
     pub(crate) fn limits_errors(self) -> bool {
         self >= Self::Format4
     }
@@ -59,12 +59,13 @@ impl Era {
         self >= Self::Format4
     }
 
-    /// Whether a new consumer leaves alone the dead letters of its deleted namesake, and a redrive those of a former topic.
+    /// Whether a new consumer ignores the dead letters of a deleted consumer with the same name, and a redrive ignores the
+    /// dead letters of a deleted topic.
     pub(crate) fn knows_own_letters(self) -> bool {
         self >= Self::Format4
     }
 
-    /// Whether a new `ack_wait` also applies to the messages that are out.
+    /// Whether a new `ack_wait` also applies to the messages that are already delivered.
     pub(crate) fn moves_timeouts(self) -> bool {
         self >= Self::Format4
     }
@@ -91,14 +92,14 @@ impl Era {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
 
-    /// Whether the settings of a lane also reach the longer lanes that are left from an earlier number of parts. Otherwise these get
-    /// them only on a node that restarts.
+    /// Whether a lane's settings also apply to the lanes with longer names that remain from an earlier value of `lanes`.
+    /// Before log format 5, those lanes got the settings only when a node restarted.
     pub(crate) fn updates_former_lanes(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a consumer with limits and without lanes finds its later jobs when the next ones are deleted. Before log format 5,
-    /// these waited for another change of the topic.
+    /// Whether a consumer with limits but no lanes goes on to later jobs when its next jobs are deleted. Before log format 5,
+    /// the later jobs waited for another change of the topic.
     pub(crate) fn sorts_after_review(self) -> bool {
         self >= Self::Format5
     }
@@ -119,8 +120,8 @@ impl Era {
         self >= Self::Format5
     }
 
-    /// Returns how long a worker that extends has after the loss of its node, to extend its jobs at another one. A worker needs up
-    /// to four seconds to notice that its node is frozen.
+    /// Returns how long a worker has to extend its jobs through another node after its own node is lost. A worker needs up to
+    /// four seconds to notice that its node is frozen.
     pub(crate) fn grace_ms(self) -> u64 {
         if self >= Self::Format4 { 6_000 } else { 3_000 }
     }

@@ -1,6 +1,7 @@
 //! One consumer: a group, or a NATS consumer.
 //!
-//! This file only puts the parts together. Their bound is on the number of pending jobs, so one stuck job stops no other.
+//! This file only assembles the parts. A consumer limits the number of its pending jobs, not the range of their offsets, so
+//! one stuck job does not block the others.
 
 mod check;
 mod form;
@@ -33,7 +34,8 @@ use crate::{Topic, Topics};
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Consumer {
-    /// Tells the consumer from a deleted one of the same name. For a NATS consumer, the log entry that created it.
+    /// Distinguishes the consumer from a deleted consumer of the same name. For a NATS consumer, this is the index of the log
+    /// entry that created it.
     pub id: u64,
     pub kind: Kind,
     /// The log entry that last defined the consumer.
@@ -46,7 +48,7 @@ pub struct Consumer {
 
     /// The jobs before their first delivery.
     pub(super) backlog: Backlog,
-    /// The jobs from then until their end. This field is private, so that only `life.rs` can change a job.
+    /// The jobs between their first delivery and their end. This field is private, so that only `life.rs` can change a job.
     pending: PendingJobs,
     /// The members and pulls that have jobs or want some.
     pub(super) holders: Holders,
@@ -65,7 +67,7 @@ pub struct Consumer {
 pub(super) struct Pace {
     /// When a group must dispatch again even if nothing else happens.
     pub wake_ms: Option<u64>,
-    /// Whether the last dispatch left a member with room, so that a new record needs another one.
+    /// Whether the last dispatch left a member with room. If so, a new record triggers another dispatch.
     pub has_capacity: bool,
     /// A worker has deferred the whole consumer, which delivers nothing before this time.
     pub deferred_until_ms: u64,
@@ -163,7 +165,7 @@ impl Consumer {
         now_ms.saturating_add(self.definition.ack_timeout_ms(attempt))
     }
 
-    /// Returns what the consumer takes of the limits that all consumers share.
+    /// Returns the consumer's use of the limits that all consumers share.
     pub(super) fn load(&self) -> Load {
         let (tally, retries_apart) = (
             self.pending.tally(),

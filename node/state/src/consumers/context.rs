@@ -1,4 +1,4 @@
-//! What a consumer may know of the rest of the state while it changes. It gets nothing else, so it decides alike on every node.
+//! The inputs that a consumer may read while it changes. All of them are replicated, so every node makes the same decisions.
 
 use std::sync::Arc;
 
@@ -23,9 +23,9 @@ impl Now {
 /// The surroundings of one change of one consumer.
 pub(crate) struct Context<'a> {
     pub source: Source<'a>,
-    /// The replicated clock, by which all deadlines are set. It stands while the cluster is down.
+    /// The replicated clock, by which all deadlines are set. It pauses while the cluster is down.
     pub now_ms: u64,
-    /// Cluster time, for what is only shown.
+    /// Cluster time. It is used only for display.
     pub date_ms: u64,
     pub log_index: u64,
     pub room: Room,
@@ -52,7 +52,7 @@ impl<'a> Source<'a> {
         self.topic.size_of(offset).or_else(|| self.dead?.size_of(copy?))
     }
 
-    /// Returns what the deletion of a record, and of its copy, makes of its job.
+    /// Returns whether a job counts as lost or as purged, given that its record and any copy are deleted.
     pub(crate) fn fate_of(self, offset: u64, copy: Option<u64>) -> Fate {
         let state = match copy {
             Some(copy) => self.dead.map_or(JobState::Cancelled, |dead| dead.fate_of(copy)),

@@ -12,7 +12,7 @@ use wiber_protocol::jobs::JobState;
 
 use crate::DeliveryTerms;
 
-/// A job whose member was lost this often goes alone.
+/// A job is isolated after this many members were lost while they held it.
 pub(crate) const LOSSES_TO_ISOLATE: u8 = 2;
 
 /// The number of a lane. A new lane gets the lowest free one. The lane of the jobs without a key has 0, and always exists.
@@ -44,9 +44,9 @@ impl Failure {
 /// Why a job that a worker has will not be delivered again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
-    /// By a request to the group. No answer changes that.
+    /// A request has cancelled the job. The worker's answer cannot change that.
     Cancelled,
-    /// Its record is deleted. It can still be done.
+    /// The job's record is deleted, but the worker can still complete the job.
     Purged,
     Lost,
 }
@@ -73,9 +73,10 @@ pub(crate) enum Place {
     Queued,
     /// It has become a dead letter, and keeps its key locked.
     Parked,
-    /// Its time has come, and it waits in its lane.
+    /// Due for redelivery, and waiting for its lane's turn.
     Due,
-    /// It runs without a holder, and other jobs wait for the end of its attempt. So the consumer acts at its deadline.
+    /// Running without a holder while other jobs wait for the attempt to end. The consumer therefore wakes at the job's
+    /// deadline.
     Watched,
 }
 
@@ -102,8 +103,8 @@ pub(crate) struct Pending {
     pub rare: Option<Box<Rare>>,
 }
 
-/// The fields that most pending records lack. There can be millions of them, so these take no place until one is set.
-/// A [`Pending`] dereferences to them.
+/// The fields that most pending records lack. There can be millions of pending records, so these fields are allocated only
+/// when one is set. A [`Pending`] dereferences to this struct.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rare {
     /// The key, if the record has its lock or waits for it.
@@ -165,7 +166,8 @@ impl Pending {
         self.losses >= LOSSES_TO_ISOLATE
     }
 
-    /// Returns whether the consumer has yet to follow a deletion of the job's record. A redriven job has its copy.
+    /// Returns whether deleting the job's record would affect the job. That is not so if the job has a copy or already has a
+    /// fate.
     pub(crate) fn minds_deletion(&self) -> bool {
         self.copy.is_none() && self.fate.is_none()
     }

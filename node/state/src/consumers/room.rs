@@ -1,4 +1,7 @@
 //! The limits that all consumers share: for jobs that could run, for retrying jobs, and for the errors of workers.
+//!
+//! Pending jobs and their errors take memory on every node, so their sums are bounded. A consumer with few pending jobs or
+//! errors keeps a small allowance when others have used up the shared limit.
 
 use std::collections::BTreeMap;
 
@@ -8,13 +11,13 @@ use crate::sorted::recount;
 /// From log format 4 on, the retrying jobs of groups do not count.
 const MAX_PENDING: u64 = 1_000_000;
 const ASSURED: u64 = 1_000;
-/// While this many jobs retry, the groups with the most of them deliver no new ones. At half as many again, that holds for all
-/// with more than [`ASSURED`].
+/// While this many jobs retry in the cluster, the groups with the most retrying jobs deliver no new jobs. At 1.5 times this
+/// number, every group with at least [`ASSURED`] retrying jobs stops, too.
 const MAX_RETRYING: u64 = 2_000_000;
 /// Groups are compared by their retrying jobs in steps of this size, and below it by powers of two.
 const STEP: u64 = 1_024;
-/// While the errors of pending jobs have this size, a further one is kept only for a dead letter, or in a consumer whose own
-/// are small.
+/// Limit for the total size of the errors of pending jobs. At the limit, a new error is kept only if a dead letter needs it,
+/// or if its consumer's errors are below `ASSURED_ERROR_BYTES`.
 const MAX_ERROR_BYTES: u64 = 16 << 20;
 const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 
@@ -29,7 +32,7 @@ pub(crate) struct Load {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Loads {
     sum: Load,
-    /// The number of groups with each positive number of retrying jobs, which is rounded down.
+    /// A histogram: maps a rounded number of retrying jobs to the number of groups that have this many.
     steps: BTreeMap<u64, usize>,
 }
 
@@ -39,7 +42,7 @@ pub(crate) struct Room {
     pending: u64,
     /// A group with this many retrying jobs delivers no new ones.
     retrying: u64,
-    /// Whether a group with lanes may go on with those that have few retrying jobs.
+    /// Whether a group at that limit may still deliver from its lanes with few retrying jobs.
     spares_lanes: bool,
     has_error_bytes: bool,
 }
@@ -49,7 +52,7 @@ pub(crate) struct Room {
 pub(crate) struct LaneRoom {
     /// Whether a job may have its first delivery.
     pub takes_new: bool,
-    /// The consumer's number of retrying jobs, if it is among those with the most in a full cluster.
+    /// The consumer's number of retrying jobs, if that number has reached `Room::retrying`.
     pub crowding: Option<u64>,
 }
 
@@ -95,7 +98,8 @@ impl Room {
         max_pending.saturating_sub(load.pending).min(shared)
     }
 
-    /// Like [`Self::for_new`], for a consumer with lanes. It may go on with those that have few retrying jobs.
+    /// Like [`Self::for_new`], for a consumer with lanes. Lanes with few retrying jobs may continue when the other lanes must
+    /// stop.
     pub(crate) fn for_lanes(self, load: Load, max_pending: u64) -> LaneRoom {
         let retrying = if self.spares_lanes { 0 } else { load.retrying };
         LaneRoom {

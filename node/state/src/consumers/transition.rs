@@ -92,7 +92,7 @@ pub(crate) enum Transition<'a> {
     Unqueued {
         due_ms: u64,
     },
-    /// Its time has come, and it waits for the turn of its lane.
+    /// The job is due, and waits for the turn of its lane.
     Ready,
     /// The job leaves its lane's turn or its holder, and is otherwise unchanged.
     Returned,
@@ -102,7 +102,7 @@ pub(crate) enum Transition<'a> {
     // A job will not be delivered again.
     /// The job is cancelled or purged. If a worker has it, it keeps its key and its place until the attempt ends.
     Doomed(Fate),
-    /// The same, because its record is deleted. The error goes with the record.
+    /// Like `Doomed`, because the job's record is deleted. The job's error is removed, too.
     Deleted(Fate),
     /// The time of a job with a fate is over, so no answer counts any more.
     Lapsed,

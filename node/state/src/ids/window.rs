@@ -183,7 +183,8 @@ impl DedupWindow {
         }
     }
 
-    /// Returns the time at which so many ids have expired that forgetting more at once would be a noticeable pause.
+    /// Returns when enough ids will have expired for one step of forgetting. Letting more pile up would cause a noticeable
+    /// pause.
     pub fn due_ms(&self) -> Option<u64> {
         const IDS_AT_ONCE: usize = 32_768;
         let id = self.queue.get(IDS_AT_ONCE)?;
@@ -222,7 +223,7 @@ impl DedupWindow {
         self.forgotten += 1;
     }
 
-    /// Returns whether the tables have only ids of the queue, and find each one or a newer one with its key.
+    /// Returns whether the tables point only into the queue, and each key in the queue is found at its newest position.
     pub(super) fn is_consistent(&self) -> bool {
         let numbers = self.forgotten..self.forgotten + self.queue.len() as u64;
         self.numbers
@@ -277,8 +278,8 @@ fn hash_parts(parts: &[&[u8]]) -> blake3::Hash {
     blake3::hash(&joined[..len])
 }
 
-/// Chooses by bits of the hash that a table does not use itself. The first table gets half as many keys as the last, so
-/// that the tables do not all grow at the same moment.
+/// Chooses the table of a key, by bits of the hash that the tables do not use. The first table gets half as many keys as the
+/// last, so that the tables do not all grow at the same moment.
 fn table_of(key: Key) -> usize {
     const ONE: u64 = 1 << 16;
     let x = (hash_key(key) >> 32) % ONE;
@@ -323,7 +324,7 @@ pub(crate) fn content(record: &Record) -> u64 {
     word(&hasher.finalize().as_bytes()[..8])
 }
 
-/// Returns a record without the headers of W3C Trace Context. A program that repeats a message does so in another span.
+/// Returns a record without the headers of W3C Trace Context. A retry is sent from another span, so these headers differ.
 pub(crate) fn without_trace(record: &Record) -> Cow<'_, Record> {
     let is_of_trace = |(name, _): &(String, String)| name == "traceparent" || name == "tracestate";
     let mut record = Cow::Borrowed(record);

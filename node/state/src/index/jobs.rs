@@ -68,7 +68,7 @@ impl Index {
         self.jobs.iter().flat_map(Job::segments).map(|segment| &**segment)
     }
 
-    /// Removes a finished job from the queue. If the job saved a segment, that leaves the memory.
+    /// Removes a finished job from the queue, which frees the segments that the job kept in memory.
     pub fn job_done(&mut self, job: &Job) {
         if let Some(at) = self.jobs.iter().position(|waiting| waiting.is(job)) {
             self.jobs.remove(at);

@@ -35,7 +35,7 @@ pub(crate) struct Card {
     pub keep_result_ms: u64,
     pub runs: Vec<Run>,
     pub end: Option<End>,
-    /// For a job that was delayed: its number from then, and when it got its offset.
+    /// For a job that was delayed: the number of its `Slot::Delayed`, and when it got its offset.
     pub release: Option<(u64, u64)>,
     pub claim: Option<Claim>,
     /// The offset of the job's newest dead letter.
@@ -58,7 +58,7 @@ pub(crate) struct Run {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct End {
     pub state: JobState,
-    /// The replicated clock, by which the job is deleted.
+    /// The time of the end by the replicated clock. It decides when the job is deleted.
     pub clock_ms: u64,
     pub date_ms: u64,
     pub result: StoredResult,
@@ -69,7 +69,7 @@ pub(crate) struct End {
     pub crash: Option<Crash>,
 }
 
-/// The death of a job of which no worker has told its application yet.
+/// Marks a job that died without an answer, until a worker has reported that to its application.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Crash {
     /// How many workers have claimed it.
@@ -87,7 +87,7 @@ pub enum StoredResult {
     Note(u64),
     /// At this offset of `results.<queue>`, unless it has expired there.
     Released(u64),
-    /// That topic had no room for it.
+    /// `results.<queue>` had no room for the result.
     NoRoom,
 }
 
@@ -98,7 +98,7 @@ pub(crate) struct Claim {
     pub name: (u64, u64),
     /// When the first job of a series of replacements was enqueued, by the replicated clock.
     pub series_ms: u64,
-    /// From this time on, the job counts as started.
+    /// From this time on, the job counts as started, so a new job no longer replaces it.
     pub deadline_ms: Option<u64>,
     /// Set while the job waits for the end of its predecessor: when it would be due otherwise.
     pub held: Option<Due>,
@@ -180,14 +180,14 @@ impl Card {
         self.end.as_ref().map(|end| end.state)
     }
 
-    /// Returns the replicated clock at the job's end, if the card may go because of that. A dead job waits for a person, and a
-    /// cancelled one that still runs must keep its unique name.
+    /// Returns when the job ended, by the replicated clock, or `None` if its card must stay. A dead job stays for an
+    /// operator, and a cancelled job that still runs must keep its unique name.
     pub(crate) fn finished_ms(&self) -> Option<u64> {
         let end = self.end.as_ref()?;
         (end.state != JobState::Dead && self.claim.is_none()).then_some(end.clock_ms)
     }
 
-    /// Returns when the card goes, if the job's data has gone by then.
+    /// Returns when the card is removed, provided that the job's data is deleted by then.
     pub(crate) fn expiry_ms(&self) -> Option<u64> {
         Some(
             self.finished_ms()?

@@ -38,9 +38,9 @@ struct Indexes {
 struct Facts {
     name: Option<(u64, u64)>,
     key: Option<u64>,
-    /// With the number of the register, which the two digests include.
+    /// The number of the register and the offset of the dead letter. The digests above already include that number.
     letter: Option<(u64, u64)>,
-    /// When an unreported crash is due, also with that number.
+    /// The number of the register, and when an unreported crash is due.
     crash: Option<(u64, u64)>,
     is_finished: bool,
 }
@@ -144,7 +144,7 @@ impl Cards {
         self.pages.range(key..).next().map(|(key, _)| *key)
     }
 
-    /// Returns the pages with cards that may go, each with the end of its oldest one. The oldest page is the first.
+    /// Returns the pages that have removable cards, each with the earliest end among those cards. The earliest page is first.
     pub(crate) fn by_finish(&self) -> impl Iterator<Item = (u64, PageKey)> {
         self.indexes.by_finish.iter().copied()
     }

@@ -7,7 +7,7 @@ use crate::journal::Journaled;
 /// The number of a text. 0 stands for none.
 pub(crate) type Label = u64;
 
-/// A text goes with the last card that uses it.
+/// The interned texts. A text is removed with the last card that uses it.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Labels {
     pub(super) texts: Journaled<Label, Arc<str>>,

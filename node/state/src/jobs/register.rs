@@ -23,7 +23,7 @@ pub(crate) struct Register {
     pub start: u64,
     /// The offset below which the queue was purged, and the replicated clock at that time.
     pub purged: (u64, u64),
-    /// When a job last went early, by the replicated clock, and how long after its end that was.
+    /// When a job was last removed early, by the replicated clock, and how long it had been kept.
     pub early: Option<(u64, u64)>,
     pub is_closed: bool,
     /// The value that the code of a program has last declared for each setting.
@@ -33,7 +33,7 @@ pub(crate) struct Register {
     pub unreviewed: Option<(Slot, Slot)>,
     /// The delayed messages behind this id may be older than the register, and then need cards.
     pub adopts_after: Option<Arc<str>>,
-    /// Whether the dead-letter topic may have lost the letters of cards from its start.
+    /// Whether cards may still point to dead letters below the start of the dead-letter topic.
     pub has_lost_letters: bool,
 }
 
@@ -48,7 +48,8 @@ impl Register {
         self.unreviewed.is_some() || self.adopts_after.is_some() || self.has_lost_letters
     }
 
-    /// Returns whether a purge has deleted this done job. The jobs that the purge has cancelled keep their cards, to say so.
+    /// Returns whether a purge has deleted this done job. A job that the purge has cancelled keeps its card, so that clients
+    /// can see that.
     pub(crate) fn has_purged(&self, slot: Slot, card: &Card) -> bool {
         let (below, clock_ms) = self.purged;
         slot < Slot::Offset(below)

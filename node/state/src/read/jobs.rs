@@ -23,7 +23,7 @@ use crate::{
     topic::Topic,
 };
 
-/// [`State::kept_ms`] reports a job that went early for this long.
+/// How long [`State::kept_ms`] keeps reporting that a job was removed early.
 const EARLY_SHOWN_MS: u64 = 3_600_000;
 
 /// What the state knows of a job.
@@ -35,7 +35,7 @@ pub struct JobView {
     pub result: StoredResult,
     /// The offset of the note with the error of each attempt in `record`.
     pub errors: Vec<Option<u64>>,
-    /// The letter of a dead job that has no such note. It may have the end of the last error.
+    /// The dead letter of a job that has no note with an error. The letter may contain the end of the last error.
     pub letter: Option<u64>,
     pub due: Option<Due>,
     /// For an ended job, the replicated clock at about its enqueue, and at its end.
@@ -64,7 +64,7 @@ impl State {
         self.jobs.cards.finished() + self.topics.totals().results
     }
 
-    /// Returns how long the ended jobs of a queue really stay, if some have gone early of late.
+    /// Returns how long the ended jobs of a queue are actually kept, if jobs were recently removed early.
     pub fn kept_ms(&self, queue: &str) -> Option<u64> {
         let (at_ms, kept_ms) = self.jobs.register(self.jobs.number_of(queue)?).early?;
         (self.clock_ms < at_ms + EARLY_SHOWN_MS).then_some(kept_ms)
@@ -86,7 +86,7 @@ impl State {
                 return known;
             }
             Some(view) => view.lifetime_ms.map_or(0, |(begin_ms, _)| begin_ms),
-            // A serial is that of one job, and the result may belong to another one with its id.
+            // A serial names one specific job, but a result found by id may belong to another job with that id.
             None if job.serial.is_some_and(|serial| {
                 self.jobs.number_of(queue).is_none_or(|number| {
                     Slot::of_serial(serial) >= Slot::Offset(self.jobs.register(number).first_offset)
@@ -125,7 +125,7 @@ impl State {
         if view.record.id.is_empty() {
             view.record.id.clone_from(&job.id);
         }
-        // A restored cluster gives the serials of the lost jobs to others.
+        // Compare the id, too: a cluster that was restored from a backup reuses the serials of the jobs that it lost.
         (job.serial.is_none() || view.record.id == job.id).then_some(view)
     }
 
@@ -162,7 +162,8 @@ impl State {
         )
     }
 
-    /// Returns the serial of the job that an id stands for: its newest job, or the one of which it was a duplicate.
+    /// Returns the serial of the newest job with this id. If the id was enqueued as a duplicate, returns the serial of the
+    /// kept job.
     fn serial_of_id(&self, number: u64, id: &str) -> Option<u64> {
         let queue = &self.jobs.register(number).queue;
         let sought = Record {
@@ -246,7 +247,8 @@ impl State {
             .is_some_and(|topic| topic.size_of(offset).is_some())
     }
 
-    /// Returns the stored dead letter of a job. The group knows that of a job that died before it had a card.
+    /// Returns the offset of a job's stored dead letter. Asks the group if the card has no letter, because the job may have
+    /// died before it had a card.
     fn letter_of(&self, register: &Register, offset: u64, of_card: Option<u64>) -> Option<u64> {
         let letter = of_card.or_else(|| {
             let group = self.consumers.get(&Key::queue(register.queue.clone()))?;

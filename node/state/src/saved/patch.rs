@@ -61,7 +61,7 @@ pub(super) fn put(out: &mut BytesMut, previous: &Signature, bytes: &[u8]) -> Sig
         hasher.write(&bytes[block.clone()]);
         let hash = hasher.finish();
         signature.push((hash, block.start));
-        // Among equal blocks, the following one keeps the range whole.
+        // If several blocks have this hash, prefer the block that continues the copied range.
         let follows = previous.0.get(following).is_some_and(|(next, _)| *next == hash);
         let found = follows.then_some(following).or_else(|| known.get(&hash).copied());
         if !copied.is_empty() && !follows {

@@ -122,7 +122,7 @@ impl Scheduled {
         if old.schedule.times == self.schedule.times {
             self.plan = old.plan;
         }
-        // Runs may have overtaken the record. The leader then moves the plan behind them.
+        // Runs may have been stored since the new plan was computed. The leader then moves the plan past these runs.
         self.plan.after_ms = self.plan.after_ms.max(old.plan.after_ms);
     }
 }

@@ -34,7 +34,7 @@ impl Streams {
             !definition.is_work_queue || revision > 0 || without_key.is_none(),
             StreamRefusal::WorkQueueNeedsKeys,
         )?;
-        // The stream has no consumer yet, so it would delete the records.
+        // A new stream has no consumers, so retention by interest would delete all of the topic's existing records.
         let has_records = topics.get(name).is_some_and(|topic| topic.records() > 0);
         require(
             !(definition.rules.by_interest && revision == 0 && has_records),

@@ -1,10 +1,13 @@
-//! Ages by cluster time. The replicated clock pauses while there is no leader, but a session or a lease must end anyhow.
+//! Lets the messages of streams age by cluster time. The replicated clock pauses while there is no leader, but a session or a
+//! lease must still expire on time.
 //!
-//! Each record has the cluster time of its arrival. When that runs further ahead of the replicated clock than before, the
-//! difference is *downtime*, which streams add to their ages. Only the earliest possible time of a synchronised node counts,
-//! and it counts before the record's own entry is applied. So downtime never ages a message that came after it.
+//! Each record carries the cluster time of its arrival. If the lead of that time over the replicated clock has grown, the
+//! growth is *downtime*, which streams add to the ages of their messages. Only times from synchronised nodes count, at the
+//! lower end of their error bound. Downtime is counted before the entry's records are stored, so it never ages a message that
+//! arrived after it.
 //!
-//! Until a term has such a record, each message is dated by its own node's clock. That record then corrects these dates.
+//! Until a term has a record from a synchronised node, each message is dated by its own node's clock. The first such record
+//! corrects these dates.
 
 use wiber_protocol::{codec::Compact, record::Record};
 
@@ -15,7 +18,7 @@ use crate::{
     now::Now,
 };
 
-/// The leader writes the time if more downtime than this is not counted.
+/// The leader writes the time to the log once the uncounted downtime exceeds this.
 const LATE_MS: i64 = 50;
 /// Cluster time was set back if it is this far behind.
 const SET_BACK_MS: i64 = 1_000;
@@ -25,7 +28,7 @@ pub(crate) struct ClusterTime {
     pub downtime_ms: u64,
     /// Cluster time minus the replicated clock.
     lead_ms: Option<i64>,
-    /// The same by the newest record of an unsynchronised node. It only dates the histories of consumers.
+    /// Like `lead_ms`, but from the newest record of an unsynchronised node. It is used only for dates that are displayed.
     guessed_lead_ms: i64,
     /// The term in which `lead_ms` was last checked.
     term: u64,
@@ -134,7 +137,7 @@ impl Streams {
         }
     }
 
-    /// Moves the messages from the entry `first_index` on into the time in which they can have arrived.
+    /// Clamps the dates of the messages from the entry `first_index` on to the period in which they can have arrived.
     fn correct_dates(&self, first_index: u64, topics: &mut Topics, now: Now) {
         let time = self.time;
         let is_same_term = time.unsure_term == now.term;
@@ -142,7 +145,7 @@ impl Streams {
             let written = topics
                 .get(name)
                 .filter(|topic| topic.last_log_index >= first_index);
-            // The messages of a copy are older than their arrival.
+            // Skip imported streams, because their messages keep their ages from the source server.
             let Some(topic) =
                 written.filter(|topic| topic.ages_by_cluster_time() && self.copy(name).is_none())
             else {

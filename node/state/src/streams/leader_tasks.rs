@@ -1,6 +1,7 @@
 //! Leader tasks: the messages that the leader must publish to streams, because applying the log cannot add a record.
 //!
-//! Such a message names its task and ends it. So it is stored exactly once, whichever leaders try.
+//! Each such message names its task, and applying the message removes the task. So the message is stored exactly once, even
+//! if several leaders publish it.
 
 mod form;
 
@@ -16,8 +17,8 @@ use crate::{
     topic::Work,
 };
 
-/// While this many advisories wait, further ones are not stored. Each other task stands for a tracked record, and so has
-/// their limit.
+/// Maximum number of waiting advisories. Further advisories are not stored. The other tasks each stand for a tracked record,
+/// so the limit of tracked records bounds them.
 const MAX_ADVISORIES: usize = 1_000_000;
 
 /// The stream of a task, its kind, and its [`wiber_protocol::stream_op::Fulfilment::number`].

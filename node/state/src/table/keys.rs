@@ -38,7 +38,7 @@ impl Versions {
             .push([std::mem::replace(&mut self.newest, offset)]);
     }
 
-    /// Returns false for the last offset, which stays.
+    /// Removes an offset. If it is the only offset, keeps it and returns false, so that the caller removes the whole entry.
     pub(super) fn remove(&mut self, mut offset: u64) -> bool {
         let Some(older) = &mut self.older else {
             return false;

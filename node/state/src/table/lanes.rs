@@ -14,7 +14,7 @@ const TABLES: usize = 32;
 #[derive(Clone, Debug)]
 pub(super) struct LaneIndex {
     parts: u64,
-    /// It has the rows below this offset.
+    /// The index covers the rows below this offset.
     end: u64,
     hasher: DefaultHashBuilder,
     tables: [HashTable<(Arc<str>, Versions)>; TABLES],
@@ -75,7 +75,8 @@ impl Table {
         self.lanes.iter().find(|index| index.parts == parts)
     }
 
-    /// Makes the index for lanes of so many `parts` reach the offset `end`. No later row may get a lower offset.
+    /// Extends the index of the lanes with this number of `parts` up to the offset `end`. No row below `end` may be added
+    /// afterwards.
     pub(crate) fn index_lanes(&mut self, parts: u64, end: u64) {
         let mut all = std::mem::take(&mut self.lanes);
         let index = match all.iter().position(|index| index.parts == parts) {

@@ -5,7 +5,7 @@ use std::{collections::VecDeque, ops::Range};
 
 use super::page::{MAX_ITEMS, Page};
 
-/// The size of a page decides nothing, so the unit tests keep the real one.
+/// Returns the maximum number of items in a page. It affects no result, so the unit tests keep the real size.
 fn page_items() -> usize {
     if crate::mutant::has_tiny_steps() && !cfg!(test) {
         4
@@ -14,7 +14,8 @@ fn page_items() -> usize {
     }
 }
 
-/// If `RANKED`, counting is quick, and a removal visits the pages up to the nearer end. Otherwise counting visits pages.
+/// A sorted list in packed pages. With `RANKED`, each page stores its rank: counting is fast, but a removal must update the
+/// pages up to the nearer end. Without it, counting visits the pages.
 #[derive(Clone, Debug, Default)]
 pub(super) struct List<const N: usize, const RANKED: bool> {
     /// No page is empty.

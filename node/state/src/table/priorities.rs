@@ -43,7 +43,7 @@ impl ByPriority {
 
 #[derive(Clone, Debug, Default)]
 pub(super) struct PriorityIndex {
-    /// Its only name is the empty one.
+    /// The rows of the whole topic, listed under the empty name.
     all: ByPriority,
     keys: ByPriority,
 }

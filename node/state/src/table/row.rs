@@ -24,8 +24,9 @@ pub struct Row<'a> {
     pub key: Option<&'a Arc<str>>,
     pub ends_key: bool,
     pub life: Life,
-    /// Whether it is a stream's message with a subject and no time to live, from log format 3 on, or a record of a topic with
-    /// `retention: done` without one. The limit of tracked records counts only the keys of such rows.
+    /// Whether the row is *light*. The limit of tracked records counts only the distinct keys of light rows. A record without
+    /// a time to live is light in a topic with `retention: done` and, from log format 3 on, as a stream's message with a
+    /// subject. Released results are light, too.
     pub is_light: bool,
     pub terms: DeliveryTerms,
 }

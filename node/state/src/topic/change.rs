@@ -27,7 +27,7 @@ pub(crate) struct Arrival {
     pub clock_ms: u64,
     /// The cluster's downtime before the record.
     pub downtime_ms: u64,
-    /// Whether that may be corrected later.
+    /// Whether `downtime_ms` may be corrected later.
     pub is_unsure: bool,
     /// Whether the entry has deleted so much that a record should displace only a few.
     pub is_out_of_work: bool,
@@ -339,7 +339,7 @@ impl Topic {
             .unwrap_or_default()
     }
 
-    /// Returns how many records newer ones of their keys have replaced since the last call.
+    /// Returns how many records were replaced by newer records of their keys since the last call.
     pub(crate) fn take_displaced(&mut self) -> u64 {
         self.table_mut()
             .map_or(0, |table| std::mem::take(&mut table.displaced))

@@ -1,6 +1,7 @@
 //! Why the records of a topic were deleted, and which stored ones a group has ended. Both exist from log format 4 on.
 //!
-//! A group finds out by itself how many of its jobs are deleted (`consumers/ledger.rs`). The sums here tell it why.
+//! A group computes how many of its jobs were deleted (`consumers/parts/ledger.rs`). The counters here tell it whether these
+//! jobs were lost or cancelled.
 
 use std::ops::Range;
 
@@ -71,7 +72,7 @@ impl Topic {
         (self.deleted().saturating_sub(cancelled + consumed), cancelled)
     }
 
-    /// Returns what the recent deletion of the record at `offset` makes of a job.
+    /// Returns whether the job of the recently deleted record at `offset` counts as cancelled or as lost.
     pub(crate) fn fate_of(&self, offset: u64) -> JobState {
         let is_cancelled = self.ends().is_some_and(|ends| {
             offset < ends.purged_below || (offset >= self.log_start_offset && ends.is_gap_cancelled)
@@ -190,7 +191,8 @@ impl Topic {
             .map_or(0, |ms| downtime_ms.saturating_sub_signed(ms))
     }
 
-    /// Done records must not make the topic refuse or discard others.
+    /// Returns whether the topic has reached three quarters of a limit. Done records are then deleted early, so that they
+    /// never make the topic refuse or discard other records.
     fn is_crowded(&self) -> bool {
         let is_near = |count: u64, most: Option<u64>| most.is_some_and(|most| count >= most - most / 4);
         is_near(self.records(), self.bounds().max_records) || is_near(self.bytes(), self.bounds().max_bytes)
@@ -275,8 +277,9 @@ impl Topic {
         (ends.cursor, ends.next_ms) = (next.map_or(from.max(ends.cursor), |(offset, _)| offset), next_ms);
     }
 
-    /// Deletes an ended record, if it is stored, and its range if that becomes empty. A record without a key from before
-    /// `retention: done` has no row, and can go only as the oldest. Otherwise it stays ended.
+    /// Deletes an ended record, and removes its range once the range is empty. A record without a key that was stored before
+    /// `retention: done` has no row. It stays marked as ended until it is the oldest record, because only then can it be
+    /// deleted.
     pub(crate) fn remove_done(&mut self, offset: u64) {
         if !self.remove(offset) && self.next_stored(offset) == Some(offset) {
             return self.end(offset);
@@ -293,7 +296,8 @@ impl Topic {
         (self.deletes_done() && !self.spans.is_empty()).then(|| self.next_stored(0))?
     }
 
-    /// Makes the cursor visit the oldest record again, if that is another one than `before` and may have waited for it.
+    /// If the oldest record is no longer `before`, makes the cursor visit the new oldest record. A record without a row can
+    /// be deleted only now.
     pub(crate) fn follow_oldest(&mut self, before: Option<u64>) {
         let oldest = self.oldest_of_spans().filter(|oldest| Some(*oldest) != before);
         if let Some(oldest) = oldest.filter(|oldest| self.is_ended(*oldest)) {

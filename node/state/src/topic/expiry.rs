@@ -36,8 +36,8 @@ impl Topic {
         }
     }
 
-    /// Returns whether `record` would be a row. Behind a message that never expires, only rows can be deleted, and only rows
-    /// can get another date if theirs `is_unsure`.
+    /// Returns whether `record` needs its own row. Among other cases, it does after a message that never expires, because
+    /// only rows can be deleted from the middle. It also does if its date `is_unsure`, because only rows can be redated.
     pub(crate) fn tracks(&self, record: &Record, is_unsure: bool) -> bool {
         record.extras().is_tracked()
             || self.deletes_done()
@@ -77,8 +77,8 @@ impl Topic {
         Some(stored_ms.saturating_add(max_age_ms))
     }
 
-    /// Deletes the records that expire at [`Self::due_ms`]. With `in_steps`, a record that takes older ones with it
-    /// stays due until they are deleted one by one. Returns [`to_mark`] of the row whose time was over.
+    /// Deletes the records that expire at [`Self::due_ms`]. If older records of the same key must go first, `in_steps`
+    /// deletes only one of them per call. Returns [`to_mark`] of the expired row.
     pub(crate) fn expire_next(&mut self, in_steps: bool) -> Option<Arc<str>> {
         if self.enforce_next() {
             return None;

@@ -1,7 +1,7 @@
 //! Finds and counts the records of one priority.
 //!
-//! The priority 0 has no index, so that the first urgent job need not wait for one of the whole backlog. Its records are those
-//! that the other priorities leave.
+//! The priority 0 has no index, because the first urgent job would have to wait until the whole backlog is indexed. Records
+//! of the priority 0 are counted by subtracting the other priorities from the total.
 
 use std::{iter::successors, ops::Range};
 

@@ -42,7 +42,7 @@ pub(crate) enum Keys {
     Matching(Pattern),
 }
 
-/// The rest of a purge: the selected records from `next` to below `before`, but for the newest `keep` of them.
+/// The remaining part of a purge: the selected records in `next..before`, except the newest `keep` of them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Purge {
     pub keys: Keys,

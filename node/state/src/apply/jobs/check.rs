@@ -8,7 +8,7 @@ use crate::{
 };
 
 impl State {
-    /// Leaves out a queue while its cards are still following a deletion or a move.
+    /// Checks the cards of all queues. Skips a queue whose cards have not caught up with a deletion or a move yet.
     pub(crate) fn check_cards(&self) -> Checked {
         for number in self.jobs.open_numbers() {
             let register = self.jobs.register(number);

@@ -1,8 +1,9 @@
 //! Hands each job that has died without an answer to one worker, which tells its application.
 //!
-//! A worker that fails a last attempt reports that death itself. After a crash or a timeout, no worker knows of it. So the job's
-//! card has a mark until a worker confirms its report. The report may crash that worker, too. Therefore a claim runs out, and
-//! the number of claims is limited. A retry or a cancellation replaces the job's end, and so removes the mark.
+//! A worker that fails a job's last attempt reports the failure itself. After a crash or a timeout, no worker knows that the
+//! job has died. So the job's card is marked until a worker has claimed the job and confirmed its report. Reporting may crash
+//! that worker, too. Therefore a claim expires, and a job is offered only a few times. Retrying or cancelling the job removes
+//! the mark.
 
 use wiber_protocol::{
     job::{AttemptOutcome, CRASH_CLAIM_MS, CRASH_OFFERS},

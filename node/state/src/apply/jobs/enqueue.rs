@@ -24,18 +24,19 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// What the other jobs of a unique name mean for a new one.
+/// The effect that the existing jobs with a unique name have on a new job with that name.
 #[derive(Default)]
 struct Rivals {
     /// The serial of the job that makes the new one a duplicate.
     kept: Option<u64>,
     replaced: Option<(Slot, Card)>,
-    /// Whether a job goes on for whose end the new one must wait.
+    /// Whether the new job must wait for the end of an existing job.
     holds: bool,
 }
 
 impl State {
-    /// Returns why an enqueued job is not stored, or `None` if only the limits of any message are left to check.
+    /// Returns the reason not to store an enqueued job. After `None`, the caller still checks the limits that apply to all
+    /// messages.
     pub(in crate::apply) fn job_refusal(
         &self,
         record: &Record,
@@ -69,7 +70,7 @@ impl State {
         }
         let replaced = rivals.replaced.map(|(slot, _)| slot);
         claims.freed_delayed += u64::from(matches!(replaced, Some(Slot::Delayed(_))));
-        // In a batch, a job may also replace an earlier part.
+        // A job may also replace an earlier job of its own batch, which is not stored yet.
         if matches!(replaced, Some(Slot::Offset(_))) || (claims.is_batch && terms.unique.as_ref()?.replaces) {
             claims.cancelled += 1;
             if !group.can_cancel(claims.cancelled, &key, &self.topics) {
@@ -191,7 +192,8 @@ impl State {
         }
     }
 
-    /// Stores a job that admission has let pass. An earlier record of its batch may have made it a duplicate since.
+    /// Stores a job that has passed admission. Checks for duplicates again, because earlier jobs of its batch are stored by
+    /// now.
     pub(in crate::apply) fn enqueue(
         &mut self,
         origin: Origin,
@@ -302,14 +304,14 @@ impl State {
         let moved = delayed.and_then(|slot| Some((slot, self.jobs.cards.remove(number, slot)?)));
         let mut card = self.new_card(record);
         if let Some((slot, old)) = moved {
-            // The rest is taken from the message again, because an adopted card has not seen it.
+            // The other fields come from the message, because a card made by `adopt_delayed` lacks them.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
             self.jobs.labels.release(old.name);
             self.jobs.labels.release(old.user);
         }
         self.jobs.cards.insert(number, Slot::Offset(offset), &card);
-        // A record that the group's filter skips is no job. If somebody can wait for it, it counts as cancelled.
+        // A record that the group's filter skips will never run. If a client may be waiting for it, end it as cancelled.
         let group = self.consumers.get(&Key::queue(record.topic.clone()));
         if group.is_some_and(|group| !group.definition.filters.is_empty())
             && self.open_job(number, offset, self.clock_ms).is_none()
@@ -336,7 +338,7 @@ impl State {
             .signals
             .push(Signal::of_id(&record.topic, &record.id));
         Card {
-            // The id of a NATS message can be longer, and no request can name such a job.
+            // Only a NATS message can have a longer id. No request can name such an id, so the card omits it.
             id: if record.id.len() <= MAX_ID_BYTES {
                 record.id.clone()
             } else {
@@ -368,7 +370,8 @@ impl State {
             .map(|(slot, _)| slot)
     }
 
-    /// Gives a card to the next delayed message behind the id `after`, if that is older than its register.
+    /// Gives a card to the next delayed message after the id `after`, if the message was stored before the queue had a
+    /// register.
     pub(super) fn adopt_delayed(&mut self, number: u64, after: &str) {
         let queue = self.jobs.register(number).queue.clone();
         let next: Option<Arc<str>> = self
@@ -393,7 +396,7 @@ impl State {
     }
 }
 
-/// Returns how long after its arrival a message wants to be due.
+/// Returns the delay that a message asks for, counted from its arrival.
 fn delay_ms(record: &Record) -> u64 {
     match record.extras().delay {
         None => 0,

@@ -100,7 +100,7 @@ impl State {
                 end.result = result;
             }
         });
-        // Any settings spare a topic the cluster's retention.
+        // The cluster's retention skips every topic that has settings, even if they are the defaults.
         if has_room && self.topics.get(&record.topic).and_then(Topic::settings).is_none() {
             self.topics.open(&record.topic, self.now(), |topic| {
                 topic.configure(TopicPolicy::DEFAULT);

@@ -1,5 +1,7 @@
-//! Retries and cancels jobs by their serials. What that means depends on a job's state, which can change until the request is
-//! applied. So the choice is made here, and not by the node that has received the request.
+//! Retries and cancels jobs by their serials.
+//!
+//! The action depends on the job's state: for example, a retry redrives a dead job, but only ends the wait of a delayed job.
+//! The state can change while the request is being committed, so the action is chosen here and not by the receiving node.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -95,7 +97,7 @@ impl State {
         }
     }
 
-    /// Redrives or drops a dead job. The group lists only its newest dead jobs, so the card's `letter` comes first.
+    /// Redrives or drops a dead job. Prefers the `letter` from the card, because the group lists only its newest dead jobs.
     fn settle_job(
         &mut self,
         origin: Origin,
@@ -149,7 +151,8 @@ impl State {
                 offsets: vec![offset],
             },
         );
-        // The group must remember each cancelled job that is stored ahead of it, and that list has a limit.
+        // The group keeps a bounded list of the cancelled jobs that it must skip. If that list is long, delete the record
+        // instead.
         if self
             .consumers
             .get(&Key::queue(queue.clone()))

@@ -1,10 +1,11 @@
-//! Removes ended jobs, and makes the cards follow what no group reports: deleted records, and moves of the group.
+//! Removes ended jobs, and updates the cards after events that groups do not report job by job: deletions and moves.
 //!
 //! Both happen in *visits* to a page of cards, and an entry makes only a few visits. Readers do not wait for them, because they
 //! derive the same state from the group and the topic (`read/jobs.rs`).
 //!
-//! An ended job's data goes after `keep_done`. Its card and its notes go when the data has gone and `keep_result` is over.
-//! Beyond `max_ended_jobs` and on a nearly full disk, the jobs that ended first go early. So ended jobs never cause a refusal.
+//! An ended job's data is deleted after `keep_done`. Its card and notes are deleted once the data is gone and `keep_result`
+//! has passed. Above `max_ended_jobs`, or on a nearly full disk, the jobs that ended first are removed early. So ended jobs
+//! never cause a new job to be refused.
 
 use std::sync::Arc;
 
@@ -37,7 +38,8 @@ enum Visit {
 }
 
 impl State {
-    /// Does one entry's work. That grows with the entry's number of records, so that the limit holds at any rate.
+    /// Does one entry's share of the upkeep. The share grows with the entry's number of records, so that removal keeps up
+    /// with any rate of jobs.
     pub(in crate::apply) fn tend_jobs(&mut self, records: usize) {
         let mut work = Work(work_per_entry().0 + 4 * Work::REMOVAL * records as u64);
         while work.0 > 0 {
@@ -82,7 +84,8 @@ impl State {
             .is_some_and(|ms| ms >= self.jobs.hurry_ms && ms + GRACE_MS <= clock_ms)
     }
 
-    /// Lets the older half of the ended jobs go, by their ages. The leader repeats this while a disk stays nearly full.
+    /// Allows the early removal of the jobs that ended in the first half of the time since the oldest end. The leader repeats
+    /// this while a disk stays nearly full.
     pub(crate) fn hurry_jobs(&mut self) {
         if let Some(first_ms) = self.first_end_ms().filter(|_| self.can_free_jobs(self.clock_ms)) {
             self.jobs.hurry_ms = first_ms.midpoint(self.clock_ms).min(self.clock_ms - GRACE_MS) + 1;
@@ -101,7 +104,8 @@ impl State {
                     .map(|(ms, _)| ms)
                     .into_iter()
                     .chain(result.map(|(ms, _)| ms));
-                // If the jobs of several pages have ended in turn, the exact order would cost a visit for each job.
+                // Allow some slack. If the end times of several pages interleave, the exact order would cost one visit for
+                // each job.
                 let slack_ms = (self.clock_ms - first_ms) / 64;
                 self.visit(
                     key,
@@ -186,8 +190,8 @@ impl State {
         }
     }
 
-    /// Follows the deletion of consumed records where that can concern a card: a NATS work queue deletes messages without asking
-    /// the groups, and a card must not keep the offset of a deleted letter.
+    /// Updates the cards after consumed records were deleted. This matters in two cases: a NATS work queue deletes messages
+    /// without asking the groups, and a card must not point to a deleted dead letter.
     pub(crate) fn follow_consumption(&mut self) {
         while let Some((name, offsets)) = self.topics.consumed.pop() {
             if self.streams.get(&name).is_some() || self.jobs.owner_of_letters(&name).is_some() {
@@ -234,7 +238,8 @@ impl State {
 
     /// Removes the done jobs among `offsets`, if a request has just deleted their records. NATS clients can do that by wildcards.
     pub(in crate::apply) fn purge_deleted_jobs(&mut self, queue: &str, offsets: &[u64]) {
-        // A job that a newer one of its key has displaced has the same fate, and must keep its result.
+        // Skip topics with `keep_per_key`. A job displaced by a newer record of its key also counts as cancelled, but must
+        // keep its result.
         let topic = self
             .topics
             .get(queue)
@@ -294,7 +299,7 @@ impl State {
         }
     }
 
-    /// Returns the times of the card, unless it is open or has gone.
+    /// Updates or removes one card. Returns the card's times, or `None` if the job is open or the card was removed.
     fn visit_card(&mut self, number: u64, slot: Slot, mut card: Card, visit: Visit) -> Option<Times> {
         let register = self.jobs.register(number);
         if register.is_closed || register.has_purged(slot, &card) {
@@ -310,7 +315,7 @@ impl State {
             card = self.jobs.cards.get(number, slot)?;
         }
         let (ended_ms, finished_ms) = (card.end.as_ref()?.clock_ms, card.finished_ms());
-        // A visit goes a little below a large limit, so that the next ends need no visit.
+        // Remove slightly more jobs than a large limit requires, so that not every further end causes a visit.
         let is_excess = self.ended_jobs() > self.max_ended_jobs() - self.max_ended_jobs() / 16_384;
         let is_early = matches!(visit, Visit::Early(until_ms) if ended_ms <= until_ms)
             && finished_ms.is_some()
@@ -339,7 +344,8 @@ impl State {
         Some(self.times_of(number, slot, &card))
     }
 
-    /// Gives a card the state that its group and its topic imply. Errors may quote a job's data, so they go if that is deleted.
+    /// Gives a card the state that its group and its topic imply. If the job's data is deleted, also deletes its errors,
+    /// because they may quote the data.
     fn correct(&mut self, number: u64, slot: Slot, card: &Card) {
         let Some(offset) = slot.offset() else { return };
         let status = self.standing(number, slot, Some(card), self.clock_ms);
@@ -367,7 +373,7 @@ impl State {
         }
     }
 
-    /// Notes that a job of this register goes before its time.
+    /// Notes that an ended job of this register is removed earlier than its settings say.
     pub(in crate::apply) fn note_early(&mut self, number: u64, ended_ms: u64) {
         let early = Some((self.clock_ms, self.clock_ms - ended_ms));
         if self.jobs.register(number).early != early {
@@ -392,7 +398,7 @@ impl State {
             .and(self.keep_done_ms(number))
             .map(|ms| ended_ms + ms);
         let next_ms = of_data.into_iter().chain(card.expiry_ms()).filter(is_later).min();
-        // Nothing tells the card when the last of the other groups has deleted its data.
+        // Poll, because the card is not notified when another group finishes the record and so deletes the job's data.
         let again_ms = || {
             let is_temporary = card.finished_ms().is_some()
                 && (self.deletes_consumed(&self.jobs.register(number).queue)

@@ -9,7 +9,7 @@ use wiber_protocol::pattern::{Pattern, PatternMap};
 
 use crate::consumers::key::Key;
 
-/// Some consumers of each topic, by filter.
+/// A subset of each topic's consumers, indexed by their filters.
 #[derive(Clone, Debug, Default)]
 pub(super) struct ByFilter(BTreeMap<Arc<str>, PatternMap<BTreeSet<Key>>>);
 

@@ -1,4 +1,5 @@
-//! Removes what the consumers still have of deleted records, from log format 4 on.
+//! Removes the errors and keys of deleted records from the consumers, so that deleted data does not survive in the state.
+//! This applies from log format 4 on.
 //!
 //! Each cut of the log removes the errors that workers have reported. An erasure also removes keys: a job whose key has no
 //! stored record ends, unless a worker has it. So no stored record is delivered earlier than it would have been.
@@ -16,16 +17,16 @@ use crate::{
     mutant,
 };
 
-/// What a part of a consumer has of deleted records.
+/// The errors and keys of deleted records that one step of the walk has found in a consumer.
 #[derive(Default)]
 struct Traces {
     /// The offsets of the pending records with an error.
     errors: Vec<u64>,
     /// The offsets of the pending records that keep a key.
     jobs: Vec<u64>,
-    /// The free keys.
+    /// The free keys that have no stored record left.
     keys: Vec<Arc<str>>,
-    /// The offset at which the next part begins.
+    /// The offset at which the next step begins, or `None` if this consumer is finished.
     rest: Option<u64>,
 }
 
@@ -42,7 +43,7 @@ impl Consumers {
         self.erasing.is_some()
     }
 
-    /// Goes on for a few milliseconds.
+    /// Continues the erasure for a few milliseconds.
     pub(crate) fn erase_on(&mut self, env: Env<'_>) {
         let most = if mutant::has_tiny_steps() { 4 } else { 4_096 };
         let mut visited = 0;
@@ -73,7 +74,7 @@ impl Consumers {
                 });
             }
             if let Some(count) = lanes {
-                // The name of a lane is a part of a key.
+                // Lanes are named after keys, so the lanes of deleted records must be removed, too.
                 self.edit(&key, env, |consumer, context| {
                     if consumer.backlog.has_lanes() {
                         consumer
@@ -93,7 +94,7 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// Looks at `most` pending records, and after the last one at the free keys.
+    /// Searches up to `most` pending records for traces. After the last pending record, also searches the free keys.
     fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> Traces {
         let is_gone = |key: &str| {
             walk.with_keys

@@ -12,8 +12,8 @@ use crate::consumers::key::{Key, Kind};
 
 type Names = BTreeSet<Arc<str>>;
 
-/// The consumers of one kind of each topic, by the text before the first wildcard of each filter. Groups without a filter are left
-/// out, because their place here would take more memory than they do.
+/// Indexes each topic's consumers of one kind by the prefix of each filter: the text before its first wildcard. Groups
+/// without a filter are left out, because their index entries would take more memory than the groups themselves.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Filters(BTreeMap<Arc<str>, BTreeMap<Box<str>, Names>>);
 
@@ -52,7 +52,8 @@ impl Filters {
         }
     }
 
-    /// Returns the consumers that may want `subject`. Among those with the same prefix, the one behind `after` comes first.
+    /// Returns the consumers whose filters may match `subject`. For each prefix, the names start after `after` and wrap
+    /// around.
     pub(crate) fn covering<'a>(
         &'a self,
         stream: &str,

@@ -132,7 +132,7 @@ impl Consumers {
                 self.touch(topic);
                 true
             }),
-            // A member has begun to join just before the switch.
+            // The member began to join just before the switch to log format 3.
             GroupAction::Create {
                 next_offset,
                 settings,
@@ -142,7 +142,7 @@ impl Consumers {
                     refusal => refusal,
                 };
             }
-            // These come from a coordinator that has not noticed the switch yet.
+            // The other actions come from a coordinator that has not noticed the switch to log format 3 yet.
             _ => Some(false),
         };
         match is_changed {

@@ -15,7 +15,7 @@ use crate::{
 };
 
 impl Consumers {
-    /// Creates a consumer, in the place of one with its name.
+    /// Creates a consumer at the position `at`. Replaces any consumer with the same name.
     pub(crate) fn import(&mut self, key: &Key, definition: &ConsumerDefinition, at: &Position, env: Env<'_>) {
         self.remove(key);
         // Order and lanes are turned on afterwards, as for any consumer that has pending messages.
@@ -38,7 +38,7 @@ impl Consumers {
                 && topic.is_some_and(|topic| topic.size_of(offset).is_some())
                 && !mutant::is_broken(Mutant::ImportDropsPending)
         };
-        // The answer to an attempt that was under way has gone to the other server, so one attempt must be left.
+        // The answer to a running attempt goes to the source server. So leave each message at least one attempt here.
         let most_attempts = definition.max_deliveries().map_or(u64::MAX, |max| max - 1);
         let unacknowledged = at.unacknowledged.iter().take(MAX_UNACKNOWLEDGED);
         for message in unacknowledged.filter(|message| is_open(message.offset)) {

@@ -1,4 +1,5 @@
-//! Sorts the new records of each entry into the lanes of their consumers, and shares the work of one entry among these.
+//! Sorts the new records of each entry into the lanes of their consumers. The consumers share one budget of steps per entry,
+//! so a large backlog cannot make an entry slow.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -84,7 +85,7 @@ impl Consumers {
                 .filter(|(_, consumer)| consumer.backlog.lanes_have_news(end));
             keys.extend(concerned.map(|(key, _)| (key.clone(), true)));
         }
-        // Each entry begins with another consumer, so that none is always left without steps.
+        // Each entry starts with a different consumer, so that the budget does not always run out before the same consumers.
         let mut keys: Vec<_> = keys.into_iter().collect();
         let first = now.log_index.wrapping_mul(0x9e37_79b9) % (keys.len() as u64).max(1);
         keys.rotate_left(usize::try_from(first).unwrap_or(0));

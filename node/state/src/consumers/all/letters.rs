@@ -21,7 +21,7 @@ fn pinned() -> TopicPolicy {
     pinned
 }
 
-/// Returns whether these are no user's settings, but only spare a dead-letter topic the cluster's retention.
+/// Returns whether `settings` were set only to exempt a dead-letter topic from the cluster's retention, and not by a user.
 pub(crate) fn is_pinned(settings: &TopicPolicy) -> bool {
     settings.description == PINNED && *settings == pinned()
 }
@@ -62,9 +62,8 @@ impl Consumers {
         });
     }
 
-    /// Spares dead-letter topics the cluster's retention while records need them, and no longer. A topic with settings of
-    /// its own keeps these.
-    /// Retention has reached the entry `expired`.
+    /// Exempts dead-letter topics from the cluster's retention for as long as pending jobs need their letters. Does not
+    /// change a topic that has other settings. `expired` is the entry that retention has reached.
     pub(crate) fn pin_dead_letters(&mut self, topics: &mut Topics, expired: Option<u64>) {
         for name in std::mem::take(&mut self.summary.changed_pins) {
             let Some(topic) = topics.existing(&name) else {

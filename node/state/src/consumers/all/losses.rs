@@ -1,7 +1,7 @@
 //! Makes the consumers of a topic follow the deletion of its records: NATS consumers, and from log format 4 on groups.
 //!
-//! A deleted message must keep neither its key nor its place. So at the end of each entry, the consumers with pending messages
-//! look at the deleted offsets. If that is too much work, a sweep does it a moment later.
+//! A deleted message must not keep its key locked or count as pending. So at the end of each entry, the consumers with
+//! pending messages check the deleted offsets. If that is too much work for one entry, a sweep does it shortly afterwards.
 
 use std::{collections::BTreeSet, ops::Bound, sync::Arc};
 
@@ -23,7 +23,8 @@ use crate::{
     topic::{Purge, Work},
 };
 
-/// [`Consumers::settle`] leaves out a topic with more consumers, and a consumer with more waiting keys and cancelled jobs.
+/// Bounds for the work of [`Consumers::settle`]: the consumers of a topic, and the waiting keys and cancelled jobs of a
+/// consumer. A topic or consumer above its bound is skipped.
 const SETTLED_CONSUMERS: usize = 16;
 const SETTLED_ITEMS: usize = 1_024;
 
@@ -78,7 +79,7 @@ impl Consumers {
         }
     }
 
-    /// Returns the topics whose first record is behind a pending one.
+    /// Returns the topics in which a consumer has a pending record below the topic's start offset.
     pub(crate) fn behind_start(&self, topics: &Topics) -> BTreeSet<Arc<str>> {
         let is_behind = |key: &&Key| {
             let first = self.get(key).and_then(|consumer| consumer.pending().first());
@@ -88,8 +89,8 @@ impl Consumers {
         busy.filter(is_behind).map(|key| key.topic.clone()).collect()
     }
 
-    /// Makes the groups of a topic follow the deletion of their pending records below `end`, from the group `next` and its
-    /// `offset` on. Returns false if `work` is used up first. Then the two say where to go on.
+    /// Tells the groups of a topic which of their pending records below `end` are deleted. Starts at the group `next` and at
+    /// `offset`. If `work` runs out, sets both to the place to resume and returns false.
     pub(crate) fn lose_deleted_jobs(
         &mut self,
         name: &Arc<str>,
@@ -130,8 +131,8 @@ impl Consumers {
         true
     }
 
-    /// Cancels the redriven jobs that a purge selects, from the consumer `next` and [`Purge::next`] on. Returns false if `work` is
-    /// used up first. Then the two say where to go on.
+    /// Cancels the redriven jobs that a purge selects. Starts at the consumer `next` and at [`Purge::next`]. If `work` runs
+    /// out, sets both to the place to resume and returns false.
     pub(crate) fn purge_redriven(
         &mut self,
         next: &mut Key,
@@ -182,9 +183,10 @@ impl Consumers {
         true
     }
 
-    /// Makes the consumers of a stream stop waiting for deleted messages, from the consumer `next` and its `offset` on.
-    /// Returns false if `work` is used up first. Then the two say where to go on. If a purge of the subjects `purged` has deleted the
-    /// messages, the positions of the consumers also move past them.
+    /// Makes the consumers of a stream stop waiting for deleted messages. After a purge of the subjects `purged`, also moves
+    /// the consumers past these messages.
+    ///
+    /// Starts at the consumer `next` and at `offset`. If `work` runs out, sets both to the place to resume and returns false.
     pub(crate) fn forget_deleted_pending(
         &mut self,
         stream: &Arc<str>,
@@ -241,8 +243,8 @@ impl Consumers {
 }
 
 impl Consumers {
-    /// Adds the gone jobs of a topic's consumers to their counters, if that is little work. Call it before and after records
-    /// are cancelled, so that they are not taken for lost ones.
+    /// Adds the deleted jobs of a topic's consumers to their counters, if that is cheap. Call it before and after records are
+    /// cancelled, so that these records are not counted as lost.
     pub(crate) fn settle(&mut self, name: &Arc<str>, topics: &Topics) {
         self.settle_if(name, topics, |seen, sums| seen != sums);
     }
@@ -283,7 +285,7 @@ impl Consumers {
     }
 }
 
-/// Returns the offsets below which a stream has no message at all, and none with these subjects.
+/// Returns lower bounds for the offsets of a stream's first message, and of its first message that matches `subjects`.
 fn first_offsets(topics: &Topics, stream: &str, subjects: &Pattern) -> Option<[u64; 2]> {
     const MOST_VISITS: usize = 1_024;
     let topic = topics.get(stream)?;

@@ -23,7 +23,8 @@ use crate::{
 static NO_NAME: LazyLock<Arc<str>> = LazyLock::new(|| "".into());
 
 impl Consumer {
-    /// A message that a NATS consumer has given up is needed, because it has no dead letter.
+    /// Returns whether the consumer still needs the record at `offset`. That includes a message that a NATS consumer has
+    /// given up, because no dead letter preserves it.
     fn needs(&self, offset: u64, source: Source<'_>) -> bool {
         let is_open = self
             .pending()
@@ -40,8 +41,8 @@ impl Consumers {
             .take_while(move |(key, _)| key.topic == *topic)
     }
 
-    /// Returns whether a group or a NATS consumer has not ended the record at `offset`. A deleted record counts while it runs. One
-    /// that a NATS consumer has given up does not, because it would hold back a schedule for ever.
+    /// Returns whether any consumer has yet to end the record at `offset`. A deleted record counts only while a worker holds
+    /// it. A record that a NATS consumer has given up does not count, because it would block a schedule for ever.
     pub fn is_needed(&self, topics: &Topics, topic: &Arc<str>, offset: u64) -> bool {
         let is_stored = topics.get(topic).is_some_and(|of| of.size_of(offset).is_some());
         self.on_topic(topic).any(|(key, consumer)| {
@@ -54,8 +55,8 @@ impl Consumers {
         })
     }
 
-    /// Visits no consumer whose filter is about other keys. The search begins behind the consumer `after`, so that it is short when
-    /// consumers answer in the order of their names.
+    /// Returns whether any consumer needs the record at `offset`. Skips consumers whose filters cannot match its key. The
+    /// search starts after the consumer `after`, so it is short when consumers answer in the order of their names.
     pub(crate) fn any_needs(
         &self,
         topics: &Topics,

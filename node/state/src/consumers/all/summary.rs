@@ -39,7 +39,7 @@ pub(super) const PUSHING: usize = 0;
 pub(super) const WITH_MEMBERS: usize = 1;
 /// The groups whose members can take more records.
 pub(super) const WITH_CAPACITY: usize = 2;
-/// The consumers with unacknowledged messages. Before log format 4, only those of NATS.
+/// The consumers with unacknowledged messages. Before log format 4, this set has only NATS consumers.
 pub(super) const BUSY: usize = 3;
 /// The groups without a filter.
 pub(super) const UNFILTERED: usize = 4;
@@ -61,7 +61,7 @@ pub(super) struct Summary {
     pub sets: [BTreeSet<Key>; 6],
     /// The number of consumers that need the records of each dead-letter topic.
     pub pins: BTreeMap<Arc<str>, usize>,
-    /// The dead-letter topics whose number has changed in the current entry.
+    /// The dead-letter topics whose count in `pins` has changed in the current entry.
     pub changed_pins: BTreeSet<Arc<str>>,
     /// The time at which each consumer goes on sorting or reviewing its lanes.
     pub lane_wakes: BTreeSet<(u64, Key)>,

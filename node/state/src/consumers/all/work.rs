@@ -26,8 +26,8 @@ use crate::{
     mutant::{self, Mutant},
 };
 
-/// The dispatches of one entry visit about this many records, and each group counts as [`GROUP_WORK`] of them. The other
-/// groups stay due, and the leader appends further entries.
+/// The dispatches of one entry visit about this many records. Each group costs a further [`GROUP_WORK`] visits. Groups that
+/// exceed the budget stay due, and the leader appends further entries for them.
 const DISPATCH_WORK: u64 = 32_768;
 const GROUP_WORK: u64 = 8;
 
@@ -45,7 +45,7 @@ impl Consumers {
             WorkAction::Define { start, changes } => {
                 return (self.define_group(origin, key.clone(), *start, changes, env), None);
             }
-            // The state applies these, because they concern the topic or the cards, too.
+            // `State::change_work` applies these actions, because they also change the topic or the cards.
             WorkAction::Declare(_)
             | WorkAction::DeclareBy(..)
             | WorkAction::ClaimCrash
@@ -160,7 +160,8 @@ impl Consumers {
             .collect()
     }
 
-    /// Learns what it can from an answer whose receipt is not current.
+    /// Handles an answer whose receipt has expired. The answer is refused, but can still show that its worker is alive or has
+    /// stopped a cancelled job.
     pub(crate) fn note_refused(
         &mut self,
         key: &Key,
@@ -196,8 +197,8 @@ impl Consumers {
         }
     }
 
-    /// After a timeout, a member has the new deliveries in its buffer behind the old ones. Its refused answers to the old
-    /// ones show that it works. If the new ones timed out meanwhile, it would never catch up.
+    /// Extends the deadlines of a member that answers a delivery after its timeout. The redeliveries wait in the member's
+    /// buffer behind the expired deliveries. If they timed out there as well, the member would never catch up.
     fn note_late_answer(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let late = self.get(key).and_then(|group| {
             let number = group.pending().get(&receipt.offset)?.holder;
@@ -212,7 +213,7 @@ impl Consumers {
         }
     }
 
-    /// Also returns whether the record is done.
+    /// Applies a worker's answer. Returns the outcome, and whether the record is done.
     fn answer(
         &mut self,
         key: &Key,

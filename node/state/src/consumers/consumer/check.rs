@@ -6,7 +6,7 @@ use super::Consumer;
 use crate::{Invariant, consumers::job::Place, invariant::Checked};
 
 impl Consumer {
-    /// `names` name the consumer in a violation.
+    /// Checks the consumer's invariants. `names` identify the consumer in the report of a violation.
     pub(crate) fn check_parts(&self, names: &[&str]) -> Checked {
         let are_listed = self
             .pending

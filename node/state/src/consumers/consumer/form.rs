@@ -44,7 +44,7 @@ use crate::{
 
 /// Says that the fields of log format 4 follow.
 const HAS_MORE: u64 = 4;
-/// Says that those of log format 5 follow, too.
+/// Says that the fields of log format 5 follow, too.
 const IS_FORMAT_5: u64 = 8;
 
 /// Returns the approximate memory use of `changes`.
@@ -77,7 +77,7 @@ pub(crate) fn read_changes(reader: &mut Reader) -> Result<Changes<Key, Arc<Consu
 
 impl Consumer {
     pub(crate) fn encode(&self, format: u32) -> Bytes {
-        // A large buffer that grows would leave its earlier sizes with the allocator.
+        // Reserve space first: growing a large buffer would leave its smaller allocations with the allocator.
         let mut out = BytesMut::with_capacity(usize::try_from(self.encoded_bytes() / 2).unwrap_or(0));
         self.put_base(&mut out, format);
         self.put_rest(&mut out);

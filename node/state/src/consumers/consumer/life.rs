@@ -1,8 +1,8 @@
 //! Carries out the transitions of jobs. No rule can change a pending job in another way.
 //!
-//! Holders, locks, lanes, ledger, history and meter each know something about a job. If every rule updated them itself, one
-//! rule would forget one of them. So a rule only names a [`Transition`], and [`Consumer::pass`] tells all parts. A new part
-//! that must follow jobs gets one line there. Only the changes of many jobs at once, at the end of this file, go past it.
+//! Holders, locks, lanes, ledger, history and meter each track something about a job. If every rule updated these parts
+//! itself, a rule could easily miss a part. So a rule only names a [`Transition`], and [`Consumer::pass`] tells all parts. A
+//! new part that tracks jobs needs one line in that function. Only the bulk changes at the end of this file bypass it.
 
 use std::{collections::BTreeSet, sync::Arc};
 
@@ -35,7 +35,7 @@ pub struct Grant {
     pub offset: u64,
     /// The delivery attempt, from 1.
     pub attempt: u64,
-    /// The number of the delivery among all of the consumer, from 1.
+    /// The number of this delivery among all deliveries of the consumer, from 1.
     pub sequence: u64,
 }
 
@@ -190,8 +190,8 @@ impl Consumer {
         }
     }
 
-    /// Gives a pending job that the search has not chosen the lock of its key. If that is taken, puts the job into the lock's queue
-    /// and fails with the key.
+    /// Locks the key of a job that is already pending. If another job has the lock, queues this job for the lock and returns
+    /// the key as the error.
     fn lock<'a>(&mut self, offset: u64, source: Source<'a>) -> Result<(), &'a Arc<str>> {
         let unlocked = self.pending.get(&offset).filter(|job| job.key.is_none());
         let Some(key) = unlocked.and_then(|job| source.key_of(offset, job.copy)) else {
@@ -214,7 +214,7 @@ impl Consumer {
         self.unqueue(next, context);
     }
 
-    /// Lets the job go on that has got the lock of its key.
+    /// Makes the job at `offset` deliverable again, now that it has the lock of its key.
     fn unqueue(&mut self, offset: Option<u64>, context: &Context<'_>) {
         if let Some((offset, job)) = offset.and_then(|offset| Some((offset, self.pending.get(&offset)?))) {
             let due_ms = if self.era.order_keeps_running_jobs() {
@@ -253,7 +253,7 @@ impl Consumer {
         })
     }
 
-    /// Tells the records of a queue's jobs.
+    /// Queues a report for the cards of jobs, if the consumer belongs to a queue that keeps cards.
     pub(crate) fn tell_records(&mut self, report: Report, context: &Context<'_>) {
         if context.has_records {
             self.reports.push(report);
@@ -330,7 +330,7 @@ impl Consumer {
         }
     }
 
-    /// Frees what a job has kept until its end: its key, and the floor of acknowledgements.
+    /// Unlocks the key of a job that has ended, and advances the acknowledgement floor.
     fn close(&mut self, offset: u64, job: &Pending, context: &Context<'_>) {
         let next = (job.key.as_ref()).and_then(|key| self.backlog.unlock(key, offset, context.source));
         self.unqueue(next, context);
@@ -376,8 +376,8 @@ impl Consumer {
         }
     }
 
-    /// Returns whether a running job without a holder needs its own timer, because it is isolated or runs out of turn. Every choice
-    /// begins with the other due jobs, so those need none.
+    /// Returns whether a running job without a holder needs its own timer, because it is isolated or runs out of turn. Other
+    /// jobs need no timer, because every choice of jobs checks their deadlines first.
     fn needs_watching(&self, offset: u64, job: &Pending) -> bool {
         let is_isolated = job.is_isolated() && !self.pending.is_exhausted(job) && self.era.watches_orphans();
         job.fate.is_none() && (is_isolated || self.backlog.is_out_of_turn(offset))
@@ -460,7 +460,8 @@ impl Consumer {
         }
     }
 
-    /// Ends a change of the consumer. The cluster has this number of `consumers`, which share the memory of their observers.
+    /// Cleans up after a change of the consumer. `consumers` is the number of consumers in the cluster, which share one
+    /// memory budget for their observers.
     pub(crate) fn tidy(&mut self, consumers: usize) {
         self.backlog.flush_lanes();
         let found = self.backlog.take_found();

@@ -1,7 +1,8 @@
 //! The *backlog*: the jobs of a consumer that have not had their first delivery.
 //!
-//! There can be a hundred million, so none of them takes memory here. They are the topic's records from the offset at which the
-//! *search* stands, and those that the search has passed for one of two reasons:
+//! A backlog can have a hundred million jobs, so it stores nothing per job. The *search* is a cursor that moves through the
+//! topic. The backlog consists of the records from that cursor on, and of the records that the search has *passed* without
+//! delivering them, for one of two reasons:
 //!
 //! - Their key is locked. The lock notes where the key's records begin (`order.rs`).
 //! - The consumer has lanes, limits or priorities. Each lane notes where its records begin (`sorting.rs`).
@@ -61,15 +62,16 @@ pub(crate) struct Backlog {
     /// Whether a group with a filter waits for a matching record. Meanwhile the search counts as being at the end of the topic,
     /// so other records cost the group nothing.
     is_idle: bool,
-    /// The jobs that were cancelled while they waited here. Those that the consumer has come to may stay for a while.
+    /// The jobs that were cancelled before their first delivery. An offset may stay here for a while after the consumer has
+    /// skipped it.
     cancelled: BTreeSet<u64>,
     locks: Locks,
-    /// The jobs that run beside others of their keys, because they began before the order was turned on. They are listed in the
-    /// queues of their keys. Such a key's lock has no owner until the last of them stops.
+    /// The jobs that run at the same time as other jobs of their key, because they started before `order: key` was set. They
+    /// are listed in the queue of their key's lock. That lock has no owner until the last such job stops.
     out_of_turn: BTreeSet<u64>,
     /// `None` without lanes, limits and priorities.
     lanes: Option<Box<Lanes>>,
-    /// They stay while the consumer has no lanes.
+    /// The settings of individual lanes. They are kept even while the consumer has no lanes.
     special_lanes: Special,
     skips: Skips,
     /// The number of jobs that the search has come to in the current change.
@@ -177,7 +179,8 @@ impl Backlog {
             .max(cancelled.map_or(offset, |first| offset.min(*first)))
     }
 
-    /// Forgets the locks and the backlogs of the lanes, and goes on at `next`. The rates go on.
+    /// Clears the locks and the backlogs of the lanes, and moves the search to `next`. Past deliveries still count for the
+    /// rates.
     pub(crate) fn restart(&mut self, next: u64, source: Source<'_>) {
         (self.next, self.locks, self.out_of_turn) = (next, Locks::default(), BTreeSet::new());
         if let Some(lanes) = &mut self.lanes {
@@ -207,7 +210,8 @@ impl Backlog {
         (self.next, self.is_idle) = (self.position(source), false);
     }
 
-    /// Returns whether the search, its lane or the lock of its key has yet to come to a stored record, cancelled or not.
+    /// Returns whether the consumer has yet to reach a stored record: it lies ahead of the search, waits in its lane, or
+    /// waits for its key. This includes cancelled records.
     pub(crate) fn is_ahead(&self, offset: u64, source: Source<'_>) -> bool {
         let passed_from = || {
             let lock = self.locks.get(source.key_of(offset, None)?)?;
@@ -224,7 +228,8 @@ impl Backlog {
         self.is_ahead(offset, source) && !self.is_cancelled_ahead(offset) && self.selects(offset, source)
     }
 
-    /// Returns an offset below which no job waits behind the search that could start, if any does.
+    /// Returns a lower bound for the offsets of the passed jobs that wait in a lane or have a free key, or `None` without
+    /// such jobs.
     pub(crate) fn first_free(&self) -> Option<u64> {
         self.locks
             .first_ready()
@@ -279,23 +284,23 @@ impl Backlog {
         self.cancelled.contains(&offset)
     }
 
-    /// Returns all that are noted, also those that no longer matter.
+    /// Returns all offsets that are noted as cancelled, including those already skipped or deleted.
     pub(crate) fn noted_cancelled(&self) -> &BTreeSet<u64> {
         &self.cancelled
     }
 
-    /// Returns those that are stored, and that the consumer has yet to come to.
+    /// Returns the cancelled jobs that are still stored, and that the consumer has yet to skip.
     pub(crate) fn cancelled(&self, source: Source<'_>) -> impl Iterator<Item = u64> {
         let all = self.cancelled.iter().copied();
         all.filter(move |offset| self.is_stored_ahead(*offset, source))
     }
 
-    /// Forgets those below `first`, and all that no longer matter.
+    /// Forgets the cancelled jobs that are below `first`, already skipped or deleted.
     pub(crate) fn keep_cancelled_from(&mut self, first: u64, source: Source<'_>) {
         self.cancelled = self.cancelled(source).filter(|offset| *offset >= first).collect();
     }
 
-    /// Forgets the oldest ones as far as they no longer matter.
+    /// Forgets the oldest cancelled jobs, up to the first job that the consumer has yet to skip.
     pub(crate) fn trim_cancelled(&mut self, source: Source<'_>) {
         while (self.cancelled.first()).is_some_and(|first| !self.is_stored_ahead(*first, source)) {
             self.cancelled.pop_first();

@@ -1,8 +1,8 @@
 //! The holders of a group, and the deadlines of their records.
 //!
-//! Waiting in a worker's buffer must cost no attempt. So a record's deadline is the latest of its own and those of the
-//! records that its holder received earlier. An answer then restarts all later deadlines with one write, and a holder's
-//! oldest record is always the next to time out.
+//! A record must not time out only because it waits in a worker's buffer. So a record never times out before the records that
+//! its holder received earlier. An answer can then extend all later deadlines with one write, and a holder's oldest record is
+//! always the next to time out.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -44,7 +44,7 @@ pub struct Holder {
     pub(crate) received: u64,
     /// See [`Joiner::extends`].
     pub extends: bool,
-    /// Whether it has a record that must go alone.
+    /// Whether the holder has an isolated job, and so may take no other job.
     pub(crate) is_alone: bool,
     /// When a record first timed out since the holder's last answer.
     pub(crate) silent_since_ms: Option<u64>,
@@ -71,7 +71,7 @@ pub(crate) struct Holders {
     by_number: BTreeMap<u64, Holder>,
     numbers: BTreeMap<u64, u64>,
     members: BTreeSet<u64>,
-    /// The members that are silent; the others that have room, and the sum of that room.
+    /// The silent members. `ready` has the other members that have room, and `ready_room` is the sum of their room.
     silent: BTreeSet<u64>,
     ready: BTreeSet<u64>,
     ready_room: u64,
@@ -162,7 +162,8 @@ impl Holder {
         })
     }
 
-    /// Returns whether it is a silent member, and otherwise its room as a member.
+    /// Returns whether the holder is a silent member, and its free capacity. The capacity is 0 for a silent member and for a
+    /// pull.
     fn standing(&self) -> (bool, u64) {
         match (self.node.is_some(), self.is_silent()) {
             (true, false) => (false, self.capacity(u64::MAX)),
@@ -335,7 +336,8 @@ impl Holders {
         self.last_served = job.holder;
     }
 
-    /// Gives a member no further jobs. Unless that is `for_good`, a job that it gives back makes room for another one.
+    /// Stops giving jobs to a member. Without `for_good`, the member can still get a new job for each job that it returns
+    /// unsent.
     pub(crate) fn drain(&mut self, number: u64, for_good: bool) {
         self.edit(number, |member| {
             member.remaining = 0;
@@ -345,7 +347,7 @@ impl Holders {
         });
     }
 
-    /// Lets a member that was drained take jobs again. Any other one stays as it is.
+    /// Lets a drained member take jobs again. Does nothing if the member is not drained.
     pub(crate) fn resume(&mut self, number: u64, joiner: &Joiner) {
         self.edit(number, |member| {
             if member.max_in_flight == 0 {
@@ -360,7 +362,8 @@ impl Holders {
         }
     }
 
-    /// Takes a record from its holder, and returns its own deadline. The next record inherits that.
+    /// Takes a record from its holder, and returns the record's own deadline. The holder's next record gets at least that
+    /// deadline.
     pub(crate) fn release(&mut self, number: u64, delivery: u64) -> u64 {
         let (mut due_ms, mut has_ended) = (0, false);
         self.edit(number, |holder| {

@@ -1,8 +1,11 @@
 //! Counts the jobs of a consumer by their states, so that no job leaves silently.
 //!
-//! A deletion visits no idle consumer. Instead, a consumer knows how many jobs it has had, and those that are in no other
-//! state are *gone*. The topic's sums say how many of these can have been lost, and the rest was cancelled. That is exact
-//! unless both happen between two calls of [`Ledger::settle`], or a filter would have skipped some of the deleted records.
+//! Deleting records does not visit idle consumers. Instead, the ledger knows the total number of a consumer's jobs, and
+//! treats the jobs that are in no known state as *gone*. The topic's counters of deletions say how many gone jobs can have
+//! been lost, and the others count as cancelled.
+//!
+//! The result is exact, except if losses and cancellations both happen between two calls of [`Ledger::settle`], or if the
+//! consumer's filter would have skipped some deleted records.
 
 use std::{collections::VecDeque, ops::Range};
 
@@ -23,13 +26,13 @@ use crate::{
 
 /// After each change, a consumer with a filter visits up to this many records to find its next one.
 const LOOKAHEAD: usize = 256;
-/// The list of jobs has this many dead ones, those with the highest offsets.
+/// Maximum number of dead jobs that the ledger lists. It keeps the jobs with the highest offsets.
 const MAX_LETTERS: usize = 262_144;
 const MISSED_RANGES: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
-    /// The number of jobs below the cursor, less the offsets behind it that had no record when the counts began.
+    /// The number of jobs below the cursor, minus the gaps that lay ahead of the cursor when counting began.
     jobs: i64,
     /// No record from the search up to this offset is selected.
     cursor: u64,
@@ -45,7 +48,7 @@ pub(crate) struct Ledger {
     /// The offset at which the search began.
     first: u64,
 
-    /// The offsets of the open dead letters, by those of their originals.
+    /// Maps the offset of each dead job to the offset of its open dead letter.
     letters: Paged<u64, u64>,
     /// How many records the dead-letter topic had lost before the oldest open letter.
     letters_lost_before: u64,
@@ -55,7 +58,7 @@ pub(crate) struct Ledger {
     /// From this offset on, each deleted record was a job, if there is no filter.
     whole_from: u64,
 
-    /// What the current change has done, which is nothing between two changes.
+    /// The effects of the current change. Empty between two changes.
     news: News,
 }
 
@@ -94,7 +97,7 @@ fn gaps(topic: &Topic, first: u64, end: u64) -> i64 {
     (end.saturating_sub(first) - topic.count(first..end)).cast_signed()
 }
 
-/// Visits the stored records among `offsets`. Returns the offsets without a record before each, and then those behind the last.
+/// Returns the gap before each stored record among `offsets`, and then the gap after the last record. A gap may be empty.
 fn gaps_in(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Range<u64>> {
     let end = offsets.end.min(topic.high_watermark + 1);
     let stored = topic.records_from(offsets.start).map(|(offset, _)| offset);
@@ -105,7 +108,7 @@ fn gaps_in(topic: &Topic, offsets: Range<u64>) -> impl Iterator<Item = Range<u64
 }
 
 impl Ledger {
-    /// Begins a ledger for a consumer with so many `dead` jobs, whose search began at the offset `first`.
+    /// Creates the ledger of a consumer whose search began at the offset `first`. `dead` is its number of dead jobs.
     pub(crate) fn open(dead: u64, first: u64, unended: Unended<'_>) -> Self {
         let mut ledger = Self {
             dead,
@@ -177,7 +180,8 @@ impl Ledger {
         self.news.letters.extend(job.and_then(|job| job.copy));
     }
 
-    /// Counts a job that was forgotten for lack of room. Nobody has ended it, so that deletes nothing.
+    /// Counts a job as lost because the consumer had no room to remember it. The job is not reported as ended, so its record
+    /// stays.
     pub(crate) fn count_forgotten(&mut self) {
         self.lost += 1;
     }
@@ -226,8 +230,8 @@ impl Ledger {
         }
     }
 
-    /// Counts a settled job that does not become pending. A dropped one is cancelled. A redriven one is on its way anyhow, and
-    /// counted already.
+    /// Counts a settled job that does not become pending. A dropped job counts as cancelled. A redriven job is already
+    /// counted as waiting or pending, so its second count is removed.
     pub(crate) fn count_unqueued(&mut self, is_redriven: bool) {
         if is_redriven {
             self.jobs -= 1;
@@ -279,7 +283,8 @@ impl Ledger {
         let (all_lost, all_cancelled) = unended.source.topic.lost_and_cancelled();
         let lost = gone.min(all_lost.saturating_sub(self.seen.0));
         let cancelled = (gone - lost).min(all_cancelled.saturating_sub(self.seen.1));
-        // The rest was consumed by others. Without a filter, it was this consumer's, too.
+        // The remaining records were deleted because other consumers finished them. Without a filter, they were also jobs of
+        // this consumer, and count as lost.
         if unended.backlog.selects_all() {
             (gone - cancelled, cancelled)
         } else {
@@ -303,7 +308,7 @@ impl Ledger {
     /// Counts the jobs that have ended. At most `open_letters` of the dead ones can still be settled.
     pub(crate) fn ends(&self, unended: Unended<'_>, dead: Option<&Topic>, open_letters: u64) -> Ends {
         let (lost, cancelled) = self.lost_and_cancelled(self.gone(unended), unended);
-        // A dead letter that is deleted while it is open takes its job along.
+        // If an open dead letter is deleted, its job counts as lost or cancelled.
         let deleted = self.dead.saturating_sub(open_letters);
         let all_lost = dead.map_or(0, |dead| dead.lost_and_cancelled().0);
         let lost_letters = deleted.min(all_lost.saturating_sub(self.letters_lost_before));
@@ -315,8 +320,8 @@ impl Ledger {
         }
     }
 
-    /// Brings the cursor up to the search, and under a filter on to the next selected record. So records that the filter
-    /// skips count as gone only behind a job that waits.
+    /// Advances the cursor to the search and, with a filter, on to the next selected record. A deleted record that the filter
+    /// would have skipped is then miscounted as gone only if it came after a waiting job.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: Source<'_>) {
         if self.is_quiet {
             return;
@@ -336,7 +341,7 @@ impl Ledger {
         if cursor > old || is_quiet {
             let missed = gaps(topic, old, cursor);
             (self.jobs, self.cursor, self.is_quiet) = (self.jobs + missed, cursor, is_quiet);
-            // The watchers of a bucket pass replaced records all the time.
+            // Watchers of a NATS key-value bucket pass replaced records all the time, which is not worth noting.
             let is_of_interest = || backlog.kind() == Kind::Group || topic.lost_and_cancelled().0 > 0;
             if missed > 0 && backlog.selects_all() && is_of_interest() {
                 self.note_missed(old..cursor, topic);
@@ -396,7 +401,7 @@ impl Ledger {
     }
 }
 
-/// The encoding. It has three pieces, between which a consumer has other fields.
+/// The encoding. It has three pieces, because other fields of the consumer are stored between them.
 impl Ledger {
     pub(crate) fn encoded_bytes(&self) -> usize {
         64 + 8 * (self.letters.len() + self.missed.len())

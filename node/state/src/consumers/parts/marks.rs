@@ -21,8 +21,8 @@ pub(crate) struct Marks {
     ranges: BTreeMap<u64, u64>,
     /// The number of marks, including those of deleted dead letters, and without those of inherited ones.
     count: u64,
-    /// The dead letters up to this offset are older than the consumer. Its deleted namesake may have settled them, so only a
-    /// request that names them concerns them. It is 0 before log format 4.
+    /// The dead letters up to this offset are older than the consumer. A deleted consumer of the same name may have settled
+    /// them, so they are redriven or dropped only if a request names them. It is 0 before log format 4.
     inherited: u64,
 }
 
@@ -65,7 +65,8 @@ impl Marks {
         self.end_of_range(offset).is_some()
     }
 
-    /// Forgets the marks of deleted letters. Returns whether `dead` is another topic than before, so that all offsets are void.
+    /// Forgets the marks of deleted letters. Returns true if the topic `dead` was created anew, which invalidates all stored
+    /// offsets.
     pub(crate) fn follow(&mut self, dead: &Topic) -> bool {
         let is_other = !self.belong_to(dead);
         if is_other {
@@ -101,7 +102,7 @@ impl Marks {
         self.end_of_range(offset).map_or(offset, |last| last + 1)
     }
 
-    /// Returns whether `dead` has a letter of a deleted namesake that may be neither redriven nor dropped.
+    /// Returns whether `dead` has a letter from a deleted consumer of the same name that may still be open.
     pub(crate) fn inherits_open_letter(&self, dead: &Topic) -> bool {
         const MOST_VISITS: usize = 256;
         let stored = std::iter::successors(dead.next_stored(0), |offset| dead.next_stored(offset + 1));

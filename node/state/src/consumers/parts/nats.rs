@@ -29,7 +29,7 @@ impl NatsState {
         &self.kept
     }
 
-    /// Returns whether an older message was forgotten to make room.
+    /// Adds a message to the kept messages. Returns whether the oldest message was forgotten to make room.
     pub(crate) fn keep(&mut self, offset: u64) -> bool {
         self.kept.insert(offset);
         self.kept.len() > MAX_KEPT && self.kept.pop_first().is_some()

@@ -62,7 +62,8 @@ impl Observers {
                     };
                     self.add_event(date_ms, event, [next, holder], offset);
                 }
-                // The step needs the number of the new attempt, so it follows afterwards.
+                // `Consumer::deliver` adds the step after the transition, because the step needs the number of the new
+                // attempt.
                 return;
             }
             Transition::Acknowledged => StepKind::Acknowledged,

@@ -22,7 +22,7 @@ use crate::{
     paged::{Paged, PagedSet},
 };
 
-/// Offsets, each behind the time at which it is due.
+/// Pairs of a due time and an offset, the earliest first.
 pub(crate) type Schedule = PagedSet<(u64, u64)>;
 
 /// What a job in [`Place::Waiting`] or [`Place::Watched`] waits for. Each of these has a [`Schedule`].
@@ -74,7 +74,7 @@ impl Tally {
     }
 }
 
-/// It dereferences to the jobs by their offsets.
+/// The pending jobs and their indexes. Dereferences to the map from offsets to jobs.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct PendingJobs {
     era: Era,
@@ -167,7 +167,7 @@ impl PendingJobs {
             || self.max_attempts_of(job).is_some_and(|max| job.attempts >= max)
     }
 
-    /// Returns the jobs that are exhausted by only one of the present and a `new` maximum of attempts.
+    /// Returns the jobs that become exhausted, or stop being exhausted, if the limit of attempts changes to `new`.
     pub(crate) fn concerned_by(&self, new: Option<u64>) -> impl Iterator<Item = u64> {
         let [new, old] = [new, self.max_attempts].map(|max| max.unwrap_or(u64::MAX));
         let all = self.all.iter().take(if new == old { 0 } else { usize::MAX });
@@ -202,7 +202,7 @@ impl PendingJobs {
         if job.place == Place::Due && (job.fate.is_some() || self.is_exhausted(job)) {
             job.place = Place::Waiting;
         }
-        // Only a worker can delay the end of a job with a fate.
+        // A job with a fate ends at once, unless a worker still has it.
         if job.fate.is_some() && !job.is_at_worker() && job.place == Place::Waiting {
             job.due_ms = 0;
         }

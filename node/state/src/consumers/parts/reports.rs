@@ -1,5 +1,5 @@
-//! What the group of a queue tells the records of its jobs (`crate::jobs`). Those are no part of the consumer, because there can be
-//! millions of them, and a consumer is saved whole.
+//! The events by which a queue's group updates the cards of its jobs (`crate::jobs`). The cards are kept outside the
+//! consumer, because there can be millions of them, and a consumer is saved whole.
 
 use std::sync::Arc;
 

@@ -10,12 +10,13 @@ use super::holders::Holders;
 #[derive(Default)]
 pub(crate) struct Takers {
     next: VecDeque<(u64, u64)>,
-    /// So many ready members behind the number `after` are not listed yet. The member `left_out` is none of them.
+    /// The number of ready members that are not listed yet. They follow the member `after`, and exclude the member
+    /// `left_out`.
     unseen: usize,
     after: u64,
     left_out: Option<u64>,
     served: VecDeque<(u64, u64)>,
-    /// How many records all of them could take at the start.
+    /// How many records all holders together could take at the start of the dispatch.
     pub room: u64,
 }
 

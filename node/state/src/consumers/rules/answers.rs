@@ -17,7 +17,7 @@ use crate::consumers::{
 };
 
 impl Consumer {
-    /// Returns what a receipt says about the consumer's creation.
+    /// Returns the id that the consumer's receipts carry. It differs after the consumer is created again or reset.
     pub fn receipt_id(&self) -> u64 {
         match self.kind {
             Kind::Group => self.id,

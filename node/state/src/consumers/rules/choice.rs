@@ -187,7 +187,8 @@ impl Consumer {
             take(self, *offset, 0, context);
         }
         if !is_group {
-            // A late return of an earlier consumer can lie ahead of the search.
+            // The delivery of a message that was returned late for an earlier consumer may have moved the search too far.
+            // Move it back.
             self.backlog.move_to(plan.next);
         }
         let has_room = (plan.offsets.len() as u64) < wanted.count;
@@ -309,7 +310,7 @@ impl Consumer {
             if self.backlog.is_lane_open(self.pending()[&offset].lane) {
                 return Some(offset);
             }
-            // Only its lane is in the way. It waits there, so that it holds up no isolated job of another lane.
+            // Only the job's lane blocks it. Let the job wait in that lane, so that isolated jobs of other lanes can start.
             self.pass(offset, Transition::Ready, context);
         }
     }
@@ -348,7 +349,7 @@ impl Consumer {
     /// Returns when the passing of time can next let a job be delivered.
     pub fn chance_ms(&self, now_ms: u64) -> Option<u64> {
         if self.backlog.has_lanes() {
-            // A job that is due waits for a limit.
+            // Ignore the jobs that are already due: they wait for a limit, not for a time.
             self.later_ms(now_ms)
         } else {
             self.deferred_until_ms(now_ms).or(self.due_ms())

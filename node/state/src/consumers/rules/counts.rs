@@ -53,8 +53,8 @@ impl Consumer {
             .0
             .saturating_sub(self.progress.redeliveries)
             + self.backlog.passed_records(source).0;
-        // An older consumer does not know where it began, or whether it was moved. But if it has had as many jobs as there are
-        // offsets behind it, it has skipped none, unless it has had some twice.
+        // A consumer from an older format has not stored its start offset. If its number of jobs equals the number of offsets
+        // that it has passed, and no job was counted twice, it began at offset 1. Otherwise, use its current position.
         let first = if reached + 1 == self.backlog.next()
             && self.marks.count() == 0
             && !self.observers.history.has_begun_twice()
@@ -153,8 +153,8 @@ impl Consumer {
         }
     }
 
-    /// Counts the jobs at the time `now_ms`. Under a filter, `backlog` is the number of selected records ahead of the search;
-    /// without it, all count.
+    /// Counts the jobs at the time `now_ms`. For a consumer with a filter, `backlog` is the number of matching records ahead
+    /// of the search. If `backlog` is `None`, all records ahead count as waiting.
     pub fn counts(&self, key: &Key, topics: &Topics, now_ms: u64, backlog: Option<u64>) -> JobCounts {
         let (source, tally) = (self.source(key, topics), |state| self.pending().tally().of(state));
         let (position, topic) = (self.backlog.position(source), source.topic);
@@ -187,7 +187,8 @@ impl Consumer {
         counts
     }
 
-    /// Counts the deliveries without a holder whose time is over. Nothing notes that before their next delivery.
+    /// Counts the deliveries without a holder that have timed out. Their jobs are still stored as running until the next
+    /// delivery.
     fn timed_out(&self, now_ms: u64) -> u64 {
         const MOST_VISITS: usize = 65_536;
         if self.pending().tally().of(JobState::Running) == self.pending().tally().held {

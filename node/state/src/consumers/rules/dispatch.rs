@@ -19,9 +19,10 @@ use crate::consumers::{
     parts::{backlog::plan_steps, holders::Holder, pending::Wait, takers::Takers},
 };
 
-/// A sole silent member gets all that it can hold for this many timeouts. It may collect a batch before it answers.
+/// If the only worker of a group is silent, it still gets its full number of jobs for this many timeouts, because it may be
+/// collecting a batch before it answers.
 const BATCH_TIMEOUTS: u64 = 3;
-/// A sole silent member counts as hung after the timeouts of this many records with all their attempts.
+/// A sole silent member counts as hung once its silence has lasted long enough to use up all attempts of this many records.
 const RECORDS_TO_HANG: u64 = 4;
 
 impl Consumer {
@@ -118,8 +119,8 @@ impl Consumer {
         }
     }
 
-    /// If all members hang, returns when they get their next redelivery. They must get some, because ignoring a record is
-    /// also a way to fail it. Without `max_deliveries` there are no attempts to save, so there is no pause.
+    /// If all members hang, returns when they get their next redelivery. The pause saves the jobs' attempts. Redeliveries
+    /// never stop entirely, because a worker may fail a record by ignoring it. Without `max_deliveries`, there is no pause.
     fn redelivery_paused_until_ms(&self, now_ms: u64) -> Option<u64> {
         let since_ms = self
             .members()

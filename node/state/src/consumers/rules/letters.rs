@@ -175,7 +175,8 @@ impl Consumer {
         self.load().pending >= self.definition.max_pending
     }
 
-    /// Returns false for a record that is on its way anyhow, because the group was moved back.
+    /// Returns whether a redrive must make the job pending. That is unnecessary if the group was moved back and will deliver
+    /// it anyway.
     fn needs_redrive(&self, offset: u64, source: Source<'_>) -> bool {
         let is_ahead = offset >= self.backlog.next() && source.topic.size_of(offset).is_some();
         offset > 0

@@ -1,7 +1,8 @@
 //! The rules that only NATS consumers have, where they do as `nats-server` does.
 //!
-//! They deliver on a node's request and have no holders. They may need no acknowledgement, or take one for all earlier messages.
-//! They give up messages without a dead letter, follow deletions at once, expire, and can be reset.
+//! A NATS consumer delivers when a node asks, and has no holders. Depending on its policy, it needs no acknowledgements, or
+//! one acknowledgement covers all earlier messages. It can give up a message without a dead letter, follows deletions at
+//! once, expires when unused, and can be reset.
 
 use wiber_protocol::{
     jobs::JobState,
@@ -113,7 +114,8 @@ impl Consumer {
         has_ended
     }
 
-    /// Applies an answer to a message that is no longer pending. Returns whether it has ended now, or `None` for any other message.
+    /// Applies an answer to a message that is no longer pending. Returns whether the answer has ended the message, or `None`
+    /// if the caller must handle the answer.
     fn acknowledge_kept(&mut self, offset: u64, ack: Ack, context: &Context<'_>) -> Option<bool> {
         let (step, state) = match ack {
             Ack::Done => (Step::Acknowledged, JobState::Done),
@@ -169,7 +171,7 @@ impl Consumer {
             && pending.waiting(Wait::Letter).is_empty()
             && pending.range(..offset).nth(pending.len() / 2).is_some()
         {
-            // Building the lists of the rest is quicker than removing the others from them.
+            // Most pending messages end here, so rebuilding the lists is faster than removing the messages one by one.
             let earlier: Vec<_> = pending.range(..last).map(|(earlier, _)| *earlier).collect();
             for earlier in earlier {
                 self.count_end(earlier, JobState::Done);
@@ -181,8 +183,8 @@ impl Consumer {
         }
     }
 
-    /// Returns the delay of a nack after this number of `attempts`. As in `nats-server`, the client's delay takes the place of only
-    /// the first timeout in a `backoff`. A group has only one timeout, so its delay stays.
+    /// Returns the delay of a nack after this number of `attempts`. As in `nats-server`, the client's delay is increased by
+    /// the difference between the current and the first timeout of the `backoff`. For a group, that difference is 0.
     pub(super) fn nack_delay_ms(&self, attempts: u64, delay_ms: u64) -> u64 {
         if delay_ms == 0 || !self.era.has_receipts() {
             return delay_ms;
@@ -191,7 +193,7 @@ impl Consumer {
             .saturating_sub(self.timeout_ms(1, 0))
     }
 
-    /// Gives the messages that are out the timeouts of the definition `new`, counted from the same starts.
+    /// Recomputes the deadlines of the delivered messages with the timeouts of the definition `new`.
     pub(crate) fn move_timeouts(&mut self, new: &ConsumerDefinition, context: &Context<'_>) {
         if new.ack_timeouts_ms().eq(self.definition.ack_timeouts_ms()) {
             return;
@@ -276,7 +278,7 @@ impl Consumer {
         }
     }
 
-    /// Returns when the last attempt of a message ends that gets no dead letter.
+    /// Returns when a NATS consumer without dead letters must next give up a message.
     pub(crate) fn give_up_ms(&self) -> Option<u64> {
         let gives_up = self.kind == Kind::Nats && !self.definition.rules.has_dead_letters;
         self.pending().first_ms(Wait::Letter).filter(|_| gives_up)
@@ -320,7 +322,7 @@ impl Consumer {
         }
     }
 
-    /// Redrives or drops one of [`Self::given_up`]. Returns `false` if it is none of them.
+    /// Redrives or drops a message that the consumer has given up. Returns `false` if `offset` is not in [`Self::given_up`].
     pub(super) fn settle_given_up(&mut self, offset: u64, redrives: bool, context: &Context<'_>) -> bool {
         if self.given_up(offset).next() != Some(offset) {
             return false;
@@ -335,7 +337,8 @@ impl Consumer {
         true
     }
 
-    /// Counts the end of a kept message. One that needs no acknowledgement was done with its delivery.
+    /// Counts the end of a kept message. A message that needs no acknowledgement was counted as done at its delivery, and
+    /// counts only once.
     fn count_kept_end(&mut self, offset: u64, state: JobState) {
         if self.definition.ack_policy == AckPolicy::None {
             self.uncount_done();
@@ -402,7 +405,8 @@ impl Consumer {
             })
     }
 
-    /// Returns the messages to forget when `offsets` and all below `start` are deleted, and a `None` for each other visit.
+    /// Returns the messages to forget when `offsets` and all records below `start` are deleted. Yields `None` for every other
+    /// visited offset, so that the caller can count the work.
     pub(crate) fn lost(&self, start: u64, offsets: &[u64]) -> impl Iterator<Item = Option<u64>> {
         let deleted = self.open_below(start).chain(offsets.iter().copied());
         deleted.map(|offset| self.minds(offset).then_some(offset))
@@ -427,7 +431,7 @@ impl Consumer {
     fn let_go(&mut self, offset: u64, end: Transition<'_>, context: &Context<'_>) -> Option<Grant> {
         let grant = self.last_grant(offset);
         if self.era.has_receipts() && !self.definition.is_push {
-            // Its worker may still use the whole timeout.
+            // The worker may use the whole timeout, so the consumer must not expire before then.
             self.note_use(self.pending().get(&offset).map_or(0, |job| job.due_ms));
         }
         self.nats.release(offset);

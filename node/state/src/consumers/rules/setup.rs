@@ -153,8 +153,8 @@ impl Consumer {
         }
     }
 
-    /// Moves the group to `next`, and forgets its deliveries. A redriven job stays pending, because its dead letter is
-    /// marked, unless the group will reach the original.
+    /// Moves the group to `next`, and forgets its deliveries. A redriven job stays pending unless the group will reach its
+    /// original record, because its dead letter is already marked as settled.
     pub(crate) fn seek(&mut self, next: u64, context: &Context<'_>) {
         let source = context.source;
         self.backlog.keep_cancelled_from(next, source);

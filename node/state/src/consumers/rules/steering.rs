@@ -1,7 +1,7 @@
 //! Runs and cancels jobs on request, and ends those whose records are deleted.
 //!
-//! A job that a worker has keeps its key and its place, and only gets its *fate*. It ends with its answer or its deadline. So
-//! neither the order of a key nor `max_running` is broken while that worker may still run.
+//! A running job is not ended at once, because its worker may still be processing it. The job is only marked with its *fate*,
+//! and ends at its answer or its deadline. Until then, it keeps its key locked and counts for `max_running`.
 
 use std::collections::BTreeSet;
 
@@ -53,7 +53,7 @@ impl Consumer {
             && self.backlog.awaits(offset, source)
     }
 
-    /// Cancels all of the jobs that have not ended, or none.
+    /// Cancels the open jobs among `offsets`. Cancels nothing if the backlog cannot remember that many cancelled jobs.
     pub(crate) fn cancel(&mut self, offsets: &[u64], context: &Context<'_>) -> WorkOutcome {
         let (source, offsets) = (context.source, offsets.iter().copied().collect::<BTreeSet<_>>());
         let ahead = offsets

@@ -16,11 +16,12 @@
 //! 7. The holder keeps the jobs whose deadlines are later. It is *silent* until its next answer, and gets fewer new jobs
 //!    (`dispatch.rs`). A silent member that normally extends gets none, and is removed with its last job.
 //!
-//! A running job can also have no holder: every message of a NATS consumer, and an *orphan*, whose member the cluster has
-//! removed. Such a job waits for its deadline like for a retry, and is simply delivered again. After its last attempt it gets its dead
-//! letter, or a NATS consumer without those gives it up (`nats.rs`). Where the job keeps something from others,
-//! [`Transition::Overdue`] ends its attempt first: a choice by lanes does that for the retries that it finds due, and
-//! [`Consumer::end_unheld`] for the jobs that no choice would find.
+//! Two kinds of running jobs have no holder: every message of a NATS consumer, and an *orphan*, whose member the cluster has
+//! removed. Such a job is scheduled like a retry, and is delivered again at its deadline. After its last attempt, it gets a
+//! dead letter. A NATS consumer without dead letters gives it up instead (`nats.rs`).
+//!
+//! If such a job blocks other jobs, [`Transition::Overdue`] ends its attempt first. A choice by lanes does that for the due
+//! retries that it finds, and [`Consumer::end_unheld`] for the jobs that no choice would find.
 
 use wiber_protocol::{
     group_report::GroupEventKind as Event, jobs::JobState, work::backoff_after, work_op::Parting,
@@ -59,13 +60,15 @@ impl Consumer {
             if extends && !self.era.spares_neighbours() {
                 self.dismiss(number, context);
             } else if was_alone && !is_pull && !extends {
-                // The member may wait for a batch, which single jobs never fill. So no job goes alone any more.
+                // The member may be waiting for a full batch, which an isolated job never fills. So end the isolation of all
+                // waiting jobs.
                 while let Some(offset) = self.pending().first_due(Wait::Alone, u64::MAX) {
                     self.pass(offset, Transition::Cleared, context);
                 }
             }
         }
-        // A worker that extends its jobs loses all of them only if it is frozen. Older eras have removed it above.
+        // A worker that extends its jobs lets all of them time out only if it is frozen. In older eras, the loop above
+        // removes it.
         let frozen = self
             .holders
             .silent()

@@ -57,8 +57,10 @@ fn job(offset: u64, state: JobState) -> ListedJob {
 }
 
 impl Consumer {
-    /// Adds the first jobs among some offsets to `list`: up to a limit, and perhaps only those of a state. They lack their ids
-    /// and keys, and their times are those of the replicated clock. Returns the offset at which to go on.
+    /// Adds jobs to `list`, in the order of their offsets. `wanted` has an optional state, the range of offsets and the
+    /// maximum number of jobs. Returns the offset at which to continue.
+    ///
+    /// The listed jobs lack their ids and keys, and their times are by the replicated clock.
     pub fn list_jobs(
         &self,
         key: &Key,
@@ -70,7 +72,7 @@ impl Consumer {
         self.list_with(std::iter::empty(), (key, topics, now_ms), wanted, list)
     }
 
-    /// Like [`Self::list_jobs`]. `recorded` visits the records of a queue's jobs, and has those that have ended.
+    /// Like [`Self::list_jobs`]. `recorded` supplies further ended jobs from the cards of a queue.
     pub(crate) fn list_with(
         &self,
         recorded: impl Iterator<Item = (u64, Option<ListedJob>)>,

@@ -23,7 +23,7 @@ impl Consumer {
         self.backlog.lane_settings(lane)
     }
 
-    /// Returns about how many jobs wait in lanes, at once.
+    /// Estimates the number of jobs that wait in lanes, in constant time.
     pub fn backlog_of_lanes(&self) -> u64 {
         self.backlog.backlog_of_lanes()
     }

@@ -46,7 +46,7 @@ impl Consumer {
         })
     }
 
-    /// Returns the open dead letters of those of these jobs that are dead, and the scope of their offsets.
+    /// Returns the open dead letters of the dead jobs among `offsets`, and the `created_index` of the dead-letter topic.
     pub fn letters_of(&self, offsets: &[u64]) -> (Vec<Letter>, u64) {
         let letter = |&offset| {
             let known = self
@@ -74,7 +74,7 @@ impl Consumer {
         self.marks.next_unsettled(dead, offset)
     }
 
-    /// Returns whether `dead` has a letter of a deleted namesake that may be neither redriven nor dropped.
+    /// Returns whether `dead` has a letter from a deleted consumer of the same name that may still be open.
     pub fn inherits_open_letter(&self, dead: &Topic) -> bool {
         self.marks.inherits_open_letter(dead)
     }

@@ -24,7 +24,7 @@ const MAX_LISTED_PENDING: usize = 65_536;
 const MAX_PARKED: usize = 100;
 
 impl Consumer {
-    /// Returns the date of the last dead letter, while the events have it.
+    /// Returns the date of the last dead letter, if it is still among the recent events.
     pub fn last_dead_letter_ms(&self) -> Option<i64> {
         let mut events = self.observers.events.0.iter();
         let last = events.rfind(|event| event.kind == GroupEventKind::DeadLettered);
@@ -49,7 +49,7 @@ impl Consumer {
         self.holders.members().map(|(_, member)| member)
     }
 
-    /// Returns the number of members. The pulls of the last two timeouts count as one.
+    /// Returns the number of members. Without members, returns 1 if a worker has pulled within the last two timeouts.
     pub fn workers(&self, now_ms: u64) -> u64 {
         (self.holders.member_count() as u64).max(self.pulled_until_ms(now_ms).is_some().into())
     }
@@ -112,7 +112,7 @@ impl Consumer {
         !is_known && self.members().any(|member| !member.held.is_empty())
     }
 
-    /// Returns whether the group is paused, or the NATS consumer.
+    /// Returns whether the group or NATS consumer is paused.
     pub fn is_paused(&self, now_ms: u64) -> bool {
         self.definition.settings.paused || (self.definition.rules.pause_ms > 0 && self.active_ms > now_ms)
     }
@@ -169,7 +169,7 @@ impl Consumer {
             lag -= below_start
                 .filter(|(_, pending)| pending.copy.is_none() && pending.place != Place::Parked)
                 .count() as u64;
-            // The released meaning includes the acknowledged records behind the oldest pending one.
+            // As in earlier releases, `outstanding` includes the acknowledged records after the oldest pending record.
             if self.definition.filters.is_empty() && !self.pending().has_copies() {
                 let delivered = first_open.map_or(0, |first| source.topic.count(first..self.backlog.next()));
                 outstanding = open.max(delivered.saturating_sub(passed));

@@ -1,4 +1,4 @@
-//! What shows whether a consumer gets on, or needs a person.
+//! Collects the figures that show whether a consumer makes progress or needs an operator.
 
 use wiber_protocol::{jobs::JobState, progress::Harm};
 
@@ -12,7 +12,7 @@ use crate::consumers::{
 /// [`Consumer::signs`] looks at this many of the oldest pending records.
 const OLDEST: usize = 256;
 
-/// What shows how a consumer gets on. The times are those of the replicated clock, unless they say otherwise.
+/// The figures of a consumer's progress. Times are by the replicated clock, unless a field says otherwise.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Signs {
     pub attempts: Attempts,
@@ -20,7 +20,7 @@ pub struct Signs {
     pub newest_start: Option<(u64, u64)>,
     /// The number and the offset of the oldest delivery that a worker has.
     pub oldest_delivery: Option<(u64, u64)>,
-    /// The offset of one of the oldest jobs, and the most failed attempts among them.
+    /// Among the oldest pending jobs, the offset of the job with the most failed attempts, and their number.
     pub most_failed: Option<(u64, u64)>,
     pub next_attempt_ms: Option<u64>,
 }
@@ -58,7 +58,8 @@ impl Consumer {
         })
     }
 
-    /// Returns the harms that are dismissed at a cluster time, and how many of the consumer's `lost` jobs are not.
+    /// Returns the harms that are still dismissed at the cluster time `date_ms`, and the number of lost jobs that are not
+    /// dismissed.
     pub fn dismissed(&self, lost: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         self.observers
             .dismissal

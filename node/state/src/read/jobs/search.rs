@@ -16,7 +16,8 @@ const VISITS: usize = 1_024;
 /// Cluster time can step back, so a search by time looks this much further.
 const CLOCK_SLACK_MS: u64 = 60_000;
 
-/// Where a search goes on: below an offset, below the number of a delayed job, and from an offset on for jobs that became due.
+/// The position of a search: the upper bound of the unvisited offsets, the upper bound of the unvisited delayed jobs, and the
+/// first new offset to check for jobs that became due.
 pub type SearchPosition = [u64; 3];
 
 impl State {

@@ -6,7 +6,7 @@ use wiber_protocol::lanes::NO_KEY_LANE;
 
 use crate::Topic;
 
-/// It changes no result, so it is not saved, and all of its values are equal.
+/// A cache of a lane's next offsets. It affects no result, so it is not saved, and any two caches compare as equal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ahead {
     /// The lane has no other record between this offset and the last of `offsets`.

@@ -1,4 +1,4 @@
-//! Counts the jobs that wait in lanes. A deletion tells no lane, so the topic's index says what is left of a backlog.
+//! Counts the jobs that wait in lanes. Lanes are not notified of deletions, so the counts come from the topic's index.
 
 use super::{Backlog, cursors::Cursor, lane::Lane};
 use crate::{
@@ -6,10 +6,10 @@ use crate::{
     table::Subset,
 };
 
-/// With more lanes, a deleted job counts as waiting until the next review.
+/// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until the next review.
 const MOST_COUNTED_LANES: usize = 8_192;
-/// Under a filter, and after a change to fewer parts, not every record of a backlog is a job. One count visits this many. Beyond
-/// them, a deleted job may count as waiting until its lane comes to it.
+/// Maximum number of records that one count visits. Visits are needed with a filter, or after `lanes` was lowered, because
+/// not every record is a waiting job then. Above this limit, a deleted job may count as waiting until its lane reaches it.
 pub(super) const COUNTED_RECORDS: u64 = 2_048;
 
 impl Backlog {
@@ -74,7 +74,7 @@ impl Backlog {
         }
     }
 
-    /// Returns about how many jobs wait in lanes, at once.
+    /// Estimates the number of jobs that wait in lanes, in constant time.
     pub(crate) fn backlog_of_lanes(&self) -> u64 {
         let lanes = self.lanes.as_ref();
         lanes.map_or(0, |lanes| {
@@ -88,7 +88,7 @@ impl Backlog {
             .unwrap_or(self.lanes().sorting.unsorted.max(0).cast_unsigned())
     }
 
-    /// Counts them exactly, if they are few.
+    /// Counts the unsorted jobs exactly. Returns `None` if that would visit too many records.
     pub(super) fn count_unsorted(&self, source: Source<'_>) -> Option<u64> {
         let Some(from) = self.lanes().sorting.again_from else {
             return Some(0);

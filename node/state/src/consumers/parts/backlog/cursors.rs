@@ -13,7 +13,7 @@ use crate::table::{PRIORITIES, rank_of};
 pub(super) struct Cursor {
     /// The jobs from this offset up to the search have had no delivery. It means nothing without jobs.
     pub from: u64,
-    /// Their number. After a deletion it is too high for a while, but never too low.
+    /// The number of these jobs. After a deletion it is too high for a while, but it is never too low.
     pub jobs: u64,
 }
 
@@ -23,7 +23,7 @@ wire! { Compact: struct Cursor { from, jobs } }
 pub(super) struct Cursors {
     /// The cursor of the priority 0.
     pub usual: Cursor,
-    /// Those of the other priorities, by [`rank_of`]. It is `None` until the lane has such a job.
+    /// The cursors of the other priorities, indexed by [`rank_of`]. `None` until the lane has a job with such a priority.
     pub others: Option<Box<[Cursor; PRIORITIES.len()]>>,
 }
 

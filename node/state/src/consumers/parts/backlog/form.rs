@@ -252,7 +252,7 @@ impl Backlog {
         Ok(())
     }
 
-    /// Adds what follows from the saved fields of `lanes`, the pending records and the settings.
+    /// Rebuilds the fields of `lanes` that are not saved, from the saved fields, the pending records and the settings.
     fn completed(&self, mut lanes: Lanes, jobs: &PendingJobs) -> Lanes {
         lanes.turns.has_holders = self.kind == Kind::Group;
         lanes.resolve(&self.definition.settings, &self.special_lanes);

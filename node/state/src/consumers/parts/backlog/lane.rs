@@ -18,7 +18,8 @@ pub(super) const ROUND: u64 = 720_720;
 pub(super) struct Lane {
     pub name: Arc<str>,
     pub backlog: Cursors,
-    /// Whether this is the lane for the rest, and the search stands at a job for which no lane is free.
+    /// Whether this is the overflow lane (`REST_LANE`), and the search has stopped at a job because the limit of lanes is
+    /// reached.
     pub has_rest: bool,
     /// The next offsets of the free keys that have passed records. Some may be outdated.
     pub free_keys: BTreeSet<u64>,
@@ -29,14 +30,15 @@ pub(super) struct Lane {
     /// See `rotation.rs`.
     pub turn: (u64, u64),
     pub is_above_share: bool,
-    /// By the count of turns: since when it runs no job, its last turn, and those before it as far as its weight reaches.
+    /// Three fields in units of `Turns::count`: since when the lane has run no job, its last turn, and up to `weight - 1`
+    /// earlier turns.
     pub starves_since: u64,
     pub last_turn: u64,
     pub earlier_turns: VecDeque<u64>,
 
-    // The rest follows from the fields above, the pending records and the settings.
+    // The fields from here on are not saved. They are derived from the fields above, the pending records and the settings.
     pub settings: Arc<LanePolicy>,
-    /// The pending records whose time has come, each behind its priority.
+    /// The priority and the offset of each pending record that is due, the highest priority first.
     pub due: BTreeSet<(Reverse<i8>, u64)>,
     /// The numbers of all pending records, and of those that are waiting, at a worker, with a holder and retrying.
     pub pending: u32,
@@ -94,7 +96,7 @@ impl Lane {
         !self.settings.paused && self.places() > 0 && self.held_until_ms() == 0
     }
 
-    /// Returns the number of the oldest turn among as many as the lane's weight, or 0 if it has had fewer.
+    /// Returns the oldest of the lane's last `weight` turns, or 0 if the lane has had fewer turns.
     pub(super) fn first_turn_of_round(&self) -> u64 {
         match usize::try_from(self.settings.weight - 1).unwrap_or(usize::MAX) {
             0 => self.last_turn,

@@ -1,5 +1,5 @@
-//! The lanes of a consumer, and their settings. A consumer with only `max_running`, a rate or priorities is one lane, and one
-//! without any of these has none.
+//! The lanes of a consumer, and their settings. Lanes also implement `max_running`, rates and priorities: a consumer that
+//! uses these without the setting `lanes` has a single lane. A consumer that uses none of them has no lanes.
 //!
 //! A lane exists while it has jobs or remembers a delivery for its rate, so keys that come and go leave nothing behind.
 
@@ -42,10 +42,10 @@ pub(super) struct Lanes {
     /// The deliveries of the whole group.
     pub window: Window,
 
-    // The rest follows from the fields above, the pending records and the settings.
+    // The fields from here on are not saved. They are derived from the fields above, the pending records and the settings.
     pub ids: HashMap<Arc<str>, LaneId>,
     pub free: BTreeSet<LaneId>,
-    /// The settings in effect for most lanes, and for the others.
+    /// The effective settings of ordinary lanes. `special` has those of the lanes with their own settings.
     pub usual: Arc<LanePolicy>,
     pub special: BTreeMap<Arc<str>, Arc<LanePolicy>>,
     /// The number of jobs in all backlogs.
@@ -60,7 +60,7 @@ impl Lanes {
         settings.lanes > 0 || settings.max_running.is_some() || settings.rate.is_some()
     }
 
-    /// Returns `None` if the consumer has only limits.
+    /// Returns the name of a lane, or `None` if the consumer does not split its jobs by key.
     pub(super) fn name_of(&self, id: LaneId) -> Option<&Arc<str>> {
         (self.parts > 0).then(|| &self.get(id).name)
     }
@@ -158,13 +158,13 @@ impl Lanes {
         }
     }
 
-    /// Moves the changed lanes to their spots, and forgets those of which nothing is left.
+    /// Updates the index of turns for the changed lanes, and removes the lanes that have no state left.
     pub(super) fn flush(&mut self) {
         for at in 0..self.changed.len() {
             let id = self.changed[at];
             if let Some(lane) = self.all.get_mut(id as usize).and_then(Option::as_mut) {
                 self.turns.follow(id, lane);
-                // A heavy lane keeps its turns.
+                // An empty lane with a weight above 1 stays, so that its recent turns are remembered.
                 if id > 0 && lane.is_empty() && lane.spot.fades_ms.is_none() && lane.settings.weight == 1 {
                     self.remove(id);
                 }
@@ -238,8 +238,8 @@ impl Lanes {
         }
     }
 
-    /// Returns the settings that are in effect for a lane. Without its own, it has the limits and the pause of the longest start of
-    /// its name.
+    /// Returns the effective settings of a lane. A lane without its own settings inherits the limits and the pause, but not
+    /// the weight, from the longest prefix of its name that has settings.
     pub(super) fn settings_of(&self, name: &str) -> Arc<LanePolicy> {
         let mut starts = (1..=self.parts).rev().map(|parts| lane_of(Some(name), parts));
         match starts.find_map(|start| self.special.get_key_value(start)) {

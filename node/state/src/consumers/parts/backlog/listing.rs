@@ -17,7 +17,7 @@ use crate::consumers::{
 /// A list looks at this many keys with passed records, and at as many due retries.
 const MOST_VISITED: usize = 65_536;
 
-/// What holds for all lanes of a consumer at the time `now_ms`.
+/// The facts that all lanes of a consumer share at the time `now_ms`.
 #[derive(Clone, Copy)]
 pub(crate) struct Standing<'a> {
     pub now_ms: u64,
@@ -114,7 +114,8 @@ impl Backlog {
         list
     }
 
-    /// Returns why the jobs of a lane do not start, and perhaps until when. `inner` is the cause if they could not start without any limit.
+    /// Returns why the jobs of a lane do not start, and until when (0 if unknown). `inner` is a cause in the jobs themselves:
+    /// a locked key or a backoff.
     fn wait_of(
         &self,
         lane: &Lane,

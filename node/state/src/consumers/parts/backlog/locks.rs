@@ -23,7 +23,7 @@ pub(super) struct Lock {
     pub passed_count: u32,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
-    /// With priorities, some records behind `from` may have had their deliveries. See [`Self::starts`].
+    /// One start for each priority, because urgent records after `from` may already be delivered. See [`Self::starts`].
     pub starts: Option<Box<Starts>>,
 }
 
@@ -36,15 +36,15 @@ impl Lock {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Locks {
-    /// The hashes spare a search most comparisons of texts.
+    /// Sorted by the key's hash first, so that a lookup compares few strings.
     by_key: Paged<(u64, Arc<str>), Lock>,
     ready: PagedSet<(u64, Arc<str>)>,
-    /// The keys with [`Lock::has_passed`], each behind its [`Lock::from`].
+    /// The [`Lock::from`] and the key of each lock with [`Lock::has_passed`].
     passed: PagedSet<(u64, Arc<str>)>,
     passed_sum: u64,
 }
 
-/// A key behind its hash, which is the same on every node.
+/// A key's hash and the key. The hash is the same on every node.
 struct Hashed<'a>(u64, &'a str);
 
 impl<'a> Hashed<'a> {
@@ -77,7 +77,7 @@ impl Locks {
         self.by_key.iter().map(|((_, key), lock)| (key, lock))
     }
 
-    /// Returns the keys of which the search has passed records, each behind the first of them.
+    /// Returns each key that has passed records, with the offset of its first such record.
     pub(super) fn passed(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.passed.iter()
     }
@@ -156,8 +156,8 @@ impl Locks {
     }
 }
 
-/// The locked keys of the records that a search has just passed. With them, it leaps over a long backlog: a range has no
-/// other key if these keys have as many records there as the topic.
+/// The locked keys of the records that a search has just passed. They let the search skip a long backlog by counting: if
+/// these keys account for all records in a range, the range has no record to deliver.
 #[derive(Default)]
 pub(super) struct Passed<'a> {
     keys: BTreeSet<&'a str>,
@@ -165,8 +165,8 @@ pub(super) struct Passed<'a> {
 }
 
 impl<'a> Passed<'a> {
-    /// Notes a passed record of `key`. Sometimes returns one of the `later` offsets, below which all records that `count` counts
-    /// have locked keys. Adds the work for that to `steps`.
+    /// Notes a passed record of `key`, and after enough such records tries to skip ahead. Returns an offset in `later` up to
+    /// which all records have locked keys. `count` counts the records in a range. Adds the work done to `steps`.
     pub(super) fn leap(
         &mut self,
         topic: &Topic,

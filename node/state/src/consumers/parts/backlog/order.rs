@@ -1,8 +1,8 @@
 //! Order by key: at most one record of a key is pending, and the search passes the others.
 //!
-//! A lock notes only where its key's undelivered records begin. When the key becomes free, the topic's table has the next
-//! one. So the state grows with the keys that wait, and not with their backlog. Free keys are served before the search
-//! goes on, so there are never more locks than the consumer may have pending records.
+//! A lock stores only the offset at which its key's undelivered records begin. When the key becomes free, the topic's table
+//! supplies the next record. So the state grows with the number of waiting keys, not with their backlog. Free keys are served
+//! before the search continues, so the limit of pending records also bounds the number of locks.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -25,7 +25,8 @@ use crate::{
     table::{PRIORITIES, Subset, rank_of},
 };
 
-/// With more keys that have passed records, a deleted one of these counts as waiting until its key goes on.
+/// Maximum number of keys with passed records for an exact count. With more keys, a deleted record counts as waiting until
+/// its key advances.
 const MOST_COUNTED_KEYS: usize = 8_192;
 
 impl Backlog {
@@ -180,7 +181,8 @@ impl Backlog {
         self.pass_lock(key, source)
     }
 
-    /// Puts a job into the queue of its key's lock, also if it has that lock. One that `is_running` goes on out of turn.
+    /// Adds a job to the queue of its key's lock, even if the job holds that lock. If the job `is_running`, it continues out
+    /// of turn.
     pub(crate) fn queue_behind_running(&mut self, key: &str, offset: u64, is_running: bool) {
         if let Some(queued) = self.locks.queue_of(key) {
             queued.insert(offset);
@@ -204,7 +206,7 @@ impl Backlog {
         is_last.then(|| self.pass_lock(key, source))?
     }
 
-    /// Gives a lock to the oldest job in its queue, and returns that. Frees the key if there is none.
+    /// Gives a lock to the oldest job in its queue, and returns that job's offset. Frees the key if the queue is empty.
     fn pass_lock(&mut self, key: &Arc<str>, source: Source<'_>) -> Option<u64> {
         let next = self.locks.queue_of(key)?.pop_first();
         if next.is_none() {
@@ -272,7 +274,8 @@ impl Backlog {
         }
     }
 
-    /// Counts the records that the search has passed, including cancelled ones. Also returns the lowest offset of the others.
+    /// Counts the records that the search has passed, including cancelled records. Also returns the lowest offset that still
+    /// waits.
     pub(crate) fn passed_records(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let (mut count, mut lowest) = self.waiting_in_lanes(source);
         if self.era.counts_jobs() && self.locks.passed_count() > MOST_COUNTED_KEYS {
@@ -303,7 +306,8 @@ impl Backlog {
             .fold(self.position(source), u64::min)
     }
 
-    /// Returns the keys of which the search has passed records, each behind the first of them, and their number.
+    /// Returns each key that has passed records, with the offset of its first such record. Also returns the number of these
+    /// keys.
     pub(crate) fn passed_keys(&self) -> (impl Iterator<Item = &(u64, Arc<str>)>, usize) {
         (self.locks.passed(), self.locks.passed_count())
     }
@@ -317,7 +321,8 @@ impl Backlog {
         self.locks.ready().map(|(_, key)| key)
     }
 
-    /// One pending job has each taken lock unless some run out of turn, and the other pending jobs of its key are in its queue.
+    /// Returns whether the locks match the pending jobs. Each taken lock must have exactly one owner, or none while jobs run
+    /// out of turn. All other pending jobs of the key must be in the lock's queue.
     pub(crate) fn locks_agree(&self, jobs: &Paged<u64, Pending>) -> bool {
         let mut expected = BTreeMap::<_, (u64, BTreeSet<u64>)>::new();
         let mut out_of_turn = BTreeSet::new();

@@ -24,7 +24,7 @@ const CROWDED_MS: u64 = 1_000;
 /// A plan looks at this many more records of a lane than it wants.
 const FORESEEN_RECORDS: usize = 16;
 
-/// What the lane whose turn it is would deliver.
+/// The result of asking the next lane for a job.
 pub(crate) enum Pick {
     /// A job for its first delivery. It has left the backlog, so the caller must deliver it.
     New(u64, LaneId),
@@ -57,7 +57,7 @@ impl Backlog {
         self.lanes.as_mut().map_or(0, |lanes| lanes.place(key))
     }
 
-    /// Returns `None` if the consumer has only limits, or not even these.
+    /// Returns the name of a lane, or `None` if the consumer does not split its jobs by key.
     pub(crate) fn lane_name(&self, id: LaneId) -> Option<&Arc<str>> {
         self.lanes.as_ref()?.name_of(id)
     }
@@ -130,8 +130,8 @@ impl Backlog {
         self.lanes().get(id).is_open()
     }
 
-    /// Closes or opens a lane that has limits, for a job that must go alone. Otherwise the lane's other jobs could use the
-    /// limits up each time that a member is about to become free for that job.
+    /// Reserves a lane with limits for an isolated job, or ends the reservation. Without it, the lane's other jobs could use
+    /// up the limits whenever a member is about to become free for the isolated job.
     pub(crate) fn reserve_lane(&mut self, id: LaneId, reserves: bool) {
         let Some(lane) = self.lanes.as_mut().map(|lanes| lanes.edit(id)) else {
             return;
@@ -141,7 +141,8 @@ impl Backlog {
         }
     }
 
-    /// Returns whether a lane must start no new job, because the cluster has too many retries and the lane at least its share.
+    /// Returns whether a lane must start no new job: the cluster has too many retrying jobs, and this lane has at least its
+    /// share of them.
     pub(super) fn has_most_retries(&self, lane: &Lane, room: LaneRoom) -> bool {
         (room.crowding).is_some_and(|all| u64::from(lane.retrying) * self.lanes().turns.retrying >= all)
     }
@@ -225,7 +226,7 @@ impl Backlog {
         oldest.filter(|offset| before.is_none_or(|before| *offset < before))
     }
 
-    /// Returns the job at which the search stands for lack of lanes, if this is the lane for the rest.
+    /// For the overflow lane, returns the job at which the search has stopped because the limit of lanes is reached.
     fn first_of_rest(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) -> Option<u64> {
         if !self.lanes().get(id).has_rest {
             return None;
@@ -340,14 +341,15 @@ impl Backlog {
         }
     }
 
-    /// Goes on sorting after a delivery, where that has waited for it.
+    /// Resumes the sorting after a delivery, if the sorting is lazy or has stopped at the limit of lanes.
     pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) {
         if self.lanes().sorts_lazily() || self.lanes().get(id).has_rest {
             self.sort(steps, source);
         }
     }
 
-    /// Returns the jobs of a lane that could have their first deliveries, as far as a look for about `count` finds them.
+    /// Returns jobs of a lane that are ready for their first delivery. Visits only a few more than `count` records of each
+    /// priority.
     pub(super) fn new_jobs(
         &self,
         lane: &Lane,
@@ -376,7 +378,8 @@ impl Backlog {
         free.chain(backlog).chain(lane.has_rest.then_some(sorted_to))
     }
 
-    /// Foresees what [`Self::pick`] would return. Where that is not exact, a request makes the next plan better.
+    /// Predicts what [`Self::pick`] would return, without changing the state. If the lanes must be updated first, sets
+    /// `must_apply`, so that the caller commits a request and plans again.
     pub(crate) fn foresee(
         &self,
         plan: &mut Plan,

@@ -26,8 +26,8 @@ pub struct Plan {
     pub is_unfinished: bool,
     /// Whether the search reached the end of the topic.
     pub is_at_end: bool,
-    /// Whether the next plan can continue only after this one is applied: keys may become free meanwhile, so
-    /// [`Self::skip_to`] cannot pass their records. Nor does it pass a cancelled job.
+    /// Whether this plan must be applied before the search can continue. [`Self::skip_to`] cannot skip a cancelled job, or
+    /// the records of a locked key, which may become free meanwhile.
     pub(crate) must_apply: bool,
     /// The free keys whose passed records are deleted.
     emptied: Vec<Arc<str>>,

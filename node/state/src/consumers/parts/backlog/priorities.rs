@@ -1,8 +1,8 @@
-//! The priorities of a queue's jobs.
+//! Lets the urgent jobs of a queue go first, without storing anything per job in the backlog.
 //!
-//! Within a lane, the jobs of one priority are reached in their order. So whatever notes how far a lane or a key has come does
-//! so for each priority: a lane's cursors, an earlier split, and a lock. A queue gets a lane with its first priority, and keeps
-//! it. Until then, and in all other consumers, every record counts as one of the priority 0.
+//! Within a lane, the jobs of one priority are delivered in the order of their offsets. So one position per priority is
+//! enough, and lanes, earlier splits and locks each keep such positions. A queue gets a lane when its first job with a
+//! priority arrives, and keeps that lane. Until then, and in all other consumers, every record has the priority 0.
 
 use std::{iter::from_fn, ops::Range};
 
@@ -18,7 +18,7 @@ impl Backlog {
         self.lanes.as_ref().is_some_and(|lanes| lanes.has_priorities)
     }
 
-    /// Begins to tell priorities apart. The search must not have passed a record that has one.
+    /// Turns priorities on. The search must not have passed a record with a priority yet.
     pub(crate) fn begin_priorities(&mut self, pending: &PendingJobs, source: Source<'_>) {
         self.set_up_lanes(false, pending, source);
         self.lanes_mut().has_priorities = true;

@@ -1,10 +1,13 @@
-//! Chooses the lane that delivers next.
+//! Chooses the lane that delivers next, so that a busy lane cannot crowd out the others.
 //!
-//! Each lane that may start a job has a *turn* on a virtual clock. A delivery moves it on by a round divided by the lane's weight,
-//! and the earliest turn is next: self-clocked fair queueing (Golestani, 1994). That shares the deliveries, so a lane with slow
-//! jobs would collect the workers. Therefore a lane is passed over while it runs its share of the jobs. It makes up for missed
-//! rounds later, within that share. One rule goes before all that: while a lane *starves*, which is to wait with nothing running, no other one gets
-//! more turns than its weight.
+//! Each lane that may start a job has a *turn*, a time on a virtual clock. The lane with the earliest turn delivers next, and
+//! its turn then advances by one round divided by its weight. This is self-clocked fair queueing (Golestani, 1994).
+//!
+//! Fair deliveries alone would let a lane with slow jobs occupy most workers. So a lane is skipped while it has its share of
+//! the running jobs. It makes up for the missed rounds later, within that share.
+//!
+//! One rule overrides both. A lane *starves* if it could start a job and has none running. While a lane starves, no other
+//! lane gets more turns than its weight.
 
 use super::{
     lane::{ROUND, stride},
@@ -16,7 +19,7 @@ use crate::{
 };
 
 const ROUNDS_TO_MAKE_UP: u64 = 1_024;
-/// A worker that may have no redelivery looks at this many lanes.
+/// Maximum number of lanes that are searched for a worker that may take only new jobs.
 const MOST_VISITS: usize = 64;
 
 impl Lanes {

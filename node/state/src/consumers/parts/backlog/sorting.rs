@@ -1,8 +1,8 @@
 //! Sorts the records of a topic into lanes: new ones at the end of their entry, and a backlog in steps.
 //!
-//! With lanes, the search delivers nothing. It runs to the end of the topic, and only tells each lane where its jobs begin. The
-//! topic's index has the further ones, so a lane's size does not depend on its backlog. No job starts until a backlog is
-//! sorted, because the next record may begin a new lane.
+//! With lanes, the search delivers nothing. It runs to the end of the topic, and only tells each lane where its jobs begin.
+//! The topic's index supplies the later jobs, so a lane's memory does not grow with its backlog. No job starts until a
+//! backlog is sorted, because the next record may belong to a new lane.
 
 use std::sync::Arc;
 
@@ -26,7 +26,8 @@ use crate::{
     consumers::{context::Source, job::LaneId, key::Kind, parts::pending::PendingJobs, selector::Selector},
 };
 
-/// A review counts the backlogs again. The next one follows after this time, or after a millisecond for every ten lanes.
+/// Minimum time between two *reviews*, which recount the backlogs. With many lanes, the time is one millisecond per ten
+/// lanes.
 const REVIEW_MS: u64 = 1_000;
 /// Up to this many lanes, [`Sorting::low`] of a NATS consumer is always exact, because its clients see the acknowledgement floor.
 const FEW_LANES: usize = 64;
@@ -37,7 +38,8 @@ impl Lanes {
         self.sorting.again_from.unwrap_or(next)
     }
 
-    /// Returns whether the sorting waits behind the backlog, because no later job can go first.
+    /// Returns whether new records are sorted only once the backlog is empty. With one lane and no priorities, no later job
+    /// can go first.
     pub(super) fn sorts_lazily(&self) -> bool {
         self.parts == 0 && !self.has_priorities
     }
@@ -71,7 +73,8 @@ impl Lanes {
         firsts.chain(self.sorting.again_from).min()
     }
 
-    /// Returns an offset below which no job waits behind the search, if any does.
+    /// Returns a lower bound for the offsets of the jobs that wait in lanes or must be sorted again, or `None` without such
+    /// jobs.
     pub(super) fn low(&self) -> Option<u64> {
         (self.backlog > 0 || self.sorting.again_from.is_some()).then_some(self.sorting.low)
     }
@@ -82,7 +85,7 @@ impl Lanes {
         self.edit(id).free_keys.insert(offset);
     }
 
-    /// Forgets all backlogs, because the search is moved. The rates go on.
+    /// Clears all backlogs, because the search was moved. Past deliveries still count for the rates.
     pub(super) fn restart(&mut self, topic: &Topic, has_filter: bool) {
         self.edit_all(|lane| {
             lane.backlog.clear();
@@ -323,7 +326,7 @@ impl Backlog {
         let next = pending.range(from..).next();
         lanes.sorting.pending_from = next.map(|(offset, _)| offset + 1);
         let (&offset, job) = next?;
-        // The old lane is all that is known of a deleted record.
+        // A deleted record's key may be unknown, so the name of its old lane stands in for the key.
         let old = (source.size_of(offset, job.copy).is_none()).then(|| lanes.get(job.lane).name.clone());
         let key = (job.key.as_ref())
             .or_else(|| source.key_of(offset, job.copy))
@@ -363,7 +366,7 @@ impl Backlog {
         loop {
             let (lanes, end) = (self.lanes(), topic.high_watermark + 1);
             let (from, is_again) = (lanes.sorted_to(self.next), lanes.sorting.again_from.is_some());
-            // No other lane can hide behind the backlog of a sole one.
+            // With a single lane, later records cannot go first, so they need no sorting yet.
             let is_sole = lanes.sorts_lazily() && !is_again;
             if is_sole && (lanes.backlog > 0 || !Lanes::are_needed(&definition.settings)) {
                 return true;
@@ -465,7 +468,8 @@ impl Backlog {
         }
         let has_later_records = self.era.sorts_after_review() && next <= source.topic.high_watermark;
         let lanes = self.lanes_mut();
-        // The sorting waits behind the backlog of a sole lane. If that is deleted, no delivery makes it go on.
+        // A single lane resumes sorting after a delivery. If its whole backlog was deleted, no delivery follows, so resume
+        // here.
         lanes.sorting.is_behind |= has_later_records && lanes.parts == 0 && lanes.backlog == 0;
         let low = lanes.lowest().unwrap_or(next);
         lanes.sorting.earlier.retain(|split| split.end > low);

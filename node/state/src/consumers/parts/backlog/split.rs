@@ -1,4 +1,4 @@
-//! How far the backlog is sorted into lanes.
+//! Tracks how far the backlog is sorted into lanes, so that a change of the lanes neither repeats nor skips a job.
 //!
 //! Within a key, and so within a lane, the jobs of a priority are reached in their order. So one offset for each lane and priority
 //! says which ones wait. When the lanes change, these offsets stay as an [`Earlier`] split, and the backlog is sorted again.
@@ -17,7 +17,7 @@ use crate::{
 pub(super) struct Sorting {
     /// Whether the consumer has yet to sort something.
     pub is_behind: bool,
-    /// Whether that is so much that no job may start.
+    /// Whether no job may start until the sorting has caught up.
     pub holds_jobs: bool,
     /// Whether no worker has asked for a job since the filter was set. Until then nothing is skipped, so a typo can be corrected.
     pub awaits_worker: bool,
@@ -30,9 +30,9 @@ pub(super) struct Sorting {
     /// jobs these are.
     pub again_from: Option<u64>,
     pub unsorted: i64,
-    /// Whether that number is one of an earlier filter.
+    /// Whether `unsorted` was counted with an earlier filter.
     pub has_new_filter: bool,
-    /// At most one for each number of parts.
+    /// The positions of earlier lanes: at most one split for each number of parts.
     pub earlier: Vec<Earlier>,
     /// No job in a backlog has a lower offset.
     pub low: u64,
@@ -44,9 +44,9 @@ pub(super) struct Sorting {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Earlier {
     pub parts: u64,
-    /// By the hash of the name and the priority, so that no erased key stays here.
+    /// The position of each lane and priority. Lanes are identified by a hash, so that an erased key does not survive here.
     pub from: BTreeMap<(u64, u64), u64>,
-    /// The same for all other lanes.
+    /// The position of all lanes that are not in `from`.
     pub end: u64,
 }
 

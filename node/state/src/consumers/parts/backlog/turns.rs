@@ -14,25 +14,25 @@ type Order = PagedSet<((u64, u64), LaneId)>;
 pub(super) struct Turns {
     /// The virtual time of the last delivery.
     pub time: u64,
-    /// The number of turns that were given. It orders those of the same time.
+    /// The number of turns given so far. It breaks ties between turns with the same time.
     pub count: u64,
 
-    /// A NATS consumer has none.
+    /// Whether the consumer is a group. A NATS consumer has no holders.
     pub has_holders: bool,
     /// The lanes that may start a job and are within their shares, by their turns.
     pub next: Order,
-    /// The others that may start a job, by their running jobs for each weight.
+    /// The lanes that may start a job but exceed their shares, sorted by running jobs divided by weight.
     pub above_share: Order,
-    /// Those of both that have a due retry, by their turns.
+    /// The lanes in `next` or `above_share` that have a due retry, by their turns.
     with_due: Order,
-    /// Sums over both: the weights, and the running jobs.
+    /// The sums of the weights and of the running jobs, over the lanes in `next` and `above_share`.
     weights: u64,
     running: u64,
-    /// Those of both that run no job, by [`Lane::starves_since`].
+    /// The lanes in `next` or `above_share` that run no job, by [`Lane::starves_since`].
     pub starving: PagedSet<(u64, LaneId)>,
-    /// The lanes whose jobs wait for a time.
+    /// The lanes whose jobs wait for a rate or a deferral, by the end of the wait.
     held: PagedSet<(u64, LaneId)>,
-    /// The lanes without a job that remember something until a time.
+    /// The lanes without a job that still have a deferral or a rate window, by the time at which it ends.
     fading: PagedSet<(u64, LaneId)>,
     /// The number of lanes with retrying jobs.
     pub retrying: u64,
@@ -45,12 +45,13 @@ impl Turns {
         (time, self.count)
     }
 
-    /// Returns the jobs that count for a lane's share. One whose worker has lost its node takes no member's place.
+    /// Returns the number of jobs that count for a lane's share. A job whose worker has lost its node occupies no member, and
+    /// is left out.
     fn running_of(&self, lane: &Lane) -> u32 {
         if self.has_holders { lane.held } else { lane.running }
     }
 
-    /// Gives a new lane a turn behind all that wait. It may have had turns under the same name.
+    /// Gives a new lane a turn after all waiting lanes, because a removed lane of the same name may just have had a turn.
     pub(super) fn admit(&self, lane: &mut Lane) {
         let rounds = if mutant::is_broken(Mutant::NewLaneWaitsRounds) {
             3
@@ -60,7 +61,7 @@ impl Turns {
         (lane.turn.0, lane.last_turn) = (self.time + rounds * ROUND, self.count + 1);
     }
 
-    /// Moves a changed lane to its spot. One that could not start a job before keeps what is left of its turns of this round.
+    /// Reindexes a changed lane. A lane that becomes able to start a job keeps its unused turns of the current round.
     pub(super) fn follow(&mut self, id: LaneId, lane: &mut Lane) {
         if lane.has_job() && lane.is_open() {
             if lane.spot.turn.is_none() {
@@ -95,7 +96,8 @@ impl Turns {
         u64::from(spot.running) * self.weights < u64::from(spot.weight) * (self.running + 1)
     }
 
-    /// Returns the lanes that may start a job, in about the order of their turns. With `only_due`, a retry.
+    /// Returns the lanes that may start a job, roughly in the order of their turns. With `only_due`, returns only lanes with
+    /// a due retry.
     pub(super) fn ready(&self, only_due: bool) -> impl Iterator<Item = LaneId> {
         let others = self
             .above_share

@@ -1,7 +1,7 @@
-//! The recent deliveries that count for a rate.
+//! Enforces a rate with a sliding window of recent deliveries.
 //!
-//! Those within one slice of the rate's time count as made with the last of them. So a window has a constant size, never
-//! allows too much, and wastes at most one slice in each period.
+//! The rate's period is divided into slices, and all deliveries in a slice count as made at the time of its last delivery. So
+//! a window has a constant size, never exceeds the rate, and wastes at most one slice in each period.
 
 use std::collections::VecDeque;
 
@@ -10,10 +10,10 @@ use wiber_protocol::{codec::Compact, settings::Rate, wire};
 use crate::mutant::{self, Mutant};
 
 const SLICES: u64 = 32;
-/// Only changes of the rate can leave this many.
+/// Maximum number of slices in a window. Only changes of the rate can produce this many.
 const MAX_SLICES: usize = 64;
 
-/// Without a rate, it is empty.
+/// The recent deliveries of a lane or a group. Empty if there is no rate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Window {
     /// The time of the last delivery of each slice, and their number. The oldest is first.
@@ -22,7 +22,7 @@ pub(super) struct Window {
 
 wire! { Compact: struct Window { slices } }
 
-/// Returns when a delivery no longer counts. The clock leaves out the fraction of a millisecond, so that is one later.
+/// Returns when a delivery stops counting for the rate. Adds one millisecond, because the clock rounds down.
 fn end_ms(delivered_ms: u64, rate: Rate) -> u64 {
     if mutant::is_broken(Mutant::RateInFixedWindows) {
         return (delivered_ms + 1).next_multiple_of(rate.per_ms);
@@ -76,7 +76,7 @@ impl Window {
         filling.map_or(0, |(last_ms, _)| end_ms(*last_ms, rate))
     }
 
-    /// Returns when the window becomes empty, unless it is.
+    /// Returns when the window becomes empty, or `None` if it is empty already.
     pub(super) fn end_ms(&self, rate: Option<Rate>) -> Option<u64> {
         Some(end_ms(self.slices.back()?.0, rate?))
     }

@@ -10,7 +10,7 @@ const MAX_NODES: usize = 16;
 /// A node is forgotten when it has missed this many turns in a row, because its clients have probably left.
 const MAX_MISSED: u64 = 2;
 
-/// The nodes that have asked for messages, each with the turns that it has missed since. The next one is first.
+/// The nodes that have asked for messages, in the order of their turns, each with its number of missed turns.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Turns(pub(crate) Vec<(Arc<str>, u64)>);
 

@@ -1,5 +1,5 @@
-//! Remembers which deliveries of a group were answered, and how. A worker that has lost the reply to its answer finds its
-//! receipt expired, and learns here whether its own answer was the cause.
+//! Remembers which deliveries of a group were answered, and how. A worker that loses the reply to its answer and retries is
+//! told that its receipt has expired. This module lets the worker find out whether its first answer took effect.
 //!
 //! No decision of `apply` depends on this, and it is not saved. So it works in every log format, and each node knows the
 //! entries that it has applied since its start.
@@ -25,7 +25,7 @@ pub(crate) struct Answered {
     incomplete_to: u64,
 }
 
-/// Two states are equal even if their nodes have started at different times.
+/// Always equal: the contents depend on when the node started, and must not make two states differ.
 impl PartialEq for Answered {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -43,7 +43,8 @@ impl Answered {
         }
     }
 
-    /// Notes the verdict of a current receipt. The group has so many `pending` jobs, and the cluster so many `consumers`.
+    /// Notes the verdict of a current receipt. The numbers of the group's `pending` jobs and of the cluster's `consumers`
+    /// determine how many ranges are kept.
     pub(crate) fn note_verdict(
         &mut self,
         delivery: u64,
@@ -68,7 +69,7 @@ impl Answered {
     }
 
     fn note(&mut self, delivery: u64, answer: LastAnswer) {
-        // A receipt stays current for a while after a nack.
+        // Replace any earlier answer. A receipt stays current for a while after a nack, so a delivery can have two answers.
         if let Some((first, last, earlier)) = self.range_of(delivery) {
             self.ranges.remove(&first);
             let parts = [(first, delivery - 1), (delivery + 1, last)].into_iter();

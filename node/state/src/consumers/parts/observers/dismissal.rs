@@ -1,4 +1,4 @@
-//! The harms of a consumer that a person has seen and does not want to be shown. No delivery depends on them.
+//! Remembers which warnings about a consumer (*harms*) an operator has dismissed. No delivery depends on them.
 
 use wiber_protocol::{
     codec::Compact,
@@ -8,7 +8,8 @@ use wiber_protocol::{
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Dismissal {
     harms: Vec<Harm>,
-    /// A cluster time.
+    /// The cluster time at which the dismissal expires. Lost, dead and parked jobs instead stay dismissed until their number
+    /// rises.
     until_ms: u64,
     /// The consumer's numbers of lost jobs and of dead letters at the dismissal, or 0.
     lost: u64,
@@ -18,7 +19,7 @@ pub(crate) struct Dismissal {
 wiber_protocol::wire! { Compact: struct Dismissal { harms, until_ms, lost, exhausted } }
 
 impl Dismissal {
-    /// Dismisses `harms` in a consumer that has so many `lost` and `exhausted` jobs.
+    /// Dismisses `harms`. `lost` and `exhausted` are the consumer's current numbers of such jobs.
     pub(crate) fn new(harms: &[Harm], lost: u64, exhausted: u64, date_ms: u64) -> Self {
         let known = Harm::ALL.into_iter().map(|(_, harm)| harm);
         Self {
@@ -34,7 +35,8 @@ impl Dismissal {
         self.lost = 0;
     }
 
-    /// Returns the harms that are still dismissed at a cluster time, and how many of the `lost` jobs are not.
+    /// Returns the harms that are still dismissed at the cluster time `date_ms`, and the number of lost jobs that are not
+    /// dismissed.
     pub(crate) fn in_effect(&self, lost: u64, exhausted: u64, date_ms: u64) -> (Vec<Harm>, u64) {
         let holds = |harm: &Harm| match harm {
             Harm::Lost => lost <= self.lost,

@@ -176,7 +176,8 @@ impl History {
         })
     }
 
-    /// Adds the worker's error to the failure that the entry `log_index` has just noted. A long one `keeps_end`, or its start.
+    /// Adds the worker's error to the failure that the entry `log_index` has just noted. A long error is truncated, and keeps
+    /// its end if `keeps_end` is set.
     pub(crate) fn add_error(&mut self, offset: u64, error: &str, log_index: u64, keeps_end: bool) {
         let is_it = |step: &&mut Step| {
             (step.offset, step.log_index) == (offset, log_index)
@@ -194,8 +195,8 @@ impl History {
         }
     }
 
-    /// Returns the log entry and the offset of each step with an error of a record that is deleted, and has no stored
-    /// dead letter.
+    /// Finds the errors whose record is deleted and has no stored dead letter. Returns the log index and the offset of each
+    /// such step.
     pub(crate) fn outdated_errors(&self, key: &Key, topics: &Topics) -> BTreeSet<(u64, u64)> {
         let holds = |name: &str, offset, step: &Step| {
             topics

@@ -1,4 +1,4 @@
-//! Counts and times the attempts of a consumer, so that its node can tell how it gets on.
+//! Counts and times the attempts of a consumer, so that a node can report the consumer's progress.
 //!
 //! No decision of `apply` depends on this, and it is not saved: each node knows the entries that it has applied since its start.
 
@@ -8,7 +8,8 @@ use wiber_protocol::{lanes::LaneRun, life::LifeStepKind as Step};
 
 use crate::{consumers::job::Pending, paged::Paged};
 
-/// So many attempts are timed at once. The next one to start takes a free place, so long and short ones have equal chances.
+/// Number of attempts that are timed at once. A free slot goes to the next attempt that starts, so long and short attempts
+/// are equally likely to be sampled.
 const TIMED: usize = 4;
 /// A consumer with lanes remembers its share of [`ALL_RUNS`], up to this many.
 const MOST_RUNS: usize = 256;
@@ -47,11 +48,11 @@ struct Readings {
     runs: VecDeque<Run>,
 }
 
-/// Takes no place until the first delivery.
+/// The readings of one consumer. They are allocated at the first delivery.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Meter(Option<Box<Readings>>);
 
-/// Two states are equal even if their nodes have started at different times.
+/// Always equal: the contents depend on when the node started, and must not make two states differ.
 impl PartialEq for Meter {
     fn eq(&self, _: &Self) -> bool {
         true
@@ -103,7 +104,7 @@ impl Meter {
                 return;
             }
             Step::Nacked | Step::Rejected | Step::TimedOut => true,
-            // The cluster may have made a member leave. See `count_crash`.
+            // The cluster may have removed the member, which is not a failure. `count_crash` counts the real crashes.
             Step::MemberLeft | Step::Acknowledged | Step::Deferred | Step::Unsent => false,
             _ => return,
         };
