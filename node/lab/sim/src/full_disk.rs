@@ -74,14 +74,25 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
             .any(|host| cluster.hosts[*host].log_has_disk_space() == Some(false))
     };
     if timeout(FILLING, until(some_full)).await.is_err() {
-        if cluster.hosts[0].config.retention == Retention::default()
+        let logs = full.iter().filter_map(|host| cluster.hosts[*host].replica());
+        let reserved: Vec<_> = logs
+            .map(|of| (of.log().spare_bytes(), of.log().reserve_bytes()))
+            .collect();
+        say!(
+            world,
+            "RUN",
+            "the logs have and need these reserved bytes: {reserved:?}"
+        );
+        if reserved.iter().any(|(has, needs)| has < needs)
+            && cluster.hosts[0].config.retention == Retention::default()
             && world.settings().nats.is_none()
             && world.settings().queues_after.is_none()
             && world.settings().tasks.is_none()
         {
             world.fail(format!("no log reports a full disk on nodes {full:?}"));
         }
-        // Retention or a work queue deleted so many records that no disk became full. So there is nothing to check.
+        // The logs still write into the space that they had reserved, or retention or a work queue has deleted enough records.
+        // So there is nothing to check.
         return free_disks(cluster, &full);
     }
     if is_copy_on_write {
