@@ -34,20 +34,26 @@ class Steering:
     def client(self) -> Client:
         return self._client or default_client()
 
+    @property
+    def _as_reader(self) -> bytes:
+        """The declaration that changes no setting. After a first use, there is nothing left to declare."""
+        is_declared = self.client._cluster.declarations.has(self._declaration)
+        return self._declaration if is_declared else by(self._declaration, "reader")
+
     def _handle(self, client: Client, job: Stored) -> JobHandle:
         return JobHandle(client, self.name, job.id, job.offset, client._cluster.id, job.serial, job.duplicate)
 
     async def _ask(self, verb: str, changes: bool = False, /, **options: object) -> Any:
         command = line(verb, self.name, GROUP, **options)
         # The settings of a lane build on those of the code.
-        need = self._declaration if verb == "LANE" else by(self._declaration, "reader")
+        need = self._declaration if verb == "LANE" else self._as_reader
         return (await self.client._cluster.ask(command, changes=changes, needs=[need])).document
 
     @on_loop
     async def acounts(self) -> dict[State, int]:
         """Returns the number of jobs in each state."""
         command = line("QUEUES", name=self.name)
-        for queue in (await self.client._cluster.ask(command, needs=[by(self._declaration, "reader")])).document:
+        for queue in (await self.client._cluster.ask(command, needs=[self._as_reader])).document:
             return {**queue["counts"], "delayed": queue["scheduled"]}
         raise Refused(f"no_group: the queue {self.name} was deleted")
 
