@@ -21,11 +21,6 @@ interface Answered {
 
 const READER = " --by reader\n";
 
-/** Returns the form of a declaration that creates a missing queue, and never changes one. */
-export function forReader(declaration: string): string {
-  return declaration.trimEnd() + READER;
-}
-
 function queueOf(declaration: string): string | undefined {
   return declaration.trimEnd().split(" ")[1];
 }
@@ -66,6 +61,11 @@ export class Declarations {
     this.#known.set(declaration, declared);
     declared.pending = work();
     return declared.pending;
+  }
+
+  /** Returns the form of a declaration that only creates a missing queue, unless the program has declared it already. */
+  forReader(declaration: string): string {
+    return this.has(declaration) ? declaration : declaration.trimEnd() + READER;
   }
 
   /** Applies all settings, also those that an operator has changed. */

@@ -3,7 +3,6 @@
 import { type Client, defaultClient } from "./client.js";
 import { NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
-import { forReader } from "./declarations.js";
 import { codeOf, milliseconds, Refused, WiberError } from "./errors.js";
 import { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
@@ -235,7 +234,7 @@ export class Queue<Data = unknown, Result = unknown> {
   /** Returns the number of jobs in each state. */
   async counts(): Promise<Record<JobState, number>> {
     const answer = await this.client.cluster.ask(line(["QUEUES"], { name: this.name }), {
-      needs: [forReader(this.declaration)],
+      needs: [this.client.cluster.declarations.forReader(this.declaration)],
     });
     const [queue] = answer.document<{ counts: Record<JobState, number>; scheduled: number }[]>();
     if (!queue) throw new Refused(`no_group: the queue ${this.name} was deleted`);
@@ -372,7 +371,7 @@ export class Queue<Data = unknown, Result = unknown> {
   async #ask<T>(verb: string, changes: boolean, options?: Record<string, unknown>): Promise<T> {
     const command = line([verb, this.name, GROUP], options);
     // The settings of a lane depend on those of its queue.
-    const needs = [verb === "LANE" ? this.declaration : forReader(this.declaration)];
+    const needs = [verb === "LANE" ? this.declaration : this.client.cluster.declarations.forReader(this.declaration)];
     return (await this.client.cluster.ask(command, { changes, needs })).document();
   }
 }
