@@ -1,4 +1,4 @@
-//! The [`Session`]: all that a port gets of a node.
+//! The [`Session`]: a port's only access to the node.
 //!
 //! A session belongs to one user. A method that reads or changes topics checks that user's rights first, or belongs to a
 //! handle that only such a method returns. So a port cannot forget a check. The methods in this file need no right: they
@@ -70,9 +70,10 @@ pub struct Session {
 #[derive(Default)]
 struct Memory {
     own_writes: OwnWrites,
-    /// Forks share it, so that thousands of them do not each ask the leader.
+    /// The last check that this node is current. Forked sessions share it, so that thousands of them do not each ask the
+    /// leader.
     confirmation: Arc<Mutex<Option<access::Confirmation>>>,
-    /// Each change of a topic or group whose result is open holds a clone.
+    /// Counts the unanswered changes of topics and groups: each such change holds a clone.
     open_changes: Arc<()>,
     /// Set when the client names its connection.
     sender: OnceLock<Sender>,
@@ -127,7 +128,7 @@ impl Session {
         self.broker.serving().map(drop)
     }
 
-    /// Waits until this node goes out of service. If it already is, waits until it has been in service again before.
+    /// Waits until this node goes out of service. If it is out of service now, waits for the next time that happens.
     pub async fn await_end_of_service(&self) {
         let mut service = self.broker.loaded().await.out_of_service.subscribe();
         // The waits cannot fail, because the sender lives as long as the replica.
@@ -169,10 +170,10 @@ impl Session {
         replica.map_or(0, |replica| replica.state.read().max_groups() as u64)
     }
 
-    /// Returns whether a member keeps the log from this format.
+    /// Returns whether a member prevents the cluster from using this log format.
     pub async fn lacks_format(&self, format: u32) -> Result<bool, AccessError> {
         let replica = self.broker.replica.get();
-        // This node may have missed the switch.
+        // Check again after a strong read, because this node may not have applied the switch yet.
         Ok(replica.is_some_and(|replica| !replica.can_use_format(format))
             && !self.strong_replica().await?.can_use_format(format))
     }

@@ -50,7 +50,7 @@ pub(crate) const BATCH_RECORDS: usize = 4_096;
 /// A batch is full when its records reach this size in bytes.
 pub(crate) const BATCH_BYTES: usize = 1 << 20;
 
-/// Returns as how many plain records `record` counts in a batch: applying it may visit many keys or messages.
+/// Returns the cost of applying `record`, in units of a plain record. Some records visit many keys or messages.
 pub fn weight(record: &Record) -> usize {
     let extras = record.extras();
     // The length of the subjects that the message's expectation and rollup match with keys.

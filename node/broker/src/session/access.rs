@@ -1,8 +1,8 @@
 //! The checks with which the session's methods begin: the user's rights, and whether this node is current enough.
 //!
-//! A user may be limited to some subjects of a stream. A node that has a stream's records also has its definition, so a
-//! read is checked against this node's state. For a change, the node first confirms that it is current. Only users whose
-//! rights could name subjects pay for that, with one read index a second.
+//! A user may be limited to some subjects of a stream, so the checks need the stream's definition. A read is checked against
+//! the local state, because a node that has a stream's records also has its definition. Before a change, the node confirms
+//! that it is current. That costs one read index per second, and only for users whose rights could name subjects.
 
 use std::{sync::Arc, time::Duration};
 
@@ -96,7 +96,7 @@ impl Session {
 
     /// Waits a while for a node that is still starting.
     pub(super) async fn await_start(&self) {
-        // The caller then finds that the node does not serve.
+        // After a timeout, the caller's next check reports that the node is not serving.
         drop(timeout(START_TIMEOUT, self.broker.loaded()).await);
     }
 }

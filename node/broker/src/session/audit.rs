@@ -14,7 +14,7 @@ use wiber_telemetry::audit::{self, Actor, Entry, Outcome};
 use super::Session;
 use crate::{refusal::GroupRefusal, write::PublishResult};
 
-/// The line of a change that a writer has taken.
+/// The audit line of a change that a writer has accepted.
 pub(super) struct Audited {
     /// The position of the change among the writer's records.
     pub at: usize,
@@ -56,7 +56,7 @@ impl Session {
         entry
     }
 
-    /// Returns `None` for the daily work of a group.
+    /// Begins the audit line of a change to a group. Returns `None` for routine operations, such as acknowledgements.
     pub(super) fn audit_group_change(&self, topic: &str, op: &GroupOp) -> Option<Entry> {
         let (action, details) = match op.action {
             GroupAction::Skip { .. }
@@ -86,7 +86,7 @@ impl Session {
                 topic.is_some_and(|topic| topic.settings() == Some(settings))
             })
         };
-        // The session may just have deleted the topic.
+        // This session may just have deleted the topic, so check again once its own changes are applied.
         Arc::strong_count(&self.memory.open_changes) == 1
             && exists()
             && self.local_replica().await.is_ok()
@@ -136,7 +136,8 @@ fn words(variant: &dyn std::fmt::Debug) -> String {
     words
 }
 
-/// Returns the outcome of a request about a group. `messages` counts what it has marked.
+/// Returns the audit outcome of a request about a group. `messages` returns the number of messages that the request has
+/// affected.
 pub(super) fn of_group<T>(
     result: &Result<T, GroupRefusal>,
     messages: impl FnOnce(&T) -> Option<u64>,

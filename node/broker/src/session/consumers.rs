@@ -69,7 +69,8 @@ impl Session {
         self.check_consumer_subjects(stream, name)
     }
 
-    /// A consumer that this node does not know could deliver any subject.
+    /// Checks the user's rights for a consumer's filters. An unknown consumer could deliver any subject, and so needs the
+    /// right for all.
     fn check_consumer_subjects(&self, stream: &str, name: &str) -> Result<(), Forbidden> {
         if !self.rights.depends_on_streams(SubjectUse::read(stream, None)) {
             return Ok(());

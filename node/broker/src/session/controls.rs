@@ -175,8 +175,8 @@ impl Controls {
             .await
     }
 
-    /// Makes everything that is deleted by now leave the disks. That is done when [`Self::cleaned_before`] has reached the
-    /// returned index on every member.
+    /// Starts erasing all deleted records from the disks. The erasure is complete when [`Self::cleaned_before`] has reached
+    /// the returned index on every member.
     pub async fn clean(&self) -> Result<u64, CleanError> {
         let replica = self.0.broker.serving()?;
         replica.check_room_to_erase().await?;
@@ -186,7 +186,7 @@ impl Controls {
         Ok(replica.erase().await?)
     }
 
-    /// Ends what [`Self::clean`] has begun.
+    /// Cancels the erasure that [`Self::clean`] has started.
     pub async fn cancel_clean(&self) -> Result<Cancelled, CleanError> {
         Ok(self.0.broker.serving()?.cancel_erasure().await?)
     }
@@ -196,7 +196,7 @@ impl Controls {
         Ok(self.0.broker.serving()?.erases_up_to())
     }
 
-    /// Returns the index of the first entry of which this node's files may have something.
+    /// Returns the index of the oldest entry that may still have data in this node's files.
     pub async fn cleaned_before(&self) -> Result<u64, CleanError> {
         Ok(self.0.broker.serving()?.erased_before().await?)
     }

@@ -13,7 +13,8 @@ use super::Session;
 use crate::{budget::output::Account, delivery::letter, refusal::GroupRefusal};
 
 impl Session {
-    /// Claims the next such job of a queue. Every worker asks regularly, so it costs no commit and no strong read if there is none.
+    /// Claims the next job of `queue` that has died without an answer. Every worker polls this, so an empty result costs
+    /// neither a commit nor a strong read.
     pub async fn claim_crash(
         &self,
         queue: &str,
@@ -33,7 +34,7 @@ impl Session {
         else {
             return Ok(None);
         };
-        // The claim may have got a job that has died after this node's last entry.
+        // This node may not have applied the dead letter of the claimed job yet.
         replica
             .await_read_index()
             .await
@@ -57,7 +58,8 @@ impl Session {
     }
 }
 
-/// Returns `None` for a record that is no dead letter of this queue, which means that its topic was deleted after the claim.
+/// Describes a crashed job from its dead letter. Returns `None` if the record is not a dead letter of this queue, which
+/// happens if the dead-letter topic was deleted after the claim.
 fn described(dead: Committed, key: &Key) -> Option<Crashed> {
     let (mut crashed, mut line) = (Crashed::default(), Vec::new());
     crashed.ticket = dead.offset;

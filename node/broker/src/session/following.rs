@@ -16,7 +16,7 @@ use crate::{
     },
 };
 
-/// A subscription that the user may have. It fails when a stream is defined that forbids it.
+/// An authorised subscription. It fails later if its topic becomes a stream whose subjects the user may not read.
 pub struct Following {
     session: Session,
     pattern: String,
@@ -98,8 +98,8 @@ impl Following {
         }
     }
 
-    /// Waits for room in the output budget, and returns the next lines. Returns `None` at the end. That includes the end
-    /// of a table, once.
+    /// Waits for room in the output budget, and returns the next lines. Returns `None` when no records are left for now, and
+    /// once at the end of a table.
     pub async fn page(
         &mut self,
         renderer: &Renderer,
@@ -129,7 +129,7 @@ impl Following {
     }
 }
 
-/// The public methods of a cursor tell its position, and return no records.
+/// This skips no check of rights: the public methods of a cursor report its position, and return no records.
 impl Deref for Following {
     type Target = Cursor;
 

@@ -1,4 +1,5 @@
-//! What a user asks of a consumer group and waits for. Answers to jobs go through a [`Writer`](super::Writer).
+//! A user's requests to consumer groups: joining, pulling, settings and dead letters. Answers to jobs go through a
+//! [`Writer`](super::Writer).
 
 mod compat;
 mod feed;
@@ -65,8 +66,9 @@ impl Membership {
         matches!(&self.0, Side::Member(membership) if membership.note_taken())
     }
 
-    /// Drains, and gives back the records after the one with this receipt, or else all, without costing them an attempt.
-    /// Returns `false` if the log's format does not allow that, or the receipt is not of this group.
+    /// Drains the member, and returns the records that were delivered after the receipt `after`, or all records without a
+    /// receipt. Their attempts do not count. Returns `false` if the log's format is too old, or the receipt belongs to
+    /// another group.
     pub fn stop(&mut self, after: Option<&str>) -> bool {
         match &mut self.0 {
             Side::Member(membership) => membership.stop(after),
@@ -198,8 +200,8 @@ impl Session {
         }
     }
 
-    /// Submits a pull without waiting for its commit, if there are jobs. [`Self::pull`] must go on with it. Without a result
-    /// here, that method does everything, and also reports any refusal.
+    /// Submits a pull without waiting for its commit, if there are jobs. Pass the result to [`Self::pull`]. After `None`,
+    /// that method submits the pull itself, and reports any refusal.
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
         let replica = self.replica_for(key, false).await.ok()?;
         // A job that a member has given back goes first.
@@ -274,7 +276,8 @@ impl Session {
         self.broker.requests(self.sender()).of_worker(&self.memory.worker)
     }
 
-    /// A request needs the right `manage` if it can make the group skip, repeat or reorder records.
+    /// Checks the user's right for a request to a group, and returns the replica. A request `needs_manage` if it can make the
+    /// group skip, repeat or reorder records.
     pub(super) async fn replica_for(
         &self,
         key: &Key,

@@ -48,7 +48,8 @@ impl Session {
             .any(|right| self.rights.check_name(right, name).is_ok())
         {
             let replica = self.strong_replica().await?;
-            // What is remembered of the code decides about later changes, so only a manager may add to it.
+            // The declaration changes no setting. It is still committed if it has new values to remember as the code's, but
+            // only for a user who may manage the queue, because these values affect later declarations.
             if let Some((queue, has_news)) = replica.declared(name, &changes, by)
                 && !(has_news && self.replica_for(&key, true).await.is_ok())
             {

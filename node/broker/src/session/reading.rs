@@ -133,7 +133,7 @@ impl Session {
             newest.take_if(|_| query.limit == 1);
             let (pages, end) = newest.get_or_insert((newest::Pages::new(), end));
             pages.push_back((line, charge));
-            // The Rust library refuses a page whose next offset is not behind its records.
+            // The Rust library refuses a page unless its next offset is above all of its records.
             end.next_offset = result.offset + 1;
         }
         Ok(Reading {

@@ -40,7 +40,8 @@ pub struct JobWaits {
 }
 
 impl Session {
-    /// Returns the cluster's log format. A format without the records of jobs is confirmed, because this node may have missed the switch.
+    /// Returns the cluster's log format. A format below `JOBS_FORMAT` is confirmed with a strong read, because this node may
+    /// not have applied the switch yet.
     pub async fn log_format(&self) -> Result<u32, AccessError> {
         let format = self.broker.serving()?.log_format.current();
         if format >= JOBS_FORMAT {
@@ -78,7 +79,7 @@ impl Session {
                 answer.id = kept;
                 (Some(serial), true)
             }
-            // The duplicate's own id stands for the kept job, too. A finish that is sent again has the second outcome.
+            // The kept job can also be found by the duplicate's own id. `Duplicate` is the outcome of a repeated finish.
             PublishOutcome::Job(JobOutcome::Kept { .. }) | PublishOutcome::Duplicate { .. } => (None, true),
             _ => return None,
         };
@@ -187,14 +188,14 @@ impl Session {
         ));
         let steer = async {
             self.authorize(SubjectUse::manage(queue, None)).await?;
-            // The count would tell what the jobs contain.
+            // A text search needs the right to read, because the number of matches reveals what the jobs contain.
             if filter.find.is_some() {
                 self.authorize(SubjectUse::read(queue, None)).await?;
             }
             let replica = self.replica_of_queue(queue).await?;
             let page = replica.search_jobs(queue, filter, STEP_JOBS).await?;
-            // The newest go first: a key's lock is then not passed on to a job that is about to be cancelled, and of several
-            // dead jobs with one unique name, the last one is retried.
+            // Handle the newest jobs first. Then a key's lock never passes to a job that is about to be cancelled. And if
+            // several dead jobs share a unique name, the newest is retried.
             let jobs = page.jobs.iter().filter(|job| can_change(steering, job.state));
             let (mut steered, is_full) = self
                 .steer(
@@ -218,7 +219,8 @@ impl Session {
         result
     }
 
-    /// Also returns whether the queue had room for only some of the jobs. Fails if it had room for none.
+    /// Commits the retry or cancellation of jobs. Also returns whether the queue had room for only some of them. Fails if it
+    /// had room for none.
     async fn steer(
         &self,
         replica: &Replica,
@@ -281,7 +283,8 @@ impl Session {
         exists.then_some(replica).ok_or(NO_QUEUE)
     }
 
-    /// Checks a right. If it is missing but `owners_may`, a user who may publish passes, and gets the refusal for the jobs of others.
+    /// Checks a right, and returns `None` if the user has it. With `owners_may`, a user who may only publish passes, too. The
+    /// result is then the refusal to use for the jobs of other users.
     async fn right_or_ownership(
         &self,
         used: SubjectUse<'_>,

@@ -1,4 +1,7 @@
-//! Names a session's connection, and revokes others of the same user ([`wiber_protocol::revocation`]).
+//! Names a session's connection, and revokes other connections of the same user ([`wiber_protocol::revocation`]).
+//!
+//! A client that gets no answer repeats its change at another node. It revokes the old connection first, so that the first
+//! attempt cannot take effect later.
 
 use wiber_protocol::{
     record::{Extras, Record},
@@ -22,7 +25,8 @@ pub enum RevokeError {
 }
 
 impl Session {
-    /// Names the connection, so that its later changes can be revoked. Returns `false` if it has a name, which then stays.
+    /// Names the connection, so that its later changes can be revoked. Returns `false` and changes nothing if it already has
+    /// a name.
     ///
     /// `opened_index` is a [`Sender::opened_index`] from the client. Without it, the client must wait for the answer before it
     /// sends a change.
@@ -44,7 +48,8 @@ impl Session {
             return Ok(false);
         }
         let replica = self.broker.serving().map_err(AccessError::from)?;
-        // This node may have missed the switch. The record must not cause one.
+        // A revocation must not trigger a switch of the log format. Confirm an older format first, because this node may be
+        // behind.
         let is_older = || replica.log_format.current() < REVOCATIONS_FORMAT;
         if is_older() {
             replica.await_read_index().await.map_err(AccessError::from)?;

@@ -102,7 +102,8 @@ impl Session {
         }
     }
 
-    /// Commits a change or a run. Returns its outcome, unless that is a refusal which both can get.
+    /// Commits a change or a run of a schedule. Turns the refusals that are common to both into errors, and returns any other
+    /// outcome.
     async fn commit_for_schedule(&self, record: Record) -> Result<PublishOutcome, ScheduleError> {
         let topic = record.topic.clone();
         let outcomes = match self.commit(vec![record], Route::Known).await {

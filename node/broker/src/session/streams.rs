@@ -193,7 +193,7 @@ impl Stream<'_> {
             [PublishOutcome::Sweeping { .. }] | [] | [_, _, ..] => return Err(ApiError::UNKNOWN_RESULT),
             [refusal] => return Err(self.session.refusal(self.name, refusal)),
         };
-        // The change is made, so the error must not say that the cluster could not serve the request.
+        // The change is committed. So report a failed wait as an unknown result, not as a request that was refused.
         let applied = broker.current(Instant::now() + LEADER_TIMEOUT).await;
         applied.map(|_| removed).map_err(|_| ApiError::UNKNOWN_RESULT)
     }

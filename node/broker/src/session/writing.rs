@@ -95,7 +95,8 @@ pub struct Writer {
     bytes: usize,
     /// The publish time of all records: the time of the first one.
     moment: Option<Moment>,
-    /// Whether disks were full at the first record. A publish must then not take an acknowledgement into its refusal.
+    /// Whether the disks were full at the first record. Each request is then submitted alone, because the leader refuses a
+    /// submission as a whole, and a refused publish must not make an acknowledgement fail.
     goes_alone: bool,
 }
 
@@ -235,7 +236,7 @@ impl Writer {
         };
         let allowed = self.session.authorize(used).await;
         let is_limited = matches!(allowed, Err(AccessError::Forbidden(Forbidden::Subjects { .. })));
-        // A cancellation that `cancel_own` tries again gets its line there.
+        // The caller retries this cancellation with `cancel_own`, which writes the audit line.
         if is_limited && matches!(change.op, TopicAction::Cancel { .. }) {
             return Ok(allowed?);
         }
@@ -359,7 +360,8 @@ impl Writer {
         })
     }
 
-    /// Ends the line of a refused change. Otherwise keeps it for the result of the next record.
+    /// Writes the audit line at once if the change is not `allowed`. Otherwise keeps the line until the next record has its
+    /// result.
     fn audit_next(
         &mut self,
         mut entry: Entry,

@@ -27,8 +27,8 @@ use crate::{
 const PERIOD: Duration = Duration::from_secs(1);
 /// A warning is logged when it has lasted this many periods, because the machines get a new file one after the other.
 const QUIET_PERIODS: u32 = 5;
-/// For this long after its start, a node does not delete by its own file alone because the other voters are too old to
-/// tell theirs. That covers an upgrade. A longer pause could fill the disks.
+/// Voters with an older release cannot report their `cluster.yaml`. For this long after its start, a node waits for their
+/// upgrade instead of deleting by its own file alone. A longer wait could fill the disks.
 const UPGRADE_TIME: Duration = Duration::from_hours(1);
 /// A cluster is called new until its replicated clock shows a day.
 const NEW_MS: u64 = 86_400_000;
@@ -43,7 +43,8 @@ pub(crate) async fn run(replica: Arc<Replica>) {
         let has_members = replica.raft.state(|state| state.voters().count() > 0);
         let comparison = replica.compare_files().await;
         if replica.started.elapsed() < PERIOD && !(has_members && replica.not_compared().is_empty()) {
-            // The first questions came before the connections, and until the answers the status shows no retention.
+            // The first requests were made before the connections were open. Retry soon, because the status shows no
+            // retention until the members have answered.
             tokio::time::sleep(PERIOD / 20).await;
             continue;
         }
@@ -84,7 +85,7 @@ impl Replica {
         self.apply_files()
     }
 
-    /// A member that does not answer is not noted, so that its last answer expires.
+    /// Asks a member for its `cluster.yaml`. Notes nothing if the member does not answer, so that its last answer expires.
     async fn ask_for_file(&self, id: RaftId, member: &Member) -> Option<()> {
         let (agreement, link) = (self.agreement(), self.links.get(member)?);
         let file = if link.connected()?.frames() < CONFIGURATION_FRAMES {
@@ -188,7 +189,7 @@ impl Replica {
             && !self.links.cluster_id().is_some_and(is_named)
     }
 
-    /// As the leader of `term`, writes the agreed settings to the log if it has others.
+    /// As the leader of `term`, commits those agreed settings that differ from the log's.
     pub(crate) async fn commit_agreed(&self, term: u64) {
         let Agreed {
             policy,

@@ -33,14 +33,14 @@ pub(crate) use self::{
 
 /// How often the leader checks whether cleaning may be worthwhile.
 const PERIOD: Duration = Duration::from_secs(1);
-/// While clients publish, the pause after a chunk is this multiple of the time that the chunk took. A chunk
-/// delays several publishes, and these must be far fewer than the 1 % that decide a p99.
+/// While clients publish, the pause after a chunk is this multiple of the time that the chunk took. Each chunk delays a few
+/// publishes. The pause keeps their share far below 1%, so that cleaning does not affect the p99 latency.
 const PAUSE_PER_WORK: u32 = 256;
-/// Somebody waits for an erasure, or a disk is nearly full. This makes the pause as long as the work.
+/// The urgency during an erasure or on a nearly full disk. It makes the pause as long as the work.
 const HIGH_URGENCY: u64 = 4;
 const PAUSE_PER_SURVEY: u32 = 64;
 const LONGEST_PAUSE: Duration = Duration::from_millis(500);
-/// How long a round waits for the space of the cut before it.
+/// How long a round of copying waits for the previous cut to free its space.
 const DELETING: Duration = Duration::from_secs(3);
 
 /// The reason why cleaning stopped before it was done.
@@ -200,7 +200,8 @@ async fn await_room(
     }
 }
 
-/// Returns the part of the oldest file that is cut off. Only from format 4 on does further cleaning end with a whole file.
+/// Returns the size of the purged entries that remain in the log's oldest file. Returns 0 before log format 4, where cleaning
+/// does not end at a file boundary.
 fn purged_bytes(replica: &Replica) -> u64 {
     if replica.log_format.current() >= 4 {
         replica.log.log().purged_bytes()
@@ -220,7 +221,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
         dead_bytes: usage.dead_bytes.min(unsealed_bytes) + purged_bytes(replica),
         ..usage
     };
-    // The estimate for the whole log overlooks most of what workers write, because that has no body. A survey does better.
+    // If a queue is starved, seal regardless of `gain`. That estimate misses most of what workers write, because their
+    // records have no body.
     let is_needed = pressure.cut.is_some()
         || (pressure.is_starved && format >= 4)
         || (pressure.is_high && is_last_resort(replica, pressure, gain));
@@ -229,7 +231,8 @@ async fn seal(replica: &Replica, term: u64, pressure: Pressure) -> Result<bool, 
     }
     let step = match format {
         4.. => Upkeep::Seal,
-        // It also makes cleaning copy the whole log, as it must to reach the end.
+        // Format 3 has no `Seal`. `Erase` also ends the segment, and makes cleaning copy the whole log, which is needed
+        // anyway to reach its end.
         3 if space.is_full() || pressure.cut.is_some() => Upkeep::Erase,
         _ => return Ok(false),
     };
@@ -291,7 +294,8 @@ async fn copy(replica: &Replica, term: u64, last_index: u64) -> Result<(), Inter
             (state.record_count, state.usage())
         };
         if std::mem::replace(&mut records, record_count) != record_count {
-            // Each further multiple of the live bytes that is dead divides the pause by four, so that cleaning keeps up.
+            // The pause shrinks by a factor of four each time that the ratio of dead to live bytes rises by one, so that
+            // cleaning keeps up.
             let urgency = (usage.dead_bytes / usage.live_bytes.max(1))
                 .saturating_sub(1)
                 .min(15);

@@ -27,16 +27,18 @@ use crate::{
     write::disk_space::{DiskSpace, PERIOD},
 };
 
-/// More than the two log entries take that deliver and acknowledge a single message, without the names of its stream and
-/// its consumer.
+/// An upper bound for the size of the two log entries that deliver and acknowledge one message, without the names of its
+/// stream and its consumer.
 const CONSUMING_BYTES: u64 = 384;
-/// The same for a job of a queue. It also leaves a small result or a tombstone, and ids and a key in each copy of the index.
+/// Like `CONSUMING_BYTES`, for a job of a queue. It also covers a small result or a tombstone, and the job's ids and key in
+/// the index.
 const JOB_BYTES: u64 = 1_024;
-/// Only so many topics are searched for delayed jobs. Those of further topics get their space when they are due.
+/// Maximum number of topics that are searched for delayed jobs. Space for the jobs of other topics is reserved when they
+/// become due.
 const DELAYING_TOPICS: usize = 1_024;
 /// The limit of the extra reserve. A larger work queue relies on cleaning, which has space for its copies long before.
 const MAX_EXTRA_BYTES: u64 = 1 << 30;
-/// About as much larger than its original is the copy of a record.
+/// The approximate number of bytes by which a record's copy is larger than its original.
 const COPY_OVERHEAD_BYTES: u64 = 8;
 /// While space is scarce and the log grows, the reserve follows it this closely.
 const SCARCE_PERIOD: Duration = Duration::from_millis(10);
@@ -90,7 +92,8 @@ fn reserve_for_cleaning(replica: &Replica) {
         let records = state.topics.totals().records + notes + state.delayed.count();
         (largest_step(segments, &files), records)
     };
-    // The reserve moves to each new file, which takes time. So it has only a part of the overhead while the disk has the rest.
+    // Moving a large reserve to each new file takes time. So reserve only a part of the overhead while the disk has plenty of
+    // room.
     let (room_bytes, mut overhead) = (space.report().room_bytes(), records * COPY_OVERHEAD_BYTES);
     if !space.is_scarce(room_bytes.saturating_sub(overhead)) {
         overhead = overhead.min(4 * space.log.reserve_bytes());
@@ -114,7 +117,8 @@ fn reserve_for_work(replica: &Replica) -> u64 {
             may_get_work && state.log_format() >= 4,
         )
     };
-    // When the first job arrives, it may be too late to reserve. The fixed reserve makes up only for a small snapshot.
+    // Reserve before the first job arrives, because the disk may be full by then. The fixed reserve covers only a small
+    // snapshot.
     let has_work = consuming_bytes > 0 || (may_get_work && snapshot_bytes > log.reserve_bytes() / 32);
     // A follower with a full disk takes an append only if it fits into its reserve four times.
     let for_appends = 5 * (replica.agreement().max_message_bytes()).saturating_sub(MAX_BODY_BYTES) as u64;
@@ -129,7 +133,7 @@ fn reserve_for_work(replica: &Replica) -> u64 {
 }
 
 impl DiskSpace {
-    /// Returns whether the log is divided into small steps if a member has only so much room: less than 1 GiB.
+    /// Returns whether `room_bytes` is so little (below 1 GiB) that the log must be divided into small steps.
     fn is_scarce(&self, room_bytes: u64) -> bool {
         room_bytes < 64 * self.log.reserve_bytes()
     }
@@ -172,7 +176,8 @@ async fn end_step(replica: &Replica, step_bytes: u64) {
         space.log.roll();
     } else if let Leader::Own { term } = replica.leader() {
         space.note_seal();
-        // The reserve cannot wait for the commit. If the entry is lost, this step ends with the next one.
+        // Do not wait for the commit, because this task must keep adjusting the reserve. If the entry is lost, the next seal
+        // ends the file.
         drop(replica.raft.propose(Upkeep::Seal.into(), term).await);
     }
 }

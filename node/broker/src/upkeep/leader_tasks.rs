@@ -56,7 +56,7 @@ impl Scheduler {
                 sleep(PERIOD).await;
                 continue;
             };
-            // The earliest time that it can be now, so that no schedule fires early.
+            // Use the lower bound of the current time, so that no schedule fires early.
             let moment = self.stamper.moment();
             let now_us = if moment.synchronised {
                 moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us)
@@ -76,7 +76,8 @@ impl Scheduler {
         }
     }
 
-    /// The tasks with the serial numbers in `failed` wait until no other one is due.
+    /// Publishes the messages of some due tasks. The tasks whose serials are in `failed` are retried only when no other task
+    /// is due.
     async fn fulfil_due(&self, term: u64, now_us: i64, failed: &mut BTreeSet<u64>) -> Result<(), ApiError> {
         let replica = &*self.replica;
         let due: Vec<(LeaderTaskName, LeaderTask)> = {

@@ -68,7 +68,7 @@ pub(crate) async fn propose(replica: Arc<Replica>) {
         let Leader::Own { term } = replica.leader() else {
             continue;
         };
-        // Until then, the state may have an earlier policy.
+        // Until the leader has applied an entry of its own term, its state may have an outdated policy.
         if !replica.log_format.has_applied(term) {
             continue;
         }

@@ -1,6 +1,6 @@
 //! The leader's task that publishes the runs of schedules, and the reports of the schedules that fail or are misread.
 //!
-//! The next run is the first one after the present. So of the runs that an outage has missed, only the oldest is stored.
+//! The next run is always planned from the current time. So after an outage, only the oldest missed run is stored.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -44,7 +44,7 @@ const OVERDUE_MS: i64 = 60_000;
 const WARNING_PERIOD: Duration = Duration::from_mins(10);
 /// The leader compares the next runs with its own rules of the time zones when its term begins, and then this often.
 const REPLAN_PERIOD: Duration = Duration::from_mins(1);
-/// One status checks at most this many cron expressions for the first time. Later ones check the rest.
+/// One status report parses at most this many new cron expressions. Later reports check the rest.
 const CHECKS_AT_ONCE: usize = 500;
 
 fn parse(expression: &str, zone: &str) -> Result<Cron, CronError> {
@@ -84,8 +84,8 @@ fn action(known: &Scheduled, now_ms: i64) -> Result<ScheduleAction, CronError> {
     }
 }
 
-/// Returns whether cluster time has gone back so far that the schedule must begin again. An interval names no time that could
-/// run twice, so it waits out no step that is longer than itself.
+/// Returns whether cluster time has gone back so far that the schedule must be planned anew. A schedule with an interval has
+/// no fixed times that could run twice, so it tolerates only a step of about one interval.
 fn is_set_back(known: &Scheduled, now_ms: i64) -> bool {
     let tolerated_ms = match known.schedule.times {
         Times::EveryMs(ms) => ms.cast_signed().clamp(SMALLEST_STEP_MS, CORRECTION_MS),
@@ -98,7 +98,7 @@ fn is_due(known: &Scheduled, now_ms: i64) -> bool {
     !known.is_paused && (known.plan.next_ms <= now_ms || is_set_back(known, now_ms))
 }
 
-/// Returns the plan with which a paused schedule goes on. It keeps the rhythm, and makes up for no run.
+/// Returns the plan with which a paused schedule resumes. It keeps its rhythm, and skips the runs that it has missed.
 pub(crate) fn resumed(known: &Scheduled, now_ms: i64) -> Result<Plan, CronError> {
     if known.plan.next_ms > now_ms {
         return Ok(known.plan);
@@ -110,7 +110,7 @@ pub(crate) fn resumed(known: &Scheduled, now_ms: i64) -> Result<Plan, CronError>
     )
 }
 
-/// Returns the earliest time that it can be, so that no run is early.
+/// Returns the lower bound of the current time, so that no run starts early.
 fn earliest_ms(moment: &Moment) -> i64 {
     let early_ms = if mutant::is_broken(Mutant::RunEarly) {
         20
@@ -148,7 +148,7 @@ pub(crate) async fn run(replica: Arc<Replica>, stamper: Arc<Stamper>) {
     }
 }
 
-/// Returns another plan if the next run was planned by other rules of its zone than this node's.
+/// Returns a corrected plan if the next run was planned with time zone rules that differ from this node's.
 fn corrected(known: &Scheduled) -> Option<Plan> {
     let (Times::Cron { expression, zone }, Plan { after_ms, next_ms }) = (&known.schedule.times, known.plan)
     else {
@@ -304,7 +304,7 @@ pub(crate) fn refusal(outcome: PublishOutcome) -> Option<&'static str> {
 pub(crate) struct CheckedExpressions(Mutex<BTreeMap<String, bool>>);
 
 impl Replica {
-    /// Returns a warning about the schedules whose cron expressions cannot mean what they get.
+    /// Returns a warning about the schedules whose cron expressions probably do not do what their authors meant.
     pub(crate) fn misread_schedules(&self, checked: &CheckedExpressions) -> Option<String> {
         let (mut checked, state) = (checked.0.lock(), self.state.read());
         if checked.len() >= 2 * MAX_SCHEDULES {

@@ -101,7 +101,7 @@ async fn pause<T>(replica: &Replica, applied: &mut watch::Receiver<T>) {
 /// Appends an entry if one is needed. Returns whether more was already due.
 async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<bool> {
     let (clock_ms, moment) = (replica.leader_clock.now_ms(term), stamper.moment());
-    // The earliest time that it can be now, so that no record is delivered early.
+    // Use the lower bound of the current time, so that no record is delivered early.
     let cluster_us = moment
         .synchronised
         .then(|| moment.corrected_us.saturating_sub_unsigned(moment.error_bound_us));
@@ -125,7 +125,7 @@ async fn fire(replica: &Replica, stamper: &Stamper, term: u64) -> io::Result<boo
     if copies.is_empty() && !needs_tick {
         return Ok(false);
     }
-    // A difference between the two clocks would count as downtime.
+    // Read both clocks again at the same moment, because any gap between the readings would count as downtime.
     let (moment, clock_ms) = (stamper.moment(), replica.leader_clock.now_ms(term));
     let records: Vec<_> = copies
         .into_iter()
@@ -168,7 +168,7 @@ async fn intact_copies(replica: &Replica, due: Vec<Origin>) -> io::Result<Vec<Re
     Ok(records)
 }
 
-/// Returns whether there is any job for whose workers a full disk has reserved space.
+/// Returns whether any queue has open jobs. The reserve has space for working these off on a full disk.
 fn has_jobs(state: &State) -> bool {
     state.topics.totals().open_jobs > 0 && !mutant::is_broken(Mutant::FullDiskStopsClock)
 }
@@ -232,7 +232,8 @@ fn releases(replica: &Replica, clock_ms: u64, cluster_us: Option<i64>) -> Vec<Or
     let space = &replica.disk_space;
     let within = |max_bytes: u64| {
         let due = |bytes| due_records(&replica.state.read(), clock_ms, cluster_us, bytes);
-        // Cleaning cannot divide an entry, so only a single record may be larger than a part of its smallest step.
+        // Cleaning cannot split an entry. So keep the entry below half of cleaning's smallest step, unless a single record is
+        // larger.
         let (mut all, small) = (due(max_bytes), due(max_bytes.min(space.smallest_step() / 2)));
         all.truncate(1);
         if all.first() == small.first() { small } else { all }
@@ -265,7 +266,8 @@ pub(crate) fn due_records(
     let mut by_clock = between(Due::ClockMs(0), Due::ClockMs(clock_ms));
     let by_cluster_time = cluster_us.map(|us| between(Due::ClusterUs(i64::MIN), Due::ClusterUs(us)));
     let (mut by_cluster_time, mut due, mut total) = (by_cluster_time.into_iter().flatten(), Vec::new(), 0);
-    // Each kind has half of the entry, and may exceed it by one record. But only one of them may be a large message.
+    // The records of each clock get half of the entry, and may exceed that by one record. Only one of the two halves may have
+    // a large message.
     for records in [&mut by_clock as &mut dyn Iterator<Item = _>, &mut by_cluster_time] {
         let start = total;
         for (_, origin, bytes) in records {

@@ -1,7 +1,7 @@
 //! An *advance request* asks for the next messages of a NATS consumer before there are any. The leader keeps it in memory, and
 //! appends it behind the next matching message. So the message and its delivery share a commit.
 //!
-//! In the log, it is a request like any other. Each is appended or withdrawn, never both.
+//! In the log, an advance request looks like any other request. It is either appended or withdrawn, never both.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 
@@ -15,7 +15,7 @@ use wiber_state::{Command, Key, Selector, State};
 
 use crate::rpc::link::Link;
 
-/// Further requests are refused, and their deliveries take a commit of their own.
+/// Maximum number of kept requests. Further requests are refused, so their deliveries need a separate commit.
 const MAX_KEPT: usize = 128;
 /// Only this many records of a batch are compared with the requests.
 const COMPARED_RECORDS: usize = 32;
@@ -71,7 +71,7 @@ impl Advances {
         true
     }
 
-    /// Returns whether the request was still here.
+    /// Withdraws a request. Returns false if it was already appended or forgotten.
     pub(crate) fn withdraw(&self, receiver: u64) -> bool {
         self.0.lock().remove(&receiver).is_some()
     }
@@ -80,7 +80,7 @@ impl Advances {
         self.0.lock().is_empty()
     }
 
-    /// Takes the requests to append behind `records`: for each consumer, that of the node whose turn it is.
+    /// Takes the requests to append after `records`. For each consumer, takes the request of the node whose turn it is.
     pub(super) fn take(&self, state: &State, term: u64, records: &[Record]) -> Vec<Record> {
         let (mut all, now) = (self.0.lock(), Instant::now());
         let mut due = Vec::new();

@@ -111,7 +111,8 @@ impl Batcher {
         let mut term_with_lease: Option<u64> = None;
         // A submission that was left out of the last batch, because its term was different. It begins the next batch.
         let mut held_back: Option<Submission> = None;
-        // Whether the last batch had several submitters, or met another batch. A lone client should not wait for others.
+        // Whether the last batch had several submitters or overlapped another batch. Only then does the batcher yield, so
+        // that a lone client is not delayed.
         let mut had_company = false;
         // Wait for a free slot first, so that submissions that arrive in the meantime still get into the batch.
         while let Ok(mut slot) = slots.clone().acquire_owned().await {
@@ -198,7 +199,7 @@ impl Batcher {
             let requests = self
                 .advances
                 .take(&self.log_format.state.read(), term, &batch.records);
-            // Their nodes get the results by applying the entry.
+            // The result is not needed: the requesting nodes learn of their deliveries by applying the entry.
             let (submission, _result) = Submission::new(term, requests);
             batch.add(submission);
         }

@@ -105,7 +105,8 @@ impl Batcher {
         self.raft.votes_in(term) && !batch.is_abandoned()
     }
 
-    /// Switches to the format `wanted`. If a member prevents that, returns the part of the batch within `otherwise`.
+    /// Switches to the format `wanted`. If a member prevents that, returns the part of the batch that the format `otherwise`
+    /// can store.
     async fn switch_for(
         &self,
         term: u64,

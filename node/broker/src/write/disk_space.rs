@@ -1,17 +1,17 @@
 //! Spends the log's reserved space on entries that can free a full disk: changes that delete records, consuming a work
 //! queue, and cleaning.
 //!
-//! A log has no gaps, so a full follower needs all earlier records before such an entry. It can afford them only if no
-//! new ones follow. So a leader whose commits stall asks the followers for their space. If it has no majority with space,
-//! it refuses new records and tells the followers, which then accept everything that it sends. A single full follower gets
-//! the same permission when that lets it catch up.
+//! A log has no gaps, so a full follower must store all earlier records before it gets such an entry. It can afford these
+//! records only if no new records follow. So a leader whose commits stall asks the followers for their free space. If no
+//! majority has space, the leader refuses new records and tells the followers, which then accept all its entries. A single
+//! full follower gets the same permission if that lets it catch up.
 //!
 //! Consuming a message can take more space than the message frees, and space returns only in whole segments. So no fixed
 //! reserve lasts for every work queue. Each node reserves extra space for every message that waits in one, and for the
 //! largest step that cleaning may have to take ([`crate::upkeep::disk_space`]).
 //!
-//! Workers can also write without end: they fail, extend or reconnect. That stops short of the space for cleaning, and all of it
-//! is dead at once. So when a queue is refused, cleaning returns that space whatever it costs.
+//! Workers can also write endlessly, by failing jobs, extending them or reconnecting. These writes may not use the space for
+//! cleaning, and their entries are dead at once. So when a queue's work is refused, cleaning frees that space at any cost.
 
 use std::{
     sync::atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -30,18 +30,19 @@ use crate::timings::Timings;
 pub(crate) const PERIOD: Duration = Duration::from_millis(250);
 /// The spare bytes of a disk that is not full.
 pub(crate) const UNLIMITED: u64 = u64::MAX;
-/// About as much of the log takes a record beyond its [`wiber_protocol::record::Record::size_bytes`].
+/// The approximate number of bytes that a record takes in the log beyond its [`wiber_protocol::record::Record::size_bytes`].
 pub(crate) const RECORD_BYTES: u64 = 48;
 /// Queues count as starved for this long after a refusal. Their workers repeat a request sooner.
 const STARVED_TIME: Duration = Duration::from_secs(10);
-/// A disk that is being worked off has room and is full in turns. It counts as recently full for this long.
+/// How long a disk counts as recently full. While its queues are worked off, a disk alternates between full and not full.
 const RECOVERY_TIME: Duration = Duration::from_mins(10);
 
 /// A use of the reserved space. Each purpose leaves space for the more urgent ones below it. [`super::purpose`] has the
 /// purpose of each record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Purpose {
-    /// A job can end without its result, so a large one leaves the space for ending all other jobs.
+    /// A large result of a job. A job can end without its result, so the result must leave the space for ending all other
+    /// jobs.
     LargeResult,
     /// The messages without which a job cannot go on: those of a finish, dead letters, and delayed ones that are due.
     Storing,
@@ -83,7 +84,7 @@ pub(crate) struct DiskSpace {
     pub(crate) promised_bytes: AtomicU64,
     /// What later snapshots need in addition. Copies may use it, because their space returns with the cut.
     pub(crate) growth_bytes: AtomicU64,
-    /// The free space and the log's own, at the last measurement. Writing the log does not change the sum.
+    /// The free space plus the space of the log, at the last measurement. Writing to the log does not change this sum.
     pub(crate) usable_bytes: AtomicU64,
     /// While this node leads, the spare bytes that a majority has.
     of_majority: Mutex<u64>,
@@ -166,7 +167,8 @@ impl DiskSpace {
         starved_at.is_some_and(|at| at.elapsed() < STARVED_TIME) && self.is_full()
     }
 
-    /// Takes `bytes` that this leader appends off the space of the majority, which reports only now and then.
+    /// Subtracts `bytes` that this leader appends from the majority's spare space, because the members report only
+    /// periodically.
     pub(crate) fn spend(&self, bytes: u64) {
         let mut of_majority = self.of_majority.lock();
         self.spent_bytes.fetch_add(bytes, Relaxed);
@@ -197,8 +199,8 @@ impl DiskSpace {
         self.full_at.lock().is_some_and(|at| at.elapsed() < RECOVERY_TIME)
     }
 
-    /// Returns whether this follower spends its reserve to replace its log with a snapshot of `leader`. It then lacks
-    /// its records for a while, which only a log of some size is worth.
+    /// Returns whether this follower spends its reserve to replace its log with a snapshot from `leader`. The follower then
+    /// lacks its records for a while, so this is not done for a small log.
     pub(crate) fn gives_up_log_for(&self, leader: RaftId) -> bool {
         !self.is_left_behind_by(leader) && self.log.file_bytes() >= self.smallest_step()
     }
@@ -223,8 +225,8 @@ impl DiskSpace {
         own.min(all[(all.len() - 1) / 2])
     }
 
-    /// Returns whether this node has a sign that the leader refuses records. The leader judges a submission as a whole, so
-    /// records with different purposes must then go apart.
+    /// Returns whether the leader may be refusing records for lack of space. The leader accepts or refuses a submission as a
+    /// whole, so records with different purposes must then be submitted separately.
     pub(crate) fn may_refuse(&self) -> bool {
         let refusing = *self.refusing_leader.lock();
         self.is_full() || refusing.is_some_and(|(_, until)| Instant::now() < until)
@@ -290,8 +292,8 @@ impl DiskSpace {
     }
 }
 
-/// Corrects the capacity of a disk that is full although its file system has room, which does not show a user's quota. Without
-/// a quota, a full disk has at most the room that the reserve of a new file needs.
+/// Corrects the capacity of a disk that is full because of a user's quota, which the file system's free space does not show.
+/// A quota is assumed if a full disk reports more room than the reserve of a new file needs.
 fn within_quota(mut report: DiskReport, reserve_bytes: u64) -> DiskReport {
     if report.is_full() && report.room_bytes() > 4 * reserve_bytes {
         report.capacity_bytes = report.log_bytes;

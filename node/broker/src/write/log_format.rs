@@ -122,7 +122,7 @@ impl LogFormat {
         {
             (format, Cause::Founding)
         } else {
-            // Limits of its own in `cluster.yaml` take effect only from format 2 on.
+            // Non-default limits in `cluster.yaml` take effect only from format 2 on.
             let has_limits = self.configured() != ClusterLimits::default();
             (if has_limits { 2 } else { 1 }, Cause::Limits)
         }
@@ -203,7 +203,8 @@ impl LogFormat {
                 (first, Cause::Founding) if first > format => (first, &Cause::Founding),
                 _ => (format, cause),
             };
-            // Format 1 has no limits to keep. If the other files have other ones, the next comparison corrects them.
+            // Format 1 stores no limits, so use this node's. If the other members' files differ, the next comparison corrects
+            // the limits.
             let limits = if self.is_format_2() {
                 self.state.read().cluster_limits()
             } else {

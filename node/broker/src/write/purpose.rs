@@ -107,7 +107,7 @@ pub(crate) fn of_releases(state: &State) -> Option<Purpose> {
 pub(crate) fn of_work(state: &State, topic: &str, action: &WorkAction) -> Option<Purpose> {
     let is_queue = state.deletes_consumed(topic);
     let purpose = match action {
-        // A holder leaves only once, and the members of any group must be able to.
+        // Members of any group must be able to leave. That costs little space, because each holder leaves only once.
         WorkAction::Leave { .. } => return Some(Expiry),
         // A worker declares the queues of its further jobs before it finishes.
         WorkAction::Declare(_) | WorkAction::DeclareBy(..) if !is_queue => {

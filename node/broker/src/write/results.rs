@@ -1,9 +1,8 @@
 //! Lets a job end although a full disk has no room for its result.
 //!
-//! A result is a note behind its acknowledgement, or a message of a finish to
-//! `results.<queue>`, and can be larger than its job. If it finds no room, the leader stores
-//! a tombstone under its key instead, with the cause in a header. An empty value would not do, because released clients would
-//! take it for the result.
+//! A result can be larger than its job. It is either a note after the acknowledgement, or a message to `results.<queue>` in a
+//! finish. If there is no room for it, the leader stores a tombstone instead, with the cause in a header. An empty value
+//! would not do, because older clients would mistake it for the result.
 
 use std::time::Duration;
 
@@ -134,7 +133,7 @@ impl Results {
         }
     }
 
-    /// Notes whether a result `fits` into the reserve, and returns whether none has for a while.
+    /// Notes whether a result `fits` into the reserve. Returns whether no result has fitted for `PATIENCE`.
     fn has_waited_in_vain(&mut self, fits: bool) -> bool {
         let now = Instant::now();
         let earlier = self.waiting.filter(|(_, seen)| now - *seen < LONGEST_PAUSE);

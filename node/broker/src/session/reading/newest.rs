@@ -44,8 +44,8 @@ pub(super) async fn pages(
     max_bytes: usize,
     write: WriteRecord,
 ) -> Result<(Pages, ReadEnd), FetchError> {
-    // Most answers are short. A long one reserves all its memory at once, because reads that wait for more while they
-    // hold some would block each other.
+    // Try without a reservation first, because most answers are short. A long answer then reserves all its memory at once,
+    // because reads that hold some memory while they wait for more could deadlock.
     let mut kept_bytes = 0;
     loop {
         let _room = account.room_for_answer(kept_bytes).await;
@@ -61,7 +61,7 @@ pub(super) async fn pages(
     }
 }
 
-/// Returns `None` if it would read on while it keeps more than `room_bytes`.
+/// Does the work of `pages`. Returns `None` if the lines exceed `room_bytes` before the read is complete.
 async fn read_back(
     replica: &Replica,
     mut query: Query<'_>,

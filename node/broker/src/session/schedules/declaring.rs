@@ -103,7 +103,8 @@ impl Session {
     }
 }
 
-/// Returns the name that a declaration means, and the schedule that it replaces. That is never one of another queue.
+/// Resolves the name in a declaration, and returns it with the schedule to replace. A schedule of another queue is never
+/// replaced.
 fn replaced<'a>(
     state: &State,
     owner: ScheduleOwner,
@@ -126,7 +127,7 @@ fn replaced<'a>(
     })
 }
 
-/// Writes the times so that every node that can lead the cluster reads them, also after a return to an earlier release.
+/// Rewrites `times` in a form that every possible leader can parse, even after a downgrade to an earlier release.
 fn make_readable(replica: &Replica, times: &mut Times) -> Result<(), ScheduleError> {
     let Times::Cron { expression, zone } = times else {
         return Ok(());

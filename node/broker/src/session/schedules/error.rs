@@ -18,12 +18,12 @@ pub enum ScheduleError {
     Cron(#[from] CronError),
     #[error("a cluster has at most {MAX_SCHEDULES} schedules, with {} MiB together: delete some", MAX_SCHEDULES_BYTES >> 20)]
     TooMany,
-    /// With the name that no schedule has.
+    /// No schedule has this name.
     #[error("no such schedule")]
     NoSchedule(String),
     #[error("several queues have a schedule {0}: name it as <queue>/{0}")]
     Ambiguous(String),
-    /// With the name that no queue has.
+    /// No queue has this name.
     #[error("no such queue")]
     NoQueue(String),
     /// The queue did not take a run that was requested.

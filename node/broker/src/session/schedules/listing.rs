@@ -47,7 +47,8 @@ impl Session {
         let (replica, mut page) = (self.replica_for_schedules(queue).await?, SchedulePage::default());
         let (mut found, mut bytes) = (Vec::<(String, String, Scheduled)>::new(), 0);
         for (listed, name, known) in self.visible_schedules(&replica.state.read(), queue, after)? {
-            // A name with a slash can equal another `<queue>/<name>`, and the next page would skip the second one.
+            // Never end a page between two equal names, because the next page would skip the second. A name with a slash can
+            // equal another schedule's `<queue>/<name>`.
             if let Some((last, ..)) = found.last().filter(|(last, ..)| *last != listed)
                 && (found.len() as u64 >= limit || bytes >= PAGE_BYTES)
             {

@@ -68,7 +68,8 @@ impl Session {
         self.audit_schedule(action, Some(queue), name, change).await
     }
 
-    /// Enqueues an extra run. The token is part of the job's id, so a repeated request is a duplicate. The default is the time.
+    /// Enqueues an extra run. The token is part of the job's id, so a repeated request is a duplicate. The default token is
+    /// the current time.
     pub async fn run_schedule(
         &self,
         queue: &str,
@@ -93,7 +94,7 @@ impl Session {
                 PublishOutcome::Job(JobOutcome::Repeated { serial }) => {
                     (true, (serial > 0).then_some(serial))
                 }
-                // The schedule has got another message since the first request.
+                // The request is a repeat, but the schedule's message has changed since the first request.
                 PublishOutcome::Conflict => (true, None),
                 other => return Err(refusal(other).map_or(ScheduleError::Unknown, ScheduleError::RunRefused)),
             };

@@ -31,7 +31,8 @@ impl ManagedStream<'_> {
     /// Creates the stream, unless it exists with this configuration.
     pub(super) async fn create(&self, config: StreamConfig) -> Result<StreamInfo, ApiError> {
         let (Stream { replica, name, .. }, mut config) = (self.0, self.checked(config)?);
-        // nats.py asks for this in every bucket, which must not end an upgraded cluster's way back.
+        // nats.py sets this for every bucket. That alone must not switch the log format, which would make a downgrade
+        // impossible.
         if replica.keeps_older_format() && name.starts_with("KV_") {
             config.allow_msg_ttl = config.marker_seconds().is_some();
         }

@@ -67,7 +67,8 @@ impl<'a> Stream<'a> {
         subjects.try_for_each(|subject| self.require_manage(Some(subject)))
     }
 
-    /// Returns whether the user may see a consumer's filters, which can name keys. Changing a durable consumer needs them.
+    /// Returns whether the user may see a consumer's filters, which can name keys. A user who manages a durable consumer may,
+    /// because an update needs the filters.
     pub(super) fn shows_filters(&self, name: &str, config: &ConsumerConfig) -> bool {
         self.session.check_consumer(self.name, name).is_ok()
             || (!config.durable_name.is_empty() && self.require_durable(config).is_ok())
@@ -224,8 +225,8 @@ impl<'a> Stream<'a> {
     }
 }
 
-/// A short `inactive_threshold` would delete the consumer, another filter would skip messages, and other rules could
-/// reorder or drop them.
+/// Returns whether an update of a consumer could lose messages. A short `inactive_threshold` would delete the consumer,
+/// another filter would skip messages, and other rules could reorder or drop them.
 fn may_lose_messages(old: &ConsumerConfig, new: &ConsumerConfig) -> bool {
     new.durable_name != old.durable_name
         || new.inactive_time() != old.inactive_time()
@@ -240,7 +241,7 @@ impl ManagedConsumer<'_> {
             local.end();
         } else {
             stream.change_consumer(self.name, ConsumerOp::Delete).await?;
-            // This ends the task of the deleted consumer.
+            // Looking up the deleted consumer ends its task.
             broker.consumer(stream.name, self.name);
         }
         Ok(())

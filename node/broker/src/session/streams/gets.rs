@@ -84,7 +84,7 @@ impl GetRequest {
     }
 }
 
-/// Returns `asked`, unless it is 0 or above `max`.
+/// Returns `asked`, or `max` if `asked` is 0 or larger than `max`.
 fn at_most(asked: usize, max: usize) -> usize {
     if asked == 0 { max } else { asked.min(max) }
 }

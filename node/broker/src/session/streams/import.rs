@@ -161,7 +161,7 @@ impl Import<'_> {
     }
 }
 
-/// Returns an error that a repetition would meet again.
+/// Returns a permanent error, which a retry would get again.
 fn refused(reason: String) -> ApiError {
     ApiError::new(409, 10003, reason)
 }

@@ -1,4 +1,5 @@
-//! The rights for NATS subjects. Core messages bypass the log, so the port's router takes the proofs made here.
+//! Checks the rights for NATS subjects. Core messages bypass the log, so the port's router accepts only the types defined
+//! here, which prove that the check was made.
 
 use std::ops::Deref;
 
@@ -56,8 +57,8 @@ impl<'a> Message<'a> {
 }
 
 impl<'a> Allowed<'a> {
-    /// Returns whether subscribers and streams may get the message. A user needs no right for the subjects of `JetStream`
-    /// itself, but then must not reach their subscribers.
+    /// Returns whether subscribers and streams may get the message. Any user may send to the API subjects of `JetStream`, but
+    /// without the right to publish there, the message must not reach subscribers.
     pub fn is_public(&self) -> bool {
         self.is_public
     }

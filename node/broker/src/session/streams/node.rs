@@ -1,4 +1,5 @@
-//! What the NATS port does for no user: it connects to the other nodes, and stores the node's own messages.
+//! The operations of the NATS port that belong to no user: connecting to the other nodes, and storing the node's own
+//! messages.
 //!
 //! Only the [`Broker`] makes a [`NatsNode`], so a port with nothing but sessions can do none of this.
 

@@ -258,7 +258,8 @@ impl Publisher {
         };
         let (block, body) = message.body.split_at(message.header_bytes);
         let mut draft = Draft::new(message.subject, block, self.bodies.copy(body));
-        // A delivery keeps its subject. If that is one of this stream, the message goes in a circle, or around the rights to it.
+        // A delivery keeps its original subject. If the target stream stores that subject, the copy could loop or bypass the
+        // rights to the subject, so it is dropped.
         let source = message.reply.strip_prefix("$JS.ACK.").and_then(AckSubject::parse);
         let is_foreign = source
             .is_none_or(|source| source.stream != &*target.name && !target.has_subject(message.subject));

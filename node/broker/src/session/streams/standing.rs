@@ -28,7 +28,7 @@ struct Known {
 /// Whether this node is current enough for its NATS clients.
 #[derive(Default)]
 pub struct Standing {
-    /// Whether the last check has not found this node current.
+    /// Whether the last check failed to confirm that this node is current.
     is_unfit: watch::Sender<bool>,
     known: Mutex<Known>,
     /// Why this node refuses NATS clients. Each connected client holds a receiver.
@@ -58,7 +58,7 @@ impl Standing {
         drop(refusal.wait_for(Option::is_some).await);
     }
 
-    /// Follows whether the last check has not found this node current.
+    /// Returns a receiver that says whether the last check failed to confirm that this node is current.
     pub fn watch_unfit(&self) -> watch::Receiver<bool> {
         self.is_unfit.subscribe()
     }

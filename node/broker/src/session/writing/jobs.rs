@@ -204,7 +204,7 @@ impl Writer {
         Ok(())
     }
 
-    /// A handler that has returned nothing costs no record, unless its producer expects one.
+    /// Adds the result of a finish. An empty result needs no record, unless the producer expects it in `results.<queue>`.
     pub(super) fn add_result(
         &mut self,
         Finish {
@@ -216,7 +216,8 @@ impl Writer {
         }
     }
 
-    /// The header also tells an error from a result, so it is there even if it is empty.
+    /// Adds the note with an attempt's error. The header with the error's kind is set even if empty, because it distinguishes
+    /// an error from a result.
     pub(super) fn add_error(
         &mut self,
         queue: &Arc<str>,

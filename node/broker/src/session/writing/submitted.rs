@@ -70,7 +70,8 @@ impl Session {
                 _ => {}
             }
         }
-        // Many subscribers can use up all permits. The answers to followed publishes are few, and need none.
+        // Deliveries to many subscribers can exhaust the trace's rate limit. Answers to followed publishes are rare, so they
+        // bypass it.
         if is_followed || trace.allow_local(EventKind::Deliver) {
             trace.local(EventKind::Deliver, 0, |event| {
                 event.records = u32::try_from(named.len()).ok();

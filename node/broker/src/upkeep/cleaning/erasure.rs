@@ -34,7 +34,7 @@ pub enum Cancelled {
     /// No erasure was in progress.
     Nothing,
     ForGood,
-    /// Before log format 4, only this process knows of it.
+    /// Before log format 4, the cancellation is not replicated, so only this leader's process knows of it.
     ByThisLeader,
 }
 
@@ -57,8 +57,8 @@ impl Replica {
         }
     }
 
-    /// Makes everything that is deleted by now leave the disks. That is done when [`Self::erased_before`] has reached the returned
-    /// index on every member. Needs log format 3.
+    /// Starts erasing all deleted records from the disks. The erasure is complete when [`Self::erased_before`] has reached
+    /// the returned index on every member. Needs log format 3.
     pub async fn erase(&self) -> Result<u64, EraseError> {
         let term = self.leading_term()?;
         if self.log_format.current() < 3 {
@@ -104,7 +104,7 @@ impl Replica {
         self.unerased().or_else(cut).unwrap_or(0)
     }
 
-    /// Returns the index of the first entry of which this node's files may have something.
+    /// Returns the index of the oldest entry that may still have data in this node's files.
     pub(crate) async fn erased_before(&self) -> std::io::Result<u64> {
         let log = self.log.log().clone();
         // The log is purged after the index.

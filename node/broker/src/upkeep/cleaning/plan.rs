@@ -5,7 +5,7 @@ use wiber_state::Usage;
 
 /// Cleaning copies at most this many live bytes for each dead byte that it frees. So it begins when a third is dead.
 const COPIES_PER_DEAD_BYTE: u64 = 2;
-/// The same if a disk is nearly full.
+/// Like `COPIES_PER_DEAD_BYTE`, for a disk that is nearly full.
 const LAST_RESORT_COPIES: u64 = 100;
 /// One round cleans at least this multiple of the snapshot's size, if so much is worth cleaning.
 const ROUND_PER_SNAPSHOT: u64 = 4;
@@ -19,7 +19,8 @@ pub(crate) enum Plan {
     Copy(u64),
 }
 
-/// `segments` has the last log index and the usage of each sealed segment, oldest first.
+/// Returns the next step, or `None` if no prefix is worth cleaning. `segments` has the last log index and the usage of each
+/// sealed segment, oldest first.
 pub(crate) fn decide(segments: &[(u64, Usage)], snapshot_bytes: u64) -> Option<Plan> {
     let dead = &segments[..segments
         .iter()

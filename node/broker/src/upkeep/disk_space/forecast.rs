@@ -1,18 +1,19 @@
 //! Decides from the samples of the last hour whether a disk is filling, and when it will be full.
 //!
-//! What cleaning can return counts as room, so its ups and downs make no forecast. A growth is steady if each third of a
-//! stretch of samples goes beyond the third before it, which one large file does not.
+//! Space that cleaning can free counts as room, so the cycles of cleaning do not affect the forecast. Growth counts as steady
+//! if each third of a stretch of samples peaks above the previous third. So a single large file causes no warning.
 
 use std::{collections::VecDeque, time::Duration};
 
 pub(crate) const PERIOD: Duration = Duration::from_secs(5);
 /// The stretches in which a steady growth is looked for, in samples: from half a minute to an hour.
 const STRETCHES: [usize; 5] = [6, 24, 120, 360, 720];
-/// A stretch warns of a time that is at most this multiple of its own length. So an hour warns of a day.
+/// A stretch of samples forecasts at most this multiple of its own length. So an hour of samples can warn a day ahead.
 const REACH: u64 = 24;
 /// The growth of other programs' files counts from this many samples on: ten minutes.
 const OF_OTHERS: usize = 120;
-/// Before that, it counts up to this multiple of the node's own growth, because the nodes of one cluster may share a disk.
+/// With fewer samples, the disk's growth counts only up to this multiple of the node's own growth. That allows for several
+/// nodes on one disk.
 const NODES_ON_DISK: u64 = 7;
 /// A disk that others use is nearly full with less than this, and less than a tenth of its size.
 const LOW_BYTES: u64 = 1 << 30;
@@ -65,7 +66,7 @@ fn peak(samples: &[Sample], of: fn(&Sample) -> u64) -> u64 {
     samples.iter().map(of).max().unwrap_or(0)
 }
 
-/// Continues the steady growth in the last `len` samples, if there is one.
+/// Returns the seconds until the disk is full, if the last `len` samples show steady growth.
 fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
     let third = (len >= STRETCHES[0]).then_some(len / 3)?;
     let (earlier, stretch) = samples.split_at(samples.len().checked_sub(3 * third)?);
@@ -92,7 +93,8 @@ fn time_left(samples: &[Sample], len: usize) -> Option<u64> {
         .checked_div(own.max(of_all))
 }
 
-/// Continues the average growth, if messages have taken three quarters of their space and deletions do not keep up.
+/// Returns the seconds until the disk is full at the average growth, if messages fill three quarters of their space and
+/// deletions do not keep up.
 fn mostly_used(samples: &[Sample]) -> Option<u64> {
     let (first, now) = (samples.first()?, samples.last()?);
     let older = &samples[..samples.len() / 2];

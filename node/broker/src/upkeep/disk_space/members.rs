@@ -1,9 +1,9 @@
 //! What the leader knows of the members' disks, and what follows for publishing and cleaning.
 //!
-//! Publishing goes on while a majority has room, so a full member falls behind. It can get neither a deletion nor the cut
-//! that would free it. Once the live records would fit on its disk, the leader helps: if the member's reserve takes the
-//! missing entries, it lets the member spend it. Otherwise it cleans beyond the end of the member's log, so that a
-//! snapshot replaces that log.
+//! Publishing continues while a majority has room, so a member with a full disk falls behind. That member cannot receive the
+//! deletions and the cut that would free its disk. The leader helps once the live records would fit on that disk. If the
+//! missing entries fit into the member's reserve, the leader lets the member spend the reserve. Otherwise the leader cleans
+//! past the end of the member's log, so that a snapshot replaces that log.
 
 use std::{sync::atomic::Ordering::Relaxed, time::Duration};
 
@@ -28,7 +28,7 @@ const PLENTY_PAUSE: Duration = Duration::from_secs(10);
 /// What a full member needs to get room again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Help {
-    /// Only that cleaning goes on.
+    /// The member only has to wait for cleaning to continue.
     Cleaning,
     /// The permission to spend its reserve on entries or a snapshot.
     Permission,
@@ -103,7 +103,7 @@ fn is_too_far_behind(replica: &Replica, member: &DiskReport, is_needed: bool) ->
     member.end_index > 0 && !gets_snapshot(replica, member) && lag_bytes > spare_bytes
 }
 
-/// Judges by the members' last answers.
+/// Returns how urgently cleaning is needed, judging by the members' last reports.
 pub(crate) fn pressure(replica: &Replica) -> Pressure {
     if mutant::is_broken(Mutant::NoRoomToConsume) {
         // As in a large log, of which the entries that fit into the fixed reserve are less than a hundredth.
@@ -129,7 +129,8 @@ pub(crate) fn pressure(replica: &Replica) -> Pressure {
     pressure
 }
 
-/// Returns how many bytes cleaning may copy now. Unless publishing has stopped anyway, they make no member full.
+/// Returns how many bytes cleaning may copy now. The copies must not fill any member's disk, unless publishing has stopped
+/// already.
 pub(crate) async fn room_for_copies(replica: &Replica) -> u64 {
     let space = &replica.disk_space;
     if space.is_full() || space.step_bytes().is_some() {
@@ -162,7 +163,8 @@ pub(crate) async fn full(replica: &Replica) -> Vec<String> {
     names
 }
 
-/// Returns the members that would lead better than this full one: those with room, or else those with clearly more reserve.
+/// Returns the members that should lead instead of this node, whose disk is full: the members with room, or if all are full,
+/// those with clearly more reserve.
 pub(crate) async fn with_more_space(replica: &Replica) -> Vec<RaftId> {
     ask_all(replica, false).await;
     let space = &replica.disk_space;

@@ -38,7 +38,8 @@ pub(crate) async fn judge(replica: Option<&Replica>, size: DiskSize, history: &m
     };
     let sample = sample_of(replica, size);
     let is_full = !replica.log.log().has_disk_space();
-    // Reading or copying a log is no growth, and what follows a full disk has nothing to do with the time before.
+    // Restart the forecast while the node catches up, which is not real growth, and on a full disk, after which old samples
+    // mean nothing.
     let is_copying = !*replica.caught_up.borrow()
         || !replica.state.read().has_all_records()
         || !replica

@@ -37,7 +37,7 @@ impl LogFormat {
 
     /// Returns the name of each limit that is nearly reached, with a warning. The pin counts as a limit.
     pub(crate) fn warnings(&self) -> Vec<(&'static str, String)> {
-        // A leader that had not heard of the pin yet has switched.
+        // The format can exceed the pin if a leader switched before it learnt of the pin.
         let (format, pin) = (self.current(), self.local.max_format.format);
         let passed = (format > pin).then(|| {
             format!("the cluster has log format {format}, but {PIN_VARIABLE} is {pin}: remove the variable before the next start")

@@ -1,4 +1,4 @@
-//! Finds everything that would keep a stream from being copied, before anything is.
+//! Finds all obstacles to importing a stream before anything is copied.
 
 use wiber_protocol::import::IMPORT_FORMAT;
 use wiber_state::Key;
@@ -10,7 +10,7 @@ use crate::jetstream::{
 };
 
 impl Import<'_> {
-    /// Returns why a pass must not touch the stream or topic that has the name.
+    /// Returns why the import must not change the existing stream or topic of this name.
     pub(super) fn obstacle(&self) -> Option<String> {
         let Stream { replica, name, .. } = self.stream;
         let state = replica.state();

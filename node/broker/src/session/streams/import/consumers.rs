@@ -66,7 +66,8 @@ impl Import<'_> {
         Ok(remarks)
     }
 
-    /// Lists the delivered messages above the acknowledgement floor as unacknowledged, up to one more than a consumer keeps.
+    /// Lists the delivered messages above the acknowledgement floor as unacknowledged. Stops one past the limit, so that the
+    /// caller can detect an overflow.
     async fn reopen(&self, filters: &[Pattern], position: &mut Position) {
         let Stream { replica, name, .. } = self.stream;
         let (selector, mut next) = (

@@ -152,7 +152,7 @@ impl Import<'_> {
             .map_err(|error| refused(format!("message {sequence}: {}", error.description)))?;
         let mut draft = Draft::new(subject, &headers[..], body);
         if target.config.allow_msg_ttl {
-            // The source has stored a message with a wrong time to live without one.
+            // Ignore an invalid time to live, as the source did when it stored the message.
             drop(target.read_ttl(&mut draft));
         }
         if target.config.allow_msg_schedules && draft.header("Nats-Schedule").is_some() {

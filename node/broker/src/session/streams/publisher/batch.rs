@@ -112,7 +112,8 @@ impl Submitted {
         for (at, entry) in batch.audited.drain(..) {
             entry.end(audit::of_record(&result, at));
         }
-        // Silence makes the client time out and retry under its id. An error would say that nothing was stored.
+        // Send no answer, so that the client times out and retries with the same id. An error would wrongly tell it that
+        // nothing was stored.
         if result == PublishResult::Unknown {
             return;
         }
@@ -122,7 +123,7 @@ impl Submitted {
             let result = match (request, outcomes) {
                 (Request::Acknowledge(_), Ok([.., PublishOutcome::TopicChanged { .. }])) => Answer::Accepted,
                 (Request::Acknowledge(subject), Ok(_)) => Answer::NoConsumer(subject),
-                // Some clients take any other answer as a confirmation.
+                // Send no error, because some clients treat any reply to an acknowledgement as a confirmation.
                 (Request::Acknowledge(_), Err(_)) => continue,
                 (Request::Store(target), outcomes) => {
                     let stored = outcomes.and_then(|all| store_result(session, target, all[*at]));
