@@ -42,7 +42,7 @@ impl File {
 /// The last answer of a member.
 struct Heard {
     at: Instant,
-    /// `None` if the member's version cannot tell.
+    /// `None` if the member's version is too old to report its file.
     file: Option<File>,
     /// Whether the file kept more records than this node's file did at that time.
     kept_more: bool,
@@ -87,7 +87,7 @@ impl Agreement {
         self.max_message_bytes.store(bytes, Relaxed);
     }
 
-    /// Answers a member that has the summary with the checksum `known`.
+    /// Answers a member's request for this node's file. Omits the summary if `known` is its current checksum.
     pub(crate) fn answer(&self, known: Option<u32>) -> Response {
         let File(summary, checksum) = self.own.lock().clone();
         Response::Configuration((known != Some(checksum)).then_some(summary))
@@ -99,7 +99,7 @@ impl Agreement {
         Some((summary, checksum))
     }
 
-    /// Notes the answer of a member: its summary with the checksum, or `None` if its version cannot tell.
+    /// Notes the answer of a member: its summary with the checksum, or `None` if its version is too old to report its file.
     pub(crate) fn note(&self, member: RaftId, file: Option<(Arc<FileSummary>, u32)>) {
         let (own, file) = (
             self.own().policy,

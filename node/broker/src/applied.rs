@@ -1,4 +1,5 @@
-//! Wakes those who wait for applied entries.
+//! What a node keeps in memory as it applies entries, apart from the replicated state: wake-ups for waiting tasks, and
+//! caches.
 
 pub(crate) mod deliveries;
 pub(crate) mod job_signals;

@@ -59,8 +59,8 @@ impl Backups {
         *self.running.borrow() > 0
     }
 
-    /// Returns whether the deletion of the log up to `cut`, which has waited since `began`, waits on for a continuous backup.
-    /// It does not if that backup has missed an entry already.
+    /// Returns whether the deletion of the log up to `cut`, which has waited since `began`, must keep waiting for a
+    /// continuous backup. It does not wait for a backup that has already missed an entry.
     pub(crate) fn is_followed(&self, log: &Log, cut: u64, began: Instant) -> bool {
         let deleted = log.purged().map_or(0, |(_, index)| index);
         let needs =
@@ -68,8 +68,8 @@ impl Backups {
         began.elapsed() < FOLLOWER_PATIENCE && self.follower.lock().is_some_and(needs)
     }
 
-    /// Loads the times from the file at `path`, and then saves their changes. So a backup that has stopped is still missed
-    /// after a restart. Runs forever.
+    /// Loads the times from the file at `path`, and then saves their changes. So a restarted node still reports that backups
+    /// have stopped. Runs forever.
     pub(crate) async fn keep(&self, files: Arc<dyn AtomicFiles>, path: PathBuf) {
         let (reading, from) = (files.clone(), path.clone());
         let read = runtime::blocking(move || -> io::Result<Times> {
@@ -88,7 +88,7 @@ impl Backups {
             times.file_us = times.file_us.or(saved.file_us);
         });
         let (mut changes, mut next) = (self.times.subscribe(), Instant::now());
-        // Only the steady progress of a continuous backup can wait.
+        // Save every change at once, except the steady progress of a continuous backup.
         let is_urgent = |times: &Times, saved: &Times| {
             times.file_us != saved.file_us || times.continuous_us.is_some() != saved.continuous_us.is_some()
         };

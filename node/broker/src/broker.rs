@@ -123,7 +123,7 @@ impl Broker {
     /// Returns the replica, or the reason why this node does not serve clients now.
     pub(crate) fn serving(&self) -> Result<Arc<Replica>, Unavailable> {
         let replica = self.replica.get().ok_or(Unavailable::NotLoaded)?;
-        // Records must not get a Lamport time that is too low, not even until the node has gone out of service.
+        // Refuse at once, before the node is marked as out of service, so that no record gets a Lamport time that is too low.
         let late = || {
             self.local
                 .lamport

@@ -21,7 +21,8 @@ pub(crate) use self::{
 };
 
 const DAY: i64 = 86_400;
-/// An expression without a time in this many seconds has none at all. A Sunday on the 29th of February can be 40 years away.
+/// An expression that matches no time within this many seconds never matches. The next Sunday on 29 February can be 40 years
+/// away.
 const HORIZON: i64 = 41 * 365 * DAY;
 /// A zone's new rules move a run by at most this many seconds.
 const LARGEST_SHIFT: i64 = 3 * 3_600;
@@ -147,7 +148,7 @@ impl Cron {
         let mut local = second + self.offset(second)?;
         loop {
             local = self.next_match(local, |_| Some(0))?;
-            // While the clocks repeat an hour, its times are over already.
+            // When the clocks repeat an hour, a match counts only at its first occurrence, which may be in the past.
             let at = self.first_reaching(local)?;
             if at > second {
                 return Some(at);
@@ -155,7 +156,8 @@ impl Cron {
         }
     }
 
-    /// Returns the run after `past` that stands for one that other rules of the zone have planned at `second`: the nearest one.
+    /// Returns the run nearest to `second` that is after `past`. It replaces a run that was planned at `second` with other
+    /// time zone rules.
     pub(crate) fn nearest(&self, second: i64, past: i64) -> Option<i64> {
         let later = self.next(second - 1)?;
         let start = past.max(second - (later - second).min(LARGEST_SHIFT));

@@ -37,7 +37,7 @@ impl Comparison {
         }
         let keys: BTreeSet<&String> = files.iter().flat_map(|(_, file)| file.keys.keys()).collect();
         for key in &keys {
-            // A file without a user differs in that user, and not also in each of the user's rights.
+            // Report a missing user once, and not again for each of the user's rights.
             let parent = key.rsplit_once('.').map(|(parent, _)| parent.to_owned());
             let parent = parent.filter(|parent| keys.contains(parent));
             let mut values: BTreeMap<Option<&String>, Vec<String>> = BTreeMap::new();

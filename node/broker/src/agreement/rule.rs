@@ -19,7 +19,7 @@ pub(crate) enum Voice {
     /// The member does not answer, and its file last kept more records than this node's. So a longer retention that only
     /// one machine has so far survives a restart of that machine.
     KeptMore(Arc<FileSummary>),
-    /// The member runs a version that cannot tell.
+    /// The member's version is too old to report its file.
     Older,
     Silent,
 }
@@ -39,7 +39,7 @@ pub(crate) struct Agreed {
     pub policy: Policy,
     pub limits: ClusterLimits,
     pub max_ended_jobs: u64,
-    /// Whether the known files keep less than `policy`, but are too few.
+    /// Whether the known files ask for a shorter retention than `policy`, but too few voters have confirmed it.
     pub lacks_answers: bool,
 }
 
@@ -66,7 +66,7 @@ pub(super) fn keeping(policy: Policy, other: Policy) -> Policy {
 }
 
 impl Poll<'_> {
-    /// Returns the settings that follow those in force until now.
+    /// Returns the new settings. The arguments are the settings in force until now.
     pub(crate) fn decide(&self, policy: Policy, limits: ClusterLimits, max_ended_jobs: u64) -> Agreed {
         let has_answers = self.is_majority(|voice| match voice {
             Voice::Says(_) => true,

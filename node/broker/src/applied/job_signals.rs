@@ -1,4 +1,5 @@
-//! Wakes the waits for jobs when an applied entry concerns them. An entry costs a look-up for each of its jobs, however many wait.
+//! Wakes the clients that wait for jobs when an applied entry concerns them. An entry costs one look-up for each of its jobs,
+//! regardless of the number of waiting clients.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -77,7 +78,8 @@ impl JobSignals {
 }
 
 impl Listener {
-    /// The caller must still hold the lock of the state in which it has missed the event.
+    /// Registers the wait `tag` for `signal`. The caller must still hold the state's lock from its check, or it could miss
+    /// the signal.
     pub(crate) fn sleep(&self, tag: u64, signal: Signal) {
         self.signals.0.lock().sleeping.insert((signal, self.number, tag));
     }

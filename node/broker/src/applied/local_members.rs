@@ -13,8 +13,8 @@ use tokio::sync::{Notify, watch};
 use wiber_protocol::work_op::WorkAction;
 use wiber_state::Key;
 
-/// Maximum number of changes that wait to be committed. A further one is dropped: its record then times out, or its
-/// member is found without a connection.
+/// Maximum number of changes that wait to be committed. Further changes are dropped. A dropped answer makes its record time
+/// out, and after a dropped leave, `delivery/watch.rs` removes the member.
 const MAX_POSTED: usize = 65_536;
 
 /// What the tasks of one member share.
@@ -27,7 +27,7 @@ pub(crate) struct LocalMember {
     pub is_dismissed: AtomicBool,
     /// Whether the client has asked for no further records.
     pub has_drained: AtomicBool,
-    /// Whether it does not even take those that are on their way.
+    /// Whether the client also refuses the records that are already assigned to it.
     pub has_stopped: AtomicBool,
 }
 

@@ -24,7 +24,7 @@ struct Entry {
 }
 
 impl NewsQueue {
-    /// The news keeps its entry of `entry_bytes` in memory.
+    /// Queues the news of an entry. `entry_bytes` counts towards the limit, because the news keeps the whole entry in memory.
     pub(crate) fn add(&self, log_id: LogId, entry_bytes: usize, news: Vec<News>) {
         let (entries, total) = &mut *self.entries.lock();
         if !news.is_empty() && *total < MAX_BYTES {

@@ -1,6 +1,6 @@
-//! Keeps the applied entries of which a reader has taken only a part. The next key or the next job is often in the same entry.
-//! The places of their records take less memory, so these stay known for longer. An entry with many topics is kept for the
-//! readers of the other topics.
+//! Caches the log entries of which a reader has used only a part, because the next key or job is often in the same entry. The
+//! positions of an entry's records take less memory, so they stay cached longer. An entry with many topics is cached for the
+//! readers of its other topics.
 //!
 //! So workers that take a backlog job by job read each entry and each chunk from the disk once.
 
@@ -17,7 +17,7 @@ use wiber_state::{Directory, EntryNote, Outline, Pieces, Selection};
 
 /// Beyond this size, a [`Cache`] drops the value that was added first.
 const MAX_BYTES: usize = 16 << 20;
-/// It drops older values, too. Otherwise rare reads would let the node's memory grow for hours.
+/// A cache also drops values of this age. Otherwise rare reads would let the node's memory grow for hours.
 const MAX_AGE: Duration = Duration::from_mins(1);
 /// The memory that the tables need for one value, with the longest name of a topic.
 const OVERHEAD_BYTES: usize = 512;
@@ -63,7 +63,8 @@ impl Outlines {
         self.directories.clear();
     }
 
-    /// Returns the turn for reading the next selected record from the disk. The reader before may have read its entry.
+    /// Returns the semaphore that readers of neighbouring offsets share. They read in turn, so that a later reader finds the
+    /// entry cached.
     pub(crate) fn turn(&self, unread: &Selection) -> &Semaphore {
         let run = unread.created_index.unwrap_or(0) + unread.next_offset() / NEIGHBOURS;
         &self.turns[usize::try_from(run).unwrap_or(0) % self.turns.len()]

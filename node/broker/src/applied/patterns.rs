@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// A longer pattern is cut here, and is then woken too often.
+/// A pattern with more parts is truncated, so its reader may be woken needlessly.
 const MAX_PARTS: usize = 16;
 
 /// The names that a pattern is matched against.

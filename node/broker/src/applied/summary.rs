@@ -27,7 +27,7 @@ pub(crate) struct Row {
 pub(crate) struct Summary {
     /// The NATS consumers and the groups with a filter, sorted by key.
     pub rows: Vec<Row>,
-    /// These, and all other groups if there are too many to describe them for each status. Sorted from the largest lag down.
+    /// The lines of `rows`, sorted from the largest lag down. With `has_all_groups`, it also covers all other groups.
     pub most_lagging: Vec<GroupLine>,
     pub has_all_groups: bool,
 }

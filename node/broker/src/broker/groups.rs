@@ -250,7 +250,7 @@ impl<'a> Requests<'a> {
             sender: self.sender,
             ..self.broker.stamper.work_op(key, action)
         };
-        // The name must not make the log switch its format.
+        // Add the worker's name only if the log format supports it, so that a join or a pull never forces a switch.
         if takes_jobs && self.broker.has_job_records() {
             let worker = self.worker.and_then(|worker| worker.lock().clone());
             record.extras.get_or_insert_default().job_op = worker.map(|worker| JobOp::Worker(worker).into());
@@ -263,8 +263,8 @@ impl<'a> Requests<'a> {
     }
 }
 
-/// After a full disk has `refused` some changes as a whole, drops those of the least urgent purpose, so that the others can
-/// pass. Leaves always stay.
+/// Called when a full disk has refused the batch `refused` as a whole. Drops the changes with the least urgent purpose, so
+/// that the others can be committed. Never drops a member's leave.
 fn drop_least_urgent(replica: &Replica, refused: &[(Key, WorkAction)]) {
     let state = replica.state.read();
     let purpose = |key: &Key, action: &WorkAction| purpose::of_work(&state, &key.topic, action);

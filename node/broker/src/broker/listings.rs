@@ -155,7 +155,8 @@ impl Broker {
             groups,
         };
         for offset in dated_offsets(&report) {
-            // The record behind a gap is the oldest open one of a group that stands in the gap, but dates no other offset.
+            // If `offset` is deleted, `fetch` returns the next record. Use its time only for a group's position, where it is
+            // the group's oldest open record.
             let is_position = report
                 .groups
                 .iter()

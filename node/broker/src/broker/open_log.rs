@@ -1,4 +1,4 @@
-//! Opens the log of a member, and has it and the snapshot before it repaired if they are damaged.
+//! Opens the log of a member. Repairs the log and its snapshot first if they are damaged.
 
 use std::sync::Arc;
 
@@ -65,7 +65,7 @@ impl Broker {
             };
             let text = error.to_string();
             match error {
-                // A disk that returns the same damage after a repair keeps nothing that is written there.
+                // Repair the same damage only once. If it returns, the disk does not keep what is written there.
                 OpenError::Damaged {
                     damage: Some(damage), ..
                 } if repaired.as_ref() != Some(&text) => {

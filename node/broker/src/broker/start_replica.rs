@@ -40,8 +40,8 @@ struct Files {
 }
 
 impl Broker {
-    /// Opens the log and its index. The engine reads the entries behind the index before anything can repair them, so these are
-    /// checked now. The scrubber checks the others.
+    /// Opens the log and its index. Checks the entries that the index does not cover now, because the engine reads them
+    /// before repairs can run. The scrubber checks the other entries later.
     async fn open_files(&self, fatal: mpsc::Sender<String>) -> anyhow::Result<Files> {
         let (dir, disk, stamp) = (
             self.index_dir.clone(),
@@ -97,7 +97,7 @@ impl Broker {
                 raft::found_on(&log, &mut recovered, own, continued.founding_entry, &founding)?;
             }
             let store = LogStore::new(log.clone(), &recovered, names, trace)?;
-            // The scrubber restores what was read.
+            // Reading the file registers its contents, so that the scrubber can restore it.
             files.read(&log_dir.with_file_name(ORIGIN_FILE))?;
             let deleted = DeletedEntries::open(files, log_dir.join("deleted"), &log)?;
             let opened = index::open(index_dir, machine.disk.clone(), stamp, limits, &log)?;

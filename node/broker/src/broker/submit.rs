@@ -30,19 +30,20 @@ pub(crate) struct Write {
     pub memory: Option<OwnedSemaphorePermit>,
     /// Whether every node traces every step of the records.
     pub is_followed: bool,
-    /// Whether the records wait for a leader and for a place in its queue before their time to commit begins. This is
-    /// for publishers that may expect no answer, and so would not notice a timeout.
+    /// Whether the commit timeout starts only after the records have found a leader and a place in its queue. This is for
+    /// publishers that may expect no answer, and so would not notice a timeout.
     pub is_patient: bool,
 }
 
 /// To which leader records go.
 #[derive(Clone, Copy)]
 pub(crate) enum Route {
-    /// The one that this node knows now. This is for clients that look for another node after a refusal.
+    /// The leader that this node knows now, without waiting. This is for clients that try another node after a refusal.
     Known,
-    /// One that has a majority, and that this node hears and reaches. The records wait for it until this time.
+    /// A leader that has a majority, and that this node both hears and reaches. The records wait for such a leader until this
+    /// time.
     Working(Instant),
-    /// The same, but the leader may be silent: a node that gets nothing from the leader may still reach it.
+    /// Like `Working`, but the leader may be silent: a node that receives nothing from the leader may still reach it.
     Reachable(Instant),
 }
 

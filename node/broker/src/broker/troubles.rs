@@ -154,11 +154,12 @@ impl Broker {
         let (replica, [shortest, longest]) = (self.loaded().await, PAUSES);
         let began_ms = replica.cluster_clock.moment().corrected_us / 1_000;
         let earlier = (!replica.state.read().consumers.is_empty()).then(|| earlier_losses(&replica));
-        // The dead letters that a node finds while it replays its log are not new.
+        // Catch up first, so that the dead letters in the replayed log are not reported as new.
         while replica.await_read_index().await.is_err() {
             sleep(shortest / 10).await;
         }
-        // A node without groups may just have copied the whole history.
+        // A node that started without groups may just have copied the cluster's whole history, so count its earlier losses
+        // now.
         let mut watch = Watch::new(earlier.unwrap_or_else(|| earlier_losses(&replica)), began_ms);
         let (mut applied, mut first_read) = (replica.watermarks.applied(), 0);
         loop {

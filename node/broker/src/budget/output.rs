@@ -32,7 +32,8 @@ pub const MAX_BYTES: usize = 256 << 20;
 /// Large pages are read only while the total stays below this size. The rest is kept for clients that follow small
 /// messages, so that they never queue behind a crowd of large reads.
 const LARGE_PAGES_BYTES: usize = MAX_BYTES / 4 * 3;
-/// A wait for room disconnects nobody while the output leaves this much for reads: then the room is only reserved.
+/// While the waiting output leaves this much room for reads, no client is disconnected. Any shortage then comes only from
+/// reservations.
 const READS_BYTES: usize = 32 << 20;
 /// While another client waits for memory, a client that has not taken its output for this long is disconnected.
 const PATIENCE: Duration = Duration::from_secs(2);
@@ -114,7 +115,7 @@ impl OutputBudget {
         let mut holders = self.holders.lock();
         if holders.len() == holders.capacity() {
             holders.retain(|holder| holder.strong_count() > 0);
-            // Without room for as many again, each further connection could search the whole list.
+            // Keep the list at most half full. Otherwise, each further connection could cause another scan of the whole list.
             let open = holders.len();
             holders.reserve(open);
         }

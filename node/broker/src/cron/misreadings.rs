@@ -1,5 +1,5 @@
-//! Finds the cron expressions that are valid, but cannot mean what they get. Each warning says what the expression does, and
-//! how to write what its author probably wants.
+//! Finds cron expressions that are valid, but probably do not do what their authors meant. Each warning says what the
+//! expression does, and how to write the likely intention.
 
 use chrono::NaiveDate;
 use tz::TimeZone;
@@ -20,7 +20,7 @@ const CYCLES: [(&str, &str, usize); 6] = [
     ("day", "week", 7),
 ];
 const MONTH_DAYS: [usize; 12] = [31, 28, 31, 30, 31, 30, 31, 31, 30, 31, 30, 31];
-/// A step that does not divide its field is reported if it gives more than this share of the runs that it names, in percent.
+/// A step that does not divide its field is reported if it runs more often than this percentage of an even interval's runs.
 const MOST_RUNS_PERCENT: usize = 110;
 
 /// Returns the warning for an expression of one of Wiber's schedules, if it needs one.
@@ -60,7 +60,7 @@ fn of_other_dialect(written: &[&str], words: &[&str]) -> Option<String> {
             "? in the {name} matches every {name}; write the {name} that you want, or *"
         ));
     }
-    // Spring has `?`, too, and counts as Wiber does. Only there do `0` and `1-5` make sense.
+    // Spring also has `?`, but numbers the days as Wiber does. `0` and `1-5` suggest Spring, so they get no warning.
     let (days, named) = (words[WEEKDAY], aws::named_days(words[WEEKDAY]));
     (words[DATE] == "?" && named != days && days != "1-5" && days != "1-7" && !days.contains('0')).then(|| {
         format!(

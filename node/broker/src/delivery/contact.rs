@@ -11,7 +11,8 @@ use tokio::{sync::Notify, time::Instant};
 
 /// A worker that confirms its jobs need not do so again within this time.
 const CONFIRMED_FOR: Duration = Duration::from_millis(5);
-/// The libraries of log format 4 confirm nothing, but send `PING` every half second. A worker with such a pause is taken for one.
+/// Libraries for log format 4 send no `TAKEN`, but a `PING` every half second. A pause in this range between two pings
+/// identifies such a library.
 const PING_PAUSES: std::ops::Range<Duration> = Duration::from_millis(300)..Duration::from_secs(1);
 const PINGED_FOR: Duration = Duration::from_millis(1_500);
 
@@ -21,7 +22,7 @@ type Ends = (u64, u64);
 /// The signs of life that a worker gives.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 enum Habit {
-    /// Its silence means nothing, so every job counts as having reached it.
+    /// The worker gives no regular signs of life, so every job that was sent counts as having reached it.
     #[default]
     Silent,
     /// It sends `PING` regularly, and answers its jobs.
@@ -118,7 +119,8 @@ impl Contact {
         signs.follow_answers(ended, now);
         match signs.habit {
             Habit::Silent => None,
-            // Its handler may only block it. Such a worker would still run the jobs that were given back meanwhile.
+            // The worker may only be blocked by its handler. It would later run the jobs that were given back, so give none
+            // back.
             Habit::Pings if oldest <= signs.reached => None,
             Habit::Pings | Habit::Confirms => Some(signs.reached),
         }

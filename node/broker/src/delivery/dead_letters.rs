@@ -13,7 +13,7 @@ use crate::{
     write::{PublishResult, Stamper, disk_space::Purpose},
 };
 
-/// One commit has at most this many dead letters, and takes no further one once their bodies have this size.
+/// Limits of one commit: the number of dead letters, and the size after which no further letter is added.
 const LETTERS_AT_ONCE: usize = 256;
 const BYTES_AT_ONCE: u64 = 256 << 10;
 /// A consumer whose dead letters could not be written waits this long. The others go on.
@@ -64,7 +64,7 @@ fn due(replica: &Replica, now_ms: u64, paused: &BTreeMap<Key, Instant>) -> Vec<(
             .map(|due_letter| (key.clone(), due_letter))
             .collect::<Vec<_>>()
     };
-    // A full disk would refuse the letters of queues together with those of other groups.
+    // On a full disk, write only the letters of queues. One letter of another group would get the whole commit refused.
     keys.filter(|(_, key)| !paused.contains_key(key) && (!is_full || state.deletes_consumed(&key.topic)))
         .flat_map(of_key)
         .take(LETTERS_AT_ONCE)
@@ -79,7 +79,7 @@ async fn write_dead_letters(
     due: Vec<(Key, DueLetter)>,
 ) -> Vec<Key> {
     let (mut records, mut keys, mut failed, mut bytes) = (Vec::new(), Vec::new(), Vec::new(), 0);
-    // The last letter exceeds the limit, and a full disk accepts all of them or none.
+    // Use half the budget, because the last letter may exceed the limit, and a full disk accepts all letters or none.
     let most_bytes = (replica.disk_space.budget(Purpose::Storing) / 2).clamp(1, BYTES_AT_ONCE);
     for (key, due_letter) in due {
         if bytes >= most_bytes {

@@ -53,7 +53,8 @@ fn describe(job: &mut ListedJob, key: &Key, record: Option<&Record>, find: Optio
 fn describe_letter(job: &mut ListedJob, dead: Committed, key: &Key) -> Option<Record> {
     let header = |name| letter::header(&dead.record, name);
     job.error = header("dead-error").map(str::to_owned);
-    // Anybody may publish to a dead-letter topic, and users who may see no contents see the reason.
+    // Show only known reasons. Anybody may publish to a dead-letter topic, and the reason is visible to users who may not
+    // read messages.
     let is_known = |reason: &&str| ["ack_timeout", "nack", "reject", "member_left"].contains(reason);
     job.reason = Some(
         header("dead-reason")

@@ -1,9 +1,11 @@
 //! Extends the jobs of a member on its behalf.
 //!
-//! A worker cannot extend while a handler blocks its event loop, or holds the lock of its interpreter. Its connection still shows
-//! that it lives. But a frozen process has a connection, too. So a job that has not reached its worker in time (`contact.rs`) goes
-//! back without losing an attempt, as soon as the group has another worker. The member then gets no further jobs until its
-//! worker runs again. If it has no job left, the membership ends, and the worker joins again.
+//! A worker cannot extend its jobs while a handler blocks its event loop or holds the interpreter's lock. So the node extends
+//! them for as long as the worker's connection is open.
+//!
+//! A frozen process keeps its connection, too. Therefore a job that has not reached its worker in time (`contact.rs`) is
+//! given back without losing an attempt, as soon as the group has another worker. The member then gets no further jobs until
+//! its worker runs again. If the member has no job left, its membership ends, and the worker joins again.
 
 use std::{
     collections::BTreeMap,
@@ -18,10 +20,10 @@ use wiber_state::{Consumer, Grant, Holder, Key, State};
 use super::{contact::Contact, jobs::JobReader};
 use crate::{applied::local_members::LocalMember, replica::Replica};
 
-/// The task looks so often within a deadline. It extends a job at every second look, so a quick job costs no log entry.
+/// Number of checks per acknowledgement timeout. A job is extended at every second check, so a quick job costs no log entry.
 const LOOKS_PER_TIMEOUT: u32 = 6;
 const LONGEST_PAUSE: Duration = Duration::from_secs(1);
-/// A job may take the group's deadline to reach its worker, within these limits.
+/// A job has the group's acknowledgement timeout to reach its worker, clamped to these limits.
 const SHORTEST_PATIENCE: Duration = Duration::from_secs(2);
 const LONGEST_PATIENCE: Duration = Duration::from_secs(30);
 
@@ -66,7 +68,7 @@ impl Holding {
                 self.replica.local_members.post_all(&self.key, actions);
             }
 
-            // Both endings lead to the next look.
+            // Check again after the pause, or as soon as the group's timeout has changed.
             _ = timeout(
                 pause.min(LONGEST_PAUSE),
                 self.contact.has_other_timeout.notified(),

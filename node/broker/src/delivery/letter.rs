@@ -44,7 +44,7 @@ pub(super) fn with_origin(stamped: Record, key: &Key, original: &Record, due_let
         Some(key.topic.to_string()),
         Some(key.listed_name()),
         Some(due_letter.offset.to_string()),
-        // A worker can reject a record whose attempt a full disk has returned.
+        // The count can be 0: a full disk may have refunded the attempt before the worker rejected the record.
         Some(due_letter.attempts.max(1).to_string()),
         Some(Failure::reason(due_letter.failure).to_owned()),
         Some(original.id.clone()),
@@ -173,7 +173,7 @@ pub(crate) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>
     }
     let record = Record {
         topic: key.topic.clone(),
-        // The dead letters of the releases do not name the id.
+        // Dead letters from earlier releases lack the header with the original's id.
         id: header(&letter.record, ID).unwrap_or(&letter.record.id).to_owned(),
         headers: own_headers(&letter.record),
         group_op: None,

@@ -11,7 +11,7 @@ use wiber_state::{Consumer, Key, Selector, State, Topic};
 
 use crate::{platform::pauses::share_thread, read::fetch::FetchError, replica::Replica};
 
-/// So many consumers or jobs are visited under one lock of the state.
+/// Maximum number of consumers or jobs that are visited under one lock of the state.
 const STEP: usize = 512;
 
 impl Replica {
@@ -84,7 +84,7 @@ impl Replica {
         Some(list)
     }
 
-    /// Returns `None` if there is no such consumer.
+    /// Counts and lists the jobs of a consumer. Returns `None` if there is no such consumer.
     pub(crate) async fn jobs(&self, key: &Key, query: JobQuery) -> Result<Option<JobList>, FetchError> {
         let has_letters = |of: &Consumer| of.definition.rules.has_dead_letters;
         let found = match query.after_letter {

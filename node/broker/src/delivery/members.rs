@@ -203,7 +203,8 @@ impl Membership {
         let Some(group) = state.consumers.get(&self.key) else {
             return false;
         };
-        // The client cannot know of a delivery that is still on its way. It means an earlier one, which has timed out.
+        // The client cannot know of a delivery that is not sent yet. So its nack refers to an earlier delivery, which has
+        // timed out.
         let delivery = group
             .held_by(self.token, offset)
             .filter(|delivery| *delivery <= self.local.sent.load(Relaxed));

@@ -1,7 +1,7 @@
 //! Finds out whether a consumer has something to deliver, and waits until it may have.
 //!
-//! Pulls and NATS consumers commit a request only if this node's state promises a result, so waiting writes nothing. The
-//! promise is the plan that `apply` would make. So every rule of [`wiber_state::State::plan`] holds here without a copy.
+//! Pulls and NATS consumers commit a request only if this node's state predicts a result, so waiting writes nothing to the
+//! log. The prediction is [`wiber_state::State::plan`], the same plan that `apply` would make, so no rule is duplicated here.
 
 use std::{sync::Arc, time::Duration};
 
@@ -57,7 +57,7 @@ impl Prospect {
         mut changed: watch::Receiver<u64>,
         longest: Duration,
     ) {
-        // Without pending records, nothing but its own keys and requests concerns a consumer.
+        // An idle consumer with filters needs to wake only for matching keys and for its own requests.
         let narrow = (self.idle.as_ref()).map(|definition| replica.watch_subjects(key, &definition.filters));
         if let Some(narrow) = &narrow
             && matches!(changed.has_changed(), Ok(false))

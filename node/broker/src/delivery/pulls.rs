@@ -19,12 +19,13 @@ use wiber_state::{Key, Wanted};
 use super::{Job, jobs::JobReader, prospect::Prospect};
 use crate::{platform::runtime, read::fetch::FetchError, refusal::GroupRefusal, replica::Replica};
 
-/// So many waiting pulls of a group watch its state. The others wait for their turn, so that one new record does not make
-/// all of them commit.
+/// Maximum number of a group's waiting pulls that watch its state. The others queue, so that one new record does not make all
+/// of them commit.
 const WATCHING_PULLS: usize = 4;
 /// A waiting pull repeats its search whenever it wakes. It commits the search after this many offsets without a match.
 const UNCOMMITTED_SEARCH: u64 = 512;
-/// A pull gives back the records behind this many bytes. The state knows only the average size of records without a key.
+/// A pull gives back the records beyond this size. The state can grant too much, because it knows only the average size of
+/// records without a key.
 const MAX_PULL_BYTES: usize = 3 << 20;
 
 /// The turns of the waiting pulls of each group.
@@ -72,8 +73,8 @@ impl Pulled {
         std::mem::take(&mut self.jobs)
     }
 
-    /// Waits until this node has applied the committed pull, and reads its records. Returns whether it found any.
-    /// Fails if it has only unreadable ones, unless another pull at this node is the best way to go on.
+    /// Waits until this node has applied the committed pull, and reads its records. Returns whether it found any. Fails if
+    /// all are unreadable, unless this is the cluster's only node and the log format allows putting them off.
     pub(crate) async fn read(&mut self) -> Result<bool, FetchError> {
         let (replica, key, token) = (&*self.replica, &self.key, self.token);
         let granted = || {

@@ -52,7 +52,8 @@ fn newest(state: &State, queue: &str, id: &str) -> Option<JobView> {
     )
 }
 
-/// Returns the done job with this id, if a released worker would have left a record that the topic does not have.
+/// Returns the done job with this id, if an older library would expect its result in `results.<queue>` and that topic lacks
+/// it.
 fn without_record(state: &State, queue: &str, id: &str) -> Option<JobView> {
     let view = newest(state, queue, id)?;
     let (begin_ms, end_ms) = view.lifetime_ms?;

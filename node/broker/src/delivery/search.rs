@@ -17,7 +17,7 @@ const REQUEST_TIME: Duration = Duration::from_millis(400);
 const STEP_JOBS: usize = 512;
 const STEP_BYTES: u64 = 4 << 20;
 
-/// Jobs, each with the position behind it, and where the search goes on.
+/// The jobs that one step has found, each with the position after it, and the position at which the search continues.
 type Step = (Vec<(Loaded, SearchPosition)>, Option<SearchPosition>);
 
 fn matches(job: &Loaded, filter: &JobFilter, lower_case: Option<&[u8]>) -> bool {

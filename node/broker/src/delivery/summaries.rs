@@ -30,11 +30,11 @@ const LONGEST_PAUSE: Duration = Duration::from_secs(10);
 const PAUSE_FACTOR: u32 = 50;
 /// The status and the metrics have at most this many consumers, those with the largest lag.
 const MAX_IN_STATUS: usize = 2_000;
-/// So many consumers are visited under one lock of the state.
+/// Maximum number of consumers that are visited under one lock of the state.
 const STEP: usize = 512;
-/// A listing counts the lag of so many groups with a filter itself. It takes the others from the summary.
+/// A listing computes the current lag of this many groups with a filter. It takes the lag of further groups from the summary.
 const COUNTED_IN_LISTING: usize = 16;
-/// A report names so many cancelled jobs, which would otherwise look done or undelivered.
+/// Maximum number of cancelled jobs that a report names. Without that list, they would look done or undelivered.
 const MAX_CANCELLED_IN_REPORT: usize = 1_000;
 
 /// Returns whether describing a consumer needs no search.

@@ -1,7 +1,8 @@
 //! Waits for the ends of jobs. A wait lives only on its node, sleeps until an applied entry signals its job, and costs no commit.
 //!
-//! A node may be behind. That a job with a known serial is done is final, so it is told at once. Any other answer could be out of
-//! date: the job may be stored by now, or retried, or its id used again. Then the node first confirms that it is current.
+//! A node may be behind the leader. If a job with a known serial is done, that is final, so the node answers at once. Any
+//! other answer could be outdated: the job may have been stored or retried since, or its id reused. In these cases, the node
+//! first confirms that it is current.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

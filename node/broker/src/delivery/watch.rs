@@ -112,7 +112,8 @@ fn lost_members(replica: &Replica, own: &str, lagging: &mut Lagging) -> Vec<(Key
         .collect()
     };
     let (before, mut verdicts) = (std::mem::take(lagging), BTreeMap::new());
-    // A leader that was frozen or cut off has heard nobody, and its successor would carry out its verdicts.
+    // Judge other nodes only with a recent majority. A leader that was frozen or cut off would consider all nodes lost, and
+    // the next leader would commit these removals.
     let confirmed = replica
         .raft
         .state(|state| state.since_quorum_ack().filter(|_| state.is_leader()));
@@ -174,7 +175,7 @@ pub(crate) async fn dismiss_if_behind(replica: Arc<Replica>) {
             Leader::Other { .. } => replica.await_read_index().await.is_ok(),
             Leader::Unknown => false,
         };
-        // A new leader deserves a question of its own.
+        // Restart the timer if the leader has changed during the check, because the new leader has not been asked yet.
         if is_fine || ![asked, Leader::Unknown].contains(&replica.leader()) {
             failing_since = None;
         } else if failing_since.get_or_insert(began).elapsed() >= longest {

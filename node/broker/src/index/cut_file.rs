@@ -1,8 +1,8 @@
 //! The file with the snapshot at the cut, and its spare copy.
 //!
-//! The state has moved on since the cut, and the log before the cut is deleted, so neither can rebuild the file. A node
-//! therefore keeps the file's bytes: in memory, or in a second file if they are many. Whoever needs the snapshot gets
-//! an intact copy, and the scrubber repairs the other one.
+//! The state has changed since the cut, and the log before the cut is deleted, so neither can rebuild the file. A node
+//! therefore keeps a spare copy: in memory, or in a second file if the snapshot is large. A reader gets whichever copy is
+//! intact, and the scrubber repairs the damaged copy.
 
 use std::{
     io,

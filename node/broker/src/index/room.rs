@@ -64,8 +64,9 @@ impl Index {
         needed_bytes
     }
 
-    /// Returns what the log would have to give if snapshots grow to `size_bytes`: for the next one, and in addition for those
-    /// after it. Each is written beside the one before, so the disk must have room for two.
+    /// Returns how many bytes the log's reserve must lend if snapshots grow to `size_bytes`: for the next snapshot, and
+    /// additionally for later snapshots. A snapshot is written before its predecessor is deleted, so the disk needs room for
+    /// two.
     pub(crate) fn lacking_bytes(&self, size_bytes: u64) -> (u64, u64) {
         let lacking = |bytes: u64| bytes.saturating_sub(self.held_bytes.load(Relaxed));
         let for_next = lacking(size_bytes);
@@ -123,7 +124,8 @@ impl Index {
 
     /// Reserves space again after a snapshot has used it up. On a full disk, the [`super::IndexWriter`] keeps trying.
     pub(super) fn renew_reservation(&self, written: &mut Written) -> io::Result<()> {
-        // Any more would be missing in the log's reserve.
+        // On a full disk, reserve only the current snapshot's size, because anything more would come out of the log's
+        // reserve.
         if !self.log.has_disk_space() {
             written.reserved_bytes = self.cut_bytes();
         }

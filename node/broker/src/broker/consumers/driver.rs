@@ -42,7 +42,8 @@ const UNREADABLE_PAUSE: Duration = Duration::from_secs(1);
 const CHECKS_PER_PAUSE: usize = 1_000;
 /// A node waits this fraction of the heartbeat interval for each node whose turn comes first.
 const TURNS_PER_HEARTBEAT: u32 = 25;
-/// Other streams can free the cluster's room for pending messages, and that wakes nobody here.
+/// The longest wait between two plans. Other consumers can free room under the cluster's limit of pending messages without
+/// waking this task.
 const LONGEST_WAIT: Duration = Duration::from_secs(5);
 
 /// Loaded messages by offset. `None` is a message that this node cannot read.
@@ -70,7 +71,7 @@ impl Round {
         DeliveryRequest {
             revision: self.revision,
             skip_to: plan.skip_to,
-            // Without room for a message, the request would not go on with the search.
+            // Request at least one message if the plan is empty, because a request for none would not advance the search.
             count: (count as u64).max((plan.offsets.is_empty() && plan.abandoned.is_empty()).into()),
             receiver: 0,
         }
@@ -141,7 +142,8 @@ impl NatsConsumer {
         }
     }
 
-    /// Returns whether later messages may overtake one that this node cannot read. With other policies, it would be lost.
+    /// Returns whether later messages may overtake a message that this node cannot read. That needs explicit
+    /// acknowledgements, because with any other policy the skipped message would be lost.
     fn passes_unreadable(&self) -> bool {
         let is_explicit = self.with_state(|consumer| consumer.definition.ack_policy == AckPolicy::Explicit);
         is_explicit == Some(true) && !self.is_local && self.replica.can_put_off()
@@ -275,7 +277,8 @@ impl Driver<'_> {
                 );
                 let plan = &prospect.plan;
                 self.searched = (revision, plan.skip_to);
-                // A later filter can want the messages that arrive while a request waits in vain.
+                // Do not record the search's progress while the same pulls keep waiting, because a later filter may want
+                // these messages.
                 let idle_for =
                     (plan.offsets.is_empty() && !plan.is_unfinished).then_some(wants.added_patient);
                 let stays_idle = idle_for.is_some() && idle_for == self.idle_for;
@@ -326,7 +329,8 @@ impl Driver<'_> {
         self.has_waited_turn = false;
         let offsets = round.grants.iter().map(|grant| grant.offset).collect();
         let needs_sizes = served.is_local || wants.has_byte_limit;
-        // Unless the messages decide how many are requested, or may be unreadable, they are read during the commit.
+        // Read the messages during the commit, unless their sizes or times decide how many to request, or a read has just
+        // failed.
         if !(needs_sizes || round.replays_until_us.is_some() || self.reads_first) {
             let request = round.request(round.grants.len());
             let (granted, records) =

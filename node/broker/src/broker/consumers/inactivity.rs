@@ -10,7 +10,7 @@ use wiber_protocol::stream_op::ConsumerOp;
 use super::NatsConsumer;
 use crate::{broker::Route, platform::runtime};
 
-/// Within the `inactive_threshold`, the task checks this often whether the consumer is in use.
+/// Number of checks per `inactive_threshold` whether the consumer is in use.
 const CHECKS: u32 = 4;
 const SHORTEST_CHECK: Duration = Duration::from_millis(10);
 

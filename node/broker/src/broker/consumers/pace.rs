@@ -1,4 +1,4 @@
-//! The replay policy `original`: old messages keep their distances in time. Reads no clock.
+//! The replay policy `original`: delivers old messages at their original intervals. This module reads no clock.
 
 use std::time::Duration;
 

@@ -50,8 +50,9 @@ pub trait Receivers: Any + Send + Sync {
     /// Sends `offers` in order to the first `added` pulls, until these take no more. Returns how many were sent.
     fn send(&self, consumer: &NatsConsumer, added: u64, offers: &[Offer<'_>]) -> usize;
 
-    /// Tells those of the first `added` pulls that do not wait that there are no messages. That needs a state that is newer
-    /// than the pull, which holds for the first `current_for`. Returns false if a pull must wait for such a state.
+    /// Tells the non-waiting pulls among the first `added` that there are no messages. That answer needs a state that is
+    /// newer than the pull, which only the first `current_for` pulls have. Returns false if a pull must wait for a newer
+    /// state.
     fn end_empty(&self, added: u64, current_for: u64) -> bool;
 
     /// Notifies [`NatsConsumer::demand_signal`] whenever the pull with this number may have lost its client. `None` ends that.

@@ -13,7 +13,8 @@ use crate::{
     replica::{Replica, leader::Leader},
 };
 
-/// A review visits every consumer with a task. So after one, the next waits this long for each of them.
+/// The pause after a review, per consumer with a task. A review visits all of these consumers, so the pause grows with its
+/// cost.
 const REVIEW_PAUSE: Duration = Duration::from_micros(20);
 
 /// Forgets the port and the consumers when it is dropped. They refer back to the [`Broker`], so they would keep it alive.

@@ -131,9 +131,9 @@ impl NatsConsumer {
         !self.is_local && self.look(&self.own.lock(), is_behind) == Some(true)
     }
 
-    /// Returns the number of deliveries and the last delivered offset for a heartbeat, unless the clients may have missed
-    /// something. `is_current` says whether this node had all committed entries a moment ago. The messages of a replicated
-    /// consumer may go to other nodes, so only a local one must be able to deliver.
+    /// Returns the number of deliveries and the last delivered offset for a heartbeat, or `None` if the clients may have
+    /// missed a message. `is_current` says whether this node had all committed entries a moment ago. Failing deliveries
+    /// suppress the heartbeat only for a local consumer, because other nodes can deliver for a replicated consumer.
     pub fn heartbeat(&self, is_current: bool) -> Option<(u64, u64)> {
         let is_informed = self.replica.has_working_leader()
             && (is_current || mutant::is_broken(Mutant::HeartbeatsWhileBehind))

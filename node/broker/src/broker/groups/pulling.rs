@@ -1,4 +1,5 @@
-//! Carries out a pull.
+//! Carries out a pull: waits until this node's state shows jobs, commits a request for them, and reads the granted jobs.
+//! Waiting writes nothing to the log.
 
 use std::{pin::pin, sync::Arc, time::Duration};
 

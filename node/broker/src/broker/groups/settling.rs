@@ -49,7 +49,7 @@ impl Requests<'_> {
             if !exists(&state, &key) {
                 return Err(GroupRefusal::Refused(PublishOutcome::NoSuchGroup));
             }
-            // A redriven record that fails again during the request must not keep it going.
+            // Fix the end now. Otherwise, redriven records that fail again would keep the request running.
             within.end = within.end.min(state.topics.next_offset(&key.dead_topic()));
             state
                 .topics
@@ -87,7 +87,8 @@ impl Requests<'_> {
             _ => request.all(within).await,
         };
         match settled {
-            // Any other refusal would say that nothing was done.
+            // Earlier steps have taken effect. Report an unknown result, because a refusal would tell the client that nothing
+            // has changed.
             Err(_) if request.result.count > 0 => Err(GroupRefusal::Unknown),
             settled => settled.map(|()| request.result),
         }

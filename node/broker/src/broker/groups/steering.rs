@@ -17,7 +17,8 @@ const STEP_JOBS: usize = 4_096;
 const NO_GROUP: GroupRefusal = GroupRefusal::Refused(PublishOutcome::NoSuchGroup);
 
 impl Replica {
-    /// Returns the queue if a declaration would change no setting, and whether it has values to remember as those of the code.
+    /// Returns the queue if a declaration would change none of its settings. Also returns whether the declaration has new
+    /// values to remember as declared by code.
     pub(crate) fn declared(
         &self,
         name: &str,
@@ -73,7 +74,7 @@ impl Requests<'_> {
         Ok(key)
     }
 
-    /// Returns the number of retrying jobs that are due now.
+    /// Makes retrying jobs due now, and returns their number.
     pub(crate) async fn run_jobs(
         &self,
         replica: &Replica,
@@ -94,7 +95,7 @@ impl Requests<'_> {
             .await?;
             return Ok(count);
         }
-        // A job that fails again meanwhile is behind `next`, and later ones are beyond `end`, so the request ends.
+        // Visit each offset below the present end only once, so that the request ends even if jobs keep failing or arriving.
         let end = replica.state.read().topics.next_offset(&key.topic);
         let (mut count, mut next) = (0, Some(0));
         while let Some(first) = next {
@@ -120,7 +121,8 @@ impl Requests<'_> {
         Ok(count)
     }
 
-    /// Returns the number of jobs that this request has cancelled. It drops the dead ones that it names, and that of a parked key.
+    /// Cancels jobs, and returns their number. Also drops the dead jobs among the named offsets, or the dead job that parks
+    /// the named key.
     pub(crate) async fn cancel_jobs(
         &self,
         replica: &Replica,
@@ -143,7 +145,7 @@ impl Requests<'_> {
                         .filter(|(_, key)| *key == of_key)
                         .map(|(letter, _)| letter.offset),
                 );
-                // The newest go first, so that the key's lock is not passed on to them.
+                // Cancel the newest jobs first, so that the key's lock never passes to a job that is about to be cancelled.
                 offsets.rchunks(STEP_JOBS).map(<[u64]>::to_vec).collect()
             }
             JobsToCancel::Offsets(offsets) => {
@@ -222,7 +224,8 @@ impl Requests<'_> {
         match self.change_group(key, action).await {
             Ok(WorkOutcome::Done(more)) => *count += more,
             Ok(_) => {}
-            // Any other refusal would say that nothing was done.
+            // Earlier steps have taken effect. Report an unknown result, because a refusal would tell the client that nothing
+            // has changed.
             Err(_) if *count > 0 => return Err(GroupRefusal::Unknown),
             Err(refusal) => return Err(refusal),
         }

@@ -111,7 +111,8 @@ impl Others {
         self.longest = longest;
     }
 
-    /// Returns whether there was a leader a moment ago. Nobody must then be told to force a new cluster.
+    /// Returns whether the other nodes had a leader a moment ago. The operator must then not be advised to force a new
+    /// cluster.
     fn are_working(&self) -> bool {
         self.rounds_left > 0
     }

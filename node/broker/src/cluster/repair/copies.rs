@@ -177,7 +177,8 @@ pub(crate) struct ClosedLog {
 }
 
 impl ClosedLog {
-    /// Answers [`Request::Entries`]. Fails without entries, because it is unknown yet whether the log lacks them.
+    /// Answers [`Request::Entries`]. Fails if it finds no entries, because a log that is not open cannot be sure that it
+    /// lacks them.
     pub(crate) async fn answer(&self, stamp: Stamp, wanted: Range<u64>) -> Result<Response, Refusal> {
         let Self { dir, disk, .. } = self.clone();
         let read =

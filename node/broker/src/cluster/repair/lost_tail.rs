@@ -1,10 +1,11 @@
 //! Settles whether the entries that recovery has removed from the end of the log were acknowledged.
 //!
-//! Until then, the node votes as if it still had them: only for a log that reaches the *bound*, which is the highest log
-//! id that they can have had. Its own log does not, so it cannot lead. Two things lower the bound. A current leader has
-//! all entries that count, so its last entry is enough. And once every member has answered, the longest of their logs
-//! has every entry that is left anywhere. The second rule lets a cluster restart after a power failure has torn
-//! the last write of every node.
+//! Until that is known, the node votes as if it still had these entries. It votes only for a log that reaches the *bound*:
+//! the highest log id that the removed entries can have had. Its own log is below the bound, so it cannot lead.
+//!
+//! Two rules lower the bound. A current leader has all committed entries, so the bound drops to the leader's last entry. And
+//! once every member has answered, the bound drops to the end of the longest log, because no later entry exists anywhere. The
+//! second rule lets a cluster restart after a power failure has torn the last write of every node.
 
 use std::{collections::BTreeMap, sync::Arc, time::Duration};
 

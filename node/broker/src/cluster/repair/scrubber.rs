@@ -29,7 +29,8 @@ pub(crate) async fn run(files: Arc<Files>) {
         }
         // A pass that followed new entries might never end.
         let end = log.flushed_index().map_or(0, |last| last + 1);
-        // A start does not check old segments. With a fixed beginning, a node that restarts often would never reach some of them.
+        // Begin at a random segment. A start does not check old segments, so with a fixed beginning, a node that restarts
+        // often would never check some of them.
         let first = log
             .segments()
             .choose(&mut runtime::rng())

@@ -187,7 +187,8 @@ impl Coordinator {
     /// Takes a record away from a member that does not want to process it, so that the record is redelivered. Returns
     /// `false` if the member did not hold the record.
     pub(crate) fn nack(&mut self, member: MemberId, offset: u64) -> bool {
-        // The member cannot know of a delivery that is still on its way. It means an earlier one, which has timed out.
+        // The member cannot know of a delivery that is not sent yet. So its nack refers to an earlier delivery, which has
+        // timed out.
         let is_unsent = self.pending_acks.get(&offset).is_some_and(|pending_ack| {
             let delivery = pending_ack.delivery;
             self.history.unsent.contains(DeliveredRecord { offset, delivery })

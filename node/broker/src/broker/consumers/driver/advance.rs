@@ -30,7 +30,8 @@ impl Drop for Advance<'_> {
 }
 
 impl NatsConsumer {
-    /// A node that fails before it sends a message spends an attempt. That must not be the last one.
+    /// Returns whether this node may request messages in advance. If the node fails before it sends a message, one attempt is
+    /// spent, so that must not be the message's last attempt.
     pub(super) fn may_advance(&self, consumer: &Consumer) -> bool {
         let definition = &consumer.definition;
         !self.is_local
@@ -47,7 +48,7 @@ impl NatsConsumer {
 }
 
 impl Driver<'_> {
-    /// Returns how long the advance request stays right. Without one, that is forever.
+    /// Returns how long the advance request remains valid, or `Duration::MAX` if there is no such request.
     pub(super) fn advance_lasts(&self, round: &Round) -> Duration {
         let Some(advance) = &self.advance else {
             return Duration::MAX;

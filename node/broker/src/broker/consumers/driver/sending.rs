@@ -72,7 +72,7 @@ impl Driver<'_> {
         else {
             return Ok(());
         };
-        // The request is later in the log than all that was committed before these pulls.
+        // This node has applied the request, and thus everything that was committed before these pulls arrived.
         self.current_for = self.current_for.max(added);
         let new = delivery.grants.iter().filter(|grant| grant.attempt == 1).count();
         let mut remaining = match self.prepare(&delivery, new, &mut records).await {
@@ -142,7 +142,7 @@ impl Driver<'_> {
             newest_below,
             ..Selector::of(&served.key.topic, &definition.filters)
         };
-        // Clients take 0 for the end of the stream. So the old count is used only while a message is known to remain.
+        // Clients treat 0 as the end of the stream. So the cached count is used only while a message is known to remain.
         if let Some((left, until)) = &mut self.counted
             && *left > taken as u64
             && Instant::now() < *until

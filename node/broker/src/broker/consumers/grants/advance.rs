@@ -75,7 +75,7 @@ impl Grants<'_> {
             _ if self.served.replica.followed() == leader => {
                 self.ask(&leader, Request::Withdraw { receiver }).await == Some(true)
             }
-            // What the former leader has appended is applied by then, or lost.
+            // The leader has changed. After a strong read, the request is either applied here or lost.
             _ => self.served.replica.await_read_index().await.is_ok(),
         };
         let granted = unconstrained(self.receive()).now_or_never();
