@@ -1,4 +1,4 @@
-//! Why the node refuses a request. The ports make the words.
+//! The reasons why the node refuses a request. Each port turns them into the errors of its own protocol.
 
 use wiber_protocol::{membership::Member, rpc::PublishOutcome};
 
@@ -51,7 +51,7 @@ pub enum GroupRefusal {
     /// The request may still take effect.
     Unknown,
     Start(StartError),
-    /// Applying the request has refused it.
+    /// The request reached the log, and the state refused it with this outcome.
     Refused(PublishOutcome),
     /// This offset of the dead-letter topic has no dead letter of the group.
     NoDeadLetter(u64),

@@ -47,7 +47,7 @@ pub struct Replica {
     pub(crate) local_members: Arc<LocalMembers>,
     pub(crate) read_failures: read_failures::ReadFailures,
     pub(crate) older_ids: Mutex<OlderIds>,
-    /// When a majority last confirmed for the waits for jobs that this node is current.
+    /// When a majority last confirmed that this node is current. All requests that wait for a job share this confirmation.
     pub(crate) waits_confirmed_at: Mutex<Option<Instant>>,
     pub(crate) summary: Mutex<Arc<Summary>>,
     pub(crate) outlines: Arc<Outlines>,
@@ -84,7 +84,7 @@ pub struct Replica {
     pub(crate) backups: Arc<crate::backups::Backups>,
 }
 
-/// The reasons why a node takes part in nothing although it is in a cluster. Each can hold without the other.
+/// The reasons why a node serves nobody although it is in a cluster. Several can hold at once.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct OutOfService {
     /// The leader says that this node is not a member.

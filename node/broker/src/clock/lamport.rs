@@ -184,8 +184,8 @@ impl Lamport {
         Ok((shared.was_damaged.swap(false, Relaxed) || is_damaged).then(|| shared.path.clone()))
     }
 
-    /// Returns whether the clock has no values left and the write of the next ceiling hangs. Until that write returns, the clock
-    /// repeats its last value, so nothing that is stored may be stamped.
+    /// Returns whether the clock has no values left and the write of the next ceiling hangs. Until the write returns, the
+    /// clock repeats its last value, so the node must store nothing with a new Lamport time.
     pub fn is_late(&self) -> bool {
         self.shared.is_late.load(Relaxed)
     }
@@ -279,7 +279,7 @@ impl Shared {
             if value <= ceiling || self.stalled.load(Relaxed) || self.is_late.load(Relaxed) {
                 return;
             }
-            // The first wait may end at once, because the process was suspended.
+            // Wait in two halves. If the process was suspended, the first half may time out although the disk is healthy.
             if self.done.wait_for(&mut reserver, LONGEST_WAIT / 2).timed_out() && reserver.asked {
                 timeouts += 1;
                 self.is_late.fetch_or(timeouts == 2, Relaxed);

@@ -1,7 +1,8 @@
 //! Takes a node out of service while its disk hangs, and brings it back when the disk works again.
 //!
-//! Such a node can save no vote, so the Raft engine cannot step down. The node falls silent instead: it refuses the requests
-//! of other nodes with [`DISK_HANGS`], and the engine's messages do not leave it. To Raft, that is a cut cable.
+//! Such a node cannot save a vote, so its Raft engine cannot step down. The node falls silent instead: it refuses the
+//! requests of other nodes with [`DISK_HANGS`], and holds back the engine's messages. To Raft, this looks like a network
+//! partition.
 //!
 //! A leader first hands leadership over. But if the disks of the others hang, too, nobody could replace it. It then goes on
 //! sending heartbeats, so that a stall of shared storage costs no election.
@@ -123,7 +124,8 @@ pub(crate) async fn give_way(replica: Arc<Replica>, names: Arc<Names>) {
     }
 }
 
-/// Waits while this node leads and the disks of the others may be no better.
+/// Waits until the other nodes can replace this leader: they are a majority without it, and their disks work. Also returns
+/// when this node no longer leads.
 async fn await_successors(replica: &Replica) {
     let mut needed_at = replica.ran();
     while replica.raft.state(|state| state.is_leader()) {
@@ -141,7 +143,8 @@ async fn await_successors(replica: &Replica) {
             needed_at = replica.ran();
         } else if committed > replica.log.log().flushed_index() || replica.ran() >= needed_at + NOTICED_BY_ALL
         {
-            // In the first case, a majority has flushed an entry that this node could not.
+            // The other disks work: a majority has flushed an entry that this node could not, or has had time to report a
+            // stall and has reported none.
             return;
         }
         replica.await_period(PERIOD).await;

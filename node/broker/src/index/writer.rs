@@ -89,7 +89,7 @@ impl IndexWriter {
                 };
                 drop(tokio::time::timeout(DISK_FULL_RETRY_INTERVAL, has_new_cut).await);
             }
-            // The snapshot or a log entry comes from another node, and the repair reports the wait.
+            // A damaged snapshot or log entry must first be copied from another node. The repair reports this wait.
             Err(error) if is_lost_cut(&error) || wiber_storage::is_damage(&error) => {
                 tokio::time::sleep(DISK_FULL_RETRY_INTERVAL).await;
             }
@@ -119,7 +119,7 @@ impl IndexWriter {
     async fn write(&self, job: Job) -> io::Result<()> {
         let index = self.index.clone();
         let write = move || match &job {
-            // The space that cleaning frees must return to the log's reserve.
+            // Save no segment on a full disk: the space that cleaning frees must first refill the log's reserve.
             Job::Save(segment) if !index.log().has_disk_space() => {
                 index.note_size(segment);
                 Err(io::ErrorKind::StorageFull.into())

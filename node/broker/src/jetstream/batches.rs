@@ -25,7 +25,8 @@ const MAX_TOTAL_BYTES: usize = 128 << 20;
 pub(crate) struct Batches {
     /// By connection, and then by stream and id.
     open: BTreeMap<u64, BTreeMap<(Arc<str>, String), Open>>,
-    /// The last batch of each connection that a limit has dropped. Its messages often want no answer, so the commit gets it.
+    /// For each connection, the last batch that was dropped at a limit, and the error. The message that hit the limit often
+    /// asks for no answer, so the error is kept for the answer to the commit.
     dropped: BTreeMap<u64, (Arc<str>, String, ApiError)>,
     bytes: usize,
     last_owner: u64,

@@ -107,7 +107,8 @@ impl Target {
     /// Checks a client's message, and reads the requests in its headers. Its conditions are checked when it is applied.
     pub(crate) fn check<'a>(&self, mut draft: Draft<'a>, rights: &Rights) -> Result<Draft<'a>, ApiError> {
         rights.check_topic(TopicRight::Publish, &self.name)?;
-        // The right `a.*` matches the text `a.>`, which stands for more subjects in an expectation.
+        // A subject that ends in `>` needs another check. The right `a.*` matches `a.>` as plain text, but an expectation
+        // reads `a.>` as a pattern, which covers more subjects than the right.
         if draft.subject.ends_with('>') {
             rights.check_in_stream(
                 SubjectUse::publish(&self.name, Some(&draft.subject)),
@@ -185,7 +186,8 @@ impl Target {
         Ok(draft)
     }
 
-    /// Applies the subject transform. Also removes a status, which a consumer's client would take for the end of its pull.
+    /// Applies the subject transform. Also removes a status code from the first line of the headers, because a consumer's
+    /// client would take the stored message for the end of its pull.
     pub(crate) fn transform(&self, draft: &mut Draft<'_>) {
         if draft.block.starts_with(b"NATS/1.0 ")
             && let Some(end) = draft.block.iter().position(|byte| *byte == b'\r')
@@ -269,7 +271,7 @@ impl Target {
     }
 
     fn read_expectations(&self, draft: &mut Draft<'_>, rights: &Rights) -> Result<(), ApiError> {
-        // A sequence that is no number matches no stream.
+        // An expected sequence that is not a number becomes `u64::MAX`, so the expectation fails.
         let [last, of_subject] = [
             "Nats-Expected-Last-Sequence",
             "Nats-Expected-Last-Subject-Sequence",

@@ -16,7 +16,8 @@ pub fn time_text(us: Option<i64>) -> String {
 #[derive(Clone, Debug, Eq, Serialize, Deserialize)]
 #[serde(try_from = "String", into = "String")]
 pub struct Time {
-    /// Microseconds since the Unix epoch, rounded up. So what is before this is also before the client's time.
+    /// Microseconds since the Unix epoch. Rounded up, so that a record is before `us` exactly if it is before the client's
+    /// time, which can have nanoseconds.
     pub us: i64,
     text: String,
 }

@@ -1,4 +1,8 @@
-//! Judges a group by its progress: what it has done since the last rounds, compared with what it has to do.
+//! Judges the health of a group by its progress. Counts of jobs alone do not tell a busy group from a stuck one.
+//!
+//! The node samples its groups in rounds. `Facts` is one sample. `Pace` keeps what the earlier rounds have shown: the rates
+//! of done and failed jobs, and since when the group stalls or fails. Both together give the group's harms, such as a hung
+//! job or a missing worker.
 
 #![expect(
     clippy::cast_precision_loss,
@@ -17,17 +21,18 @@ use wiber_state::{Attempts, Signs};
 
 /// A group may fail or stand still for this long, as in a short outage of its database or a deployment.
 const PATIENCE_MS: u64 = 30_000;
-/// A job may wait or run for this long.
+/// A job may wait or run for this long before its group counts as behind or hung.
 const LONG_MS: u64 = 60_000;
-/// The same for a running job if no other waits, and none has ever ended.
+/// Replaces `LONG_MS` for a running job while no job waits and the usual run time is still unknown.
 const FIRST_RUN_MS: u64 = 300_000;
 /// Where attempts are slow, a job may wait or run this many times as long as the longest recent ones.
 const HUNG_FACTOR: u64 = 5;
-/// So many failures in a row, or of one job, are no accident.
+/// From this many failures in a row, a group can count as failing. From this many failures of one job, the job can count as
+/// poison.
 const MANY_FAILURES: u64 = 3;
 /// With this many retrying jobs and no recent success, failures in a row are not the fault of single jobs.
 const MANY_RETRYING: u64 = 10;
-/// A group is unreliable from this share of failures on, if at least so many recent jobs are concerned.
+/// A group is unreliable if this share of its recent attempts has failed, in at least `UNRELIABLE_JOBS` different jobs.
 const UNRELIABLE_SHARE: f64 = 0.2;
 const UNRELIABLE_JOBS: f64 = 5.0;
 /// The time constants of the rates and of the shares, in seconds.
@@ -45,9 +50,9 @@ pub(crate) struct Facts {
     /// The date of the last dead letter, while the group's events have it.
     pub last_dead_ms: Option<i64>,
     pub is_paused: bool,
-    /// Whether the node knows no leader, so that no group can get on.
+    /// Whether the node knows no leader. No group can make progress then, so this time does not count as a stall.
     pub is_out: bool,
-    /// `None` for a NATS consumer, whose clients only their nodes know.
+    /// `None` for a NATS consumer, because each node knows only its own NATS clients.
     pub has_worker: Option<bool>,
     /// Whether a NATS consumer has reached its `max_ack_pending`.
     pub is_full: bool,
@@ -58,7 +63,8 @@ pub(crate) struct Facts {
     pub undismissed_lost: u64,
     /// The offset of the oldest open job.
     pub oldest: u64,
-    /// Its age, and the time that [`Signs::newest_start`] has waited, if this round has read these records.
+    /// The age of the oldest open job, and how long the job of [`Signs::newest_start`] has waited. Each is `None` unless this
+    /// round has read the job's record.
     pub oldest_ms: Option<u64>,
     pub waited_ms: Option<u64>,
 }
@@ -100,7 +106,8 @@ pub(crate) struct Pace {
     attempts: Attempts,
     short: Recent,
     long: Recent,
-    /// Since when jobs are open and none is done, since when some wait, and since when none has started.
+    /// Three times, in this order: since when jobs are open and none was done, since when jobs have been waiting, and since
+    /// when jobs could start and none did.
     stalled_since: Instant,
     waiting_since: Instant,
     idle_since: Instant,
@@ -118,7 +125,7 @@ pub(crate) struct Pace {
 }
 
 fn since(before: &Attempts, now: &Attempts) -> Attempts {
-    // The sums begin again with a snapshot.
+    // The counters can fall, because they start at 0 again when a snapshot is installed.
     let more = |read: fn(&Attempts) -> u64| read(now).saturating_sub(read(before));
     Attempts {
         started: more(|of| of.started),
@@ -156,7 +163,7 @@ impl Pace {
         }
     }
 
-    /// Returns whether the record of the oldest job, and that of the newest start, would tell something new.
+    /// Returns whether this round should read two records for their times: the oldest job's, and the last started job's.
     pub(crate) fn wants_times(&self, facts: &Facts) -> [bool; 2] {
         [
             open(&facts.counts) > 0 && self.oldest.is_none_or(|of| (of.0, of.2) != (facts.oldest, true)),
@@ -164,7 +171,7 @@ impl Pace {
         ]
     }
 
-    /// Takes in a round. The group has lost `newly_lost` jobs lately.
+    /// Adds the facts of a round, and returns the group's progress. `newly_lost` counts the jobs that it has lost lately.
     pub(crate) fn next(&mut self, facts: &Facts, newly_lost: u64, now: Instant) -> Progress {
         self.advance(facts, now);
         let counts = JobCounts {
@@ -217,7 +224,7 @@ impl Pace {
         (self.at, self.attempts) = (now, facts.signs.attempts);
         self.short.add(elapsed_ms as f64 / 1_000.0, &new, SHORT_S);
         self.long.add(elapsed_ms as f64 / 1_000.0, &new, LONG_S);
-        // A group that had nothing to do in the last round has got its jobs at some time since.
+        // If the group had no jobs in the last round, they may have arrived just now. So its timers start now, too.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
             (&mut self.stalled_since, rests || new.done > 0),
@@ -252,7 +259,7 @@ impl Pace {
             (None, Some((offset, age_ms, is_read))) if offset == facts.oldest => {
                 (offset, age_ms + elapsed_ms, is_read)
             }
-            // Until its record is read, a job counts as old as the one before.
+            // Another job is now the oldest. Until its record is read, keep the age of the previous oldest job.
             (None, earlier) => (facts.oldest, earlier.map_or(0, |(_, age_ms, _)| age_ms), false),
         });
     }
@@ -268,7 +275,7 @@ impl Pace {
             .unwrap_or_default()
     }
 
-    /// Returns the harms, the worst first. It leaves out those that only follow from another.
+    /// Returns the group's harms, the worst first. Leaves out a harm that is only the consequence of another harm.
     fn harms(&self, facts: &Facts, progress: &Progress, now: Instant) -> Vec<Harm> {
         let (counts, streak) = (&progress.counts, self.streak());
         let (is_parked, is_stalled) = (facts.parked_keys > 0, progress.stalled_ms >= PATIENCE_MS);
@@ -333,7 +340,7 @@ pub(crate) fn open(counts: &JobCounts) -> u64 {
     counts.waiting + counts.running + counts.retrying
 }
 
-/// Returns whether a job is there for a worker, as far as the counts tell.
+/// Returns whether a worker could start a job now, as far as the counts tell.
 fn can_start(facts: &Facts) -> bool {
     let is_held = facts.has_worker.is_none() && (facts.is_full || facts.held_by.is_some());
     (facts.counts.waiting > 0 && !is_held)

@@ -1,7 +1,8 @@
 //! Finds the groups and NATS consumers that need a person, for the alerts and the page.
 //!
-//! There may be 100,000 groups, and a scrape can name only a few. So the node itself remembers since when each group has
-//! which trouble, and names those that have had it longest. If any group is over an alert's threshold, a named one is.
+//! There may be 100,000 groups, and the metrics can name only a few. So the node itself remembers since when each group has
+//! had each trouble, and names the groups that have had it longest. If any group passes an alert's threshold, a named group
+//! has passed it too, so the alert fires.
 
 use std::{cmp::Reverse, collections::BTreeMap, time::Duration};
 
@@ -15,7 +16,7 @@ use wiber_state::Attempts;
 
 use super::progress::{Facts, Pace, open};
 
-/// So many groups are named for each kind of trouble. The others are counted.
+/// Maximum number of groups that are named for each kind of trouble. The others are only counted.
 pub const MAX_NAMED: usize = 50;
 /// A group is in trouble for this long after a dead letter.
 const AFTER_DEAD_LETTER: Duration = Duration::from_mins(10);
@@ -27,7 +28,7 @@ const HIGH_LAG: u64 = 10_000;
 /// Why a group may need a person.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Trouble {
-    /// The group has given up on a record lately. Its time counts from the last one.
+    /// The group has given up on a record lately. The trouble's start is the time of the last dead letter.
     DeadLetters,
     ParkedKeys,
     /// Records wait, and the group has no member.
@@ -35,7 +36,7 @@ pub enum Trouble {
     /// Records wait for their first delivery, and neither the oldest open record changes nor does the lag fall.
     Stuck,
     Lag,
-    /// Records were deleted lately before the group had ended them. Its time counts from the last one.
+    /// Records were deleted lately before the group had ended them. The trouble's start is the time of the last loss.
     LostJobs,
     /// Records wait, and the group is paused. This replaces `NoMember`, `Stuck` and `Lag`.
     Paused,
@@ -82,9 +83,9 @@ pub(crate) type Losses = BTreeMap<(String, String), u64>;
 #[derive(Debug, Default)]
 pub struct Findings {
     pub troubles: Vec<Troubled>,
-    /// By topic and group, of those that have jobs, harms or recent attempts. `None` before the first round.
+    /// The progress of each group that has jobs, harms or recent attempts, by topic and group. `None` before the first round.
     progress: Option<BTreeMap<(String, String), Progress>>,
-    /// Up to [`MAX_REPORTED_GROUPS`] of these: the worst off, and then the busiest.
+    /// Up to [`MAX_REPORTED_GROUPS`] groups of `progress`: first those with the worst harms, then the busiest.
     pub busiest: Vec<GroupSummary>,
     /// Whether time alone can change the findings.
     pub(crate) is_moving: bool,

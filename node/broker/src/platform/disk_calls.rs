@@ -1,7 +1,7 @@
 //! Keeps a list of the calls to the disk that have not returned, so that a node notices a disk that hangs.
 //!
-//! A thread cannot time out a system call. It reads no clock here, either: whoever watches the list notes when it first saw a
-//! call, in the time in which the process ran.
+//! A thread cannot time out its own system call, so another task watches this list. The list has no times. The watcher notes
+//! when it first saw each call, by a clock that stops while the process does not run.
 
 use std::{
     io,

@@ -58,8 +58,9 @@ pub async fn share_thread() {
 
 /// Lets other tasks run, also those that wait for a socket or a timer.
 ///
-/// Tokio wakes a task that has yielded after it has looked at the sockets. But `yield_now` ends at any wake-up, and a task
-/// that runs several futures, like the one that applies entries, gets others. So a task of its own yields here.
+/// After `yield_now`, Tokio polls the sockets before it wakes the task. But any other wake-up ends `yield_now` early, and a
+/// task that runs several futures gets such wake-ups, for example the task that applies entries. So this function spawns a
+/// task that only yields, and waits for it.
 pub(crate) async fn yield_thread() {
     if BEGAN.get().is_some() {
         // It fails only when the runtime ends.

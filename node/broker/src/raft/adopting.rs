@@ -11,8 +11,9 @@ use super::{
     log_store::{done, encode_vote, flushed, term_of_vote},
 };
 
-/// Has `save` write the snapshot of the committed state after the entry `at`, which needs the log format `format`. The log
-/// must not be purged beyond `at`. It must be opened again afterwards.
+/// Prepares the log for a snapshot of the committed state after the entry `at`, and awaits `save`, which writes the snapshot.
+/// `format` is the log format that the snapshot needs. The log must not be purged beyond `at`. The caller must open the log
+/// again afterwards.
 pub(crate) async fn adopt_snapshot(
     (log, recovered): (&Log, &Recovered),
     own: RaftId,
@@ -33,7 +34,8 @@ pub(crate) async fn adopt_snapshot(
         }
         run(|done| log.truncate_after(at.index.checked_sub(1), done)).await?;
     }
-    // No entry may have a higher term than the vote. A vote for itself promises nothing to any other node.
+    // No entry may have a higher term than the vote, so raise the vote. The node votes for itself, which promises nothing to
+    // any other node.
     if recovered.vote.as_deref().map_or(0, term_of_vote) < at.term {
         let vote = encode_vote(&convert::vote(Vote {
             term: at.term,

@@ -244,8 +244,8 @@ impl Raft {
         purged.map(|()| true).map_err(EngineError::new)
     }
 
-    /// Makes the engine look again at a [`Self::purge`] that it has put off. A leader does that while it sends the entries to a
-    /// follower, and forgets the purge if it loses leadership meanwhile.
+    /// Makes the engine look again at a [`Self::purge`] that it has put off. A leader puts a purge off while it sends the
+    /// entries to a follower, and forgets the purge if it loses leadership meanwhile.
     pub(crate) async fn resume_purge(&self, at: LogId) -> Result<(), EngineError> {
         let snapshot = self.0.metrics().borrow_watched().snapshot.map(|last| last.index);
         if snapshot != Some(at.index) {

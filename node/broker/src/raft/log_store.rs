@@ -49,8 +49,8 @@ use crate::{observe::trace::Trace, platform::runtime, rpc::names::Names};
 pub(crate) const APPEND_BYTES: usize = 1 << 20;
 /// Maximum size of the log entries that are read at once in order to apply them, in bytes.
 const APPLY_BYTES: usize = 4 << 20;
-/// Of a longer range that is to be applied, only this many entries at the end are named to the engine. It needs the last
-/// entry, and those whose proposers wait.
+/// Maximum number of entries that `entries_stream` gives to the engine, from the end of the range to apply. The engine needs
+/// only the last entry, and the entries whose proposers wait for a result.
 pub(super) const NAMED_ENTRIES: u64 = 4096;
 /// How often an append checks whether the writer has emptied its queue.
 const QUEUE_PAUSE: Duration = Duration::from_millis(2);
@@ -74,7 +74,8 @@ struct Shared {
     proposed_memberships: RwLock<BTreeMap<LogId, LogEntry>>,
     lost_from: Option<u64>,
     bound: LostBound,
-    /// Chunks before this entry are copies of entries that this log does not have, so no deletion returns their space.
+    /// The first log index at which a chunk counts as a copy of this log's own entries. Earlier chunks copy entries from
+    /// before the snapshot, which this log does not have. So no later cut makes up for the space that they take.
     own_copies_from: RwLock<u64>,
 }
 
@@ -260,8 +261,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
         Ok(entries)
     }
 
-    /// Returns the last entry of each term, as the engine's own version does, whatever its documentation says. That one reads old
-    /// entries, which may be damaged.
+    /// Returns the last entry of each term. The engine's default method does the same, although its documentation says
+    /// otherwise. But the default method reads old entries, which may be damaged.
     async fn get_key_log_ids(
         &mut self,
         range: std::ops::RangeInclusive<LogId>,
@@ -281,7 +282,8 @@ impl RaftLogReader<TypeConfig> for LogStore {
     }
 
     async fn limited_get_log_entries(&mut self, start: u64, end: u64) -> Result<Vec<LogEntry>, io::Error> {
-        // A follower learns only from an append that its disk is full, so several must fit into its reserve.
+        // The leader may send several appends before it learns that a follower's disk is full. Together they must fit into
+        // the follower's reserve.
         let max_bytes = APPEND_BYTES.min(usize::try_from(self.log.reserve_bytes() / 8).unwrap_or(usize::MAX));
         // Without entries, the engine sends a heartbeat and asks again.
         Ok(self.try_read(start, end, max_bytes).await?.unwrap_or_default())

@@ -1,7 +1,8 @@
 //! The contents of a snapshot, which may be hundreds of megabytes.
 //!
 //! The engine asks for the snapshot at its start, at each cut, and before each attempt to reach a lagging follower. It
-//! applies no entry meanwhile. So it gets only a reference, and the file is read when a follower is there to receive it.
+//! applies no entry while it waits. So the engine gets only a reference to the file, which is read when a follower is
+//! connected.
 
 use std::{io, sync::Arc};
 

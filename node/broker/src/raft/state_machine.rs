@@ -148,7 +148,7 @@ impl StateMachine {
                     .map(|topic| &**topic),
                 |topic| self.state.read().topics.high_watermark(topic),
             );
-            // This comes second, so that a reader misses nothing while it changes from a topic to a pattern.
+            // Patterns are touched after topics, so that a reader misses nothing while it changes from a topic to a pattern.
             self.watermarks
                 .touch_patterns(at.index, &batch.records, touched.into_keys());
             self.watermarks.touch_keys(&batch.records, &applied.outcomes);

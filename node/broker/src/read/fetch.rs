@@ -38,7 +38,8 @@ pub const PAGE_BYTES: usize = 1 << 20;
 const READ_BYTES: usize = 1 << 20;
 /// How long a read waits for a node that is installing a snapshot, or the chunks that follow one.
 const SNAPSHOT_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a read waits for a neighbour that may be reading the same entry. That one may be stalled by its client.
+/// How long a read waits for another reader that may be loading the same entry. The wait is limited, because a slow client
+/// can stall the other reader.
 const TURN_TIMEOUT: Duration = Duration::from_millis(3);
 
 /// The reason why records could not be read.
@@ -142,8 +143,8 @@ impl Replica {
             return Ok((Vec::new(), selection));
         }
         let mut page = Page::new(topic, selection, max_bytes, self.outlines.clone());
-        // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page.
-        // This also lets the answer to an acknowledgement go out before the record that it has made room for.
+        // A long read fetches many pages, and reading from memory never waits. So let other tasks run before each page. The
+        // yield also lets the answer to an acknowledgement go out before the client's next record.
         tokio::task::yield_now().await;
         let (mut turn, mut has_waited) = (None, false);
         while !page.is_full() {

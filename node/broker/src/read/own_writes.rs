@@ -9,8 +9,8 @@ use wiber_protocol::rpc::PublishOutcome;
 
 use crate::replica::{Replica, leader::Leader};
 
-/// Maximum number of topics for which a connection remembers its newest message. Beyond that, a read of any topic waits
-/// for the messages of the first ones.
+/// Maximum number of topics for which a connection remembers its newest message. At the limit, the oldest topic moves to
+/// `of_other_topics`, for which every read waits.
 const MAX_TOPICS: usize = 64;
 
 /// The writes that a connection made through the leader of this node.
@@ -21,7 +21,7 @@ pub struct OwnWrites(Mutex<Writes>);
 struct Writes {
     /// For each topic, the Lamport time of the newest message.
     messages: Vec<(String, u64)>,
-    /// The same for all topics that `messages` has no room for.
+    /// The Lamport time of the newest message among the topics that were dropped from `messages`.
     of_other_topics: Option<u64>,
     needs_read_index: bool,
 }

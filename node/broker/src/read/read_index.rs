@@ -54,7 +54,8 @@ impl Replica {
                     .to(&member)
                     .connected()
                     .is_some_and(|connected| connected.frames() >= FOLLOWERS_READ_FRAMES);
-                // This node's word counts only where it would also answer the leader's heartbeat.
+                // With `FollowersRead`, the leader counts this node towards its majority. So send it only if this node would
+                // also answer the leader's heartbeat.
                 let request = if is_understood
                     && self.histories.refusal(id).is_none()
                     && self.out_of_service.borrow().reason().is_none()
@@ -135,8 +136,9 @@ impl Replica {
         confirmed.map_err(|error| ReadIndexError::Failed(error.to_string()))
     }
 
-    /// Returns the read index without asking anybody, if this leader and `follower` are a majority. Neither had voted in a later
-    /// term after the read arrived, so no other leader had committed anything by then. No clock is involved.
+    /// Returns the read index without a round of heartbeats, if this leader and `follower` together are a majority. When the
+    /// read arrived, neither of them had voted in a later term, so no later leader had committed anything. No clock is
+    /// involved.
     pub(crate) fn confirmed_by(&self, follower: RaftId, term: u64) -> Option<LogId> {
         let leads = matches!(self.leader(), Leader::Own { term: own } if own == term)
             && self.log.voted_term() == term
@@ -145,7 +147,7 @@ impl Replica {
         let is_majority = state.membership.1.is_majority(|id| {
             id == self.own || id == follower || mutant::is_broken(Mutant::ReadWithoutMajority)
         });
-        // An entry that is not applied may be committed, and may change the voters.
+        // Every entry must be applied. An unapplied entry may be committed already, and may change the voters.
         last.filter(|at| leads && is_majority && at.term == term && state.applied == last)
     }
 

@@ -29,7 +29,8 @@ impl Replica {
             };
         }
         if let Some((read_index, id, leader)) = self.find_read_index().await {
-            // Such a follower catches up now and then, because it takes retention's entries with all records before them.
+            // A follower with a full disk counts as behind even if it is current right now. It catches up only now and then,
+            // when it accepts an entry of retention together with all records before it.
             if self.disk_space.is_left_behind_by(id) {
                 return Finding::Behind(leader, DISK_FULL);
             }

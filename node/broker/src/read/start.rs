@@ -47,7 +47,8 @@ impl Replica {
         own: &OwnWrites,
     ) -> Result<Cursor, StartError> {
         if matches!(start, SubscribeStart::Since(_)) && self.is_behind().await {
-            // The search would end at this node's newest record, and the older ones that follow would be delivered.
+            // The search would end at this node's newest record. The records that the node still lacks would then be
+            // delivered, even if they are older than the requested time.
             return Err(FetchError::Incomplete.into());
         }
         let Some(pattern) = Pattern::new(name).ok().filter(|pattern| !pattern.is_literal()) else {
@@ -108,8 +109,8 @@ impl Replica {
         }
     }
 
-    /// Waits a moment for the committed entries, and returns whether this node still lacks some. Without an answer of a
-    /// majority, it knows of none.
+    /// Waits a moment for the committed entries, and returns whether this node still lacks some. Returns false if no node
+    /// tells it what is committed.
     async fn is_behind(&self) -> bool {
         self.await_caught_up().await;
         match self.start_index().await {

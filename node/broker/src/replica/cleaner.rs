@@ -7,7 +7,8 @@ use tokio::sync::Semaphore;
 
 /// What the task of cleaning shares with others.
 pub(crate) struct Cleaner {
-    /// Taken from the reading of a chunk until its commit. An erasure in between would leave copies of deleted records behind it.
+    /// Cleaning holds this permit from reading a chunk's records until the chunk is committed. If an erasure came in between,
+    /// the chunk would put copies of deleted records after the erasure's entry, where they would survive.
     pub copy_turn: Semaphore,
     /// The entry of an erasure that is cancelled, although the log's format cannot say so.
     pub cancelled: AtomicU64,

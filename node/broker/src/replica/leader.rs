@@ -6,10 +6,9 @@ use wiber_protocol::{ids::RaftId, membership::Member};
 
 use crate::{clock::Elapsed, replica::Replica, rpc::link::Presence};
 
-/// After so many of the longest election timeouts without a message from the leader, a node reports that it knows no
-/// leader.
+/// A node reports that it knows no leader when the leader has been silent for this many of the longest election timeouts.
 const UNKNOWN_AFTER_TIMEOUTS: u32 = 3;
-/// So many heartbeats must be missing before a node may suspect that the leader has failed.
+/// The number of heartbeats that must be missing before a node may suspect that the leader has failed.
 const SUSPICIOUS_HEARTBEATS: u32 = 3;
 /// The leader counts as lost when the suspicion (φ) reaches this value. Only one in a hundred million live leaders
 /// would be silent for so long.

@@ -23,7 +23,8 @@ impl Series {
         (self.last - self.first).clamp(SHORTEST_DELAY, LONGEST_DELAY)
     }
 
-    /// A series ends when the last job has come back and has not failed again.
+    /// Returns whether the series of failures goes on. It ends when the last failed job has had time for its next try, and no
+    /// further read has failed.
     fn lasts(&self) -> bool {
         self.last.elapsed() < 2 * self.delay() + SHORTEST_DELAY
     }

@@ -81,7 +81,7 @@ pub(crate) async fn send(
         }
         tokio::time::sleep(RETRY_INTERVAL).await;
     }
-    // The log has all entries after the snapshot. It keeps them, because `running` counts.
+    // The log has all entries after the snapshot, and keeps them as long as `running` counts this backup.
     let prepared = runtime::blocking(move || begin(&replica, cluster_id)).await;
     let ((first, last), mut encoder, begin) = prepared.flatten()?;
     Ok(try_stream! {

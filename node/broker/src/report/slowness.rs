@@ -1,4 +1,5 @@
-//! Notices a disk or other nodes that do not fit the word `network` in `cluster.yaml`.
+//! Warns if the setting `network` in `cluster.yaml` does not fit: the disk or other nodes are too slow for its timeouts, or
+//! other nodes have another value.
 
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
@@ -68,7 +69,7 @@ fn other_words(replica: &Replica) -> Option<Misfit> {
     })
 }
 
-/// Compares this node's latest measurements, and the words of the other nodes, with its timings.
+/// Returns everything that does not fit this node's timings: slow flushes, slow voters, and nodes with another `network`.
 pub fn misfits(replica: &Replica, flushes: &LogStats) -> Vec<Misfit> {
     let timings = replica.timings;
     let mut found: Vec<Misfit> = other_words(replica).into_iter().collect();

@@ -401,7 +401,8 @@ impl StatusSource for StatusBoard {
                 .await_read_index()
                 .await
                 .map_err(|error| replica.why_no_leader().unwrap_or_else(|| error.to_string()))?;
-            // A supervisor stops the next node as soon as this one is ready.
+            // A learner is not ready. In a rolling restart, the supervisor stops the next node as soon as this node is ready,
+            // and the cluster then needs this node's vote.
             let voter_sets = replica.raft.state(|state| state.membership()).voter_sets;
             if voter_sets
                 .first()

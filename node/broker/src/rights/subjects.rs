@@ -1,4 +1,4 @@
-//! Holds a user to the subjects of a stream that the user's rights name, on every port.
+//! Limits a user to some subjects of a stream. The same rule applies on every port.
 //!
 //! A right for a stream's topic grants all its subjects, unless the same right also names some of these subjects and not
 //! all of them. Then the user is *limited* to the named ones. On the client port, the subject of a record is its key.

@@ -35,8 +35,8 @@ pub(crate) struct Addresses {
     hinted: Mutex<Option<Member>>,
     /// What nodes said that are not members, as far as this node knows, but may be soon.
     waiting: Mutex<BTreeMap<RaftId, Member>>,
-    /// Whether this node has the address that the membership says. False until [`Self::check_own`] has found that out: a
-    /// copied node must not reach the original before.
+    /// Whether this node runs at the address that the membership has for it. If not, it may be part of a copied cluster, and
+    /// must not connect to the original. So this is false until [`Self::check_own`] has compared the addresses.
     is_at_home: AtomicBool,
     /// Whether the addresses in `waiting` are tried, too.
     tries_noted: AtomicBool,

@@ -18,8 +18,9 @@ const RETRY_PAUSE: Duration = Duration::from_secs(10);
 /// The newest log format of each node.
 type Formats = BTreeMap<RaftId, MaxFormat>;
 
-/// In the file, a node has one number. Versions before log format 4 take it for the node's [`wiber_protocol::rpc::FRAMES`],
-/// so that is what a node of such a version has. Any other node has its format times this number, plus 1 if it is pinned.
+/// The file has one number for each node. Versions before log format 4 read it as the node's [`wiber_protocol::rpc::FRAMES`],
+/// so a node of such a version is stored in that way. Any other node is stored as its format times `PER_FORMAT`, plus 1 if
+/// the format is pinned.
 const PER_FORMAT: u32 = 1_000;
 
 fn to_number(max: MaxFormat) -> u32 {

@@ -4,7 +4,7 @@
 //! streams  = streams_revision · consumers_revision · count · { stream }*
 //! stream   = name bytes · id · revision · created_us · definition · last_id bytes · last_us option
 //!          · count · { consumer }*
-//! consumer = name bytes · base      see `consumers/form.rs`; none in log format 3
+//! consumer = name bytes · base      see `consumers/consumer/form.rs`; none in log format 3
 //! rest     = cluster time · last_serial · count · { stream bytes · review_ms }*      only in log format 3
 //! ```
 

@@ -23,14 +23,14 @@ const AHEAD_BYTES: usize = 8 << 20;
 const SCARCE_BYTES: usize = MAX_BYTES / 8 * 3;
 /// A client whose last output was smaller counts as a reader of small pages.
 const SMALL_BYTES: usize = 256 << 10;
-/// Output that waits because the node is busy with an answer gets this much more time. It must not wait for ever, because
-/// the answer may itself wait for room.
+/// The extra time before a disconnection, for output that waits for the node and not for the client. The time is limited,
+/// because the node may be busy with an answer that waits for the memory of this very output.
 const BUSY_PATIENCE: Duration = Duration::from_secs(30);
 
 pub struct Account {
     budget: Arc<OutputBudget>,
     held: Mutex<Held>,
-    /// The subscriptions that wait for the client take turns.
+    /// Lets only one subscription at a time wait for the client to take its output. The others queue here.
     turn: Semaphore,
     released: Notify,
     disconnected: CancellationToken,
@@ -45,7 +45,7 @@ struct Held {
     /// When the client last took its output, or when the account was last empty.
     since: Instant,
     reads_small_pages: bool,
-    /// Nothing counts after this.
+    /// Whether the budget has disconnected the client. The account has then released its bytes, and ignores all charges.
     is_closed: bool,
 }
 

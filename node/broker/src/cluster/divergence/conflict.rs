@@ -30,7 +30,7 @@ pub(crate) async fn check_append(
     let index = match contradicted(&replica.log, append).await {
         Some(index) => index,
         None if is_second_leader(replica, append.vote) => match can_compare_with(replica, from) {
-            // The leader's log fits. It steps down because of this answer, and the next term has one leader.
+            // The second leader's log agrees with ours. This answer makes it step down, so the next term has one leader.
             Some(true) => return Err(Response::Append(AppendReply::HigherVote(next_term(replica)))),
             Some(false) => replica.log.first_of_term(append.vote.term),
             None => return Err(Response::Refused("the logs are not compared yet".to_owned())),
@@ -49,14 +49,14 @@ pub(crate) async fn check_append(
     )))
 }
 
-/// Returns whether this node knows another leader in the term of `vote`, which is that of a leader. Only a restored data
+/// Returns whether `vote` comes from a leader, although this node knows another leader of the same term. Only a restored data
 /// folder makes this possible: a voter has forgotten its vote. The Raft engine fails if it learns of the second leader.
 fn is_second_leader(replica: &Replica, vote: Vote) -> bool {
     let known = replica.raft.state(|state| state.vote());
     known.committed && known.term == vote.term && known.voted_for != vote.voted_for
 }
 
-/// Returns a vote in the next term, because of which the leader of this term steps down.
+/// Returns a vote in the next term. A leader of the current term steps down when it sees this vote.
 fn next_term(replica: &Replica) -> Vote {
     Vote {
         term: replica.raft.state(|state| state.vote().term) + 1,

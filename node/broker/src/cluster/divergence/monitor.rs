@@ -62,7 +62,7 @@ async fn watch(replica: &Replica, id: RaftId, member: &Member) {
     let mut presence = link.presence();
     loop {
         presence.borrow_and_update();
-        // A disk may hang for days.
+        // No quick retries while the member's disk hangs, because a disk may hang for days.
         let pause = if look(replica, &link, id).await.is_ok() || link.disk_hangs() {
             INTERVAL
         } else {
@@ -313,7 +313,7 @@ async fn conclude(replica: &Replica, standing: &Standing) {
             set(Some(text));
         }
     }
-    // The leader that reported it may have another history.
+    // Forget the last reported commit, because the leader that reported it may have another history.
     histories.reported.lock().take();
 }
 

@@ -35,8 +35,8 @@ pub(super) struct Judge {
     probed_at: Option<Duration>,
     /// When each open call was first seen.
     calls: BTreeMap<u64, Duration>,
-    /// Whether the disk has hung, and no probe has been quick since. So a disk that is slower than the limit does not come
-    /// back after each flush.
+    /// Whether the disk has hung and has not yet passed a quick probe. Without this test, a disk whose flushes all exceed the
+    /// limit would return to service after each flush.
     lacks_proof: bool,
     /// For how long the log has waited for a flush.
     pub stalled: Duration,

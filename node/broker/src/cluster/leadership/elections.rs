@@ -35,7 +35,7 @@ fn may_elect(replica: &Replica, now_us: u64) -> bool {
     }
     match replica.raft.state(|state| state.leader()) {
         None => return true,
-        // Otherwise a leader whose handover is slow would compete with its successor.
+        // A leader starts no election. During a slow handover, it would compete with its successor.
         Some(leader) if leader == replica.own => return false,
         Some(_) => {}
     }

@@ -157,8 +157,9 @@ impl Joining {
         }
     }
 
-    /// Decides about a request to join. Returns `None` if this leader cannot admit the node, because no majority answers
-    /// it, or must not refuse the node: it may have been replaced, or the membership may still be undone.
+    /// Decides about a request to join. Returns `None` if this leader cannot decide now. An admission needs a majority that
+    /// answers. A refusal also needs a committed membership, because a replaced leader, or a change that is later undone,
+    /// could refuse a rightful member.
     fn decide(&self, join: &JoinRequest, state: RaftState<'_>, timings: &Timings) -> Option<Admission> {
         let voters: BTreeSet<RaftId> = state.voters().collect();
         let members: Vec<Known<'_>> = state

@@ -109,8 +109,9 @@ async fn run_stream(
     }
 }
 
-/// Returns whether another append may follow those of these `sizes`, which are not answered yet. They may not have reached the
-/// log, so its spare space does not show them. On a full disk, each one therefore waits for the one before it.
+/// Returns whether the engine may get another append while appends of these `sizes` are unanswered. Unanswered appends may
+/// not have reached the log, so the log's spare space does not account for them. On a full disk, the engine therefore gets
+/// one append at a time.
 fn takes_another(log: &Log, sizes: &VecDeque<u64>) -> bool {
     sizes.is_empty()
         || (sizes.len() < APPEND_WINDOW

@@ -247,7 +247,7 @@ async fn make_room(replica: &Replica, size_bytes: u64, may_borrow: bool) -> Resu
         }
     };
     let reserved = reserve().await;
-    // A loan that cannot suffice would only leave an intact reserve to other programs.
+    // Do not borrow from an intact reserve that is too small for the snapshot. Other programs could take the freed space.
     let log = replica.log.log();
     if reserved.is_ok() || !may_borrow || (log.has_disk_space() && size_bytes > log.spare_bytes()) {
         return reserved;

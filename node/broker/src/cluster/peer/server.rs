@@ -121,14 +121,15 @@ async fn read_requests(mut input: FramesIn, answers: Answers, server: Arc<Server
         if let Request::Hello(hello) = &request {
             peer_format = Some(hello.max_format);
         }
-        // The regular comparisons repeat the note, because broken connections can make the peer look older than it is.
+        // Note the peer's format again with each comparison of the logs. After broken connections, this node may have taken
+        // the peer for an older version.
         if let (Request::Hello(_) | Request::History(_), Some(max)) = (&request, peer_format) {
             server.local.peer_formats.note(header.from, max);
         }
         match request {
             request if is_for_hung_disk(&request, &server) => {
                 let response = match request {
-                    // It needs no disk, and must not wait for a slot behind requests that do.
+                    // This request needs no disk. Answer it here, because requests that wait for the disk may hold all slots.
                     Request::Configuration { known } => server.local.agreement.answer(known),
                     _ => Response::Refused(DISK_HANGS.to_owned()),
                 };
@@ -195,13 +196,13 @@ fn refusal(header: &Header, request: &Request, server: &Server) -> Option<String
     None
 }
 
-/// Returns whether the request must not reach its handler because the disk hangs. It could wait for the disk, or make the
-/// sender count on this node.
+/// Returns whether the request must not reach its handler because the disk hangs. The handler could wait for the disk, or its
+/// answer could make the sender rely on this node.
 fn is_for_hung_disk(request: &Request, server: &Server) -> bool {
     let Some(replica) = server.replica.get().filter(|replica| replica.disk_hangs()) else {
         return false;
     };
-    // Otherwise this node would start an election as soon as its disk is back.
+    // Note even a refused heartbeat. Otherwise this node would start an election as soon as its disk works again.
     if matches!(request, Request::Heartbeat(append) if append.vote.term >= replica.log.voted_term()) {
         replica.heard_from_leader();
     }

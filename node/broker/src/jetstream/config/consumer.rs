@@ -121,7 +121,8 @@ impl ConsumerConfig {
         self.sample_freq.trim_end_matches('%').parse().ok()
     }
 
-    /// Returns whether the messages from before the consumer's creation keep their original distances in time.
+    /// Returns whether the messages from before the consumer's creation are delivered at the pace at which they were
+    /// published.
     pub fn replays(&self) -> bool {
         self.replay_policy == ReplayPolicy::Original
     }

@@ -203,8 +203,9 @@ impl StreamConfig {
             .collect()
     }
 
-    /// Returns the change that gives the stream this configuration in place of the revision `replaces`. A new stream with
-    /// `max_age` switches the log to format 3 if that `is_open`.
+    /// Returns the change that gives the stream this configuration in place of the revision `replaces`. `is_open` says
+    /// whether log format 3 may be used. A new stream with `max_age` then measures ages by cluster time, which needs that
+    /// format.
     pub(crate) fn define(&self, replaces: u64, is_open: bool) -> StreamOp {
         let description = &self.description[..self.description.floor_char_boundary(MAX_DESCRIPTION_BYTES)];
         StreamOp::Define {

@@ -17,7 +17,7 @@ use wiber_storage::{FileDamage, LostTail, Patch, StoredEntry};
 use super::{LogEntry, LogStore, decode, done, flushed};
 use crate::platform::runtime;
 
-/// A read that has found damage waits this long for the repair, and looks this often.
+/// How long a read that has found damage waits for the repair, and how often it checks meanwhile.
 const REPAIR_WAIT: Duration = Duration::from_secs(1);
 const REPAIR_LOOK: Duration = Duration::from_millis(5);
 

@@ -1,7 +1,7 @@
 //! Follows some keys of a topic.
 //!
-//! Only a record with such a key wakes the reader, and tells it its offset. So the reader skips all other records without a
-//! search, and does not fall behind the topic's start while it waits.
+//! Only a record with such a key wakes the reader, and the watch keeps the offset of the first such record. So the reader
+//! skips all other records without a search, and is not disturbed if they are deleted while it waits.
 
 use wiber_protocol::line::Keys;
 use wiber_state::Committed;

@@ -132,7 +132,8 @@ impl PatternCursor {
         if !self.found.is_empty() {
             return Ok(Vec::new());
         }
-        // In this order: an entry touches the watch before it counts as applied.
+        // Read `applied` first. An entry touches the watch before it counts as applied, so the watch then has every match up
+        // to `applied`.
         let applied = *replica.watermarks.applied().borrow();
         let first_match = self.watch.take_first();
         if std::mem::take(&mut self.is_end) {

@@ -13,7 +13,7 @@ use crate::{read::live::LiveReader, replica::Replica};
 
 /// Without the help of the index, one step reads this many bytes of log entries.
 const SCAN_BYTES: usize = 128 << 10;
-/// It takes no further entry once it has so many records, because those beyond a page would be read again.
+/// Such a step decodes no further entry once it has this many records. Records beyond a page would have to be read again.
 const SCAN_RECORDS: usize = 512;
 
 /// A reader's position in the log. The reader continues at the address `next_index`, and skips records with Lamport

@@ -214,7 +214,7 @@ impl Page {
                 self.add_outline(&outline)?;
                 continue;
             }
-            // A reader that needs a second piece, or continues behind one, is served better by the whole entry.
+            // Read the whole entry if the reader needs a second piece from disk, or continues right after a cached piece.
             let is_kept = |piece: &Piece| {
                 self.outlines
                     .records

@@ -4,7 +4,8 @@ use wiber_protocol::ids::RaftId;
 
 use crate::{clock::Elapsed, raft::ElectionCause, replica::Replica, rpc::names::Names};
 
-/// A node asks for votes after the lease and one timeout. After this many timeouts, it has asked in vain.
+/// A node first asks for votes after the lease and one election timeout. If the leader has been silent for this many
+/// timeouts, the node's earlier attempts have found no majority.
 const OUTAGE_TIMEOUTS: u32 = 3;
 
 /// Returns why this node stands for election in `term`. `last_leader` is the last leader that it knew, with its term.
@@ -27,7 +28,7 @@ pub(super) fn cause(
         {
             ElectionCause::Outage { leader, silence }
         }
-        // A shorter silence did not cause the election: a late heartbeat has ended the silence that did.
+        // A silence below the election timeout cannot be the cause. A late heartbeat has then reset the measured silence.
         (Some((leader, _)), Some(silence))
             if leader != replica.own && silence.ran >= replica.timings.election_timeout_min =>
         {

@@ -16,7 +16,7 @@ use wiber_protocol::{
 use super::Local;
 use crate::platform::transport::{Connection, Transport};
 
-/// A peer that closes so many connections in a row without an answer does not know [`Request::Hello`].
+/// A peer that closes this many connections in a row without an answer does not know [`Request::Hello`].
 const UNANSWERED_HELLOS: u32 = 2;
 
 /// Connects to the node at `address`. Returns the connection and what the node said about itself, if it knows the

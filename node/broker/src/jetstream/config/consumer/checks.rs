@@ -14,7 +14,8 @@ use crate::jetstream::{
     times::duration_text,
 };
 
-/// As many pulls can wait on a node, and as many messages in the cluster.
+/// The highest `max_waiting` and `max_ack_pending` of a consumer. They equal the limits for all waiting pulls of a node, and
+/// for all pending messages of the cluster.
 const MAX_WAITING: i64 = 100_000;
 const MAX_ACK_PENDING: i64 = 1_000_000;
 const MAX_FILTERS: usize = 256;
@@ -324,7 +325,7 @@ impl ConsumerConfig {
         Ok(())
     }
 
-    /// Fails if the consumer must not change from `old`, which `is_bound` if it has a subscriber.
+    /// Fails if the consumer must not change from `old` to this configuration. `is_bound` says whether it has a subscriber.
     pub fn check_update(&self, old: &Self, is_bound: bool) -> Result<(), ApiError> {
         const FORBIDDEN: (u16, u16) = (500, 10012);
         for (is_same, what) in [
