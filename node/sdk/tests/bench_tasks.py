@@ -58,11 +58,11 @@ def compare(title: str, rounds: int, count: int, *rivals: Rival) -> None:
 def main(rows: list[str]) -> None:
     if "processes" in rows:
         rivals = [(typed, f"--processes={size}", lambda: send.message("ada", 3_000_000)) for size in (2, 1)]
-        compare("two processes against one", 5, 40, *rivals)
+        compare("two processes against one", 3, 40, *rivals)
     if "tasks" in rows:
         of_task = typed, "--concurrency=64", lambda: send.message("ada", 1)
         of_handler = plain, "--concurrency=64", lambda: plain.message({"to": "ada", "count": 1})
-        compare("a task against a plain handler", 9, 6_000, of_task, of_handler)
+        compare("a task against a plain handler", 7, 5_000, of_task, of_handler)
 
 
 if __name__ == "__main__":
