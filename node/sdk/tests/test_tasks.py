@@ -155,6 +155,42 @@ def test_wrong_declarations_are_refused() -> None:
             call()
 
 
+@pytest.mark.parametrize(
+    ("call", "advice"),
+    [
+        (lambda task: task.enqueue(1, delay=5), r"options\(delay="),
+        (lambda task: task.options(delay="5m").enqueue(1), "number of seconds"),
+        (lambda task: task.queue.enqueue(task.message(1)), "task.enqueue"),
+        (lambda task: task.queue.schedule("s", task.message(1), every=60), "job_name"),
+        (lambda task: task.queue.schedule("s", job_name=task, every=60), "task.name"),
+        (lambda task: task.queue.cancel_matching(name=task), "task.name"),
+        (wiber.Worker, "takes a queue"),
+    ],
+)
+@pytest.mark.usefixtures("wiber_enqueued")
+def test_a_careless_call_is_told_the_way_out(call: Callable[[Any], object], advice: str) -> None:
+    with pytest.raises((TypeError, ValueError), match=advice):
+        call(task_of(int))
+
+
+def test_a_wait_that_blocks_an_event_loop_warns(new_queue: str, caplog: pytest.LogCaptureFixture) -> None:
+    async def view() -> None:
+        wiber.Queue(new_queue).enqueue().result(0.01)
+
+    with pytest.raises(wiber.TimedOut):
+        asyncio.run(view())
+    assert "aresult" in caplog.text
+
+
+def test_a_worker_is_idle_while_enqueues_are_captured(wiber_enqueued: testing.Captured) -> None:
+    task = task_of(int)
+    with wiber.Worker(task.queue) as worker:
+        for value in range(20):
+            task.enqueue(value)
+        assert worker.alive
+    assert len(wiber_enqueued.of(task)) == 20
+
+
 def test_jobs_reach_their_tasks_and_dead_ones_their_hooks(
     log_format: int, wiber_cluster: testing.Cluster, caplog: pytest.LogCaptureFixture
 ) -> None:

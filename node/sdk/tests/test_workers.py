@@ -20,6 +20,7 @@ import asyncio, ctypes, logging, os, re, resource, signal, sys, time, wiber
 logging.basicConfig(stream=sys.stdout, level="INFO", format="%(message)s")
 resource.setrlimit(resource.RLIMIT_CORE, (0, 0))
 queue, kept = wiber.Queue(os.environ["QUEUE"], max_deliveries=1), []
+wiber.shift._LEAVE_SECONDS = 600  # A stalled node must not cost an attempt.
 
 def say(*words):
     os.write(1, " ".join(map(str, words)).encode() + b"\\n")
@@ -41,6 +42,25 @@ def spin():
 async def linger():
     say("start", os.getpid())
     await asyncio.to_thread(time.sleep, 600)
+
+queue.task(linger.function, name="overrun", max_run=0.2)
+"""
+OWN_PROGRAM = """
+import atexit
+from concurrent.futures import ThreadPoolExecutor
+atexit.register(say, "exit function")
+wiber.run(wiber.Worker(queue, concurrency=2), grace=0)
+sys.exit(7)
+"""
+SLOW_CHILD = """
+wiber.processes._EXIT_SECONDS = 600
+if os.environ.setdefault("PARENT", str(os.getpid())) != str(os.getpid()):
+    say("importing")
+    time.sleep(600)
+"""
+ASSIGNED = """
+plain = wiber.Worker(queue, lambda job: [plain.concurrency, plain.max_run])
+plain.concurrency = plain.max_run = 77
 """
 Work = Callable[..., Program]
 
@@ -80,6 +100,13 @@ def test_a_crash_or_a_kill_fails_only_its_own_job(queue: wiber.Queue, work: Work
     assert worker.said("dead") == ["JobCrashed", "JobCrashed", "KeyError"]
     run(queue, "job.enqueue(run.options(id='next').message('queue.counts()[\"dead\"]'))").result(PATIENCE)
     assert queue.job("next").result(PATIENCE) == 4
+
+
+def test_the_threads_of_a_job_beyond_max_run_end_with_its_child(queue: wiber.Queue, work: Work) -> None:
+    work("--processes=1")
+    first = run(queue, "os.getpid()").result(PATIENCE)
+    queue.enqueue(name="overrun")
+    assert run(queue, "os.getpid()").result(PATIENCE) != first and is_gone(first)
 
 
 def test_another_worker_reports_a_job_that_has_died_with_its_worker(queue: wiber.Queue, work: Work) -> None:
@@ -124,6 +151,29 @@ def test_after_the_grace_time_jobs_go_back_with_their_attempt(places: str, queue
     assert "" in worker.said("stopping") and all(map(is_gone, worker.said("start")))
     with wiber.Worker(queue, lambda job: job.attempt):
         assert [job.result(PATIENCE) for job in jobs] == [1, 1]
+
+
+def test_pools_of_stopped_handlers_do_not_keep_a_program(queue: wiber.Queue, start: Start) -> None:
+    program = start(sys.executable, "-c", APP + OWN_PROGRAM)
+    queue.enqueue(name="linger")
+    run(queue, "ThreadPoolExecutor().submit(lambda: say('start') or time.sleep(600)).result()")
+    wait_for("both jobs and the pool run", lambda: len(program.said("start")) == 3)
+    program.process.terminate()
+    assert program.await_end() == 7 and program.said("exit function")
+
+
+def test_a_stop_waits_for_no_child_that_still_starts(new_queue: str, start: Start, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APP + SLOW_CHILD)
+    worker = start(sys.executable, "-m", "wiber", "work", "app", "--processes=1")
+    worker.await_line("importing")
+    worker.process.terminate()
+    assert worker.await_end() == 0
+
+
+def test_the_command_keeps_assigned_options(queue: wiber.Queue, start: Start, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text(APP + ASSIGNED)
+    start(sys.executable, "-m", "wiber", "work", "app:plain", "--max-run=5m")
+    assert queue.enqueue().result(PATIENCE) == [77, 300]
 
 
 def test_probes_follow_an_outage_in_which_the_worker_can_stop(work: Work, nodes: Nodes) -> None:
@@ -177,6 +227,12 @@ def test_reload_runs_new_code_also_after_a_syntax_error(queue: wiber.Queue, work
     assert worker.await_end() == 0 and is_gone(first) and is_gone(worker.said("start")[-1])
 
 
+def test_reload_names_the_cause_of_a_crash(start: Start, tmp_path: Path) -> None:
+    (tmp_path / "app.py").write_text("import os; os.kill(os.getpid(), 9)")
+    watcher = start("sh", "-c", 'exec "$0" -m wiber work app --reload 2>&1', sys.executable)
+    assert "SIGKILL" in watcher.await_line("wiber: the worker")
+
+
 def test_a_stuck_handler_keeps_its_key_but_not_its_place(new_queue: str, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.1)
     queue, release = wiber.Queue(new_queue, order="key", max_deliveries=1), threading.Event()
@@ -225,11 +281,12 @@ def test_a_worker_whose_loop_stays_blocked_ends(new_queue: str, monkeypatch: pyt
     monkeypatch.setattr("wiber.lease._STOP_SECONDS", 0.5)
     queue, release = wiber.Queue(new_queue, max_deliveries=1), threading.Event()
 
-    async def block(_: wiber.Job) -> None:
-        release.wait(PATIENCE)
+    async def handle(_: wiber.Job) -> None:
+        pass
 
-    _, innocent = queue.enqueue_many([1, 2])
-    with pytest.raises(wiber.WiberError, match="is blocked"), wiber.Worker(queue, block, max_run=2) as worker:
+    innocent = queue.enqueue()
+    threads.loop(threads.HANDLERS).call_soon_threadsafe(release.wait, PATIENCE)
+    with pytest.raises(wiber.WiberError, match="is blocked"), wiber.Worker(queue, handle, max_run=0.1) as worker:
         wait_for("the worker's end", lambda: not worker.alive)
     release.set()
     with wiber.Worker(queue, lambda job: job.attempt):

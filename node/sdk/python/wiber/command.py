@@ -23,7 +23,7 @@ from .processes import Load, Pool
 from .queues import Queue
 from .runner import NO_WORKER, declared_workers, serve
 from .tasks import Task
-from .worker import Worker
+from .worker import Worker, WorkerOptions
 
 _RELOAD_GRACE_SECONDS = 1
 #: With a grace time, the program's threads and `atexit` functions have so long at its exit.
@@ -86,7 +86,10 @@ def _loaded(load: Load, queues: str | None) -> list[Worker]:
 def _configure(worker: Worker, options: Mapping[str, Any]) -> None:
     given = {name: options.get(name) for name in ("concurrency", "max_run", "grace")}
     given |= {"name": options.get("worker_name"), "version": options.get("worker_version")}
-    merged: Any = {**worker._options, **{name: value for name, value in given.items() if value is not None}}
+    merged: Any = {name: getattr(worker, name) for name in WorkerOptions.__optional_keys__}
+    if worker.concurrency == 1 and "concurrency" not in worker._options:
+        del merged["concurrency"]
+    merged |= {name: value for name, value in given.items() if value is not None}
     if options.get("reload") and given["grace"] is None:
         merged["grace"] = _RELOAD_GRACE_SECONDS
     if size := options.get("processes"):
@@ -104,7 +107,7 @@ def _configure(worker: Worker, options: Mapping[str, Any]) -> None:
 
 
 def _bound_exit(status: int) -> None:
-    """Python's exit waits for threads that a handler has left, such as those of `asyncio.to_thread`."""
+    """Python's exit waits for the program's own threads, and for its exit functions."""
     is_exiting = threading.Event()
 
     def end_soon() -> None:

@@ -13,7 +13,10 @@ Seconds = float | timedelta
 
 
 def seconds(time: Seconds) -> float:
-    number = time.total_seconds() if isinstance(time, timedelta) else float(time)
+    try:
+        number = time.total_seconds() if isinstance(time, timedelta) else float(time)
+    except ValueError:
+        raise ValueError(f"a time is a number of seconds or a timedelta, not {time!r}") from None
     if not 0 <= number < float("inf"):
         raise ValueError(f"a time is a number of seconds from 0 up, not {time!r}")
     return number

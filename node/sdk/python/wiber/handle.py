@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import copy
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic
@@ -11,6 +12,7 @@ from .client import Client
 from .cluster import no_older_form
 from .errors import Denied, JobCancelled, JobFailed, JobLost, Refused, ResultMissing, Seconds, seconds
 from .message import decoded
+from .notices import warn_once
 from .records import JobFields, JobRecord, JobRef, State, record_of
 from .threads import blocking, on_loop
 
@@ -76,6 +78,8 @@ class JobHandle(Generic[T_co]):
 
         Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`, and after `timeout`, `TimedOut`.
         """
+        if asyncio._get_running_loop():
+            warn_once(f"a wait for a job of {self.queue} blocks the event loop; write `await job.aresult()`")
         return self._rebuild(blocking(self._result)(timeout, ahead))
 
     @on_loop

@@ -139,6 +139,8 @@ class Lease:
             self._running = None
             if self._deadline:
                 self._deadline.cancel()
+            if isinstance(self.job.stopped, TimedOut | WorkerStopped):
+                threads.give_up_pools_at_exit()
 
     async def _limit(self, started: float, over: asyncio.Future[None]) -> None:
         await asyncio.sleep(started + self.max_run - threads.now())

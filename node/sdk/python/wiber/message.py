@@ -50,6 +50,8 @@ def label(text: object, what: str) -> str | None:
     """Checks the name of a job or a worker, or a version."""
     if text is None:
         return None
+    if callable(text):
+        raise TypeError(f"{what} is a text, not {text!r}; for a task, write task.name")
     if (
         isinstance(text, _NO_NAMES)
         or not re.fullmatch(r"[^\x00-\x1f\x7f-\x9f]+", str(text))
@@ -152,6 +154,9 @@ class JobOptions(Options, total=False):
 def encoded(data: Any, what: str) -> Encoded:
     if isinstance(data, bytes | bytearray | memoryview):
         return "application/octet-stream", bytes(data)
+    if isinstance(data, Message):
+        advice = "call task.enqueue(…), or give a schedule the arguments as a dict and job_name=task.name"
+        raise TypeError(f"{what} cannot be a Message; {advice}")
     kind, text = ("text/plain", data) if isinstance(data, str) else ("application/json", _JSON.encode(data))
     if change := change_in(data):
         warn_once(f"in {what}, {change}; convert it first, or use a task, which rebuilds annotated types")

@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any
 from . import threads
 from .attempt import Ended, Running
 from .cluster import log
-from .errors import JobCrashed, WiberError
+from .errors import JobCrashed, TimedOut, WiberError
 from .job import Job
 from .worker import Worker
 
@@ -55,7 +55,7 @@ def names_of(workers: Sequence[Worker]) -> list[tuple[str, int]]:
     return [(queue, queues[:at].count(queue)) for at, queue in enumerate(queues)]
 
 
-def _cause(status: int) -> str:
+def cause_of(status: int) -> str:
     if status >= 0:
         return f"has exited with the status {status}"
     name = next((known.name for known in signal.Signals if known == -status), f"signal {-status}")
@@ -102,7 +102,7 @@ class _Child:
         if status is None or self.work:
             self.kill()
             await self.exited(0.01)
-        return f"the process {self.process.pid} {'has stopped answering' if status is None else _cause(status)}"
+        return f"the process {self.process.pid} {'has stopped answering' if status is None else cause_of(status)}"
 
 
 class Pool:
@@ -181,6 +181,8 @@ class Pool:
         finally:
             if child in self._idle:
                 self._idle.remove(child)
+            if self._closing.is_set() and not is_ready:
+                child.kill()
             cause = await child.end()
             if child.work:
                 threads.settle(child.work[1].ended, Ended(error=JobCrashed(cause)))
@@ -199,7 +201,9 @@ class Pool:
             (job, running), child.work, count = child.work, None, count + 1
             ended, job._messages, size = answer
             threads.settle(running.ended, ended)
-            if count == self._max_jobs or (self._max_bytes and size > self._max_bytes):
+            # A cancelled handler may have left a thread, such as that of `asyncio.to_thread`.
+            has_overrun = isinstance(job.stopped, TimedOut)
+            if has_overrun or count == self._max_jobs or (self._max_bytes and size > self._max_bytes):
                 return log.info(
                     "replacing the process %d after %d jobs, at %d MB", child.process.pid, count, size / 1e6
                 )

@@ -6,7 +6,7 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, TypedDict, cast
 
-from .message import decoded, escaped, refuse_others, word
+from .message import decoded, escaped, label, refuse_others, word
 
 State = Literal["delayed", "waiting", "running", "retrying", "dead", "done", "cancelled", "lost"]
 #: A job's record in the line protocol. It is empty for an unknown job.
@@ -134,7 +134,7 @@ def filter_options(given: JobFilter) -> dict[str, object]:
         raise TypeError(f"since is a datetime, not {since!r}")
     return {
         "state": None if state is None else word(state, "a state"),
-        "name": escaped(given.get("name"), "a name"),
+        "name": escaped(label(given.get("name"), "the name of a job"), "a name"),
         "key": escaped(given.get("key"), "a key"),
         "find": escaped(given.get("find"), "the text to find"),
         "since_ms": since and max(int(since.timestamp() * 1000), 0),

@@ -7,6 +7,8 @@ import subprocess
 import sys
 import time
 
+from .processes import cause_of
+
 #: In the child, it has the id of the watching process.
 VARIABLE = "WIBER_RELOADER"
 _POLL_SECONDS = 0.3
@@ -39,8 +41,8 @@ def watch() -> None:
                 if changed := sources ^ _sources():
                     print(f"wiber: {min(changed)[0]} has changed; starting again", file=sys.stderr)
                     break
-                if child.returncode is None and child.poll() is not None:
-                    print("wiber: the worker has ended; it starts again when a file changes", file=sys.stderr)
+                if child.returncode is None and (status := child.poll()) is not None:
+                    print(f"wiber: the worker {cause_of(status)}; it starts again when a file changes", file=sys.stderr)
             child.terminate()
             while child.poll() is None and len(signals) < 2:
                 time.sleep(0.02)

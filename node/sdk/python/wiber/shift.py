@@ -148,6 +148,10 @@ class Shift:
 
     async def _stay_joined(self) -> None:
         cluster, problem = self.cluster, ""
+        if cluster.capture:
+            # A test may run the lifespan of an application, which starts its worker.
+            await self.stopping.wait()
+            return
         while True:
             try:
                 for declaration in self.declarations:

@@ -158,7 +158,9 @@ class Task(TaskCall[P, T]):
         try:
             return dump(self._signature.bind(*args, **kwargs).arguments)
         except (Misfit, TypeError) as error:
-            raise TypeError(f"the arguments do not fit the task {self.name}: {error}") from None
+            options = (kwargs.keys() & JobOptions.__optional_keys__) - {"name", *self._signature.parameters}
+            advice = f"; for an option of the job, write task.options({min(options)}=…).enqueue(…)" if options else ""
+            raise TypeError(f"the arguments do not fit the task {self.name}: {error}{advice}") from None
 
     def _run(self, job: Job) -> Any:
         function: Callable[..., Any] = self.function

@@ -103,7 +103,10 @@ class _NoCluster(clusters.Cluster):
 
 @contextmanager
 def capture() -> Iterator[Captured]:
-    """Lists what any thread enqueues or publishes meanwhile, and stores nothing. Other calls to a cluster raise."""
+    """Lists what any thread enqueues or publishes meanwhile, and stores nothing.
+
+    A worker that starts meanwhile gets no jobs. Other calls to a cluster raise.
+    """
     captured = Captured()
     with mock.patch.object(clients, "stand_in", functools.partial(_NoCluster, captured)):
         yield captured

@@ -5,6 +5,7 @@ and a handler that blocks delays no connection. A forked child starts new thread
 """
 
 import asyncio
+import contextlib
 import functools
 import logging
 import os
@@ -21,6 +22,7 @@ from . import green
 P = ParamSpec("P")
 T = TypeVar("T")
 HANDLERS = "wiber handlers"
+_POOL_EXIT_SECONDS = 1
 #: Monotonic seconds that go on under freezegun, which replaces `time.monotonic` in every module.
 now: Callable[[], float] = (
     functools.partial(time.clock_gettime, time.CLOCK_MONOTONIC)
@@ -144,6 +146,30 @@ def in_thread(work: Callable[[], None]) -> None:
         inbox = queue.SimpleQueue()
         threading.Thread(target=serve, name="wiber handler", daemon=True).start()
     inbox.put(work)
+
+
+@functools.cache
+def give_up_pools_at_exit() -> None:
+    """Python's exit joins each thread of a `ThreadPoolExecutor`, such as that of `asyncio.to_thread`.
+
+    This bounds the wait for the daemons among them, which are those that handlers have started.
+    """
+
+    def join(thread: threading.Thread, until: float, timeout: float | None = None) -> None:
+        threading.Thread.join(thread, max(until - now(), 0))
+        if thread.is_alive():
+            logging.getLogger("wiber").warning("the process ends, although the thread %s still runs", thread.name)
+
+    def bound_joins() -> None:
+        for thread in list(pools._threads_queues):
+            if thread.daemon:
+                thread.join = functools.partial(join, thread, now() + _POOL_EXIT_SECONDS)
+
+    # The last function runs first. If the exit has begun, the pools are joined already.
+    with contextlib.suppress(RuntimeError):
+        from concurrent.futures import thread as pools
+
+        threading._register_atexit(bound_joins)  # type: ignore[attr-defined]
 
 
 async def off_loop(work: Callable[[], T]) -> T:

@@ -65,6 +65,8 @@ class Worker:
     def __init__(
         self, queue: Queue, handler: Handler | Sequence[Task[..., Any]] | None = None, **options: Unpack[WorkerOptions]
     ) -> None:
+        if isinstance(queue, Task | str):
+            raise TypeError(f"a worker takes a queue, such as wiber.Queue(name) or task.queue, and not {queue!r}")
         self.queue = queue
         self.handler: Handler = self._route
         #: `None` if one handler takes every job.
