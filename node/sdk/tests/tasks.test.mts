@@ -6,7 +6,7 @@ import { after, test } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 import { SpanKind, SpanStatusCode } from "@opentelemetry/api";
 import { InMemorySpanExporter, NodeTracerProvider, SimpleSpanProcessor } from "@opentelemetry/sdk-trace-node";
-import { Defer, InvalidData, type Job, Queue, Reject, serveProbes, use, Worker } from "wiber";
+import { Defer, InvalidData, type Job, type Middleware, Queue, Reject, serveProbes, use, Worker } from "wiber";
 import { capture, makeJob, temporaryCluster } from "wiber/testing";
 import { z } from "zod";
 import { isOlder, logged, until } from "./support.mjs";
@@ -82,6 +82,57 @@ test("middleware carries a context through each kind of enqueue", async (t) => {
     user.run("forgotten", () => who.enqueue()),
     /has not called next/,
   );
+});
+
+const ATTEMPTS: [string, Middleware["attempt"], RegExp][] = [
+  ["forgets next fails the attempt", () => {}, /JobFailed.*has not called next/],
+  ["does not await next hides no error", (_, next) => [next(), sleep(20)][1], /JobFailed.*broken/],
+  ["returns a value skips the handler", () => "cached", /^cached$/],
+  ["catches the error ends the job", (_, next) => next().catch(() => {}), /^null$/],
+  ["awaits and drops the error ends the job", (_, next) => (async () => await next())().catch(() => {}), /^null$/],
+];
+for (const [at, [title, attempt, outcome]] of ATTEMPTS.entries())
+  test(`middleware that ${title}`, async (t) => {
+    t.after(use({ attempt }));
+    const task = new Queue(`layer-${at}`).task("t", () => Promise.reject(new Error("broken")));
+    const worker = new Worker(new Queue(task.queue.name, TWICE), [task]);
+    t.after(() => worker.stop());
+    assert.match(`${await (await task.enqueue()).result().catch(String)}`, outcome);
+  });
+
+test("a task refuses a second argument", async () => {
+  const add = new Queue("arguments").task("add", (n: number) => n);
+  await assert.rejects(add.enqueue(1, 2 as never), /takes one value/);
+});
+
+test("a task's message is not taken for data", async () => {
+  const task = new Queue("wrapped").task("t", () => {}, { schema: z.unknown() });
+  await assert.rejects(task.queue.enqueue(task.message(1)), /queue.enqueueMany/);
+  await assert.rejects(task.enqueueMany([task.message(1)]), /queue.enqueueMany/);
+});
+
+test("the error for an unknown option gives a hint only where that fits", () => {
+  const define = (options: object) => () => new Queue("options").task("t", () => {}, options);
+  assert.throws(define({ attempts: 3 }), /no option attempts; .*maxDeliveries$/);
+  assert.throws(define({ backoffMs: [1] }), /no option backoffMs; .*of the queue$/);
+  assert.throws(define({ maxRun: 1 }), /no option maxRun; times are milliseconds/);
+  assert.throws(define({ colour: 1 }), /no option colour$/);
+});
+
+test("a cron is refused for a task that needs data", () => {
+  // @ts-expect-error: the types refuse it, too
+  assert.throws(() => new Queue("needy").task("t", () => {}, { cron: "@daily", schema: z.number() }), /without data/);
+});
+
+test("a cron warns that its jobs lack the task's priority", () => {
+  const lines = logged();
+  new Queue("urgent").task("t", () => {}, { cron: "@daily", priority: 1 });
+  assert.match(lines.join(), /warn .*priority 0/);
+});
+
+test("a wrong cron names its task", async () => {
+  const task = new Queue("wrong").task("tidy", () => {}, { cron: "nightly" });
+  await assert.rejects(new Worker(task.queue, [task]).ended, { code: "bad_schedule", message: /tidy of wrong/ });
 });
 
 test("a job sees neither the context of an earlier job, nor that of the worker's creator", async () => {

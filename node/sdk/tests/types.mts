@@ -1,6 +1,6 @@
 /** What `tsc --strict` must know and reject. It is only compiled. */
 
-import { type Job, type JobHandle, type Json, Queue, Worker, type WorkerOptions } from "wiber";
+import { type Job, type JobHandle, type Json, Queue, type Task, Worker, type WorkerOptions } from "wiber";
 import { z } from "zod";
 
 type Same<A, B> = (<T>() => T extends A ? 1 : 2) extends <T>() => T extends B ? 1 : 2 ? true : false;
@@ -45,6 +45,13 @@ const tick = queue.task("tick", (): number | undefined => 1);
 typeOf(await tick.enqueue()).is<JobHandle<number | null>>(true);
 // @ts-expect-error: it takes no data
 tick.enqueue(1);
+queue.task("optional", (days?: number) => days, { cron: "@daily" }).enqueue();
+queue.task("defaulted", (days) => days, { cron: "@daily", schema: z.number().default(7) }).message();
+queue.task("nightly", () => {}, { cron: "@daily", onDead: (job) => job.id }).enqueue();
+// @ts-expect-error: the jobs of a cron have no data
+queue.task("needy", (mail: Mail) => mail, { cron: "@daily" });
+export const later = <Input,>(task: Task<Input>, data: Input) => task.enqueue(data, { delayMs: 5 });
+later(send, { to: "a" });
 queue.task("own", (mail: Json<{ at: Date }>) => typeOf(mail.at).is<string>(true));
 
 new Worker(queue, [send, remind, tick]);

@@ -93,8 +93,19 @@ export function headerOptions(headers: Record<string, string>): string {
   return options;
 }
 
+const HINTS: [option: RegExp, hint: string][] = [
+  [/^(attempts|retries|maxRetries|maxAttempts)$/, "the limit of attempts is maxDeliveries"],
+  [/^backoff/, "backoffMs is a setting of the queue"],
+  [
+    /(delay|timeout|ttl|grace|every|maxRun|keepDone|keepResult)$/i,
+    "times are milliseconds, with names such as delayMs",
+  ],
+];
+
 /** Fails if a program without type checks has misspelled an option. */
 export function refuseOthers(others: object, what: string): void {
   const [name] = Object.keys(others);
-  if (name) throw new TypeError(`${what} has no option ${name}; times are milliseconds, with names such as delayMs`);
+  if (!name) return;
+  const hint = HINTS.find(([option]) => option.test(name))?.[1];
+  throw new TypeError(`${what} has no option ${name}${hint ? `; ${hint}` : ""}`);
 }

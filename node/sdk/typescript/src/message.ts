@@ -56,6 +56,9 @@ export type Encoded = [type: string, body: string | Uint8Array];
 /** @internal This header marks a task's job whose data is `undefined`, and not `null`. */
 export const NO_DATA = "job-data";
 
+/** @internal */
+export const MESSAGE_AS_DATA = "a message is not data; give it to queue.enqueueMany, job.enqueue or client.batch";
+
 /** @internal The data of a task, encoded and checked. `checking` is the verdict of an asynchronous schema. */
 export class JsonText {
   constructor(
@@ -191,6 +194,8 @@ export class Message {
   /** @internal Its headers are the same on each log format, so that a repeat after the switch is a duplicate. */
   static job(queue: string, declaration: string, keepResultMs: number, data: unknown, options: JobOptions): Message {
     const { name, unique, onDuplicate, maxDelayMs, priority, maxDeliveries, ...rest } = options;
+    // A message without a name only causes a warning, because the released call takes it.
+    if (data instanceof Message && data.given.options.name) throw new TypeError(MESSAGE_AS_DATA);
     const jobName = label(name, "the name of a job");
     rest.headers = Object.assign(keepResultMs > 0 ? { [RESULT_TTL]: `${keepResultMs}` } : {}, rest.headers);
     if (jobName) rest.headers[JOB_NAME] = jobName;

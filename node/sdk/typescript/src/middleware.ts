@@ -30,7 +30,10 @@ export interface Middleware {
    * `job.enqueue`, `next` resolves before the job is stored.
    */
   enqueue?(job: NewJob, next: () => Promise<void>): unknown;
-  /** Surrounds each attempt. `next` runs the handler. A returned value other than `undefined` replaces the result. */
+  /**
+   * Surrounds each attempt. `next` runs the handler. A returned value other than `undefined` replaces the result. To skip
+   * the handler, return such a value; without it and without `next`, the attempt fails.
+   */
   attempt?(job: Job, next: () => Promise<unknown>): unknown;
   /** Runs at each job's last failure, after the hooks of its task and its worker. */
   onDead?: DeadHook;
@@ -51,20 +54,34 @@ export function use(middleware: Middleware): () => void {
   };
 }
 
+/** The promise of `next`. It tells an error that middleware has caught from one that nobody has waited for. */
+class Next<T> extends Promise<T> {
+  isAwaited = false;
+
+  // biome-ignore lint/suspicious/noThenProperty: `await` and `catch` call it
+  override then<A = T, B = never>(
+    onValue?: ((value: T) => A | PromiseLike<A>) | null,
+    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    this.isAwaited = true;
+    return super.then(onValue, onError);
+  }
+}
+
 /** Runs one layer. It need neither await nor return what `next` gives it. */
 async function layer<T>(outer: (next: () => Promise<T>) => unknown, inner: () => T | Promise<T>): Promise<unknown> {
-  let pending: Promise<T> | undefined;
-  let value: T | undefined;
-  const settle = (result?: T) => {
-    [pending, value] = [undefined, result];
-  };
+  let last: Next<T> | undefined;
+  let hasFailed = false;
   const own = await outer(() => {
-    // The `await` delays an immediate error, which would look as if the middleware had caught it.
-    pending = (async () => await (async () => inner())())();
-    pending.then(settle, () => settle());
-    return pending;
+    [last, hasFailed] = [new Next((resolve) => resolve((async () => inner())())), false];
+    Promise.prototype.then.call(last, undefined, () => {
+      hasFailed = true;
+    });
+    return last;
   });
-  if (pending && own === undefined) return pending;
+  if (!last && own === undefined) throw new WiberError("a middleware has not called next; end it with `return next()`");
+  const isHandled = last?.isAwaited && (hasFailed || own !== undefined);
+  const value = isHandled ? undefined : await last;
   return own === undefined ? value : own;
 }
 

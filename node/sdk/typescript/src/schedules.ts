@@ -3,7 +3,7 @@
 import { crypto } from "./builtins.js";
 import { type Asker, NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
-import { codeOf, milliseconds } from "./errors.js";
+import { codeOf, milliseconds, Refused } from "./errors.js";
 import { escaped, headerOptions, label, line, refuseOthers, settings, word } from "./line.js";
 import { log } from "./log.js";
 import { encodedFor, headersOf } from "./message.js";
@@ -90,7 +90,12 @@ export class Schedules {
         ? { queue, jobName, declared }
         : await compat.scheduleTarget(cluster, queue, name, jobName)),
     });
-    const answer = await cluster.ask(command, { changes: true, needs: [this.declaration], stores: true });
+    const answer = await cluster
+      .ask(command, { changes: true, needs: [this.declaration], stores: true })
+      .catch((error) => {
+        if (codeOf(error) !== "bad_schedule") throw error;
+        throw new Refused(`${error.message} (in the schedule ${name} of ${queue})`);
+      });
     const { warning } = answer.document<{ warning?: string }>();
     if (warning) log.warn(`the schedule ${name}: ${warning}`);
   }

@@ -5,8 +5,9 @@ import type { JobHandle } from "./handle.js";
 import type { Job } from "./job.js";
 import { changeIn, type JsonResult } from "./json.js";
 import { refuseOthers, word } from "./line.js";
+import { log } from "./log.js";
 import { makeJob } from "./made.js";
-import { type JobOptions, JsonText, type Message, NO_DATA } from "./message.js";
+import { type JobOptions, JsonText, MESSAGE_AS_DATA, Message, NO_DATA } from "./message.js";
 import type { DeadHook } from "./middleware.js";
 import type { TxOption } from "./outbox/drivers.js";
 import type { Queue } from "./queue.js";
@@ -17,14 +18,14 @@ import { type Schema, validate } from "./schema.js";
 export interface TaskOptions<Data = unknown> {
   /** The attempts before a job of this task is dead. The default is the queue's limit, which a job of `cron` never exceeds. */
   maxDeliveries?: number;
-  /** From -2 to 2, by default 0. Within a lane, higher priorities start first. */
+  /** From -2 to 2, by default 0. Within a lane, higher priorities start first. A job of `cron` always has 0. */
   priority?: number;
   /** A job that runs so long is signalled and has failed. The default is the worker's `maxRunMs`. */
   maxRunMs?: number;
   /** Runs at a job's last failure, also if that was a crash. By default the failure is only logged. */
   onDead?: DeadHook<Data>;
-  /** The task's worker sets a schedule with the task's name, whose jobs have no data. The default is none. */
-  cron?: string;
+  /** The task's worker sets a schedule with the task's name. Its jobs have no data, so the task must need none. The default is none. */
+  cron?: undefined extends Data ? string : { "a cron calls its task without data": never };
   /** The time zone of `cron`, such as "Europe/Berlin". The default is UTC. */
   zone?: string;
 }
@@ -41,25 +42,27 @@ export interface AnyTask {
   readonly route: Route;
 }
 
-/** A producer sends `Input`. The handler gets `Data`, which differs only if a schema converts, and returns `Result`. */
-export interface Task<Input = unknown, Result = unknown, Data = Input> extends AnyTask {
+// biome-ignore lint/suspicious/noConfusingVoidType: only `void` lets a call leave out the argument
+type Omitted<Input> = undefined extends Input ? void : never;
+
+/** A producer sends `Input`. The handler gets `Data`, which differs only if a schema converts, and returns `Result`. A wait gets `Stored`. */
+export interface Task<Input = unknown, Result = unknown, Data = Input, Stored = JsonResult<Awaited<Result>>>
+  extends AnyTask {
   /** Calls the handler here and now, without schema or middleware. The default `job` is a first attempt. */
-  (data: Data, job?: Job): Result;
+  (data: Data | Omitted<Data>, job?: Job): Result;
   /** Adds a job. Throws `InvalidData` if the data does not fit the schema, or if JSON would change it. */
-  enqueue(data: Input, options?: TaskJobOptions & TxOption): Promise<JobHandle<JsonResult<Awaited<Result>>>>;
+  enqueue(data: Input | Omitted<Input>, options?: TaskJobOptions & TxOption): Promise<JobHandle<Stored>>;
   /** Adds any number of jobs in their order, like `Queue.enqueueMany`. */
-  enqueueMany(
-    all: Iterable<Input>,
-    options?: Omit<TaskJobOptions, "id"> & TxOption,
-  ): Promise<JobHandle<JsonResult<Awaited<Result>>>[]>;
+  enqueueMany(all: Iterable<Input>, options?: Omit<TaskJobOptions, "id"> & TxOption): Promise<JobHandle<Stored>[]>;
   /** Returns a job for `job.enqueue`, `Queue.enqueueMany` or `Client.batch`. */
-  message(data: Input, options?: TaskJobOptions): Message;
+  message(data: Input | Omitted<Input>, options?: TaskJobOptions): Message;
   /** Returns a handle for the newest job with this id. */
-  job(id: string | number): JobHandle<JsonResult<Awaited<Result>>>;
+  job(id: string | number): JobHandle<Stored>;
 }
 
 /** Encodes a task's data, and checks it as the worker will see it. */
 function jsonOf(task: string, schema: Schema | undefined, data: unknown): JsonText {
+  if (data instanceof Message) throw new TypeError(MESSAGE_AS_DATA);
   const change = changeIn(data, schema !== undefined);
   if (change) {
     const [path, wayOut] = [change.path.slice(0, 200), schema ? "" : ", or give the task a schema that rebuilds it"];
@@ -78,6 +81,16 @@ function dataOf(job: Job): unknown {
   }
 }
 
+function checkCron(task: string, schema: Schema | undefined, priority: number | undefined): void {
+  word(task, "the name of a task with a cron");
+  if (priority) log.warn(`the cron of the task ${task} enqueues with the priority 0, and not ${priority}`);
+  try {
+    jsonOf(task, schema, undefined);
+  } catch (cause) {
+    throw new TypeError(`a cron calls ${task} without data, so give its schema a default`, { cause });
+  }
+}
+
 /** @internal */
 export function newTask(
   queue: Queue,
@@ -92,8 +105,10 @@ export function newTask(
   if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
     throw new TypeError("a schema is a Standard Schema, such as one of Zod, Valibot or ArkType");
   if (zone !== undefined && !cron) throw new TypeError("a zone needs a cron");
-  if (cron) word(name, "the name of a task with a cron");
+  if (cron) checkCron(name, schema, priority);
   const optionsOf = (given: JobOptions = {}): JobOptions => {
+    if (typeof given !== "object")
+      throw new TypeError(`the task ${name} takes one value and then options; put several values into an object`);
     if (given.name !== undefined) throw new TypeError(`the jobs of the task ${name} cannot have another name`);
     return {
       ...given,
