@@ -3,6 +3,7 @@
 import asyncio
 import json
 import sys
+from contextlib import closing
 from datetime import timedelta
 from typing import Any
 from unittest import TestCase
@@ -14,7 +15,7 @@ from django.tasks import default_task_backend
 from django.tasks.exceptions import TaskResultDoesNotExist
 from django.utils import timezone
 from nodes import PATIENCE, wait_for
-from wiber.django import Backend
+from wiber.django import Backend, work
 
 from . import tasks
 
@@ -90,6 +91,24 @@ class Results(TestCase):
         wrong = ("outbox", True), ("OUTBOX", "x"), ("CLIENT", "host"), ("QUEUES", {"default": {"speed": 1}})
         for name, value in wrong:
             self.assertRaises(ImproperlyConfigured, Backend, "default", {"OPTIONS": {name: value}})
+
+    def test_an_option_outside_of_options_is_refused(self) -> None:
+        self.assertRaisesRegex(ImproperlyConfigured, "OUTBOX belongs", Backend, "default", {"OUTBOX": True})
+
+    def test_the_backends_of_one_outbox_agree_about_its_relay(self) -> None:
+        for options, errors in (
+            ({}, []),
+            ({"OUTBOX_KEEP": 9}, ["wiber.E003"]),
+            ({"CLIENT": wiber.Client()}, ["wiber.E003"]),
+        ):
+            other = Backend("other", {"OPTIONS": {"OUTBOX": True, **options}})
+            self.assertEqual([error.id for error in other.check()], errors)
+
+    def test_the_relay_has_timeouts_unless_the_settings_have_them(self) -> None:
+        with closing(work._connect("default")) as own:
+            own.ensure_connection()
+            used = own.connection.info.get_parameters()
+        self.assertEqual((used.get("tcp_user_timeout"), used["connect_timeout"]), ("10000", "60"))
 
 
 class Processes(TestCase):

@@ -10,6 +10,7 @@ DATABASES = {
         "USER": "postgres",
         "CONN_MAX_AGE": None,
         "CONN_HEALTH_CHECKS": True,
+        "OPTIONS": {"connect_timeout": 60},
     }
 }
 _QUEUES = {"default": {"max_deliveries": 3, "backoff": [0]}}

@@ -49,6 +49,9 @@ class Backend(BaseTaskBackend):
 
     def __init__(self, alias: str, params: dict[str, Any]) -> None:
         super().__init__(alias, params)
+        for name in _OPTIONS - {"QUEUES"}:
+            if name in params:
+                raise ImproperlyConfigured(f'in TASKS[{alias!r}], {name} belongs into "OPTIONS": {{"{name}": …}}')
         outbox = self.options.get("OUTBOX")
         #: The alias of the database that has the outbox.
         self.outbox: str | None = DEFAULT_DB_ALIAS if outbox is True else outbox or None
@@ -82,6 +85,10 @@ class Backend(BaseTaskBackend):
                 checked(connections[self.outbox].vendor)
         except TypeError as error:
             found.append(checks.Error(str(error), id="wiber.E002"))
+        sharing = (other for other in backends() if self.outbox and other.outbox == self.outbox)
+        if any((other.client, other.outbox_keep) != (self.client, self.outbox_keep) for other in sharing):
+            text = f"TASKS[{self.alias!r}] shares its outbox, and so its relay, with another backend."
+            found.append(checks.Error(text, "Give both the same CLIENT object and OUTBOX_KEEP.", id="wiber.E003"))
         return found
 
     def queue(self, name: str) -> Queue:

@@ -118,10 +118,13 @@ class Deaths(middleware.Middleware):
         return sync_to_async(connections.close_all)()
 
 
-def _connect(alias: str) -> object:
+def _connect(alias: str) -> Any:
     connection: Any = connections.create_connection(alias)
     # The relay would hold one of the pool's few connections for good.
     options = {name: value for name, value in connection.settings_dict["OPTIONS"].items() if name != "pool"}
+    if connection.vendor == "postgresql":
+        # Without these, the relay would wait for a vanished primary for many minutes.
+        options = {"connect_timeout": 5, "tcp_user_timeout": 10_000, "keepalives_idle": 5, **options}
     connection.settings_dict = {**connection.settings_dict, "OPTIONS": options}
     # With `DEBUG`, Django would log and keep each poll.
     connection.make_debug_cursor = connection.make_cursor
