@@ -15,6 +15,10 @@ async function write(queue: Queue): Promise<void> {
   const tx = await pool.connect();
   await assert.rejects(queue.enqueue("pool", { tx: pool }), /outside of your transaction/);
   assert.throws(() => new outbox.Relay(tx), /needs a pg.Pool/);
+  const shared = outbox.adapter(() => []);
+  const relay = new outbox.Relay(shared);
+  await assert.rejects(queue.enqueue("shared", { tx: shared }), /a connection of its own/);
+  await relay.stop();
   const adapted = outbox.adapter(async (sql, values) => (await tx.query(sql, values)).rows);
   const task = queue.task("greet", (text: string) => text);
   const attempt = async (end: string) => {

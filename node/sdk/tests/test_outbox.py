@@ -60,7 +60,7 @@ def test_each_driver_enqueues_exactly_if_it_commits(shop: Shop) -> None:
     async def with_async_drivers() -> None:
         async_engine = create_async_engine(url)
         for tx in (
-            await psycopg.AsyncConnection.connect(shop.url),
+            await psycopg.AsyncConnection.connect(shop.url, cursor_factory=psycopg.AsyncRawCursor),
             await async_engine.connect(),
             AsyncSession(async_engine),
         ):
@@ -75,7 +75,8 @@ def test_each_driver_enqueues_exactly_if_it_commits(shop: Shop) -> None:
         await async_engine.dispose()
 
     asyncio.run(with_async_drivers())
-    for tx in psycopg.connect(shop.url, row_factory=dict_row), engine.connect(), scoped_session(sessionmaker(engine)):
+    unusual = psycopg.connect(shop.url, row_factory=dict_row, cursor_factory=psycopg.RawCursor)
+    for tx in unusual, engine.connect(), scoped_session(sessionmaker(engine)):
         queue.enqueue("rolled back", tx=tx)
         tx.rollback()
         queue.enqueue(b"\0\xff?%s", tx=tx)
@@ -113,6 +114,23 @@ def test_a_task_in_sqlite_can_be_awaited_before_it_is_relayed(log_format: int, n
         with outbox.Relay(connect, client=queue.client), wiber.Worker(queue, [double]):
             assert result.result() == 42
     assert len(node.records("sums")) == 1
+
+
+def test_the_connection_of_a_relay_is_no_transaction(shop: Shop) -> None:
+    shared = psycopg.connect(shop.url)
+    with outbox.Relay(lambda: shared, client=shop.client):
+        shop.enqueue("committed")
+        assert shop.drained() == ["committed"]
+        with pytest.raises(TypeError, match="a connection of its own"):
+            shop.queue.enqueue("could not be rolled back", tx=shared)
+
+
+def test_a_failed_health_check_leaves_no_transaction_open(postgres: Postgres) -> None:
+    with psycopg.connect(postgres.new_schema()) as connection:
+        with pytest.raises(psycopg.errors.UndefinedTable):
+            outbox.status(connection)
+        outbox.create_table(connection)
+        assert outbox.status(connection).waiting == 0
 
 
 def test_python_relays_what_typescript_writes(shop: Shop, caplog: pytest.LogCaptureFixture) -> None:

@@ -19,12 +19,25 @@ NOW_MS = {
     "postgresql": "cast(extract(epoch from statement_timestamp()) * 1000 as bigint)",
     "sqlite": "cast(round((julianday('now') - 2440587.5) * 86400000) as integer)",
 }
+#: The open connections of this program's relays, by their `id`.
+RELAYING: dict[int, object] = {}
 
 
 def checked(dialect: str) -> Dialect:
     if dialect not in NOW_MS:
         raise TypeError(f"the outbox needs the database postgresql or sqlite, not {dialect}")
     return "sqlite" if dialect == "sqlite" else "postgresql"
+
+
+def _numbered(sql: str, prefix: str) -> str:
+    numbers = itertools.count(1)
+    return re.sub(r"\?", lambda _: f"{prefix}{next(numbers)}", sql)
+
+
+def _for_cursor(sql: str, cursor: object) -> str:
+    """The raw cursors of psycopg take PostgreSQL's own placeholders."""
+    is_raw = any(kind.__name__.endswith("RawCursor") for kind in cursor.__class__.__mro__)
+    return _numbered(sql, "$") if is_raw else sql.replace("?", "%s")
 
 
 class Database:
@@ -48,6 +61,9 @@ class Database:
         """Returns whether the next statement would begin a transaction, and not join one of the caller."""
         return bool(self.connection.info.transaction_status == 0)
 
+    def serves_relay(self) -> bool:
+        return id(self.connection) in RELAYING
+
     def use_autocommit(self) -> None:
         self.connection.commit()
         self.connection.autocommit = True
@@ -57,7 +73,7 @@ class Database:
 
     def _run(self, sql: str, values: Sequence[object]) -> Rows:
         with self._cursor() as cursor:
-            cursor.execute(sql.replace("?", "%s"), values or None)
+            cursor.execute(_for_cursor(sql, cursor), values or None)
             return list(cursor.fetchall()) if cursor.description else []
 
     def _cursor(self) -> Any:
@@ -83,7 +99,7 @@ class _Psycopg(Database):
 
     async def _arun(self, sql: str, values: Sequence[object]) -> Rows:
         async with self._cursor() as cursor:
-            await cursor.execute(sql.replace("?", "%s"), values or None)
+            await cursor.execute(_for_cursor(sql, cursor), values or None)
             return list(await cursor.fetchall()) if cursor.description else []
 
 
@@ -113,6 +129,10 @@ class _Django(Database):
     def owes_commit(self) -> bool:
         return False
 
+    def serves_relay(self) -> bool:
+        # `django.db.connection` is one object, but stands for another connection in each thread.
+        return False
+
     def use_autocommit(self) -> None:
         self.connection.set_autocommit(True)
 
@@ -133,9 +153,8 @@ class _SqlAlchemy(Database):
         self.connection.close()
 
     def _execute(self, sql: str, values: Sequence[object]) -> Any:
-        numbers = itertools.count()
-        text = import_module("sqlalchemy").text(re.sub(r"\?", lambda _: f":v{next(numbers)}", sql))
-        return self.connection.execute(text, {f"v{at}": value for at, value in enumerate(values)})
+        text = import_module("sqlalchemy").text(_numbered(sql, ":v"))
+        return self.connection.execute(text, {f"v{at}": value for at, value in enumerate(values, 1)})
 
     def _run(self, sql: str, values: Sequence[object]) -> Rows:
         result = self._execute(sql, values)

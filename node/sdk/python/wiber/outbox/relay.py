@@ -15,7 +15,7 @@ from ..client import Client, default_client
 from ..errors import Refused, Seconds, WiberError, seconds
 from ..message import MAX_BATCH
 from ..threads import blocking
-from .drivers import Database, database_of
+from .drivers import RELAYING, Database, database_of
 from .position import Listed, Position, Row
 from .reports import Reports, log
 from .table import WAITING, first_state
@@ -116,6 +116,7 @@ class Relay:
         database = database_of(self._connect())
         if database.is_async:
             raise TypeError("a relay has its own thread, so it needs a connection that is not async")
+        RELAYING[id(database.connection)] = database.connection
         try:
             database.use_autocommit()
             mover = _Mover(database, client, self._keep_ms, self._interval, reports)
@@ -130,6 +131,7 @@ class Relay:
                 if stopping.wait(pause) and mover.lost_races > 1:
                     return
         finally:
+            RELAYING.pop(id(database.connection), None)
             database.close()
 
 

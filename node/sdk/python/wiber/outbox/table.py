@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator
+from contextlib import contextmanager
 from dataclasses import dataclass
 from datetime import datetime
 
 from ..client import Client, default_client
 from ..threads import blocking
-from .drivers import NOW_MS, Dialect, Rows, checked, database_of
+from .drivers import NOW_MS, Database, Dialect, checked, database_of
 
 WAITING = "relayed_ms is null and error is null"
 
@@ -55,19 +57,26 @@ def _creation(dialect: Dialect) -> list[str]:
     return [f"do $$ begin if {is_missing} then {lock}; {statements}; end if; end $$"]
 
 
-def _run(connection: object, *statements: str) -> list[Rows]:
+@contextmanager
+def _joined(connection: object) -> Iterator[Database]:
     """Joins the caller's transaction. Without one, leaves none open."""
     database = database_of(connection)
-    owes_commit = database.owes_commit()
-    results = [database.run(statement) for statement in statements]
+    owes_commit = database.owes_commit() and not database.is_async
+    try:
+        yield database
+    except Exception:
+        if owes_commit and not getattr(database.connection, "closed", False):
+            database.connection.rollback()
+        raise
     if owes_commit:
         database.connection.commit()
-    return results
 
 
 def create_table(connection: object) -> None:
     """Creates `wiber_outbox` and `wiber_outbox_state` if they are missing. Commits, unless a transaction is open."""
-    _run(connection, *_creation(database_of(connection).dialect))
+    with _joined(connection) as database:
+        for statement in _creation(database.dialect):
+            database.run(statement)
 
 
 async def acreate_table(connection: object) -> None:
@@ -96,18 +105,18 @@ class Status:
 
 def status(connection: object) -> Status:
     """Returns the state of the outbox, for a health check. It needs no cluster."""
-    [[(waiting, lag_ms, set_aside, unserved_ms)]] = _run(
-        connection,
-        "select count(*), NOW_MS - min(created_ms), (select count(*) from wiber_outbox where error is not null), "
-        f"(select NOW_MS - served_ms from wiber_outbox_state) from wiber_outbox where {WAITING}",
-    )
+    with _joined(connection) as database:
+        [(waiting, lag_ms, set_aside, unserved_ms)] = database.run(
+            "select count(*), NOW_MS - min(created_ms), (select count(*) from wiber_outbox where error is not null), "
+            f"(select NOW_MS - served_ms from wiber_outbox_state) from wiber_outbox where {WAITING}",
+        )
     return Status(waiting, max(lag_ms or 0, 0) / 1000, set_aside, max(unserved_ms or 0, 0) / 1000)
 
 
 def renew_identity(connection: object) -> None:
     """Makes the outbox in a copy of a database independent of the original. Call it before a relay serves the copy."""
-    identity = _random(database_of(connection).dialect)
-    _run(connection, f"update wiber_outbox_state set identity = {identity}, cluster = null")
+    with _joined(connection) as database:
+        database.run(f"update wiber_outbox_state set identity = {_random(database.dialect)}, cluster = null")
 
 
 def resume(connection: object, since: datetime | None, *, client: Client | None = None) -> int:
@@ -118,16 +127,14 @@ def resume(connection: object, since: datetime | None, *, client: Client | None 
     """
     if not (since is None or isinstance(since, datetime)):
         raise TypeError(f"since is a datetime or None, not {since!r}")
-    cluster, database = (client or default_client())._cluster, database_of(connection)
+    cluster = (client or default_client())._cluster
     blocking(cluster.ask)(b"PING\n", reads=True)
-    owes_commit = database.owes_commit()
-    again = since and database.run(
-        "update wiber_outbox set relayed_ms = null where relayed_ms >= ? "
-        "and (select cluster from wiber_outbox_state) <> ? returning 1",
-        int(since.timestamp() * 1000),
-        cluster.id,
-    )
-    database.run("update wiber_outbox_state set cluster = ?", cluster.id)
-    if owes_commit:
-        database.connection.commit()
+    with _joined(connection) as database:
+        again = since and database.run(
+            "update wiber_outbox set relayed_ms = null where relayed_ms >= ? "
+            "and (select cluster from wiber_outbox_state) <> ? returning 1",
+            int(since.timestamp() * 1000),
+            cluster.id,
+        )
+        database.run("update wiber_outbox_state set cluster = ?", cluster.id)
     return len(again or ())

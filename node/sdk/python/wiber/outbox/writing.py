@@ -6,7 +6,7 @@ import os
 from collections.abc import Iterator, Sequence
 
 from ..message import Message
-from .drivers import Rows, database_of
+from .drivers import Database, Rows, database_of
 from .reports import Reports
 
 _ROWS_AT_ONCE = 100
@@ -16,17 +16,23 @@ _reports = Reports()
 
 def insert(tx: object, messages: Sequence[Message]) -> list[str]:
     """Returns the ids of the jobs."""
-    database, rows = database_of(tx), list(map(_row_of, messages))
+    database, rows = _transaction(tx), list(map(_row_of, messages))
     for statement, values in _statements(rows):
         _report(database.run(statement, *values))
     return [row[0] for row in rows]
 
 
 async def ainsert(tx: object, messages: Sequence[Message]) -> list[str]:
-    database, rows = database_of(tx), list(map(_row_of, messages))
+    database, rows = _transaction(tx), list(map(_row_of, messages))
     for statement, values in _statements(rows):
         _report(await database.arun(statement, *values))
     return [row[0] for row in rows]
+
+
+def _transaction(tx: object) -> Database:
+    if (database := database_of(tx)).serves_relay():
+        raise TypeError("a relay uses this tx, so a rollback would not undo the job; give it a connection of its own")
+    return database
 
 
 def _row_of(job: Message) -> tuple[str, str, str, str, str, str, bytes]:

@@ -14,6 +14,9 @@ export interface TxOption {
   tx?: Database;
 }
 
+/** @internal The pools and adapters of the running relays. */
+export const relaying = new WeakSet<Database>();
+
 /** @internal */
 export const NOW_MS = {
   postgresql: "cast(extract(epoch from statement_timestamp()) * 1000 as bigint)",

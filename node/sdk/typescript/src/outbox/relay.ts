@@ -8,7 +8,7 @@ import { refuseOthers } from "../line.js";
 import { log } from "../log.js";
 import { MAX_BATCH } from "../message.js";
 import { Latch } from "../time.js";
-import { type Database, dialectOf, run } from "./drivers.js";
+import { type Database, dialectOf, relaying, run } from "./drivers.js";
 import { COLUMNS, isSound, type Listed, listed, Position, type Row } from "./position.js";
 import { Reports } from "./reports.js";
 import { firstState, WAITING } from "./table.js";
@@ -56,6 +56,8 @@ export class Relay {
       database.on("error", report);
       this.#ended.listen(() => database.off("error", report));
     }
+    relaying.add(database);
+    this.#ended.listen(() => relaying.delete(database));
     void this.#serve(() => new Mover(database, client.cluster, ...times, this.#reports));
   }
 

@@ -4,7 +4,7 @@ import { crypto } from "../builtins.js";
 import { capturing } from "../capture.js";
 import type { Stored } from "../store.js";
 import { allReady, type Message } from "../message.js";
-import { type Database, dialectOf, run } from "./drivers.js";
+import { type Database, dialectOf, relaying, run } from "./drivers.js";
 import { Reports } from "./reports.js";
 
 const ROWS_AT_ONCE = 100;
@@ -19,6 +19,8 @@ export async function insert(tx: Database, messages: Message[]): Promise<Stored[
   dialectOf(tx);
   if ("idleCount" in tx)
     throw new TypeError("a pool would write outside of your transaction; as tx, pass the client of pool.connect()");
+  if (relaying.has(tx))
+    throw new TypeError("a relay uses this tx, so a rollback would not undo the job; give it a connection of its own");
   const ready = allReady(messages);
   if (ready) await ready;
   const rows = messages.map((job) => {
