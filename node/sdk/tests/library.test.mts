@@ -17,6 +17,15 @@ test("import and require give the same library", () => {
   assert.equal(createRequire(import.meta.url)("wiber").Refused, wiber.Refused);
 });
 
+test("an exclusive cluster takes over a client with addresses of its own", async (t) => {
+  const queue = new Queue("own", { client: new Client("127.0.0.1:1") });
+  const early = new Worker(queue, () => "early");
+  await temporaryCluster(t, { exclusive: true });
+  assert.equal(early.alive, false);
+  new Worker(queue, () => "here");
+  assert.equal(await (await queue.enqueue("x")).result(), "here");
+});
+
 test("data and results keep their types", async (t) => {
   await temporaryCluster(t);
   const echo = new Queue("echo");

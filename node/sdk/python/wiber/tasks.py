@@ -11,6 +11,7 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypedDict, TypeVar, overload
 
+from .cluster import log
 from .errors import InvalidData, ResultMissing, Seconds, seconds
 from .handle import JobHandle
 from .job import Job
@@ -118,6 +119,8 @@ class Task(TaskCall[P, T]):
             raise ValueError("zone needs a cron")
         if self.cron and word(self.name, "the name of a task with a cron") and self._required:
             raise TypeError(f"a cron calls {self.name} without arguments, so give {self._required[0]} a default")
+        if self.cron and options.get("priority"):
+            log.warning("the cron of the task %s enqueues with the priority 0, and not with the task's", self.name)
         self._origin = _module_of(function), function.__qualname__
         add_task(queue._tasks, self)
         DECLARED[queue.name, self.name, self._origin, queue._place] = self

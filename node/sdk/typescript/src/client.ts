@@ -12,6 +12,8 @@ import { type SubscribeOptions, Subscription } from "./subscription.js";
 
 /** @internal */
 export const VARIABLES = ["WIBER_ADDR", "WIBER_TLS_CA", "WIBER_USER", "WIBER_PASSWORD", "WIBER_PASSWORD_FILE"];
+/** @internal While a test has an exclusive cluster, every client uses that one. */
+export const standIn = shared<{ cluster?: Cluster }>("standIn", {});
 const DEFAULT_ADDRESSES = "127.0.0.1:9101,127.0.0.1:9102,127.0.0.1:9103";
 
 export interface ClientOptions {
@@ -48,8 +50,7 @@ function tlsOptions(tls: true | string | object): object {
 
 /** Talks to one cluster. It connects at its first use, and keeps no idle process alive. */
 export class Client {
-  /** @internal */
-  readonly cluster: Cluster;
+  readonly #own: Cluster;
 
   constructor(options: ClientOptions | string = {}) {
     const { env } = process;
@@ -68,7 +69,12 @@ export class Client {
       tls: tls ? tlsOptions(tls) : undefined,
       login: secret ? line(["AUTH", word(user, "a user"), secret]) : "",
     };
-    this.cluster = new Cluster([...new Set(texts.map(addressOf))], access, milliseconds(timeoutMs));
+    this.#own = new Cluster([...new Set(texts.map(addressOf))], access, milliseconds(timeoutMs));
+  }
+
+  /** @internal */
+  get cluster(): Cluster {
+    return standIn.cluster ?? this.#own;
   }
 
   /** Stores a message once, and resolves when a majority has it on disk. */
@@ -130,8 +136,8 @@ export class Client {
 
   /** Closes the connections and subscriptions. A program need not do that before it ends. */
   close(): void {
-    for (const subscription of this.cluster.subscriptions) subscription.close();
-    this.cluster.close();
+    for (const subscription of this.#own.subscriptions) subscription.close();
+    this.#own.close();
   }
 }
 

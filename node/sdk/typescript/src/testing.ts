@@ -3,7 +3,7 @@
 import { spawn } from "node:child_process";
 import { once } from "node:events";
 import { createInterface } from "node:readline";
-import { type Client, defaultClient, VARIABLES } from "./client.js";
+import { type Client, defaultClient, standIn, VARIABLES } from "./client.js";
 import { WiberError } from "./errors.js";
 import { log } from "./log.js";
 import { running } from "./signals.js";
@@ -39,8 +39,13 @@ function program(): string {
 /**
  * Runs `wiber up --temporary`, until `stop` or the end of `test`. Meanwhile `WIBER_ADDR` names it, so queues without a
  * client use it. A worker starts at once, so import a module that has one only after this call.
+ *
+ * If it is `exclusive`, every client uses it, whatever its addresses are, and the workers that run already are stopped.
  */
-export async function temporaryCluster(test?: TestContext): Promise<TemporaryCluster> {
+export async function temporaryCluster(test?: TestContext, { exclusive = false } = {}): Promise<TemporaryCluster> {
+  for (const { queueName } of running)
+    log.warn(`the worker of ${queueName} belongs to another cluster; create it after temporaryCluster`);
+  if (exclusive) await Promise.allSettled([...running].map((worker) => worker.stop()));
   const up = spawn(program(), ["up", "--temporary"], { stdio: ["ignore", "pipe", "inherit"] });
   await once(up, "spawn").catch((cause) => {
     throw new WiberError("cannot start the program `wiber`; install the package wiber-server", { cause });
@@ -58,13 +63,13 @@ export async function temporaryCluster(test?: TestContext): Promise<TemporaryClu
   const earlier = [...printed.keys()].map((name) => [name, process.env[name]] as const);
   Object.assign(process.env, Object.fromEntries(printed));
   const client = defaultClient();
-  for (const { queueName } of running)
-    log.warn(`the worker of ${queueName} takes the jobs of another cluster; create it after temporaryCluster`);
+  if (exclusive) standIn.cluster = client.cluster;
   const stop = async () => {
     await Promise.allSettled(
       [...running].filter((worker) => worker.cluster === client.cluster).map((worker) => worker.stop()),
     );
     client.close();
+    if (exclusive) standIn.cluster = undefined;
     for (const [name, value] of earlier.splice(0)) {
       if (value === undefined) delete process.env[name];
       else process.env[name] = value;
