@@ -361,3 +361,19 @@ def test_a_batch_with_ids_declares_a_deleted_queue_again(
     shared_node.ask(f"TOPIC {new_queue} --delete")
     store("e", "f")
     assert '"waiting":2' in shared_node.ask(f"QUEUES --name {new_queue}")[0]
+
+
+def test_a_run_of_a_schedule_has_the_attempts_of_its_task(new_queue: str) -> None:
+    queue, lasts = wiber.Queue(new_queue, backoff=[0]), []
+
+    @queue.task(name="nightly", max_deliveries=2)
+    def nightly() -> None:
+        lasts.append(wiber.current_job().is_last_attempt)
+        raise KeyError
+
+    queue.schedule("nightly", {}, cron="0 0 29 2 *", job_name="nightly")
+    with wiber.Worker(queue):
+        for enqueue in lambda: queue.run_schedule("nightly"), nightly.options(max_deliveries=3).enqueue:
+            with pytest.raises(wiber.JobFailed):
+                enqueue().result(PATIENCE)
+    assert lasts == [False, True, False, False, True]

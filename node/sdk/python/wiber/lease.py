@@ -47,6 +47,11 @@ class Lease:
         self._shift, self._cluster, self._stopping = shift, shift.cluster, shift.stopping
         self.job, self._name, task = job, job._title, shift.worker._task_of(job)
         self.max_run = task.max_run if task and task.max_run else shift.worker.max_run
+        # A job from a schedule or another program lacks the task's limit, so the cluster would go by the queue's.
+        limit = task.max_deliveries if task and "job-max-deliveries" not in job.headers else None
+        self._rejects = bool(limit and job.attempt >= limit)
+        if self._rejects:
+            job.is_last_attempt = job._fields["last"] = True
         #: It ends before any answer but a finish, because such an answer can bring the job back at once.
         self.takes_receipts = True
         self._taken = threads.now()
@@ -246,6 +251,8 @@ class Lease:
             scope = answer.scope.replace("queue", "group")
             command = line("DEFER", queue, GROUP, receipt=receipt, delay=delay_ms(answer, queue), scope=scope)
         else:
+            if self._rejects:
+                answer.rejects, answer.delay_ms = True, None
             about = {"error": escaped(answer.text, "an error"), "kind": escaped(answer.kind, "a kind")}
             command = line("FAIL", queue, receipt=receipt, **about, delay=answer.delay_ms, reject=answer.rejects)
             older = functools.partial(compat.failure, queue, receipt, answer.text, answer.rejects, answer.delay_ms)

@@ -36,7 +36,7 @@ class TaskOptions(TypedDict, total=False):
     name: str | None
     """The name of its jobs. Default: `<module>.<function>`. Set it before you move a function whose jobs are stored."""
     max_deliveries: int | None
-    """The attempts before a job is dead. Default: the queue's limit."""
+    """The attempts before a job is dead. Default: the queue's limit, which the runs of a `cron` cannot exceed."""
     priority: int | None
     """From -2 to 2. Within a lane, higher priorities start first. Default: 0."""
     max_run: Seconds | None
@@ -100,6 +100,7 @@ class Task(TaskCall[P, T]):
         self.queue, self.function = queue, function
         self.name = label(options.get("name"), "the name of a task") or f"{_module_of(function)}.{function.__name__}"
         self.cron, self.zone = options.get("cron"), options.get("zone")
+        self.max_deliveries = options.get("max_deliveries")
         self.on_dead = checked_hook(options.get("on_dead"))
         self.max_run = None if (limit := options.get("max_run")) is None else seconds(limit)
         self._is_async, self._signature = inspect.iscoroutinefunction(function), signature_of(function)
