@@ -133,6 +133,8 @@ test('errors are counted by kind, and handled by job, kind and filter', async ({
   expect((await (await request.get('/api/topics/charges/records?from=151')).json()).records).toMatchObject([{ text: 'mended', key: 'user-11' }]);
   await dashboard.press('redrive job 12');
   await expect(counts(page)).toHaveText(['12', '0', '20', '118', '0', '1', '0']);
+  // The table of errors is loaded apart from the counts, and the question takes its number from there.
+  await expect(kinds.getByRole('link', { name: '13 dead' })).toBeVisible();
 
   await dashboard.press('drop all with “<b>card declined</b>”');
   await expect(jobs(page)).toContainText(/Really drop 13\sjobs with/);
