@@ -88,8 +88,8 @@ pub use wiber_protocol::{
     address::AddressError,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
     job::{
-        Attempt, AttemptOutcome, Crashed, Enqueued, JobFilter, JobOptions, JobPage, JobRecord, JobStatus,
-        OnDuplicate, Steered, Steering, WorkerInfo,
+        Attempt, AttemptOutcome, Enqueued, JobFilter, JobOptions, JobPage, JobRecord, JobStatus, OnDuplicate,
+        Steered, Steering, WorkerInfo,
     },
     jobs::{
         Declarer, DeferScope, Difference, JobCounts, JobList, JobQuery, JobState, JobsToCancel, JobsToRun,
@@ -97,7 +97,7 @@ pub use wiber_protocol::{
     },
     lanes::{LaneList, LaneRun, LaneWait, ListedLane},
     line::{
-        Consistency, GroupDetails, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine,
+        Consistency, Crashed, GroupDetails, GroupLine, LineError, PublishOptions, RecordDetails, RecordLine,
         RecordLineError, SubscribeStart, TopicDetails, TopicLine, WorkRefusal,
     },
     progress::Harm,

@@ -75,21 +75,9 @@ pub struct Enqueued {
     pub serial: Option<u64>,
 }
 
-/// A worker has this long to report a [`Crashed`] job, which is offered to workers this often. Both belong to log format 5.
+/// A worker has this long to report a job that has died in a crash. The job is offered this often. Both belong to log format 5.
 pub const CRASH_CLAIM_MS: u64 = 60_000;
 pub const CRASH_OFFERS: u64 = 3;
-
-/// A job that is dead because its last attempt got no answer, so that no worker has seen it fail.
-#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[non_exhaustive]
-pub struct Crashed {
-    /// Names this death when the worker confirms its report.
-    pub ticket: u64,
-    /// `member_left`, `ack_timeout` or `not_acknowledged`, as in the dead letter.
-    pub reason: String,
-    pub deliveries: u64,
-    pub record: crate::line::RecordDetails,
-}
 
 /// Names one job of a queue.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -33,8 +33,8 @@ pub use command::{
     check_message, check_pattern, check_setting, check_topic, decode_header, parse_seconds,
 };
 pub use command::{
-    ConnectionCommand, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand,
-    check_name,
+    ConnectionCommand, Crashed, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite,
+    JobsCommand, check_name,
 };
 pub use command::{
     QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,

@@ -36,7 +36,7 @@ impl Job {
             group: Some((group, self.attempt)),
             late: false,
         };
-        self.committed.view().write_job(
+        self.committed.view().write_attempt(
             how,
             &self.receipt,
             (self.ack_timeout_ms, self.backoff_ms),
@@ -86,9 +86,11 @@ impl JobReader {
         let (read, unread) = grants.split_at(loaded.len());
         *grants = unread;
         let terms = self.group(&self.replica.state.read()).map(|group| {
-            let last = read
-                .iter()
-                .filter(|grant| Some(grant.attempt) >= group.max_attempts(grant.offset));
+            let last = read.iter().filter(|grant| {
+                group
+                    .max_attempts(grant.offset)
+                    .is_some_and(|most| grant.attempt >= most)
+            });
             (
                 group.definition.clone(),
                 last.map(|grant| grant.offset).collect::<Vec<_>>(),

@@ -3,8 +3,7 @@
 use std::sync::Arc;
 
 use wiber_protocol::{
-    job::Crashed,
-    line::RecordDetails,
+    line::{Crashed, RecordDetails},
     work_op::{WorkAction, WorkOutcome},
 };
 use wiber_state::{Committed, Key};
@@ -29,6 +28,8 @@ impl Session {
         if !is_due {
             return Ok(None);
         }
+        // A node that cannot catch up must not use up the offers of a job.
+        replica.await_read_index().await?;
         let WorkOutcome::Done(offset @ 1..) =
             self.requests().change_group(&key, WorkAction::ClaimCrash).await?
         else {

@@ -1,6 +1,6 @@
 //! What the client sends for jobs, with scripted nodes.
 
-use wiber_client::{JobFailure, JobStatus, JobValue, NewJob, Publish, Refusal};
+use wiber_client::{Declarer, JobFailure, JobStatus, JobValue, NewJob, Publish, Refusal};
 
 use crate::support::{DEADLINE, FakeNode, NodeConnection, client, options, soon};
 
@@ -135,4 +135,16 @@ async fn waits_share_a_connection_and_only_the_open_ones_are_sent_again() {
             .to_string()
             .contains("too_many_waits")
     );
+}
+
+#[tokio::test]
+async fn the_worker_of_a_handle_declares_as_the_handle_does() {
+    let node = FakeNode::start("n1").await;
+    let worker = client(&[&node.spec], options())
+        .queue("q")
+        .declared_by(Declarer::Use)
+        .worker();
+    let working = tokio::spawn(worker.run(async |_| Ok(())));
+    soon(async { node.accept().await.expect("QUEUE q --by use").await }).await;
+    working.abort();
 }

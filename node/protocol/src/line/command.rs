@@ -38,8 +38,8 @@ pub use self::{
     topic::TopicCommand,
     words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},
     work::{
-        DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand, WorkCommand,
-        WorkRequest, check_name,
+        Crashed, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand,
+        WorkCommand, WorkRequest, check_name,
     },
 };
 use self::{

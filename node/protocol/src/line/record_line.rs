@@ -97,8 +97,19 @@ impl RecordView<'_> {
     }
 
     /// Like [`Self::write_record_with`], with the receipt of the delivery, the group's acknowledgement timeout, and its backoff
-    /// after this attempt. `is_last` says that a failure makes the job dead.
+    /// after this attempt.
     pub fn write_job(
+        &self,
+        how: HandedOut<'_>,
+        receipt: &dyn fmt::Display,
+        times: (u64, Option<u64>),
+        out: &mut Vec<u8>,
+    ) {
+        self.write_attempt(how, receipt, times, false, out);
+    }
+
+    /// Like [`Self::write_job`]. `is_last` says that a failure makes the job dead.
+    pub fn write_attempt(
         &self,
         how: HandedOut<'_>,
         receipt: &dyn fmt::Display,

@@ -11,9 +11,9 @@ use std::{
 use bytes::Bytes;
 use tokio::time::{Instant, timeout};
 use wiber_protocol::{
-    job::{Crashed, JobOptions, keep_result_ms},
+    job::{JobOptions, keep_result_ms},
     jobs::{Declarer, QUEUE_GROUP, Queue, QueueChanges},
-    line::{JobReply, JobRequest, JobsCommand, MAX_LISTED, WorkReply},
+    line::{Crashed, JobReply, JobRequest, JobsCommand, MAX_LISTED, WorkReply},
 };
 
 use super::{Group, WorkError, Worker, jobs::line_of};
@@ -37,6 +37,7 @@ use crate::{AwaitedResult, Client, NewJob, Publish, PublishError, Published, Ref
 pub struct QueueHandle {
     group: Group,
     changes: Arc<QueueChanges>,
+    by: Option<Declarer>,
     is_declared: Arc<AtomicBool>,
 }
 
@@ -46,6 +47,7 @@ impl Client {
         QueueHandle {
             group: self.group(name, QUEUE_GROUP),
             changes: Arc::default(),
+            by: None,
             is_declared: Arc::default(),
         }
     }
@@ -53,7 +55,7 @@ impl Client {
     /// Creates a queue, or changes the settings that `changes` names. Only a declaration that changes something needs the right
     /// `manage`. An existing topic keeps its settings, and [`Queue::notice`] says so.
     pub async fn declare_queue(&self, name: &str, changes: QueueChanges) -> Result<Queue, WorkError> {
-        self.group(name, QUEUE_GROUP).declare(changes).await
+        self.group(name, QUEUE_GROUP).declare(changes, None).await
     }
 
     /// Returns all queues with their counts, sorted by name.
@@ -96,13 +98,16 @@ impl Client {
 
 impl Group {
     /// Declares the queue of this group's topic.
-    pub(super) async fn declare(&self, changes: QueueChanges) -> Result<Queue, WorkError> {
+    pub(super) async fn declare(
+        &self,
+        changes: QueueChanges,
+        by: Option<Declarer>,
+    ) -> Result<Queue, WorkError> {
         let name = self.topic.to_string();
-        self.send_declaration(&JobsCommand::Queue { name, changes }).await
-    }
-
-    async fn send_declaration(&self, command: &JobsCommand) -> Result<Queue, WorkError> {
-        let command = line_of(command)?;
+        let command = line_of(&match by {
+            Some(by) => JobsCommand::QueueBy { name, changes, by },
+            None => JobsCommand::Queue { name, changes },
+        })?;
         let result = |line: &str| match WorkReply::parse(line)? {
             WorkReply::Queue(queue) => Some(*queue),
             _ => None,
@@ -133,21 +138,23 @@ impl QueueHandle {
 
     /// Declares the queue now, like [`Client::declare_queue`].
     pub async fn declare(&self) -> Result<Queue, WorkError> {
-        let queue = self.group.declare(QueueChanges::clone(&self.changes)).await?;
+        let queue = self
+            .group
+            .declare(QueueChanges::clone(&self.changes), self.by)
+            .await?;
         self.is_declared.store(true, Relaxed);
         Ok(queue)
     }
 
-    /// Like [`Self::declare`], and the queue remembers these settings as those of the code. With [`Declarer::Use`], a start of the
-    /// program then keeps an operator's changes. It needs nodes of version 0.3.0.
-    pub async fn declare_by(&self, by: Declarer) -> Result<Queue, WorkError> {
-        let (name, changes) = (self.group.topic.to_string(), QueueChanges::clone(&self.changes));
-        let queue = self
-            .group
-            .send_declaration(&JobsCommand::QueueBy { name, changes, by })
-            .await?;
-        self.is_declared.store(true, Relaxed);
-        Ok(queue)
+    /// Makes this handle and its workers declare their settings as those of the code. With [`Declarer::Use`], a start of the
+    /// program then keeps an operator's changes, from log format 5 on. Nodes before version 0.3.0 refuse such a declaration.
+    #[must_use]
+    pub fn declared_by(self, by: Declarer) -> Self {
+        Self {
+            by: Some(by),
+            is_declared: Arc::default(),
+            ..self
+        }
     }
 
     /// Takes the next job that has died without an answer, if there is one. Unless [`Self::crash_reported`] follows within a
@@ -252,7 +259,9 @@ impl QueueHandle {
 
     /// Returns a worker that declares the queue and runs one job at a time.
     pub fn worker(&self) -> Worker {
-        self.group.worker().of_queue(QueueChanges::clone(&self.changes))
+        self.group
+            .worker()
+            .of_queue(QueueChanges::clone(&self.changes), self.by)
     }
 
     /// Names the result of a job that was enqueued with [`Publish::ask_result`], like [`Client::result_of`].

@@ -9,7 +9,10 @@ use std::{pin::pin, sync::Arc, time::Duration};
 use futures_util::{StreamExt as _, stream::FuturesUnordered};
 use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
-use wiber_protocol::{jobs::QueueChanges, work::MAX_DELAY_MS};
+use wiber_protocol::{
+    jobs::{Declarer, QueueChanges},
+    work::MAX_DELAY_MS,
+};
 
 pub use self::handler::{JobError, JobResults};
 use super::{Group, GroupSetup, WorkError, millis};
@@ -50,7 +53,7 @@ pub struct Worker {
     group: Group,
     setup: GroupSetup,
     /// The declaration, if the group is that of a queue.
-    queue: Option<QueueChanges>,
+    queue: Option<(QueueChanges, Option<Declarer>)>,
     name: Option<String>,
     version: Option<String>,
     holds: bool,
@@ -87,9 +90,9 @@ impl Group {
 }
 
 impl Worker {
-    pub(super) fn of_queue(self, changes: QueueChanges) -> Self {
+    pub(super) fn of_queue(self, changes: QueueChanges, by: Option<Declarer>) -> Self {
         Self {
-            queue: Some(changes),
+            queue: Some((changes, by)),
             ..self
         }
     }
@@ -235,7 +238,7 @@ impl Worker {
     async fn set_up(&self) -> Result<Vec<u64>, WorkError> {
         loop {
             let backoff_ms = match self.queue.clone() {
-                Some(changes) => self.declare(changes).await,
+                Some((changes, by)) => self.declare(changes, by).await,
                 None => self.group.set(&self.setup).await.map(|config| config.backoff_ms),
             };
             match backoff_ms {
@@ -247,11 +250,11 @@ impl Worker {
         }
     }
 
-    async fn declare(&self, mut changes: QueueChanges) -> Result<Vec<u64>, WorkError> {
+    async fn declare(&self, mut changes: QueueChanges, by: Option<Declarer>) -> Result<Vec<u64>, WorkError> {
         let mut values = changes.group.values();
         values.0.extend(self.setup.changes.values().0);
         changes.group = GroupChanges::from(&values);
-        let queue = self.group.declare(changes).await?;
+        let queue = self.group.declare(changes, by).await?;
         if let Some(notice) = queue.notice {
             self.problem(notice);
         }

@@ -7,7 +7,7 @@ mod jobs;
 use std::ops::Range;
 
 pub use self::{
-    job_requests::{JobReply, JobRequest},
+    job_requests::{Crashed, JobReply, JobRequest},
     job_writes::{DoneCommand, FailCommand, JobWrite, check_name},
     jobs::{GroupName, JobsCommand},
 };

@@ -279,7 +279,8 @@ impl Program {
                         self.client
                             .queue(TASKS)
                             .settings(self.task_settings())
-                            .declare_by(by)
+                            .declared_by(by)
+                            .declare()
                             .await,
                     );
                 }

@@ -16,11 +16,11 @@ use super::{
 };
 use crate::{
     job::{
-        Crashed, Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES, Steered,
-        Steering, WorkerInfo,
+        Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES, Steered, Steering,
+        WorkerInfo,
     },
     jobs::{LISTED_JOBS, MAX_FIND_BYTES, MAX_LISTED_JOBS},
-    line::push_fmt,
+    line::{RecordDetails, push_fmt},
 };
 
 const USAGE_FORMAT: LineError = LineError::Usage("FORMAT");
@@ -391,4 +391,16 @@ impl JobReply {
         let (word, document) = line.strip_prefix("OK ")?.split_once(' ')?;
         serde_json::from_str(&format!(r#"{{"{word}":{document}}}"#)).ok()
     }
+}
+
+/// A job that is dead because its last attempt got no answer, so that no worker has seen it fail.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Crashed {
+    /// Names this death when the worker confirms its report.
+    pub ticket: u64,
+    /// `member_left`, `ack_timeout` or `not_acknowledged`, as in the dead letter.
+    pub reason: String,
+    pub deliveries: u64,
+    pub record: RecordDetails,
 }
