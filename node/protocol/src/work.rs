@@ -50,9 +50,8 @@ pub struct Settled {
     pub rest: Option<Range<u64>>,
 }
 
-#[expect(clippy::trivially_copy_pass_by_ref, reason = "serde passes a reference")]
-fn is_zero(count: &u64) -> bool {
-    *count == 0
+fn is_zero<T: Default + PartialEq>(count: &T) -> bool {
+    *count == T::default()
 }
 
 /// The last acknowledgement, nack, rejection or deferral that has taken effect with a receipt.
