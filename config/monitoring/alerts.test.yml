@@ -307,6 +307,18 @@ tests:
 
   - interval: 1m
     input_series:
+      - { series: 'wiber_backup_age_seconds{job="wiber-restored",kind="file"}', values: "3153600000x10" }
+    alert_rule_test:
+      - alertname: WiberBackupBehind
+        eval_time: 6m
+        exp_alerts:
+          - exp_labels: { job: wiber-restored, severity: warning }
+            exp_annotations:
+              summary: "No backup can restore wiber-restored."
+              description: "Check the output of `wiber backup`. After a restore, it needs a new place. If no more backups are wanted, run `wiber backup --forget`."
+
+  - interval: 1m
+    input_series:
       - { series: 'wiber_certificate_expiry_timestamp_seconds{job="wiber-bad"}', values: "1000000x40" }
       - { series: 'wiber_certificate_expiry_timestamp_seconds{job="wiber-good"}', values: "2000000x40" }
     promql_expr_test:

@@ -138,14 +138,14 @@ groups:
           description: "The log names it. Renew it, for example with `wiber certs`. No restart is needed."
 
       - alert: WiberBackupBehind
-        # A node that the backup does not reach has an older time.
+        # A node that the backup does not reach has an older time. While nothing can be restored, the age is 100 years.
         expr: min by (job) (wiber_backup_age_seconds{kind="continuous"}) > 300 or min by (job) (wiber_backup_age_seconds) > 2 * 86400
         for: 5m
         labels:
           severity: warning
         annotations:
-          summary: "The newest backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old."
-          description: "Check the output of `wiber backup`. If no more backups are wanted, run `wiber backup --forget`."
+          summary: "{{ if gt $value 3e9 }}No backup can restore {{ $labels.job }}.{{ else }}The newest backup of {{ $labels.job }} is {{ $value | humanizeDuration }} old.{{ end }}"
+          description: "Check the output of `wiber backup`. After a restore, it needs a new place. If no more backups are wanted, run `wiber backup --forget`."
 
       - alert: WiberLogDamaged
         expr: wiber_log_damaged == 1

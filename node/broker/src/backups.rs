@@ -2,9 +2,8 @@
 
 use std::{io, path::PathBuf, sync::Arc, time::Duration};
 
-use serde::{Deserialize, Serialize};
 use tokio::{sync::watch, time::Instant};
-use wiber_folder::atomic_file::AtomicFiles;
+use wiber_folder::{atomic_file::AtomicFiles, backup::Times};
 use wiber_protocol::status::{BackupAges, BackupEvent};
 use wiber_storage::Log;
 
@@ -14,13 +13,8 @@ use crate::platform::runtime;
 pub(crate) const FOLLOWER_PATIENCE: Duration = Duration::from_secs(30);
 /// The times are saved at most this often.
 const SAVE_PAUSE: Duration = Duration::from_mins(1);
-
-/// The newest moments that can be restored, in microseconds since the Unix epoch.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-struct Times {
-    continuous_us: Option<i64>,
-    file_us: Option<i64>,
-}
+/// A writer reports every second. Within this time, one that can restore something counts more than a second one that cannot.
+const REPORT_LIFE: Duration = Duration::from_secs(3);
 
 #[derive(Default)]
 pub(crate) struct Backups {
@@ -29,6 +23,8 @@ pub(crate) struct Backups {
     times: watch::Sender<Times>,
     /// The last entry that a continuous backup has, and when it has said so.
     follower: parking_lot::Mutex<Option<(u64, Instant)>>,
+    /// When a continuous backup last said that it can restore something.
+    restorable_at: parking_lot::Mutex<Option<Instant>>,
     /// When a request for entries last got an audit line, and whose it was.
     pub(crate) audited: parking_lot::Mutex<Option<(Instant, String)>>,
 }
@@ -40,14 +36,29 @@ impl Backups {
         }
         self.times.send_modify(|times| match event {
             BackupEvent::Stored { time_us } => times.file_us = Some(time_us),
-            BackupEvent::Follows { time_us, .. } => times.continuous_us = time_us.or(times.continuous_us),
+            BackupEvent::Follows { time_us: None, .. } => {
+                if self
+                    .restorable_at
+                    .lock()
+                    .is_none_or(|at| at.elapsed() > REPORT_LIFE)
+                {
+                    times.continuous_us = times.continuous_us.and(Times::MISSING);
+                }
+            }
+            BackupEvent::Follows { time_us, .. } => {
+                *self.restorable_at.lock() = Some(Instant::now());
+                times.continuous_us = time_us;
+                times.file_us.take_if(|us| Some(*us) == Times::MISSING);
+            }
             BackupEvent::Ended => *times = Times::default(),
         });
     }
 
     pub(crate) fn ages(&self, now_us: i64) -> Option<BackupAges> {
         let times = Some(*self.times.borrow()).filter(|times| *times != Times::default())?;
-        let age_ms = |us: i64| u64::try_from(now_us.saturating_sub(us) / 1_000).unwrap_or(0);
+        let age_ms = |us: i64| {
+            u64::try_from(now_us.saturating_sub(us) / 1_000).map_or(0, |ms| ms.min(BackupAges::MISSING_MS))
+        };
         Some(BackupAges {
             continuous_ms: times.continuous_us.map(age_ms),
             file_ms: times.file_us.map(age_ms),
@@ -90,7 +101,8 @@ impl Backups {
         let (mut changes, mut next) = (self.times.subscribe(), Instant::now());
         // Save every change at once, except the steady progress of a continuous backup.
         let is_urgent = |times: &Times, saved: &Times| {
-            times.file_us != saved.file_us || times.continuous_us.is_some() != saved.continuous_us.is_some()
+            let is_missing = |of: &Times| of.continuous_us.map(|us| Some(us) == Times::MISSING);
+            times.file_us != saved.file_us || is_missing(times) != is_missing(saved)
         };
         loop {
             drop(tokio::time::timeout_at(next, changes.wait_for(|times| is_urgent(times, &saved))).await);

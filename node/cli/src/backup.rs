@@ -6,9 +6,13 @@ mod claim;
 mod follow;
 mod inspect;
 mod nodes;
+mod progress;
+mod prune;
 mod read;
 mod s3;
 mod store;
+mod troubles;
+mod watch;
 
 use std::{
     fs::{self, File},
@@ -19,7 +23,7 @@ use std::{
 };
 
 use anyhow::{Context as _, bail, ensure};
-use chrono::DateTime;
+use chrono::{DateTime, Utc};
 use clap::{ArgGroup, Args};
 use wiber_folder::{backup, restore::Backup};
 use wiber_protocol::{config::NodeSpec, entry::Entry, status::BackupEvent};
@@ -40,7 +44,7 @@ const DEFAULT_KEEP: Duration = Duration::from_hours(7 * 24);
 
 #[derive(Clone, Debug, Args)]
 #[command(group(ArgGroup::new("mode")), after_help = concat!(
-    "For s3://, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.\n\n\
+    "For s3://, set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, and AWS_REGION or AWS_ENDPOINT_URL.\nOr set AWS_PROFILE to a profile with keys or a credential_process.\n\n\
      Examples:\n  wiber backup --follow s3://backups/wiber\n  wiber backup --verify s3://backups/wiber\n  \
      wiber backup monday.wiber\n  wiber backup - | zstd > monday.wiber.zst\n\n",
     exit_codes!("if the backup is complete, and for --follow after Ctrl-C", "if not")
@@ -107,7 +111,7 @@ pub(crate) fn run(options: &BackupOptions) -> anyhow::Result<()> {
             keep >= Duration::from_secs(1),
             usage("--keep must be at least 1s")
         );
-        return follow::run(nodes, Store::open(place)?, keep);
+        return follow::run(nodes, Store::open(place)?.impatient(), keep);
     }
     ensure!(
         !place.to_string_lossy().starts_with("s3://"),
@@ -167,6 +171,7 @@ pub(crate) fn read<T>(
             snapshot: backup.snapshot,
             log_format: backup.log_format,
             cut: backup.cut,
+            kind: backup.kind,
             entries: &mut backup.entries,
         })
     }
@@ -181,12 +186,25 @@ pub(crate) fn read<T>(
     }
     let store = Store::open(place)?;
     let catalog = Catalog::existing(&store)?;
-    if catalog.newest.is_none() && until == Until::End {
+    if catalog.extent.newest.is_none() && until == Until::End {
         warn(&format!(
             "{store}/{} does not say where the backup ends, so its newest pieces may be missing",
             catalog::HEAD
         ));
     }
+    let until = match until {
+        Until::Time(us)
+            if us <= Utc::now().timestamp_micros()
+                && let Some(end_us) = catalog.idle_since(us) =>
+        {
+            warn(&format!(
+                "{store} has no change after {}, so that moment is restored",
+                time_text(end_us)
+            ));
+            Until::End
+        }
+        until => until,
+    };
     let (bases, time_us) = catalog.bases_for(until)?;
     for (at, base) in bases.iter().enumerate() {
         let backup = read::of_base(&store, &catalog, *base, until).map_err(Into::into);

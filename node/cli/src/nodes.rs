@@ -32,7 +32,7 @@ use crate::{
     runtime,
 };
 
-pub(crate) use self::command::{DEFAULT_DATA_ROOT, node_command};
+pub(crate) use self::command::{DEFAULT_DATA_ROOT, node_command, quoted};
 
 /// Timeout for the check whether a node accepts connections.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);

@@ -141,10 +141,12 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
                 .any(|node| node.id != own.id && is_elsewhere(node))
         {
             text += "start this machine first; on the others, run `wiber-node --rebuild --prepare` as docs/install.md says\n";
-            return print(&text).map(drop);
+            return print(&(text + &last_steps(options))).map(drop);
         }
         return print(
-            &(text + "start the services or the containers as usual; the other nodes copy the data\n"),
+            &(text
+                + "start the services or the containers as usual; the other nodes copy the data\n"
+                + &last_steps(options)),
         )
         .map(drop);
     }
@@ -165,5 +167,19 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
         text += "then the others, which copy the data:\n";
         text += &others.concat();
     }
-    print(&text).map(|_| ())
+    print(&(text + &last_steps(options))).map(drop)
+}
+
+/// Returns what to do once the nodes are started.
+fn last_steps(options: &RestoreOptions) -> String {
+    let config = nodes::quoted(&options.config().to_string_lossy());
+    let mut text = format!(
+        "wait for all nodes:\n  wiber status --wait --config {config}\n\
+         the new cluster has no backup; start one in a new place, and keep the old backup until then:\n  \
+         wiber backup --follow NEW_PLACE --config {config}\n"
+    );
+    if options.data_root().as_os_str() == SYSTEM_DATA_ROOT {
+        text += "or, with the package, change the place in /etc/wiber/backup.env and run `systemctl restart wiber-backup`\n";
+    }
+    text
 }

@@ -44,7 +44,7 @@ pub(crate) struct StatusOptions {
     /// Repeat until Ctrl-C: redraw in place on a terminal, otherwise print a new table every second
     #[arg(long)]
     watch: bool,
-    /// Wait until all members are ready, for at most TIME (default: until no node has caught up further for 5m)
+    /// Wait until all members are ready, and after a restore all nodes, for at most TIME (default: until no node has caught up further for 5m)
     #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = when::time_span, conflicts_with = "watch")]
     #[expect(clippy::option_option, reason = "the form of a flag with an optional value")]
     wait: Option<Option<Duration>>,
@@ -213,7 +213,10 @@ impl<'a> Report<'a> {
 fn backup_line(report: &Report<'_>) -> String {
     let age = |of: fn(BackupAges) -> Option<u64>, kind: &str| {
         let ages = report.rows.iter().filter_map(|row| of(row.status()?.backups?));
-        Some(format!("{} old ({kind})", crate::units::whole_span(ages.min()?)))
+        Some(match ages.min()? {
+            BackupAges::MISSING_MS.. => format!("none that restores this cluster ({kind})"),
+            ms => format!("{} old ({kind})", crate::units::whole_span(ms)),
+        })
     };
     let ages = [
         age(|of| of.continuous_ms, "continuous"),
@@ -321,6 +324,7 @@ async fn show(options: &StatusOptions, specs: Vec<NodeSpec>) -> anyhow::Result<V
         let mut problems = report.problems(is_configured);
         if problems.is_empty() && patience.is_some() {
             problems = ready::copying(&report);
+            problems.extend(ready::awaited(&report, is_configured));
             problems.extend(ready::not_compared(&report));
         }
         if problems.is_empty() {

@@ -21,6 +21,7 @@
 //! Integers are little-endian. A file that was cut off, changed or extended anywhere is refused.
 
 mod piece;
+mod times;
 
 use std::{
     fs::File,
@@ -38,6 +39,7 @@ use wiber_state::Snapshot;
 use wiber_storage::MAX_ENTRY_BYTES;
 
 pub use self::piece::{FULL_PIECE_BYTES, Piece, time_of};
+pub use self::times::{Kind, Times};
 
 const MAGIC: &[u8; 8] = b"WIBERBAK";
 const VERSION: u32 = wiber_protocol::upkeep::NEWEST_LOG_FORMAT - 1;

@@ -38,6 +38,7 @@ pub struct Backup<E> {
     pub snapshot: Bytes,
     pub log_format: u32,
     pub cut: Option<LogId>,
+    pub kind: backup::Kind,
     /// The entries after the cut. The backup is whole only if they end without an error.
     pub entries: E,
 }
@@ -48,6 +49,7 @@ impl<R: Read> backup::Reader<R> {
             snapshot: std::mem::take(&mut self.snapshot),
             log_format: self.log_format,
             cut: self.last,
+            kind: backup::Kind::File,
             entries: std::iter::from_fn(move || self.next_entry().map_err(Into::into).transpose()),
         }
     }
@@ -103,7 +105,10 @@ pub fn restore(
         (data_root, format!("{}.restoring", own.id), target.clone())
     };
     let folder = DataDir::open(parent, &partial, StartedBy::Hand, 0, now_us)?;
-    let written = write_folder(backup, own, config, &folder);
+    let expected = backup::Times::expect_backup(folder.path(), backup.kind, &target);
+    let written = expected
+        .map_err(Into::into)
+        .and_then(|()| write_folder(backup, own, config, &folder));
     let (cluster_id, last_index) = written.inspect_err(|_| {
         // The next attempt overwrites a folder that cannot be deleted.
         drop(fs::remove_dir_all(folder.path()));

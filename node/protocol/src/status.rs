@@ -222,6 +222,10 @@ pub struct NodeStatus {
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub backups: Option<BackupAges>,
+    /// On the node that a restored or forced cluster began with: the configured nodes that have not joined it yet.
+    #[cfg(not(target_arch = "wasm32"))]
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub awaited: Vec<String>,
     /// Absent until the node has opened its log, and for nodes of older versions.
     #[cfg(not(target_arch = "wasm32"))]
     #[serde(default, skip_serializing_if = "Option::is_none")]

@@ -52,7 +52,7 @@ pub(super) async fn handle(
             page.sample(expiry, &[], expires_s);
         }
         let age = "wiber_backup_age_seconds";
-        page.gauge(age, "The age of the newest moment that a backup can restore. Only after `wiber backup` has reported one.");
+        page.gauge(age, "The age of the newest moment that a backup can restore. Only after `wiber backup` has reported one, or after a restore. 100 years while nothing can be restored.");
         let ages = status.backups.unwrap_or_default();
         for (kind, age_ms) in [("continuous", ages.continuous_ms), ("file", ages.file_ms)] {
             if let Some(age_ms) = age_ms {

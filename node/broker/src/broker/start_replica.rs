@@ -128,7 +128,7 @@ impl Broker {
     fn start_backups(&self, ended: &CancellationToken) -> Arc<Backups> {
         let backups = Arc::<Backups>::default();
         let (kept, files) = (backups.clone(), self.kept_files.clone());
-        let path = self.log_dir.with_file_name("backups.json");
+        let path = self.log_dir.with_file_name(wiber_folder::backup::Times::FILE);
         spawn_until(ended, async move { kept.keep(files, path).await });
         backups
     }

@@ -24,8 +24,8 @@ use wiber_protocol::{
     ids::RaftId,
     membership::Member,
     status::{
-        Audit, CleaningStatus, ClockFault, ClockStatus, Fault, Formation, InjectedFault, NodeStatus,
-        PeerStatus, Role, STATUS_GROUPS, StorageStatus,
+        Audit, BackupAges, CleaningStatus, ClockFault, ClockStatus, Fault, Formation, InjectedFault,
+        NodeStatus, PeerStatus, Role, STATUS_GROUPS, StorageStatus,
     },
 };
 use wiber_state::State;
@@ -191,7 +191,7 @@ impl StatusBoard {
         let (configuration, warnings) = replica.configuration_status();
         status.configuration = Some(configuration);
         status.warnings.extend(warnings);
-        status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
+        self.with_recovery(status, replica);
         status.zone_rules = Some(replica.zone_rules());
         status.limits = Some(replica.log_format.limits());
         status.ended_jobs = replica.log_format.ended_jobs();
@@ -215,12 +215,31 @@ impl StatusBoard {
         }
     }
 
+    /// Adds the backups, and the nodes that a restored cluster still lacks.
+    fn with_recovery(&self, status: &mut NodeStatus, replica: &Replica) {
+        let names = self.configured.iter().map(|member| &member.name);
+        status.awaited = names
+            .filter(|name| self.local.identity.awaits_return_of(name))
+            .cloned()
+            .collect();
+        status.backups = replica.backups.ages(replica.cluster_clock.moment().corrected_us);
+        // Not only the leader says it, because after a restore only the first node knows.
+        if status.backups.and_then(|ages| ages.continuous_ms) == Some(BackupAges::MISSING_MS) {
+            status.warnings.push(
+                "no continuous backup can restore this cluster: check `wiber backup --follow`, which needs a new place after a restore, or run `wiber backup --forget`".to_owned(),
+            );
+        }
+    }
+
     fn with_leader_warnings(&self, status: &mut NodeStatus, replica: &Replica) {
         status.warnings.extend(replica.cleaner.obstacle());
         // After a start, the node has only the time that it has saved.
         let is_informed = replica.started.elapsed() > crate::backups::FOLLOWER_PATIENCE;
         let age_ms = status.backups.and_then(|ages| ages.continuous_ms);
-        if let Some(minutes @ 5..) = age_ms.filter(|_| is_informed).map(|ms| ms / 60_000) {
+        if let Some(minutes @ 5..) = age_ms
+            .filter(|ms| is_informed && *ms < BackupAges::MISSING_MS)
+            .map(|ms| ms / 60_000)
+        {
             status.warnings.push(format!(
                 "the continuous backup is {minutes} minutes behind: check `wiber backup --follow`, or run `wiber backup --forget` if it has ended for good"
             ));

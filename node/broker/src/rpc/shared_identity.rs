@@ -26,6 +26,7 @@ struct Inner {
     formed: OnceLock<FormedCluster>,
     /// The nodes that may still join without a request of an operator, see [`SharedIdentity::is_awaited`].
     awaited: RwLock<Vec<Member>>,
+    continues_log: bool,
     stored: Mutex<Identity>,
     path: PathBuf,
     files: Arc<dyn AtomicFiles>,
@@ -47,6 +48,7 @@ impl SharedIdentity {
             raft_id: identity.raft_id,
             formed,
             awaited: RwLock::new(identity.awaited.clone()),
+            continues_log: identity.continued_log.is_some(),
             stored: Mutex::new(identity),
             path,
             files,
@@ -81,6 +83,11 @@ impl SharedIdentity {
     /// Returns whether the node `name` was left out when the cluster was formed, and has not joined since.
     pub(crate) fn is_awaited(&self, name: &str) -> bool {
         self.0.awaited.read().iter().any(|member| member.name == name)
+    }
+
+    /// Returns whether this node began a cluster on an earlier log, and the node `name` has not joined it yet.
+    pub(crate) fn awaits_return_of(&self, name: &str) -> bool {
+        self.0.continues_log && self.is_awaited(name)
     }
 
     pub(crate) fn awaits_any(&self) -> bool {

@@ -1,8 +1,8 @@
-//! Takes the bases of a continuous backup, and deletes the files that are no longer needed.
+//! Takes the bases of a continuous backup, in turns with the deletion of old files.
 
-use std::{sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
 
-use anyhow::{Context as _, bail, ensure};
+use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
 use parking_lot::Mutex;
 use wiber_folder::backup::Reader;
@@ -10,79 +10,63 @@ use wiber_folder::backup::Reader;
 use super::{
     PAUSE,
     catalog::{Catalog, Moment, Parts},
-    claim::Mixing,
-    follow::{Follower, Progress, Troubles},
+    claim::{self, Changed, Mixing},
+    follow::Follower,
     nodes,
-    read::{self, Concatenated},
-    store::Lasting,
+    prune::Pruner,
+    read::Concatenated,
+    s3::WRITE_PAUSE,
     time_text,
+    troubles::{Lasting, Troubles},
 };
-use crate::output::print;
+use crate::output::{print, warn};
 
 const PART_BYTES: usize = 16 << 20;
-/// A restore reads the pieces behind one base. So there is a new base after this time, and when the pieces are larger than
-/// both the base and [`FEW_BYTES`].
-const BASE_PERIOD: Duration = Duration::from_hours(24);
-const FEW_BYTES: u64 = 256 << 20;
 /// After repeated failures, the pause before the next base grows to this time. Each attempt makes a node read its whole log.
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
+/// Without a base, nothing new can be restored.
+const LONGEST_URGENT_PAUSE: Duration = Duration::from_secs(8);
 const ATTEMPTS: u32 = 8;
 
-fn micros(time: Duration) -> i64 {
-    time.as_micros().try_into().unwrap_or(i64::MAX)
-}
-
-impl Progress {
-    fn needs_base(&self, keep: Duration) -> bool {
-        let newest = self
-            .catalog
-            .bases
-            .last_key_value()
-            .filter(|_| self.is_restorable());
-        let Some(((base, size), (at, _))) = newest.zip(self.position) else {
-            return true;
-        };
-        let later = self
-            .catalog
-            .pieces
-            .iter()
-            .rev()
-            .take_while(|piece| piece.end.index > base.index);
-        let is_old = at.time_us - base.time_us > micros(keep.min(BASE_PERIOD));
-        at.index > base.index
-            && (is_old || later.map(|piece| piece.bytes).sum::<u64>() > FEW_BYTES.max(*size))
-    }
-}
-
 impl Follower<'_> {
-    /// Runs until the claim ends. Unless the backup `has_begun`, an error that will not pass ends it.
+    /// Runs until the claim ends. Unless the backup `has_begun`, a refusal of the nodes that will not pass ends it.
     pub(super) fn keep_bases(&self, mut has_begun: bool) -> anyhow::Result<()> {
-        let (mut troubles, mut pause) = (Troubles::default(), PAUSE);
+        let (mut troubles, mut pause, mut pruner) = (Troubles::default(), PAUSE, Pruner::new());
         loop {
-            let needs_base = self.progress.lock().needs_base(self.keep);
             // Deleting comes first, because the place may be full.
-            let deleted = self.delete_outdated();
-            let result = if needs_base { self.take_base() } else { Ok(()) }.and(deleted);
+            pruner.due.extend(self.progress.lock().take_outdated(self.keep));
+            pruner.work(self.store);
+            let (needs_base, mut files) = (self.progress.lock().needs_base(self.keep), BTreeMap::new());
+            let result = if needs_base {
+                self.take_base(&mut files).inspect(|()| self.check_oldest())
+            } else {
+                Ok(())
+            };
+            pruner.due.extend(files.into_keys().rev());
             match &result {
                 _ if self.has_ended.load(Relaxed) => return Ok(()),
-                Err(error) if error.is::<Mixing>() || (error.is::<Lasting>() && !has_begun) => return result,
+                Err(error)
+                    if error.is::<Mixing>()
+                        || error.is::<Changed>()
+                        || (error.is::<Lasting>() && !has_begun) =>
+                {
+                    return result;
+                }
+                Err(_) if self.progress.lock().restorable().is_none() => {
+                    pause = LONGEST_URGENT_PAUSE.min(2 * pause);
+                }
                 Err(_) => pause = LONGEST_PAUSE.min(2 * pause),
                 Ok(()) => (pause, has_begun) = (PAUSE, true),
             }
-            troubles.note(&result, "bases are taken and deleted again");
-            // Without a base, nothing new can be restored.
-            let is_restorable = self.progress.lock().is_restorable();
-            if !self.pause(if is_restorable {
-                pause
-            } else {
-                pause.min(8 * PAUSE)
-            }) {
+            troubles.note(&result, "bases are taken again");
+            if !self.pause(pause) {
                 return Ok(());
             }
         }
     }
 
-    fn take_base(&self) -> anyhow::Result<()> {
+    /// After a failure, `files` has the keys that may have been written.
+    fn take_base(&self, files: &mut BTreeMap<String, u64>) -> anyhow::Result<()> {
         let mut download = self.runtime.block_on(nodes::Download::begin(self.nodes))?;
         let unstored = Mutex::new(Vec::new());
         let next = || {
@@ -103,27 +87,43 @@ impl Follower<'_> {
             ..Parts::default()
         };
         self.report();
-        let (key, mut bytes) = (|part| Catalog::base_key(self.cluster_id, base, part), 0);
+        let mut bytes = 0;
+        let mut put = |part, content: &Bytes| {
+            let key = Catalog::base_key(self.cluster_id, base, part);
+            files.insert(key.clone(), content.len() as u64);
+            self.persist(|| self.store.put(&key, content))
+        };
         loop {
             let entry = reader.next_entry().context("cannot take a base")?;
             if unstored.lock().len() >= PART_BYTES || entry.is_none() {
                 let all = Bytes::from(std::mem::take(&mut *unstored.lock()));
                 for part in all.chunks(2 * PART_BYTES) {
                     parts.checksums.push(crc32c::crc32c(part));
-                    self.put(&key(Some(parts.checksums.len())), &all.slice_ref(part))?;
+                    put(Some(parts.checksums.len()), &all.slice_ref(part))?;
                 }
                 bytes += all.len() as u64;
             }
             let Some(entry) = entry else { break };
             parts.last_checksum = Some(entry.checksum());
         }
-        self.put(&key(None), &serde_json::to_vec(&parts)?.into())?;
+        // A writer that has taken over deletes the parts of an unfinished base. `watch` reports a head that cannot be read.
+        if let Err(error) = claim::check(self.store)
+            && (error.is::<Mixing>() || error.is::<Changed>())
         {
-            let catalog = &mut self.progress.lock().catalog;
-            catalog.bases.insert(base, bytes);
-            let folder = key(Some(0));
-            let folder = folder.trim_end_matches('0');
-            catalog.leftovers.retain(|key| !key.starts_with(folder));
+            return Err(error);
+        }
+        parts.bytes = Some(bytes);
+        put(None, &serde_json::to_vec(&parts)?.into())?;
+        // This base will be the reason to delete older ones.
+        self.check_base(files)?;
+        {
+            let progress = &mut *self.progress.lock();
+            progress.catalog.bases.insert(base, std::mem::take(files));
+            progress
+                .catalog
+                .leftovers
+                .extend(progress.mending.take().unwrap_or_default());
+            progress.extend();
         }
         let time = time_text(base.time_us);
         print(&format!(
@@ -151,60 +151,46 @@ impl Follower<'_> {
             }
             (progress.position, progress.unbroken_from) = (Some((base, None)), base.index);
         }
-        Ok(!progress.is_restorable())
+        Ok(progress.restorable().is_none() || progress.mending.is_some())
     }
 
-    /// Stores a file of a base, which is a leftover until the base is complete.
-    fn put(&self, key: &str, bytes: &Bytes) -> anyhow::Result<()> {
-        self.progress.lock().catalog.leftovers.push(key.to_owned());
-        for attempt in 1.. {
-            match self.store.put(key, bytes) {
-                Err(error) if attempt < ATTEMPTS && !error.is::<Lasting>() && self.pause(attempt * PAUSE) => {
-                }
-                result => return result,
+    /// Fails unless the place lists all these files.
+    fn check_base(&self, files: &BTreeMap<String, u64>) -> anyhow::Result<()> {
+        let mut keys: Vec<_> = files.keys().map(String::as_str).collect();
+        while !keys.is_empty() {
+            let sizes = self.persist(|| self.store.sizes(&keys))?;
+            for (key, size) in keys.drain(..sizes.len()).zip(sizes) {
+                size.context("something else has deleted this file, such as an expiry rule")
+                    .with_context(|| format!("{}/{key}", self.store))?;
             }
         }
         Ok(())
     }
 
-    fn delete_outdated(&self) -> anyhow::Result<()> {
-        let ((bases, pieces), leftovers) = {
-            let progress = self.progress.lock();
-            // The newest moment counts as now. So nothing expires while the backup fails, or because of a wrong clock here.
-            let newest = progress.position.filter(|_| progress.is_restorable());
-            let since_us = newest.map(|(at, _)| at.time_us.saturating_sub(micros(self.keep)));
-            let outdated = since_us.map(|since_us| progress.catalog.outdated(since_us));
-            (outdated.unwrap_or_default(), progress.catalog.leftovers.clone())
+    /// Warns if the oldest kept base has lost a file. Nothing can mend that, but an expiry rule should not shorten `--keep` unseen.
+    fn check_oldest(&self) {
+        let oldest = {
+            let bases = &self.progress.lock().catalog.bases;
+            bases.values().next().filter(|_| bases.len() > 1).cloned()
         };
-        // Backwards, so that no list of parts outlasts its parts.
-        for key in leftovers
-            .iter()
-            .rev()
-            .take_while(|_| !self.has_ended.load(Relaxed))
-        {
-            self.store.delete(key)?;
-            self.progress.lock().catalog.leftovers.pop();
+        if let Err(error) = self.check_base(&oldest.unwrap_or_default()) {
+            warn(&format!(
+                "the oldest kept moments may be lost: {error:#}; run `wiber backup --verify`"
+            ));
         }
-        for base in bases {
-            // The parts behind a damaged list are found at the next start.
-            let count =
-                read::parts_of(self.store, self.cluster_id, base).map_or(0, |parts| parts.checksums.len());
-            self.store
-                .delete(&Catalog::base_key(self.cluster_id, base, None))?;
-            let parts = (1..=count).map(|part| Catalog::base_key(self.cluster_id, base, Some(part)));
-            let catalog = &mut self.progress.lock().catalog;
-            catalog.bases.remove(&base);
-            catalog.leftovers.extend(parts);
+    }
+
+    /// Repeats a request of a base, which is costly to begin again. No error is [`Lasting`], because it may concern only one file.
+    fn persist<T>(&self, request: impl Fn() -> anyhow::Result<T>) -> anyhow::Result<T> {
+        let mut attempt = 1;
+        loop {
+            match request() {
+                Err(error) if error.is::<Lasting>() => {
+                    return Err(anyhow!("{}", error.root_cause()).context(error.to_string()));
+                }
+                Err(_) if attempt < ATTEMPTS && self.pause(WRITE_PAUSE) => attempt += 1,
+                result => return result,
+            }
         }
-        // A base that is due must not wait for a day's pieces.
-        for piece in pieces
-            .into_iter()
-            .take(1_000)
-            .take_while(|_| !self.has_ended.load(Relaxed))
-        {
-            self.store.delete(&Catalog::piece_key(self.cluster_id, piece))?;
-            self.progress.lock().catalog.pieces.remove(&piece);
-        }
-        Ok(())
     }
 }

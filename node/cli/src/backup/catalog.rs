@@ -33,7 +33,19 @@ pub(super) struct Head {
     pub writer: Option<Writer>,
     /// Rises as long as the writer runs.
     pub beat: u64,
+    /// The writer has ended if `beat` stands still for this long. Older writers do not say it.
+    pub silence_s: Option<u8>,
+    #[serde(flatten)]
+    pub extent: Extent,
+}
+
+/// What the writer says that the place has.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct Extent {
     pub newest: Option<Moment>,
+    /// Files before this log index are left only if they could not be deleted.
+    #[serde(default)]
+    pub kept_from: u64,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -49,9 +61,11 @@ pub(super) struct Writer {
 #[derive(Clone, Debug, Default, Serialize, Deserialize)]
 pub(super) struct Parts {
     pub checksums: Vec<u32>,
+    /// The size of all parts. Older writers do not say it.
+    pub bytes: Option<u64>,
     /// The checksum of the last log entry.
     pub last_checksum: Option<u32>,
-    /// Whether the cluster had deleted entries before the backup got them.
+    /// Whether the cluster had deleted entries before the backup got them, or the place had lost files.
     pub follows_gap: bool,
 }
 
@@ -72,13 +86,14 @@ pub(super) struct Range {
 #[derive(Clone, Debug)]
 pub(super) struct Catalog {
     pub cluster_id: ClusterId,
-    /// The complete bases, with their sizes.
-    pub bases: BTreeMap<Moment, u64>,
+    /// The complete bases, with the key and the size of each file.
+    pub bases: BTreeMap<Moment, BTreeMap<String, u64>>,
     pub pieces: BTreeSet<Listed>,
     /// The files of bases that have no [`PARTS`], and files that were being written.
     pub leftovers: Vec<String>,
-    /// What the head says.
-    pub newest: Option<Moment>,
+    pub extent: Extent,
+    /// For this long after the newest moment, a running writer may have left the head as it is.
+    pub silence_s: Option<u8>,
 }
 
 impl Head {
@@ -120,7 +135,9 @@ impl Catalog {
             }
         };
         let mut catalog = Self::of(cluster_id, &files);
-        catalog.newest = head.and_then(|head| head.newest);
+        if let Some(head) = head {
+            (catalog.extent, catalog.silence_s) = (head.extent, head.writer.and(head.silence_s));
+        }
         Ok(Some(catalog))
     }
 
@@ -135,7 +152,8 @@ impl Catalog {
             bases: BTreeMap::new(),
             pieces: BTreeSet::new(),
             leftovers: Vec::new(),
-            newest: None,
+            extent: Extent::default(),
+            silence_s: None,
         };
         let (own, mut parts) = (cluster_id.to_string(), Vec::new());
         for (key, bytes) in files {
@@ -157,14 +175,14 @@ impl Catalog {
                     parts.push((moment(last, time_us), key, *bytes));
                     catalog
                         .bases
-                        .extend((file == PARTS).then_some((moment(last, time_us), 0)));
+                        .extend((file == PARTS).then_some((moment(last, time_us), BTreeMap::new())));
                 }
                 _ => {}
             }
         }
         for (base, key, bytes) in parts {
             match catalog.bases.get_mut(&base) {
-                Some(size) => *size += bytes,
+                Some(files) => _ = files.insert(key.clone(), bytes),
                 None => catalog.leftovers.push(key.clone()),
             }
         }
@@ -179,6 +197,67 @@ impl Catalog {
 
     pub(super) fn piece_key(cluster_id: ClusterId, Listed { first, end, .. }: Listed) -> String {
         format!("{cluster_id}/log/{first:020}-{:020}-{}", end.index, end.time_us)
+    }
+
+    pub(super) fn newest_base(&self) -> Option<Moment> {
+        self.bases.keys().next_back().copied()
+    }
+
+    /// Returns the keys of the base's files, with [`PARTS`] first: it should not outlast the parts.
+    pub(super) fn remove_base(&mut self, base: Moment) -> Vec<String> {
+        self.bases
+            .remove(&base)
+            .unwrap_or_default()
+            .into_keys()
+            .rev()
+            .collect()
+    }
+
+    /// Compares the listed files of a base with its [`PARTS`], and returns what is wrong.
+    pub(super) fn fault_of(&self, store: &Store, base: Moment) -> anyhow::Result<Option<String>> {
+        let (key, files) = (
+            |part| Self::base_key(self.cluster_id, base, part),
+            &self.bases[&base],
+        );
+        let list = store.get(&key(None))?.unwrap_or_default();
+        let Ok(parts) = serde_json::from_slice::<Parts>(&list) else {
+            return Ok(Some(format!("{store}/{} is missing or damaged", key(None))));
+        };
+        let mut bytes = 0;
+        for key in (1..=parts.checksums.len()).map(Some).map(key) {
+            let Some(size) = files.get(&key) else {
+                return Ok(Some(format!("{store}/{key} is missing")));
+            };
+            bytes += size;
+        }
+        let expected = parts.bytes.filter(|expected| *expected > bytes);
+        Ok(expected.map(|expected| {
+            format!(
+                "the parts of {store}/{} have {bytes} bytes instead of {expected}",
+                key(None)
+            )
+        }))
+    }
+
+    /// Returns the keys and sizes of `count` files of a base and the pieces behind it, sorted, without the first `skipped`.
+    pub(super) fn needed(&self, base: Moment, skipped: usize, count: usize) -> Vec<(String, u64)> {
+        let files = self.bases.get(&base).cloned().unwrap_or_default();
+        let pieces = self.chain(base.index).skip(skipped.saturating_sub(files.len()));
+        let pieces = pieces.map(|piece| (Self::piece_key(self.cluster_id, piece), piece.bytes));
+        files
+            .into_iter()
+            .skip(skipped)
+            .chain(pieces)
+            .take(count)
+            .collect()
+    }
+
+    /// Returns the time of the last moment, if `us` is so little later that the writer of an idle cluster would not have noted it.
+    pub(super) fn idle_since(&self, us: i64) -> Option<i64> {
+        let (end_us, silence_s) = (self.end()?.time_us, self.silence_s?);
+        (1..=i64::from(silence_s) * 1_000_000)
+            .contains(&us.saturating_sub(end_us))
+            .then_some(end_us)
     }
 
     /// Returns the pieces that continue the log behind `index`, up to the first gap.
@@ -196,7 +275,7 @@ impl Catalog {
     pub(super) fn reach(&self, base: Moment) -> Moment {
         let last = self.chain(base.index).last().map_or(base, |piece| piece.end);
         // An idle cluster has been at its last entry for a while.
-        let newest = self.newest.filter(|newest| newest.index == last.index);
+        let newest = self.extent.newest.filter(|newest| newest.index == last.index);
         Moment {
             time_us: last
                 .time_us
@@ -221,7 +300,10 @@ impl Catalog {
     /// Returns the newest moment that the backup has ever had.
     pub(super) fn end(&self) -> Option<Moment> {
         let pieces = self.pieces.iter().map(|piece| piece.end);
-        pieces.chain(self.bases.keys().copied()).chain(self.newest).max()
+        pieces
+            .chain(self.bases.keys().copied())
+            .chain(self.extent.newest)
+            .max()
     }
 
     /// Returns the bases and the pieces that no moment from `since_us` on needs.
@@ -241,7 +323,7 @@ impl Catalog {
         let pieces = self
             .pieces
             .iter()
-            .take_while(|piece| piece.end.index <= kept.index);
+            .take_while(|piece| piece.end.index <= kept.index && piece.end.time_us <= since_us);
         (
             bases().take_while(|base| *base < kept).collect(),
             pieces.copied().collect(),
@@ -269,6 +351,18 @@ mod tests {
         ];
         let files: Vec<_> = bases.chain(pieces).chain(others).map(|key| (key, 1)).collect();
         Catalog::of(id, &files)
+    }
+
+    #[test]
+    fn the_files_of_older_writers_are_read_and_their_keys_stay() {
+        let newest = serde_json::json!({"index": 4, "time_us": 5});
+        let old =
+            serde_json::json!({"cluster_id": ClusterId(7), "writer": null, "beat": 3, "newest": newest});
+        let head: Head = serde_json::from_str(&old.to_string()).unwrap();
+        assert_eq!((head.extent.newest, head.silence_s), (Some(moment(4, 5)), None));
+        assert_eq!(serde_json::json!(head)["newest"], newest);
+        let parts = r#"{"checksums":[1],"last_checksum":2,"follows_gap":false}"#;
+        assert_eq!(serde_json::from_str::<Parts>(parts).unwrap().bytes, None);
     }
 
     #[test]

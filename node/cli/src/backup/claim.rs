@@ -1,11 +1,13 @@
 //! Keeps a second writer and a second cluster out of a place.
 //!
-//! The head names its writer, who writes it again every few seconds. A new writer takes over only after the head has stood
+//! The head names its writer, who writes it again at every beat. A new writer takes over only after the head has stood
 //! still, and a writer that finds another name in the head ends. Each cluster has its own folder, so files cannot mix even
-//! if two writers overlap for a moment.
+//! if two writers overlap until the next beat. The pieces of two writers have the same entries, and a restore takes either.
 
 use std::{
-    fs, process, thread,
+    fs, process,
+    sync::LazyLock,
+    thread,
     time::{Duration, Instant},
 };
 
@@ -14,12 +16,19 @@ use rustix::process::{Pid, test_kill_process};
 use wiber_protocol::ids::ClusterId;
 
 use super::{
-    catalog::{Catalog, HEAD, Head, Moment, Writer},
+    catalog::{Catalog, Extent, HEAD, Head, Writer},
+    s3::WRITE_PAUSE,
     store::Store,
+    troubles::Lasting,
 };
+use crate::output::warn;
 
-/// A writer whose head has not changed for this long has ended.
-const SILENCE: Duration = Duration::from_secs(6);
+/// A beat takes three requests, so a bucket gets 8,640 a day.
+const BUCKET_BEAT: Duration = Duration::from_secs(30);
+const FOLDER_BEAT: Duration = Duration::from_secs(2);
+/// A writer whose head has not changed for this long has ended. Older writers beat in a bucket as often as in a folder.
+const BUCKET_SILENCE_S: u8 = 50;
+const FOLDER_SILENCE_S: u8 = 6;
 /// After this time, a writer that began at the same moment has written the head, too.
 const SETTLING: Duration = Duration::from_millis(300);
 
@@ -28,12 +37,31 @@ const SETTLING: Duration = Duration::from_millis(300);
 #[error("{0}")]
 pub(super) struct Mixing(pub String);
 
-/// The head has gone, so the place was emptied or is another one now.
+/// The place is not as this writer has left it, and must be read again.
 #[derive(Debug, thiserror::Error)]
-#[error("{HEAD} has gone")]
-pub(super) struct Emptied;
+pub(super) enum Changed {
+    /// The place was emptied, or another writer has come and gone.
+    #[error("{0} has changed; looking at it again")]
+    Head(String),
+    #[error("{0}; taking a new base")]
+    Lost(String),
+}
 
-pub(super) struct Claim(Head);
+pub(super) struct Claim {
+    head: Head,
+    /// The last time at which the head may have been written.
+    written: Option<Instant>,
+}
+
+static OWN: LazyLock<Writer> = LazyLock::new(Writer::own);
+
+pub(super) fn beat_period(store: &Store) -> Duration {
+    if store.is_metered() {
+        BUCKET_BEAT
+    } else {
+        FOLDER_BEAT
+    }
+}
 
 impl Writer {
     fn own() -> Self {
@@ -51,7 +79,8 @@ impl Writer {
     fn has_ended(&self, own: &Self) -> bool {
         let pid = self.pid.try_into().ok().and_then(Pid::from_raw);
         let is_gone = || pid.is_some_and(|pid| test_kill_process(pid) == Err(rustix::io::Errno::SRCH));
-        !own.namespace.is_empty() && self.namespace == own.namespace && (self.pid == own.pid || is_gone())
+        let is_here = !own.namespace.is_empty() && self.namespace == own.namespace;
+        self == own || (is_here && (self.pid == own.pid || is_gone()))
     }
 
     fn intrusion(&self, store: &Store) -> Mixing {
@@ -62,12 +91,48 @@ impl Writer {
     }
 }
 
+/// Fails unless the place is still this writer's.
+pub(super) fn check(store: &Store) -> anyhow::Result<()> {
+    match Head::read(store)?.map(|head| head.map(|head| head.writer)) {
+        None | Some(Ok(None)) => bail!(Changed::Head(store.to_string())),
+        Some(Ok(Some(writer))) if writer != *OWN => bail!(writer.intrusion(store)),
+        // The next beat replaces a damaged head.
+        Some(_) => Ok(()),
+    }
+}
+
+/// Waits until the writer of `head` has ended. Fails if it still runs.
+fn await_silence(store: &Store, head: &Head) -> anyhow::Result<()> {
+    let Some(writer) = head.writer.as_ref().filter(|writer| !writer.has_ended(&OWN)) else {
+        return Ok(());
+    };
+    if let Some(seconds) = head.silence_s {
+        let Writer { host, pid, .. } = writer;
+        warn(&format!(
+            "waiting up to {seconds} s to see whether process {pid} on {host} still uses {store}"
+        ));
+    }
+    let (began, silence) = (
+        Instant::now(),
+        Duration::from_secs(head.silence_s.unwrap_or(FOLDER_SILENCE_S).into()),
+    );
+    while began.elapsed() < silence && !writer.has_ended(&OWN) {
+        thread::sleep(silence / 20);
+        match Head::read(store)?.and_then(Result::ok) {
+            Some(now) if now == *head => {}
+            Some(Head {
+                writer: Some(writer), ..
+            }) => bail!(writer.intrusion(store)),
+            _ => break,
+        }
+    }
+    Ok(())
+}
+
 impl Claim {
     /// Makes this process the writer of a place, and returns what the place has.
     pub(super) fn take(store: &Store, cluster_id: ClusterId) -> anyhow::Result<(Self, Catalog)> {
-        let (own, began) = (Writer::own(), Instant::now());
-        let read = || anyhow::Ok(Head::read(store)?.and_then(Result::ok));
-        let mut old = read()?;
+        let old = Head::read(store)?.and_then(Result::ok);
         let refuse_other = |found: Option<ClusterId>| match found.filter(|found| *found != cluster_id) {
             Some(other) => bail!(Mixing(format!(
                 "{store} has the backup of the cluster {other}, and the nodes are in the cluster {cluster_id}; a restored cluster is a new one, too: use another place"
@@ -75,56 +140,50 @@ impl Claim {
             None => Ok(()),
         };
         refuse_other(old.as_ref().map(|head| head.cluster_id))?;
-        while let Some(head) = old.clone()
-            && let Some(writer) = head.writer.as_ref().filter(|writer| !writer.has_ended(&own))
-            && began.elapsed() < SILENCE
-        {
-            thread::sleep(super::PAUSE);
-            old = read()?;
-            if old
-                .as_ref()
-                .is_some_and(|now| now.writer.is_some() && *now != head)
-            {
-                bail!(writer.intrusion(store));
-            }
+        if let Some(head) = &old {
+            await_silence(store, head)?;
         }
+        let written = old.map(|_| Instant::now());
         let catalog = Catalog::read(store)?;
         refuse_other(catalog.as_ref().map(|catalog| catalog.cluster_id))?;
         let catalog = catalog.unwrap_or_else(|| Catalog::of(cluster_id, &[]));
-        let mut claim = Self(Head {
+        let head = Head {
             cluster_id,
-            writer: Some(own),
-            beat: 0,
-            newest: None,
-        });
-        claim.beat(store, catalog.newest)?;
+            writer: Some(OWN.clone()),
+            beat: rand::random::<u32>().into(),
+            silence_s: store.is_metered().then_some(BUCKET_SILENCE_S),
+            extent: catalog.extent,
+        };
+        let mut claim = Self { head, written };
+        claim.beat(store, catalog.extent)?;
         thread::sleep(SETTLING);
-        claim.check(store)?;
+        check(store)?;
+        if store.sizes(&[HEAD])? == [None] {
+            bail!(Lasting(format!(
+                "the server stores {store}/{HEAD} but does not list it, so a restore would find nothing; try a prefix of letters and digits"
+            )));
+        }
         Ok((claim, catalog))
     }
 
-    /// Fails unless the place is still this writer's.
-    pub(super) fn check(&self, store: &Store) -> anyhow::Result<()> {
-        match Head::read(store)? {
-            None => bail!(Emptied),
-            Some(Ok(head)) if head.writer != self.0.writer => match head.writer {
-                Some(writer) => bail!(writer.intrusion(store)),
-                None => bail!(Emptied),
-            },
-            // The next beat replaces a damaged head.
-            Some(_) => Ok(()),
-        }
+    pub(super) fn extent(&self) -> Extent {
+        self.head.extent
     }
 
-    pub(super) fn beat(&mut self, store: &Store, newest: Option<Moment>) -> anyhow::Result<()> {
-        (self.0.beat, self.0.newest) = (self.0.beat + 1, newest);
-        store.put(HEAD, &serde_json::to_vec(&self.0)?.into())
+    pub(super) fn beat(&mut self, store: &Store, extent: Extent) -> anyhow::Result<()> {
+        if let Some(written) = self.written.filter(|_| store.is_metered()) {
+            thread::sleep(WRITE_PAUSE.saturating_sub(written.elapsed()));
+        }
+        (self.head.beat, self.head.extent) = (self.head.beat + 1, extent);
+        let result = store.put(HEAD, &serde_json::to_vec(&self.head)?.into());
+        self.written = Some(Instant::now());
+        result
     }
 
     /// Lets the next writer begin without a wait.
-    pub(super) fn release(mut self, store: &Store) -> anyhow::Result<()> {
-        self.check(store)?;
-        self.0.writer = None;
-        self.beat(store, self.0.newest)
+    pub(super) fn release(mut self, store: &Store, extent: Extent) -> anyhow::Result<()> {
+        check(store)?;
+        self.head.writer = None;
+        self.beat(store, extent)
     }
 }

@@ -1,5 +1,5 @@
-//! `wiber backup --follow`: one thread stores the new log entries every two seconds, and another one takes bases and
-//! deletes old files (`bases.rs`). Everything that a restart needs is in the place.
+//! `wiber backup --follow`: one thread stores the new log entries every two seconds. Others take bases and delete old files
+//! (`bases.rs`), check the place (`watch.rs`) and report to the nodes. Everything that a restart needs is in the place.
 
 use std::{
     sync::{
@@ -15,14 +15,16 @@ use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use wiber_folder::backup::FULL_PIECE_BYTES;
 use wiber_protocol::{config::NodeSpec, entry::Entry, ids::ClusterId, status::BackupEvent};
+use wiber_state::Change;
 
 use super::{
     PAUSE,
     catalog::{Catalog, Listed, Moment},
-    claim::{Claim, Emptied, Mixing},
+    claim::{Changed, Claim, Mixing},
     nodes::{self, Fetched},
-    read,
-    store::{Lasting, Store},
+    progress::Progress,
+    store::Store,
+    troubles::{Lasting, Troubles},
 };
 use crate::{
     end::End,
@@ -33,6 +35,9 @@ use crate::{
 const ROUND: Duration = Duration::from_secs(2);
 /// After a signal, the last entries may take this long.
 const LAST_ROUND: Duration = Duration::from_secs(5);
+/// An idle cluster with timers writes its clock into the log, up to once a second. A restored cluster fires the same timers without
+/// these entries, so they get a request of their own only this often.
+const TICKS_PERIOD: Duration = Duration::from_mins(10);
 
 /// What the threads of one claim share.
 pub(super) struct Follower<'a> {
@@ -44,38 +49,6 @@ pub(super) struct Follower<'a> {
     pub progress: Mutex<Progress>,
     pub has_ended: AtomicBool,
     reporting: Mutex<()>,
-}
-
-pub(super) struct Progress {
-    pub catalog: Catalog,
-    /// The last entry that is stored, or will be in the base that is being taken, and its checksum. `None` until a base has begun.
-    pub position: Option<(Moment, Option<u32>)>,
-    /// The entry from which the pieces have no gap. A base that ends with it or later makes them restorable.
-    pub unbroken_from: u64,
-}
-
-impl Progress {
-    pub(super) fn is_restorable(&self) -> bool {
-        let newest = self.catalog.bases.keys().next_back();
-        self.position.is_some() && newest.is_some_and(|base| base.index >= self.unbroken_from)
-    }
-}
-
-/// Says each trouble once, and its end.
-#[derive(Default)]
-pub(super) struct Troubles(Option<String>);
-
-impl Troubles {
-    pub(super) fn note(&mut self, result: &anyhow::Result<()>, recovered: &str) {
-        // The names of files differ from one attempt to the next.
-        let cause = result.as_ref().err().map(|error| error.root_cause().to_string());
-        match result {
-            Err(error) if cause != self.0 => warn(&format!("{error:#}; trying again")),
-            Ok(()) if self.0.is_some() => warn(recovered),
-            _ => {}
-        }
-        self.0 = cause;
-    }
 }
 
 pub(super) fn run(nodes: Vec<NodeSpec>, store: Store, keep: Duration) -> anyhow::Result<()> {
@@ -99,6 +72,9 @@ pub(super) fn run(nodes: Vec<NodeSpec>, store: Store, keep: Duration) -> anyhow:
     });
     // The threads may still use the runtime.
     std::mem::forget(runtime);
+    if ended.is_none() {
+        warn("ending without waiting any longer; the newest changes may not be stored");
+    }
     ended.map_or(Ok(()), |ended| ended?)
 }
 
@@ -109,11 +85,11 @@ fn follow(
     runtime: &Handle,
     stops: &AtomicBool,
 ) -> anyhow::Result<()> {
-    let (mut troubles, mut has_begun) = (Troubles::default(), false);
+    let (mut troubles, mut has_begun, mut has_lost_files) = (Troubles::default(), false, false);
     while !stops.load(Relaxed) {
         let begun = runtime.block_on(nodes::cluster_id(nodes)).and_then(|cluster_id| {
             let (claim, catalog) = Claim::take(store, cluster_id)?;
-            Ok((claim, resume(store, catalog)))
+            Ok((claim, Progress::resume(store, catalog, has_lost_files)))
         });
         let (claim, progress) = match begun {
             Ok(begun) => begun,
@@ -138,45 +114,44 @@ fn follow(
             "backing up cluster {} to {store}\n",
             follower.cluster_id
         ))?;
-        let ended = thread::scope(|scope| {
-            let bases = scope.spawn(|| follower.keep_bases(has_begun));
-            scope.spawn(|| follower.keep_reporting());
-            let ended = follower.store_pieces(claim, || stops.load(Relaxed) || bases.is_finished());
-            follower.has_ended.store(true, Relaxed);
-            ended.and(bases.join().expect("taking bases does not panic"))
-        });
-        match ended {
-            Err(error) if error.is::<Emptied>() => warn(&format!("{store} has changed; looking at it again")),
-            ended => return ended,
-        }
-        has_begun = true;
+        let Err(error) = follower.work(claim, has_begun, stops) else {
+            break;
+        };
+        let changed = error.downcast::<Changed>()?;
+        warn(&changed.to_string());
+        (has_begun, has_lost_files) = (true, matches!(changed, Changed::Lost(_)));
+        // The head may have been written just now.
+        thread::sleep(ROUND / 2);
     }
     Ok(())
 }
 
-/// Finds the entry behind which the backup goes on. If its file is bad, the backup begins with a new base.
-fn resume(store: &Store, catalog: Catalog) -> Progress {
-    let (id, range) = (catalog.cluster_id, catalog.ranges().pop());
-    let position = range.and_then(|range| {
-        let last = range.last;
-        let checksum = if let Some(piece) = catalog.pieces.iter().rfind(|piece| piece.end.index == last.index)
-        {
-            read::read_piece(store, id, *piece).map(|piece| piece.entries.last().map(Entry::checksum))
-        } else {
-            let base = catalog.bases.keys().next_back()?;
-            read::parts_of(store, id, *base).map(|parts| parts.last_checksum)
-        };
-        let checksum = checksum.inspect_err(|error| warn(&format!("{error:#}; taking a new base")));
-        Some((last, checksum.ok()?))
-    });
-    Progress {
-        unbroken_from: range.map_or(0, |range| range.first.index),
-        position,
-        catalog,
-    }
+/// Returns whether the entry only advances the replicated clock.
+fn is_tick(entry: &Entry) -> bool {
+    matches!(Change::decode(entry), Ok(Change::Records(batch)) if batch.records.is_empty())
 }
 
 impl Follower<'_> {
+    /// Runs the threads of a claim, until one of them ends.
+    fn work(&self, mut claim: Claim, has_begun: bool, stops: &AtomicBool) -> anyhow::Result<()> {
+        let end = |result: anyhow::Result<()>| {
+            self.has_ended.store(true, Relaxed);
+            result
+        };
+        thread::scope(|scope| {
+            let bases = scope.spawn(|| end(self.keep_bases(has_begun)));
+            let watch = scope.spawn(move || end(self.watch(&mut claim)).map(|()| claim));
+            scope.spawn(|| self.keep_reporting());
+            let stored = end(self.store_pieces(|| stops.load(Relaxed)));
+            let claim = watch.join().expect("watching does not panic")?;
+            let extent = self.progress.lock().catalog.extent;
+            let released = claim.release(self.store, extent);
+            stored
+                .and(bases.join().expect("taking bases does not panic"))
+                .and(released)
+        })
+    }
+
     /// Sleeps, but not beyond the end of the claim. Returns false after that.
     pub(super) fn pause(&self, time: Duration) -> bool {
         let until = Instant::now() + time;
@@ -186,40 +161,31 @@ impl Follower<'_> {
         !self.has_ended.load(Relaxed)
     }
 
-    fn store_pieces(&self, mut claim: Claim, stops: impl Fn() -> bool) -> anyhow::Result<()> {
-        let (mut troubles, mut node) = (Troubles::default(), 0);
-        loop {
+    fn store_pieces(&self, stops: impl Fn() -> bool) -> anyhow::Result<()> {
+        let (mut troubles, mut node, mut ticks_due) = (Troubles::default(), 0, Instant::now());
+        while !self.has_ended.load(Relaxed) {
             let (began, is_last) = (Instant::now(), stops());
-            let round = claim.check(self.store).and_then(|()| {
-                let stored = self.store_piece(&mut node);
-                let newest = {
-                    let progress = self.progress.lock();
-                    let position = progress.position.filter(|_| progress.is_restorable());
-                    position.map(|(moment, _)| moment).or(progress.catalog.newest)
-                };
-                self.progress.lock().catalog.newest = newest;
-                claim.beat(self.store, newest).and(stored)
-            });
-            let has_more = match round {
-                Err(error) if error.is::<Mixing>() || error.is::<Emptied>() => return Err(error),
-                Err(error) if is_last => return Err(error),
-                Ok(false) if is_last => return claim.release(self.store),
-                round => {
-                    let has_more = round.as_ref().ok().copied();
-                    troubles.note(&round.map(drop), "the backup goes on");
-                    has_more
-                }
-            };
-            let until = began + if has_more.is_some() { ROUND } else { ROUND / 2 };
-            while has_more != Some(true) && Instant::now() < until && !stops() {
-                thread::sleep(PAUSE / 5);
+            let with_ticks = is_last || began >= ticks_due || !self.store.is_metered();
+            if with_ticks {
+                ticks_due = began + TICKS_PERIOD;
             }
+            let round = self.store_piece(&mut node, with_ticks);
+            let until = match round {
+                Err(error) if is_last || error.is::<Mixing>() => return Err(error),
+                Err(_) => Instant::now() + ROUND / 2,
+                Ok(false) if is_last => break,
+                Ok(false) => began + ROUND,
+                Ok(true) => began,
+            };
+            troubles.note(&round.map(drop), "the backup goes on");
+            while Instant::now() < until && !stops() && self.pause(PAUSE / 5) {}
         }
+        Ok(())
     }
 
     /// Stores the next entries from the node with this number, or else from the next one that has them. Returns whether there
     /// may be more.
-    fn store_piece(&self, node: &mut usize) -> anyhow::Result<bool> {
+    fn store_piece(&self, node: &mut usize, with_ticks: bool) -> anyhow::Result<bool> {
         let Some((at, checksum)) = self.progress.lock().position else {
             return Ok(false);
         };
@@ -238,7 +204,15 @@ impl Follower<'_> {
                 bail!(Mixing(format!("{reason}; use another place than {}", self.store)))
             }
         };
-        let last = piece.entries.last();
+        let (base, is_full) = (
+            self.progress.lock().catalog.newest_base(),
+            bytes.len() >= FULL_PIECE_BYTES,
+        );
+        let may_wait = !with_ticks && !is_full && base.is_some_and(|base| base.index <= at.index);
+        let last = piece
+            .entries
+            .last()
+            .filter(|_| !(may_wait && piece.entries.iter().all(is_tick)));
         let end = Moment {
             index: last.map_or(at.index, |entry| entry.log_id.index),
             time_us: piece.time_us.max(at.time_us),
@@ -255,7 +229,8 @@ impl Follower<'_> {
         let mut progress = self.progress.lock();
         progress.catalog.pieces.extend(listed);
         progress.position = Some((end, last.map_or(piece.previous, |entry| Some(entry.checksum()))));
-        Ok(bytes.len() >= FULL_PIECE_BYTES)
+        progress.extend();
+        Ok(is_full)
     }
 
     /// Tells the nodes how far the backup is, so that they keep the later entries for it.
@@ -264,14 +239,9 @@ impl Follower<'_> {
         let _turn = self.reporting.lock();
         let event = {
             let progress = self.progress.lock();
-            let ranges = || progress.catalog.ranges().pop();
-            let position = progress.position.map(|(moment, _)| moment);
-            let newest = position
-                .filter(|_| progress.is_restorable())
-                .or_else(|| Some(ranges()?.last));
             BackupEvent::Follows {
-                index: position.map(|moment| moment.index),
-                time_us: newest.map(|moment| moment.time_us),
+                index: progress.position.map(|(moment, _)| moment.index),
+                time_us: progress.reached_us(),
             }
         };
         // A node that does not answer now gets the next report.

@@ -18,12 +18,26 @@ use crate::output::{print, warn};
 
 pub(super) fn list(place: &Path) -> anyhow::Result<()> {
     let text = if Store::is_named_by(place) {
-        describe(&Catalog::existing(&Store::open(place)?)?)
+        describe(&without_broken_bases(&Store::open(place)?)?)
     } else {
         let file = open_file(place).with_context(|| format!("cannot read {}", place.display()))?;
         describe_file(&file.header)
     };
     print(&text).map(drop)
+}
+
+/// Reads the catalog, and makes sure that each range begins with a base that has all its parts.
+fn without_broken_bases(store: &Store) -> anyhow::Result<Catalog> {
+    let (mut catalog, mut checked) = (Catalog::existing(store)?, 0);
+    while let Some(range) = catalog.ranges().get(checked) {
+        if let Some(fault) = catalog.fault_of(store, range.first)? {
+            warn(&fault);
+            catalog.bases.remove(&range.first);
+        } else {
+            checked += 1;
+        }
+    }
+    Ok(catalog)
 }
 
 fn describe_file(header: &Header) -> String {
@@ -32,8 +46,8 @@ fn describe_file(header: &Header) -> String {
 }
 
 fn describe(catalog: &Catalog) -> String {
-    let bytes =
-        catalog.bases.values().sum::<u64>() + catalog.pieces.iter().map(|piece| piece.bytes).sum::<u64>();
+    let bytes = catalog.bases.values().flat_map(BTreeMap::values).sum::<u64>()
+        + catalog.pieces.iter().map(|piece| piece.bytes).sum::<u64>();
     let (id, bases, pieces) = (catalog.cluster_id, catalog.bases.len(), catalog.pieces.len());
     let mut text = format!("cluster {id} (bases: {bases}, pieces: {pieces}, bytes: {bytes})\n");
     for range in catalog.ranges() {
@@ -87,7 +101,12 @@ pub(super) fn verify(place: &Path) -> anyhow::Result<()> {
     let mut faults = check_files(&store, &mut catalog);
     // The writer may have deleted the oldest files meanwhile.
     let now = Catalog::existing(&store)?;
-    let oldest = now.bases.keys().next().map_or(0, |base| base.index);
+    let oldest = now
+        .bases
+        .keys()
+        .next()
+        .map_or(0, |base| base.index)
+        .max(now.extent.kept_from);
     faults.retain(|(index, _)| *index >= oldest);
     catalog.bases.retain(|base, _| base.index >= oldest);
     if !matches!(Head::read(&store)?, Some(Ok(_))) {

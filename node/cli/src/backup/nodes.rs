@@ -15,7 +15,7 @@ use wiber_protocol::{
     status::{BackupEvent, BackupNews},
 };
 
-use super::store::Lasting;
+use super::troubles::Lasting;
 use crate::nodes::{OwnCluster, cluster_of};
 
 /// Timeout for a node to begin a backup. The node waits up to ten seconds for a majority.

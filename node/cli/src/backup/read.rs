@@ -9,14 +9,14 @@ use std::{
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::{Buf as _, Bytes};
 use wiber_folder::{
-    backup::{Piece, Reader, time_of},
+    backup::{Kind, Piece, Reader, time_of},
     restore::Backup,
 };
 use wiber_protocol::{entry::Entry, ids::ClusterId};
 
 use super::{
     catalog::{Catalog, Listed, Moment, Parts},
-    store::{Lasting, Store},
+    store::Store,
     time_text,
 };
 
@@ -25,7 +25,6 @@ const PIECES_AT_ONCE: usize = 16;
 const BYTES_AT_ONCE: u64 = 32 << 20;
 /// So many bytes of entries without a time wait for one that has a time.
 const MAX_UNDATED_BYTES: usize = 64 << 20;
-const ATTEMPTS: u32 = 5;
 
 /// Where a restore ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -53,18 +52,10 @@ impl<F: FnMut() -> anyhow::Result<Option<Bytes>>> Read for Concatenated<F> {
     }
 }
 
-/// A restore of hours should not fail because the server has stumbled once.
 fn fetch(store: &Store, key: &str) -> anyhow::Result<Bytes> {
-    for attempt in 1.. {
-        match store.get(key) {
-            Err(error) if attempt < ATTEMPTS && !error.is::<Lasting>() => {
-                thread::sleep(attempt * super::PAUSE);
-            }
-            Ok(None) => break,
-            found => return found.map(Option::unwrap_or_default),
-        }
-    }
-    bail!("{store}/{key} is missing")
+    store
+        .get(key)?
+        .with_context(|| format!("{store}/{key} is missing"))
 }
 
 pub(super) fn parts_of(store: &Store, cluster_id: ClusterId, base: Moment) -> anyhow::Result<Parts> {
@@ -191,7 +182,10 @@ pub(super) fn of_base<'a>(
 ) -> Result<Backup<Entries<'a, impl Read + use<'a>>>, BadBase> {
     let reader = open_base(store, catalog.cluster_id, base).map_err(BadBase)?;
     let pieces = read_pieces(store, catalog.cluster_id, catalog.chain(base.index).collect());
-    Ok(backup(reader, Box::new(pieces), until))
+    Ok(Backup {
+        kind: Kind::Continuous,
+        ..backup(reader, Box::new(pieces), until)
+    })
 }
 
 fn backup<'a, R: Read>(
@@ -203,6 +197,7 @@ fn backup<'a, R: Read>(
         snapshot: std::mem::take(&mut base.snapshot),
         log_format: base.log_format,
         cut: base.last,
+        kind: Kind::File,
         entries: Entries {
             time_us: base.header.made_at_us,
             base,
@@ -397,7 +392,7 @@ impl Catalog {
             .filter(|last| *last > index)
             .min();
         let last = next
-            .or(self.newest.map(|newest| newest.index))
+            .or(self.extent.newest.map(|newest| newest.index))
             .unwrap_or(index + 1);
         let first = index + 1;
         format!(

@@ -1,51 +1,87 @@
-//! A prefix in a bucket of an S3 server. It needs only GET, PUT, DELETE and listing, so any such server will do.
+//! A prefix in a bucket of an S3 server. It needs only GET, PUT, DELETE and listing, so any such server will do. Each of these
+//! can be repeated, so every request is retried in one place.
 
-use std::{env, path::PathBuf, time::Duration};
+mod http;
+mod keys;
+mod md5;
+mod profile;
+mod refusal;
 
-use anyhow::{Context as _, bail, ensure};
-use bytes::Bytes;
-use http_body_util::{BodyExt as _, Full, Limited};
-use hyper::{Method, Request, StatusCode, client::conn::http1, header::HOST};
-use hyper_util::rt::TokioIo;
-use parking_lot::Mutex;
-use rusty_s3::{Credentials, S3Action as _, UrlStyle, actions::ListObjectsV2};
-use tokio::{runtime::Runtime, time::timeout};
-use tokio_rustls::TlsConnector;
-use url::{Position, Url};
-
-use super::store::Lasting;
-use crate::{
-    outside::{self, Socket},
-    runtime,
+use std::{
+    path::PathBuf,
+    sync::atomic::{AtomicBool, Ordering::Relaxed},
+    thread,
+    time::{Duration, Instant},
 };
+
+use anyhow::{Context as _, anyhow, bail, ensure};
+use bytes::Bytes;
+use hyper::Method;
+use rusty_s3::{Credentials, S3Action as _, UrlStyle, actions::ListObjectsV2};
+use url::Url;
+
+use self::{
+    http::{CHECKSUM, Http, Upload},
+    keys::Keys,
+    profile::{Profile, variable},
+    refusal::{Cause, Refusal, backoff},
+};
+use super::troubles::Lasting;
+use crate::{output::warn, outside};
 
 /// A signature also covers this much difference between the clocks.
 const SIGNED_FOR: Duration = Duration::from_mins(15);
-/// A request may take this long, and a second more for each [`SLOWEST_BYTES_PER_S`] of its bodies.
-const TIMEOUT: Duration = Duration::from_secs(10);
-const SLOWEST_BYTES_PER_S: u64 = 256 << 10;
-/// No file of a backup is larger.
-const MAX_BODY_BYTES: u64 = 64 << 20;
-
-type Connection = http1::SendRequest<Full<Bytes>>;
+/// Some servers refuse to write a key more often.
+pub(super) const WRITE_PAUSE: Duration = Duration::from_secs(1);
+/// A restore of hours should outlast a restart of the server.
+const PATIENCE: Duration = Duration::from_mins(2);
+/// For a caller that tries again by itself, and for a server that has never answered.
+pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(3);
 
 pub(crate) struct Bucket {
     /// As the user wrote it.
     pub(super) name: String,
+    /// How long a request is retried.
+    pub(super) patience: Duration,
     urls: rusty_s3::Bucket,
     /// Empty, or ending in a slash.
     prefix: String,
-    credentials: Credentials,
-    tls: Option<TlsConnector>,
-    idle: Mutex<Vec<Connection>>,
-    runtime: Runtime,
+    keys: Keys,
+    http: Http,
+    /// Whether any request has succeeded, so that the address and the credentials were right.
+    has_worked: AtomicBool,
+    /// Whether the user was told of retries since the last success.
+    has_warned: AtomicBool,
 }
 
-/// Returns the first of these environment variables that has a value.
-fn variable(names: &[&str]) -> Option<String> {
-    names
-        .iter()
-        .find_map(|name| env::var(name).ok().filter(|value| !value.is_empty()))
+/// Returns the address of the bucket `name`.
+fn locate(name: &str, profile: &Profile) -> anyhow::Result<rusty_s3::Bucket> {
+    let region = variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]).or(profile.get("region"));
+    let region = region.unwrap_or_else(|| "us-east-1".to_owned());
+    let endpoint = variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"])
+        .or(profile.get("s3.endpoint_url"))
+        .or(profile.get("endpoint_url"));
+    let style = variable(&["AWS_S3_ADDRESSING_STYLE"]).or(profile.get("s3.addressing_style"));
+    let style = match style.as_deref().unwrap_or("auto") {
+        "path" => UrlStyle::Path,
+        // A certificate's wildcard covers no dot.
+        "auto" if endpoint.is_some() || name.contains('.') => UrlStyle::Path,
+        "auto" | "virtual" => UrlStyle::VirtualHost,
+        other => {
+            bail!("AWS_S3_ADDRESSING_STYLE or addressing_style must be auto, path or virtual, not {other}")
+        }
+    };
+    let endpoint = endpoint.unwrap_or_else(|| format!("https://s3.{region}.amazonaws.com"));
+    let url = Url::parse(&endpoint)
+        .ok()
+        .filter(|url| matches!(url.scheme(), "http" | "https"));
+    let url = url.with_context(|| {
+        format!("AWS_ENDPOINT_URL must be a URL such as https://s3.example.org, not {endpoint}")
+    })?;
+    let host = url.host_str().unwrap_or_default().to_owned();
+    rusty_s3::Bucket::new(url, style, name.to_owned(), region)
+        .ok()
+        .with_context(|| format!("{name}.{host} is not a host name; set AWS_S3_ADDRESSING_STYLE=path"))
 }
 
 impl Bucket {
@@ -58,169 +94,164 @@ impl Bucket {
             !(place.contains('@') && name.contains([':', '@'])),
             "expected s3://bucket/prefix without a login; set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY"
         );
-        let (key, secret) = variable(&["AWS_ACCESS_KEY_ID"])
-            .zip(variable(&["AWS_SECRET_ACCESS_KEY"]))
-            .context("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY")?;
-        let region =
-            variable(&["AWS_REGION", "AWS_DEFAULT_REGION"]).unwrap_or_else(|| "us-east-1".to_owned());
-        let (endpoint, style) = match variable(&["AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"]) {
-            Some(endpoint) => (endpoint, UrlStyle::Path),
-            // A certificate's wildcard covers no dot.
-            None if name.contains('.') => (format!("https://s3.{region}.amazonaws.com"), UrlStyle::Path),
-            None => (
-                format!("https://s3.{region}.amazonaws.com"),
-                UrlStyle::VirtualHost,
-            ),
+        // A URL resolves these and a listing does not, so the files would not be found again.
+        ensure!(
+            !place.split('/').any(|part| matches!(part, "." | "..")),
+            "expected s3://bucket/prefix without `.` or `..` between its slashes"
+        );
+        let keys = Keys::find()?;
+        // A file that nobody has named must not lead the environment's keys to another server.
+        let profile = match (&keys, variable(&["AWS_PROFILE", "AWS_CONFIG_FILE"])) {
+            (Keys::Environment(_), None) => Profile::default(),
+            _ => Profile::read()?,
         };
-        let wrong =
-            || format!("AWS_ENDPOINT_URL must be a URL such as https://s3.example.org, not {endpoint}");
-        let url: Url = endpoint.parse().with_context(wrong)?;
-        let ca = variable(&["AWS_CA_BUNDLE"]).map(PathBuf::from);
+        let urls = locate(name, &profile)?;
+        let ca = variable(&["AWS_CA_BUNDLE"])
+            .or(profile.get("ca_bundle"))
+            .map(PathBuf::from);
+        let tls = (urls.base_url().scheme() == "https").then(|| outside::tls(ca.as_deref(), None));
         Ok(Self {
             name: format!("s3://{place}"),
-            tls: (url.scheme() == "https")
-                .then(|| outside::tls(ca.as_deref(), None))
-                .transpose()?,
-            urls: rusty_s3::Bucket::new(url, style, name.to_owned(), region).with_context(wrong)?,
+            patience: PATIENCE,
+            urls,
             prefix: if prefix.is_empty() {
                 String::new()
             } else {
                 format!("{prefix}/")
             },
-            credentials: match variable(&["AWS_SESSION_TOKEN"]) {
-                Some(token) => Credentials::new_with_token(key, secret, token),
-                None => Credentials::new(key, secret),
-            },
-            idle: Mutex::default(),
-            runtime: runtime::shared()?,
+            keys,
+            http: Http::new(tls.transpose()?)?,
+            has_worked: AtomicBool::new(false),
+            has_warned: AtomicBool::new(false),
         })
     }
 
     pub(super) fn get(&self, key: &str) -> anyhow::Result<Option<Bytes>> {
         let key = format!("{}{key}", self.prefix);
-        let url = self
-            .urls
-            .get_object(Some(&self.credentials), &key)
-            .sign(SIGNED_FOR);
-        self.request(&Method::GET, &url, &Bytes::new())
+        self.request(&Method::GET, None, &|keys| {
+            self.urls.get_object(Some(keys), &key).sign(SIGNED_FOR)
+        })
     }
 
     pub(super) fn put(&self, key: &str, bytes: &Bytes) -> anyhow::Result<()> {
         let key = format!("{}{key}", self.prefix);
-        let url = self
-            .urls
-            .put_object(Some(&self.credentials), &key)
-            .sign(SIGNED_FOR);
-        let answer = self.request(&Method::PUT, &url, bytes)?;
+        let checksum = data_encoding::BASE64.encode(&md5::digest(bytes));
+        let answer = self.request(&Method::PUT, Some((bytes, &checksum)), &|keys| {
+            let mut action = self.urls.put_object(Some(keys), &key);
+            action.headers_mut().insert(CHECKSUM, &*checksum);
+            action.sign(SIGNED_FOR)
+        })?;
         answer.map(drop).context("the server answers 404")
     }
 
     pub(super) fn delete(&self, key: &str) -> anyhow::Result<()> {
         let key = format!("{}{key}", self.prefix);
-        let url = self
-            .urls
-            .delete_object(Some(&self.credentials), &key)
-            .sign(SIGNED_FOR);
-        self.request(&Method::DELETE, &url, &Bytes::new()).map(drop)
+        let sign = |keys: &Credentials| self.urls.delete_object(Some(keys), &key).sign(SIGNED_FOR);
+        self.request(&Method::DELETE, None, &sign).map(drop)
     }
 
-    pub(super) fn list(&self, all: &mut Vec<(String, u64)>) -> anyhow::Result<()> {
-        let mut listing = self.urls.list_objects_v2(Some(&self.credentials));
-        listing.with_prefix(&*self.prefix);
+    pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
+        let (files, _) = self.pages(None)?;
+        // Some servers keep a doubled slash, and a backup that is there already must stay usable.
+        if files.is_empty() && format!("/{}", self.prefix).contains("//") {
+            bail!(Lasting("it has a doubled slash, which some servers drop; fill in what is missing there, or write one slash".to_owned()));
+        }
+        Ok(files)
+    }
+
+    /// See [`super::store::Store::sizes`].
+    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<u64>>> {
+        let (mut files, is_complete) = self.pages(keys.first().copied())?;
+        files.sort_unstable();
+        let is_covered =
+            |key: &&str| is_complete || files.last().is_some_and(|(last, _)| *key <= last.as_str());
+        let size = |key| Some(files[files.binary_search_by(|(own, _)| own.as_str().cmp(key)).ok()?].1);
+        Ok(keys.iter().copied().take_while(is_covered).map(size).collect())
+    }
+
+    /// Lists all files, or only the page that begins at the key `from`. Also returns whether no page follows.
+    fn pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, u64)>, bool)> {
+        let (mut files, mut token) = (Vec::<(String, u64)>::new(), None::<String>);
         loop {
-            let body = self.request(&Method::GET, &listing.sign(SIGNED_FOR), &Bytes::new())?;
+            let body = self.request(&Method::GET, None, &|keys| {
+                let mut listing = self.urls.list_objects_v2(Some(keys));
+                listing.with_prefix(&*self.prefix);
+                if let Some(token) = &token {
+                    listing.with_continuation_token(token);
+                } else if let Some(key) = from {
+                    listing.with_start_after(format!("{}{}", self.prefix, &key[..key.len() - 1]));
+                }
+                listing.sign(SIGNED_FOR)
+            })?;
             let page =
                 ListObjectsV2::parse_response(str::from_utf8(&body.context("the server answers 404")?)?)?;
             for object in page.contents {
                 let key = object.key.strip_prefix(&self.prefix).map(str::to_owned);
-                all.extend(key.map(|key| (key, object.size.unwrap_or(0))));
+                files.extend(key.map(|key| (key, object.size.unwrap_or(0))));
             }
-            match page.next_continuation_token {
-                Some(token) => listing.with_continuation_token(token),
-                None => return Ok(()),
+            token = page.next_continuation_token;
+            if token.is_none()
+                || from
+                    .zip(files.last())
+                    .is_some_and(|(key, (last, _))| key <= last.as_str())
+            {
+                return Ok((files, token.is_none()));
             }
         }
     }
 
-    /// Returns `None` if the key does not exist.
-    fn request(&self, method: &Method, url: &Url, body: &Bytes) -> anyhow::Result<Option<Bytes>> {
-        let exchange = |connection| {
-            self.runtime
-                .block_on(self.exchange(connection, method, url, body))
-        };
-        let idle = self.idle.lock().pop();
-        // The server may have closed an idle connection. Every request can be repeated.
-        let (status, answer) = match idle.map(|idle| exchange(Some(idle))) {
-            Some(Ok(answered)) => answered,
-            _ => exchange(None)?,
-        };
-        if status.is_success() {
-            return Ok(Some(answer));
-        }
-        let text = String::from_utf8_lossy(&answer);
-        let field = |name: &str| Some(text.split_once(&format!("<{name}>"))?.1.split_once('<')?.0);
-        let (code, message) = (
-            field("Code").unwrap_or_default(),
-            field("Message").unwrap_or_default(),
-        );
-        let reason = format!("the server answers {} {code} {message}", status.as_u16());
-        match status.as_u16() {
-            404 if code == "NoSuchKey" || (code.is_empty() && method == Method::DELETE) => Ok(None),
-            301 => bail!(Lasting(format!(
-                "{reason}; set AWS_REGION to the bucket's region"
-            ))),
-            300..=407 if code != "RequestTimeout" => bail!(Lasting(reason)),
-            _ => bail!(reason),
-        }
-    }
-
-    async fn exchange(
+    /// Signs and sends a request until it succeeds or the patience ends. Returns `None` if the key does not exist.
+    fn request(
         &self,
-        connection: Option<Connection>,
         method: &Method,
-        url: &Url,
-        body: &Bytes,
-    ) -> anyhow::Result<(StatusCode, Bytes)> {
-        let mut connection = match connection {
-            Some(connection) => connection,
-            None => self.connect(url).await?,
+        upload: Upload<'_>,
+        sign: &dyn Fn(&Credentials) -> Url,
+    ) -> anyhow::Result<Option<Bytes>> {
+        let (began, mut failures, mut has_replaced) = (Instant::now(), 0, false);
+        let succeed = |found| {
+            self.has_worked.store(true, Relaxed);
+            self.has_warned.store(false, Relaxed);
+            Ok(found)
         };
-        let request = Request::builder()
-            .method(method)
-            .uri(&url[Position::BeforePath..])
-            .header(HOST, &url[Position::BeforeHost..Position::AfterPort])
-            .body(Full::new(body.clone()))?;
-        let patience = |bytes: u64| TIMEOUT + Duration::from_secs(bytes / SLOWEST_BYTES_PER_S);
-        let sent = async {
-            connection.ready().await?;
-            connection.send_request(request).await
-        };
-        let response = timeout(patience(body.len() as u64), sent)
-            .await
-            .context("the server is silent")??;
-        let (status, body) = (response.status(), response.into_body());
-        let size = hyper::body::Body::size_hint(&body)
-            .upper()
-            .unwrap_or(MAX_BODY_BYTES / 8);
-        let body = Limited::new(body, usize::try_from(MAX_BODY_BYTES)?).collect();
-        let body = timeout(patience(size.min(MAX_BODY_BYTES)), body)
-            .await
-            .context("the server is silent")?;
-        let body = body.map_err(anyhow::Error::from_boxed)?.to_bytes();
-        self.idle.lock().push(connection);
-        Ok((status, body))
-    }
-
-    async fn connect(&self, url: &Url) -> anyhow::Result<Connection> {
-        let host = url.host_str().unwrap_or_default();
-        let socket = outside::connect(host, url.port_or_known_default().unwrap_or(443)).await?;
-        let socket: Box<dyn Socket> = match &self.tls {
-            Some(tls) => outside::secure(socket, host, tls).await?,
-            None => Box::new(socket),
-        };
-        let (connection, driver) = http1::handshake(TokioIo::new(socket)).await?;
-        // The next request gets the error of the connection.
-        tokio::spawn(async { drop(driver.await) });
-        Ok(connection)
+        loop {
+            let (keys, has_worked) = (self.keys.current(), self.has_worked.load(Relaxed));
+            let (error, patience, asked) = match self.http.send(method, &sign(&keys), upload) {
+                Ok(answer) if answer.status().is_success() => return succeed(Some(answer.into_body())),
+                Ok(answer) => {
+                    let Refusal { cause, reason, pause } = Refusal::of(&answer, method == Method::DELETE);
+                    match cause {
+                        Cause::Missing => return succeed(None),
+                        Cause::Passing => {}
+                        // The next credentials may arrive in their file a little late.
+                        Cause::Credentials if has_worked && matches!(self.keys, Keys::Profile(_)) => {
+                            self.keys.replace(&keys);
+                        }
+                        // A locked file is no reason to ask for other credentials.
+                        Cause::Credentials | Cause::Denied
+                            if method != Method::DELETE && !has_replaced && self.keys.replace(&keys) =>
+                        {
+                            has_replaced = true;
+                        }
+                        _ => bail!(Lasting(reason)),
+                    }
+                    (anyhow!(reason), self.patience, pause)
+                }
+                Err(error) if has_worked => (error, self.patience, Duration::ZERO),
+                Err(error) => (error, SHORT_PATIENCE, Duration::ZERO),
+            };
+            if failures > 0 && began.elapsed() >= patience {
+                return Err(error);
+            }
+            if (SHORT_PATIENCE..patience).contains(&began.elapsed()) && !self.has_warned.swap(true, Relaxed) {
+                warn(&format!(
+                    "{}: {error:#}; trying again for up to {} s",
+                    self.name,
+                    patience.as_secs()
+                ));
+            }
+            let least = upload.map_or(asked, |_| asked.max(WRITE_PAUSE));
+            thread::sleep(backoff(failures).max(least));
+            failures += 1;
+        }
     }
 }

@@ -6,6 +6,7 @@ use std::{
     io::{self, ErrorKind, Write as _},
     os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
+    thread,
 };
 
 use anyhow::Context as _;
@@ -13,21 +14,21 @@ use bytes::Bytes;
 use wiber_folder::atomic_file::sync_folder;
 use wiber_protocol::ids::ClusterId;
 
-use super::s3::Bucket;
+use super::{
+    s3::{Bucket, SHORT_PATIENCE},
+    troubles::Lasting,
+};
 use crate::exit::usage;
 
 /// The ending of a file in a folder while it is written.
 pub(super) const PARTIAL: &str = "partial";
+/// A folder on another machine may fail for a moment.
+const READ_ATTEMPTS: u32 = 5;
 
 pub(crate) enum Store {
     Folder(PathBuf),
     Bucket(Box<Bucket>),
 }
-
-/// An error that will not pass by itself, such as a wrong password.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub(super) struct Lasting(pub(super) String);
 
 impl Store {
     /// Returns whether `place` names a store rather than a backup file.
@@ -48,9 +49,22 @@ impl Store {
         })
     }
 
+    /// Makes requests fail after a few seconds, for a caller that reports the error and tries again.
+    pub(super) fn impatient(mut self) -> Self {
+        if let Self::Bucket(bucket) = &mut self {
+            bucket.patience = SHORT_PATIENCE;
+        }
+        self
+    }
+
+    /// Returns whether requests cost money and are limited.
+    pub(super) fn is_metered(&self) -> bool {
+        matches!(self, Self::Bucket(_))
+    }
+
     pub(super) fn get(&self, key: &str) -> anyhow::Result<Option<Bytes>> {
         let found = match self {
-            Self::Folder(root) => unless_missing(fs::read(root.join(key))).map(|file| file.map(Bytes::from)),
+            Self::Folder(root) => read(&root.join(key)).map(|file| file.map(Bytes::from)),
             Self::Bucket(bucket) => bucket.get(key),
         };
         found.with_context(|| format!("cannot read {self}/{key}"))
@@ -86,12 +100,24 @@ impl Store {
     pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
         let mut all = Vec::new();
         let listed = match self {
-            Self::Folder(root) => walk(root, "", &mut all),
-            Self::Bucket(bucket) => bucket.list(&mut all),
+            Self::Folder(root) => walk(root, "", &mut all).map(|()| all),
+            Self::Bucket(bucket) => bucket.list(),
         };
-        listed
-            .map(|()| all)
-            .with_context(|| format!("cannot list {self}"))
+        listed.with_context(|| format!("cannot list {self}"))
+    }
+
+    /// Returns the size of each of the sorted `keys`, or `None` for a missing file. A bucket answers only for the first keys: as many
+    /// as one page of its listing covers.
+    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<u64>>> {
+        let sizes = match self {
+            _ if keys.is_empty() => Ok(Vec::new()),
+            Self::Folder(root) => {
+                let size = |key| unless_missing(fs::metadata(root.join(key)).map(|about| about.len()));
+                keys.iter().map(size).collect()
+            }
+            Self::Bucket(bucket) => bucket.sizes(keys),
+        };
+        sizes.with_context(|| format!("cannot list {self}"))
     }
 }
 
@@ -118,6 +144,16 @@ fn unless_missing<T>(result: io::Result<T>) -> anyhow::Result<Option<T>> {
         Err(error) if error.kind() == ErrorKind::NotFound => Ok(None),
         result => result.map(Some).map_err(classify),
     }
+}
+
+fn read(path: &Path) -> anyhow::Result<Option<Vec<u8>>> {
+    for attempt in 1..READ_ATTEMPTS {
+        match unless_missing(fs::read(path)) {
+            Err(error) if !error.is::<Lasting>() => thread::sleep(attempt * super::PAUSE),
+            read => return read,
+        }
+    }
+    unless_missing(fs::read(path))
 }
 
 /// A backup contains all messages, so only its owner may read it.

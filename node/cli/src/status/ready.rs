@@ -60,6 +60,17 @@ pub(super) fn copying(report: &super::Report<'_>) -> Vec<String> {
     .collect()
 }
 
+/// Returns the nodes that have not joined a restored cluster yet. Until then, they are no members.
+pub(super) fn awaited(report: &super::Report<'_>, is_configured: bool) -> Vec<String> {
+    let statuses = report.rows.iter().filter_map(super::NodeRow::status);
+    let advice = "start it with --rebuild, or take it out of cluster.yaml";
+    statuses
+        .flat_map(|status| &status.awaited)
+        .filter(|id| !is_configured || report.rows.iter().any(|row| row.id == *id))
+        .map(|id| format!("{} has not joined the new cluster yet: {advice}", escaped(id)))
+        .collect()
+}
+
 /// Returns the members whose `cluster.yaml` the leader could compare, but has not yet. Until then, the retention is not settled.
 pub(super) fn not_compared(report: &super::Report<'_>) -> Vec<String> {
     let statuses = || report.rows.iter().filter_map(super::NodeRow::status);

@@ -4,13 +4,19 @@ use serde::{Deserialize, Serialize};
 
 use crate::ids::ClusterId;
 
-/// The age of the newest backup of each kind, in milliseconds. `null` if none was reported to the node.
+/// The age of the newest backup of each kind, in milliseconds. `null` if none was reported to the node. If the cluster has had
+/// such a backup and has none now, the age is 100 years, which exceeds every limit.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct BackupAges {
     /// By `wiber backup --follow`.
     pub continuous_ms: Option<u64>,
     pub file_ms: Option<u64>,
+}
+
+impl BackupAges {
+    /// The age of a backup that is expected and does not exist.
+    pub const MISSING_MS: u64 = 100 * 365 * 86_400_000;
 }
 
 /// The body of `POST /backup/news`. A time is that of the newest moment that can be restored, in Unix microseconds.
@@ -26,7 +32,7 @@ pub enum BackupEvent {
     Stored {
         time_us: i64,
     },
-    /// A continuous backup has the log up to `index`, and will ask for the later entries.
+    /// A continuous backup has the log up to `index`, and will ask for the later entries. Without a time, it can restore nothing.
     Follows {
         index: Option<u64>,
         time_us: Option<i64>,

@@ -1,0 +1,141 @@
+//! How far a continuous backup has come: where it goes on, what a restore would reach, and whether a base is due.
+
+use std::time::Duration;
+
+use wiber_protocol::entry::Entry;
+
+use super::{
+    catalog::{Catalog, Moment},
+    read,
+    store::Store,
+};
+use crate::output::warn;
+
+/// A restore reads the pieces behind one base. So there is a new base after this time, and when the pieces are larger than
+/// both the base and [`FEW_BYTES`].
+const BASE_PERIOD: Duration = Duration::from_hours(24);
+const FEW_BYTES: u64 = 256 << 20;
+
+pub(super) fn micros(time: Duration) -> i64 {
+    time.as_micros().try_into().unwrap_or(i64::MAX)
+}
+
+pub(super) struct Progress {
+    pub catalog: Catalog,
+    /// The last entry that is stored, or will be in the base that is being taken, and its checksum. `None` until a base has begun.
+    pub position: Option<(Moment, Option<u32>)>,
+    /// The entry from which the pieces have no gap. A base that ends with it or later makes them restorable.
+    pub unbroken_from: u64,
+    /// Set while a lost file calls for a new base. It has the files of the broken bases, which are deleted after that.
+    pub mending: Option<Vec<String>>,
+    /// Set while the place cannot be checked: the time that the backup had reached by then.
+    unchecked_from_us: Option<i64>,
+}
+
+impl Progress {
+    /// Finds the entry behind which the backup goes on. If a file is bad, the backup begins with a new base.
+    pub(super) fn resume(store: &Store, mut catalog: Catalog, has_lost_files: bool) -> Self {
+        let mut mending = has_lost_files.then(Vec::new);
+        while let Some(base) = catalog.newest_base()
+            && let Some(fault) = catalog.fault_of(store, base).transpose()
+        {
+            let broken = mending.get_or_insert_default();
+            match fault {
+                Ok(_) if has_lost_files => {}
+                Ok(fault) => warn(&format!("{fault}; taking a new base")),
+                // The base may be whole, so it stays.
+                Err(error) => {
+                    warn(&format!("{error:#}; taking a new base"));
+                    break;
+                }
+            }
+            broken.extend(catalog.remove_base(base));
+        }
+        let (id, range) = (catalog.cluster_id, catalog.ranges().pop());
+        if mending.is_none() && range.is_none() && catalog.extent.newest.is_some() {
+            warn(&format!("{store} has lost its bases; taking a new base"));
+        }
+        let position = range.and_then(|range| {
+            let last = range.last;
+            let checksum = match catalog.pieces.iter().rfind(|piece| piece.end.index == last.index) {
+                Some(piece) => {
+                    read::read_piece(store, id, *piece).map(|piece| piece.entries.last().map(Entry::checksum))
+                }
+                None => read::parts_of(store, id, catalog.newest_base()?).map(|parts| parts.last_checksum),
+            };
+            let checksum = checksum.inspect_err(|error| warn(&format!("{error:#}; taking a new base")));
+            Some((last, checksum.ok()?))
+        });
+        Self {
+            unbroken_from: range.map_or(0, |range| range.first.index),
+            position,
+            catalog,
+            mending,
+            unchecked_from_us: None,
+        }
+    }
+
+    /// Returns the position, if a base and the pieces lead there.
+    pub(super) fn restorable(&self) -> Option<Moment> {
+        let (base, (at, _)) = self.catalog.newest_base().zip(self.position)?;
+        (base.index >= self.unbroken_from).then_some(at)
+    }
+
+    /// Notes the position for the next head.
+    pub(super) fn extend(&mut self) {
+        self.catalog.extent.newest = self.restorable().or(self.catalog.extent.newest);
+    }
+
+    /// Returns the time of the newest moment that a restore would reach.
+    pub(super) fn reached_us(&self) -> Option<i64> {
+        let newest = || {
+            self.restorable()
+                .or_else(|| Some(self.catalog.reach(self.catalog.newest_base()?)))
+        };
+        self.unchecked_from_us.or_else(|| Some(newest()?.time_us))
+    }
+
+    pub(super) fn note_check(&mut self, has_passed: bool) {
+        self.unchecked_from_us = self.reached_us().filter(|_| !has_passed);
+    }
+
+    pub(super) fn needs_base(&self, keep: Duration) -> bool {
+        let newest = self
+            .catalog
+            .bases
+            .last_key_value()
+            .filter(|_| self.mending.is_none());
+        let Some(((base, files), at)) = newest.zip(self.restorable()) else {
+            return true;
+        };
+        let later = self
+            .catalog
+            .pieces
+            .iter()
+            .rev()
+            .take_while(|piece| piece.end.index > base.index);
+        let is_old = at.time_us - base.time_us > micros(keep.min(BASE_PERIOD));
+        at.index > base.index
+            && (is_old || later.map(|piece| piece.bytes).sum::<u64>() > FEW_BYTES.max(files.values().sum()))
+    }
+
+    /// Removes the files that no kept moment needs from the catalog, and returns their keys in the order of deletion.
+    pub(super) fn take_outdated(&mut self, keep: Duration) -> Vec<String> {
+        let mut keys = std::mem::take(&mut self.catalog.leftovers);
+        // The newest moment counts as now. So nothing expires while the backup fails, or because of a wrong clock here.
+        let Some(newest) = self.restorable().filter(|_| self.unchecked_from_us.is_none()) else {
+            return keys;
+        };
+        let catalog = &mut self.catalog;
+        let (bases, pieces) = catalog.outdated(newest.time_us.saturating_sub(micros(keep)));
+        for base in bases {
+            keys.extend(catalog.remove_base(base));
+            catalog.extent.kept_from = catalog.bases.keys().next().map_or(0, |base| base.index);
+        }
+        for piece in pieces {
+            catalog.pieces.remove(&piece);
+            keys.push(Catalog::piece_key(catalog.cluster_id, piece));
+        }
+        keys
+    }
+}

@@ -1,0 +1,68 @@
+//! Deletes the files that no kept moment needs. A file that cannot be deleted, such as a locked one, holds up nothing else.
+
+use std::{
+    collections::VecDeque,
+    time::{Duration, Instant},
+};
+
+use super::{PAUSE, store::Store, troubles::Troubles};
+
+/// A base that is due waits this long for deletions.
+const TURN: Duration = Duration::from_secs(2);
+/// The pause between the attempts at refused files grows to this time.
+const LONGEST_PAUSE: Duration = Duration::from_mins(5);
+/// Further refused files are found again at the next start.
+const MAX_REFUSED: usize = 500_000;
+
+pub(super) struct Pruner {
+    /// The keys to delete, in order.
+    pub due: VecDeque<String>,
+    refused: VecDeque<String>,
+    retry_at: Instant,
+    pause: Duration,
+    troubles: Troubles,
+}
+
+impl Pruner {
+    pub(super) fn new() -> Self {
+        Self {
+            due: VecDeque::new(),
+            refused: VecDeque::new(),
+            retry_at: Instant::now(),
+            pause: PAUSE,
+            troubles: Troubles::default(),
+        }
+    }
+
+    /// Deletes files for one turn.
+    pub(super) fn work(&mut self, store: &Store) {
+        let began = Instant::now();
+        while began.elapsed() < TURN
+            && let Some(key) = self.due.pop_front()
+        {
+            self.delete(store, key);
+        }
+        while began.elapsed() < TURN
+            && self.retry_at <= began
+            && let Some(key) = self.refused.pop_front()
+        {
+            if self.delete(store, key) {
+                self.pause = PAUSE;
+            } else {
+                self.pause = LONGEST_PAUSE.min(2 * self.pause);
+                self.retry_at = Instant::now() + self.pause;
+            }
+        }
+    }
+
+    fn delete(&mut self, store: &Store, key: String) -> bool {
+        let deleted = store.delete(&key);
+        if deleted.is_err() && self.refused.len() < MAX_REFUSED {
+            self.refused.push_back(key);
+        }
+        if deleted.is_err() || self.refused.is_empty() {
+            self.troubles.note(&deleted, "old files are deleted again");
+        }
+        deleted.is_ok()
+    }
+}

@@ -1,0 +1,113 @@
+//! HTTP requests to an S3 server, with timeouts and over connections that are used again.
+
+use std::time::{Duration, Instant};
+
+use anyhow::Context as _;
+use bytes::Bytes;
+use http_body_util::{BodyExt as _, Full, Limited};
+use hyper::{Method, Request, Response, client::conn::http1, header::HOST};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use tokio::{runtime::Runtime, time::timeout};
+use tokio_rustls::TlsConnector;
+use url::{Position, Url};
+
+use crate::{
+    outside::{self, Socket},
+    runtime,
+};
+
+pub(super) const CHECKSUM: &str = "content-md5";
+/// A request may take this long, and a second more for each [`SLOWEST_BYTES_PER_S`] of its bodies.
+const TIMEOUT: Duration = Duration::from_secs(10);
+const SLOWEST_BYTES_PER_S: u64 = 256 << 10;
+/// No file of a backup is larger.
+const MAX_BODY_BYTES: u64 = 64 << 20;
+/// A firewall may have dropped an older connection silently, which would cost a timeout.
+const MAX_IDLE: Duration = Duration::from_secs(15);
+
+type Connection = http1::SendRequest<Full<Bytes>>;
+
+/// The body of a request, with the value of [`CHECKSUM`].
+pub(super) type Upload<'a> = Option<(&'a Bytes, &'a str)>;
+
+pub(super) struct Http {
+    tls: Option<TlsConnector>,
+    idle: Mutex<Vec<(Connection, Instant)>>,
+    runtime: Runtime,
+}
+
+impl Http {
+    pub(super) fn new(tls: Option<TlsConnector>) -> anyhow::Result<Self> {
+        Ok(Self {
+            tls,
+            idle: Mutex::default(),
+            runtime: runtime::shared()?,
+        })
+    }
+
+    pub(super) fn send(
+        &self,
+        method: &Method,
+        url: &Url,
+        upload: Upload<'_>,
+    ) -> anyhow::Result<Response<Bytes>> {
+        let mut request = Request::builder()
+            .method(method)
+            .uri(&url[Position::BeforePath..])
+            .header(HOST, &url[Position::BeforeHost..Position::AfterPort]);
+        if let Some((_, checksum)) = upload {
+            request = request.header(CHECKSUM, checksum);
+        }
+        let body = upload.map(|(body, _)| body.clone()).unwrap_or_default();
+        self.runtime.block_on(self.exchange(url, request.body(body)?))
+    }
+
+    async fn exchange(&self, url: &Url, request: Request<Bytes>) -> anyhow::Result<Response<Bytes>> {
+        let mut connection = match self.idle_connection() {
+            Some(connection) => connection,
+            None => self.connect(url).await?,
+        };
+        let patience = |bytes: u64| TIMEOUT + Duration::from_secs(bytes / SLOWEST_BYTES_PER_S);
+        let sent = timeout(patience(request.body().len() as u64), async {
+            connection.ready().await?;
+            connection.send_request(request.map(Full::new)).await
+        });
+        let (head, body) = sent.await.context("the server is silent")??.into_parts();
+        let size = hyper::body::Body::size_hint(&body)
+            .upper()
+            .unwrap_or(MAX_BODY_BYTES / 8);
+        let body = Limited::new(body, usize::try_from(MAX_BODY_BYTES)?).collect();
+        let body = timeout(patience(size.min(MAX_BODY_BYTES)), body)
+            .await
+            .context("the server is silent")?;
+        let body = body.map_err(anyhow::Error::from_boxed)?.to_bytes();
+        self.idle.lock().push((connection, Instant::now()));
+        Ok(Response::from_parts(head, body))
+    }
+
+    fn idle_connection(&self) -> Option<Connection> {
+        let mut idle = self.idle.lock();
+        idle.retain(|(connection, since)| !connection.is_closed() && since.elapsed() < MAX_IDLE);
+        idle.pop().map(|(connection, _)| connection)
+    }
+
+    async fn connect(&self, url: &Url) -> anyhow::Result<Connection> {
+        let host = url.host_str().unwrap_or_default();
+        // Not every resolver knows that `bucket.localhost` is this machine (RFC 6761).
+        let machine = if host.ends_with(".localhost") {
+            "localhost"
+        } else {
+            host
+        };
+        let socket = outside::connect(machine, url.port_or_known_default().unwrap_or(443)).await?;
+        let socket: Box<dyn Socket> = match &self.tls {
+            Some(tls) => outside::secure(socket, host, tls).await?,
+            None => Box::new(socket),
+        };
+        let (connection, driver) = http1::handshake(TokioIo::new(socket)).await?;
+        // The next request gets the error of the connection.
+        tokio::spawn(async { drop(driver.await) });
+        Ok(connection)
+    }
+}

@@ -1,0 +1,133 @@
+//! Checks that the place still has what the newest moment needs, and keeps the claim on it.
+//!
+//! Files vanish by a bucket's expiry rule or by mistake. So each beat compares the names and sizes in one page of the listing
+//! with the newest base and the pieces behind it. Every other page is the first, because the oldest files expire first.
+
+use std::time::{Duration, Instant};
+
+use anyhow::bail;
+
+use super::{
+    PAUSE,
+    claim::{self, Changed, Claim, Mixing},
+    follow::Follower,
+    troubles::Troubles,
+};
+
+/// A page of a listing has at most this many files.
+const PAGE_FILES: usize = 1_000;
+/// After a failed beat, the next one must come before another writer takes over.
+const RETRY_PAUSE: Duration = Duration::from_secs(5);
+
+/// Says at which of the needed files the next check begins.
+#[derive(Default)]
+struct Cursor {
+    next: usize,
+    /// Where the check after the first page goes on.
+    reached: usize,
+}
+
+impl Cursor {
+    fn advance(&mut self, checked: usize, has_more: bool) {
+        (self.next, self.reached) = match self.next {
+            _ if !has_more => (0, 0),
+            0 => (self.reached.max(checked), 0),
+            next => (0, next + checked),
+        };
+    }
+}
+
+impl Follower<'_> {
+    /// Runs until the claim ends. Fails if the place has another writer or has lost a file.
+    pub(super) fn watch(&self, claim: &mut Claim) -> anyhow::Result<()> {
+        let (mut troubles, mut cursor) = (Troubles::default(), Cursor::default());
+        let period = claim::beat_period(self.store);
+        let mut due = Instant::now() + period;
+        while self.pause(PAUSE) {
+            let extent = self.progress.lock().catalog.extent;
+            let is_first = extent.newest.is_some() && claim.extent().newest.is_none() && !troubles.has_any();
+            if Instant::now() < due && !is_first {
+                continue;
+            }
+            let mut written = Ok(());
+            let checked = claim::check(self.store).and_then(|()| {
+                written = claim.beat(self.store, extent);
+                self.check_files(&mut cursor)
+            });
+            if checked
+                .as_ref()
+                .is_err_and(|error| error.is::<Mixing>() || error.is::<Changed>())
+            {
+                return checked;
+            }
+            self.progress.lock().note_check(checked.is_ok());
+            troubles.note(&checked.and(written), "the place is checked again");
+            due = Instant::now()
+                + if troubles.has_any() {
+                    RETRY_PAUSE.min(period)
+                } else {
+                    period
+                };
+        }
+        Ok(())
+    }
+
+    fn check_files(&self, cursor: &mut Cursor) -> anyhow::Result<()> {
+        let newest_base = || self.progress.lock().catalog.newest_base();
+        let Some(base) = newest_base() else {
+            return Ok(());
+        };
+        let needed = self
+            .progress
+            .lock()
+            .catalog
+            .needed(base, cursor.next, PAGE_FILES + 1);
+        let keys: Vec<_> = needed
+            .iter()
+            .take(PAGE_FILES)
+            .map(|(key, _)| key.as_str())
+            .collect();
+        let sizes = self.store.sizes(&keys)?;
+        cursor.advance(sizes.len(), sizes.len() < needed.len());
+        let lost = needed
+            .iter()
+            .zip(sizes)
+            .find(|((_, bytes), found)| Some(*bytes) != *found);
+        // After a newer base, this writer may have deleted the file itself.
+        let Some(((key, bytes), listed)) = lost.filter(|_| newest_base() == Some(base)) else {
+            return Ok(());
+        };
+        let store = self.store;
+        // A server that encrypts or compresses may list another size than it sends.
+        let file = listed.map(|_| store.get(key)).transpose()?.flatten();
+        let fault = match file.map(|file| file.len() as u64) {
+            None => "is missing".to_owned(),
+            Some(found) if found == *bytes => return Ok(()),
+            // A restore would stumble over the file.
+            Some(found) => match store.delete(key) {
+                Ok(()) => format!("had {found} bytes instead of {bytes}, and was deleted"),
+                Err(error) => format!("has {found} bytes instead of {bytes} ({error:#})"),
+            },
+        };
+        bail!(Changed::Lost(format!("{store}/{key} {fault}")))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn every_page_is_checked_and_the_first_one_most_often() {
+        let starts = |files: usize| {
+            let mut cursor = Cursor::default();
+            [(); 8].map(|()| {
+                let start = cursor.next;
+                cursor.advance((files - start).min(10), start + 10 < files);
+                start
+            })
+        };
+        assert_eq!(starts(10), [0; 8]);
+        assert_eq!(starts(35), [0, 10, 0, 20, 0, 30, 0, 10]);
+    }
+}

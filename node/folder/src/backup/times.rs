@@ -1,0 +1,40 @@
+//! The file in which a node remembers its cluster's backups, so that it still misses them after a restart or a restore.
+
+use std::{fs, io, path::Path};
+
+use serde::{Deserialize, Serialize};
+
+use crate::atomic_file::{AtomicFiles as _, OsFiles};
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Kind {
+    /// Made by `wiber backup --follow`.
+    Continuous,
+    File,
+}
+
+/// The newest moments that can be restored, in microseconds since the Unix epoch. `None` if no such backup is expected.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Times {
+    pub continuous_us: Option<i64>,
+    pub file_us: Option<i64>,
+}
+
+impl Times {
+    pub const FILE: &str = "backups.json";
+    /// The time of a backup that is expected and does not exist. Older nodes take it for a very old one.
+    pub const MISSING: Option<i64> = Some(i64::MIN);
+
+    /// Makes the restored `folder` expect a backup of the `kind` that it comes from, or a continuous one if the `replaced` folder did.
+    pub(crate) fn expect_backup(folder: &Path, kind: Kind, replaced: &Path) -> io::Result<()> {
+        // The replaced folder may be missing or damaged.
+        let old = fs::read(replaced.join(Self::FILE)).unwrap_or_default();
+        let old: Self = serde_json::from_slice(&old).unwrap_or_default();
+        let is_continuous = kind == Kind::Continuous || old.continuous_us.is_some();
+        let times = Self {
+            continuous_us: Self::MISSING.filter(|_| is_continuous),
+            file_us: Self::MISSING.filter(|_| !is_continuous),
+        };
+        OsFiles.replace(&folder.join(Self::FILE), &serde_json::to_vec(&times)?)
+    }
+}
