@@ -1,6 +1,7 @@
 """Tests the ways in and out with real processes: continuous backups, moves from nats-server, and large messages."""
 
 import argparse
+import os
 import sys
 import tempfile
 import time
@@ -11,8 +12,11 @@ from contextlib import ExitStack
 from pathlib import Path
 
 import backups
+import buckets
+import fresh
 import from_nats
 import large
+import trials
 from servers import Lab
 
 Test = Callable[[Lab, float], None]
@@ -24,8 +28,13 @@ parser.add_argument("--nats-server", required=True, metavar="PATH")
 parser.add_argument("--minio", metavar="PATH", help="without it, all backups go to folders")
 parser.add_argument("--seconds", type=float, default=15, help="how long processes are killed during a backup")
 parser.add_argument("--messages", type=int, default=30_000, help="how many messages move from nats-server")
+parser.add_argument("--trials", action="store_true", help="also run the trials of buckets, which take minutes")
+parser.add_argument("--gigabytes", type=float, help="also back up and restore this much; needs four times the space")
 options = parser.parse_args()
 ports: set[int] = set()
+# A developer's own settings must not lead a test to a real bucket.
+for name in [name for name in os.environ if name.startswith("AWS_")]:
+    del os.environ[name]
 
 
 def passes(test: Test, size: float = 0) -> bool:
@@ -45,6 +54,8 @@ def passes(test: Test, size: float = 0) -> bool:
 
 # The others would starve the leader's heartbeats.
 alone = passes(large.the_largest_messages_go_every_way_without_an_election)
+if options.gigabytes:
+    alone &= passes(trials.a_large_backup_needs_little_memory, options.gigabytes)
 with ThreadPoolExecutor(3) as pool:
     runs = [
         pool.submit(passes, backups.every_moment_is_restored, options.seconds),
@@ -54,5 +65,17 @@ with ThreadPoolExecutor(3) as pool:
         pool.submit(passes, backups.damage_is_named_with_the_last_good_moment),
         pool.submit(passes, backups.a_file_restores_no_moment_before_its_cleaning),
         pool.submit(passes, backups.what_is_no_longer_kept_is_deleted),
+        pool.submit(passes, fresh.a_writer_mends_its_place),
+        pool.submit(passes, fresh.a_restored_cluster_misses_its_backup_and_its_nodes),
+        pool.submit(passes, buckets.every_request_is_retried_at_a_virtual_host),
+        pool.submit(passes, buckets.a_locked_file_holds_up_nothing),
+        pool.submit(passes, buckets.expiring_credentials_are_read_again),
     ]
+    if options.trials:
+        runs += [
+            pool.submit(passes, trials.requests_are_few_and_the_backup_is_close, 120),
+            pool.submit(passes, trials.kept_moments_are_restored_from_a_throttled_bucket, 20),
+            pool.submit(passes, trials.a_writer_takes_over_only_from_a_silent_one),
+            pool.submit(passes, fresh.a_bucket_without_a_base_is_reported_and_mended),
+        ]
 sys.exit(not (alone and all(run.result() for run in runs)))

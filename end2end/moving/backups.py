@@ -20,9 +20,9 @@ CLOCK_S = 0.05
 class Writer(threading.Thread):
     """Stores numbered batches, one after the other. Each appends to `journal` and replaces a key of `table`."""
 
-    def __init__(self, cluster: Cluster) -> None:
+    def __init__(self, cluster: Cluster, pause_s: float = 0.002) -> None:
         super().__init__(daemon=True)
-        self.cluster, self.stops = cluster, threading.Event()
+        self.cluster, self.stops, self.pause_s = cluster, threading.Event(), pause_s
         # When each batch was first sent, and when it was confirmed.
         self.times: list[tuple[float, float]] = []
 
@@ -43,7 +43,7 @@ class Writer(threading.Thread):
                         break
                     self.times.append((began, time.time()))
                     began = time.time()
-                    time.sleep(0.002)
+                    time.sleep(self.pause_s)
             time.sleep(0.05)
 
 

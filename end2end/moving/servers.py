@@ -129,10 +129,13 @@ class Cluster:
         self.url = f"nats://{HOST}:{self.ports[0] + 1}"
         self.nodes: list[Process] = []
 
+    def start_node(self, at: int) -> None:
+        own = ["--id", f"n{at}", "--config", self.config, "--data-root", self.root]
+        self.nodes.append(self.lab.start(f"node{self.ports[at]}", self.lab.programs / "wiber-node", *own))
+
     def start(self) -> "Cluster":
-        for at, port in enumerate(self.ports):
-            own = ["--id", f"n{at}", "--config", self.config, "--data-root", self.root]
-            self.nodes.append(self.lab.start(f"node{port}", self.lab.programs / "wiber-node", *own))
+        for at in range(len(self.ports)):
+            self.start_node(at)
         self.ok("status", "--wait", "1m")
         return self
 

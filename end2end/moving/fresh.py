@@ -1,0 +1,112 @@
+"""A backup counts as fresh only while it can be restored."""
+
+import shutil
+from collections.abc import Callable
+from pathlib import Path
+
+from backups import follow, pieces, restored
+from s3 import DENIED, PLACE, S3
+from servers import Cluster, Lab, Process, until
+
+MISSING_MS = 100 * 365 * 86_400_000
+
+
+def age_ms(cluster: Cluster, kind: str = "continuous") -> int | None:
+    ages: dict[str, int | None] = cluster.status(0).get("backups", {})
+    return ages.get(f"{kind}_ms")
+
+
+def has_backup(cluster: Cluster) -> bool:
+    return age_ms(cluster) not in (None, MISSING_MS)
+
+
+def with_journal(lab: Lab) -> Cluster:
+    cluster = Cluster(lab, 1).start()
+    cluster.ok("topics", "create", "table", "--keep-per-key", 1)
+    cluster.ok("topics", "create", "journal")
+    return cluster
+
+
+def await_restorable(cluster: Cluster, place: object) -> None:
+    until("a whole backup", lambda: cluster.lab.run("backup", "--verify", place)[0] == 0)
+    until("the whole journal", lambda: restored(cluster.lab, place)[0] == cluster.records("journal"))
+
+
+def bases(follower: Process) -> int:
+    return follower.log.read_text().count("stored a base")
+
+
+def a_writer_mends_its_place(lab: Lab, _: float) -> None:
+    cluster, place = with_journal(lab), lab.folder / "backup"
+    follower = follow(cluster, place)
+    until("the first base", lambda: bases(follower))
+
+    def mends(harm: Callable[[Path], object], pattern: str) -> None:
+        before = bases(follower)
+        if "log" in pattern:
+            cluster.ok("pub", "journal", text := f"after base {before}")
+            until("a piece", lambda: any(text.encode() in path.read_bytes() for path in pieces(place)))
+        harm(max(path for path in place.glob(pattern) if not path.suffix))
+        until(f"a base after harm to {pattern}", lambda: bases(follower) > before)
+        await_restorable(cluster, place)
+
+    def cut(path: Path) -> None:
+        path.write_bytes(path.read_bytes()[:-1])
+
+    def cut_unseen(path: Path) -> None:
+        follower.kill()
+        cut(path)
+        code, said = lab.run("backup", "--list", place)
+        assert code == 0 and "nothing can be restored" in said, said
+        follower.start()
+
+    mends(lambda path: shutil.rmtree(path.rename(lab.folder / "gone")), "*/base/*")
+    mends(Path.unlink, "*/base/*/000001")
+    mends(cut_unseen, "*/base/*/000001")
+    mends(cut, "*/log/*")
+
+
+def a_restored_cluster_misses_its_backup_and_its_nodes(lab: Lab, _: float) -> None:
+    old, new, place = with_journal(lab), Cluster(lab, 2), lab.folder / "backup"
+    follow(old, place).kill()
+    said = new.ok("restore", place, "--data-root", new.root)
+    assert "wiber status --wait" in said and "wiber backup --follow" in said, said
+    new.start_node(0)
+    until("the first node", lambda: new.run("status")[0] == 0)
+    code, said = new.run("status", "--wait", "1s")
+    assert code == 1 and "n1 has not joined" in said, said
+    new.start_node(1)
+    assert "newest backup: none" in new.ok("status", "--wait", "1m")
+    assert [member["voter"] for member in new.status(0)["members"]] == [True, True]
+    assert f'kind="continuous"}} {MISSING_MS // 1000}' in new.get(0, "/metrics")
+    follow(new, lab.folder / "next")
+    until("the new backup", lambda: has_backup(new))
+
+    old.ok("backup", lab.folder / "file")
+    new = Cluster(lab, 1)
+    new.ok("restore", lab.folder / "file", "--data-root", new.root)
+    new.start()
+    until("the missing file", lambda: age_ms(new, "file") == MISSING_MS)
+    new.ok("backup", "--forget")
+    assert age_ms(new, "file") is None
+
+
+def a_bucket_without_a_base_is_reported_and_mended(lab: Lab, _: float) -> None:
+    cluster, s3 = with_journal(lab), S3(lab, page=3)
+    follower = follow(cluster, PLACE)
+    until("a backup", lambda: has_backup(cluster))
+    s3.rule = lambda request: DENIED if request.method == "PUT" and "/base/" in request.key else None
+    del s3.files[s3.keys("/base/")[0]]
+    until("the report", lambda: age_ms(cluster) == MISSING_MS, 120)
+    assert "no continuous backup can restore" in cluster.ok("status")
+    s3.rule = lambda _: None
+    until("a new backup", lambda: has_backup(cluster))
+
+    for number in range(1, 5):
+        cluster.ok("pub", "journal", number)
+        until("a piece", lambda: len(s3.keys("/log/")) >= number)  # noqa: B023
+    # This piece is not on the first page.
+    del s3.files[s3.keys("/log/")[2]]
+    until("another base", lambda: bases(follower) == 3, 180)
+    await_restorable(cluster, PLACE)
+    s3.assert_no_key_is_written_twice_a_second()
