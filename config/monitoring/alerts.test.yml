@@ -130,6 +130,9 @@ tests:
       - { series: 'wiber_group_paused{job="wiber-bad",topic="t",group="g"}', values: "0x40" }
       - { series: 'wiber_group_lag{job="wiber-good",topic="t",group="paused"}', values: "20000x40" }
       - { series: 'wiber_group_paused{job="wiber-good",topic="t",group="paused"}', values: "1x40" }
+      - { series: 'wiber_group_lag{job="wiber-good",topic="t",group="workers"}', values: "45000x40" }
+      - { series: 'wiber_group_sleeping{job="wiber-good",topic="t",group="workers"}', values: "20000x40" }
+      - { series: 'wiber_group_behind_sleepers{job="wiber-good",topic="t",group="workers"}', values: "20000x40" }
     promql_expr_test:
       - expr: count by (job) (ALERTS{alertname="WiberGroupLag",alertstate="firing"})
         eval_time: 30m

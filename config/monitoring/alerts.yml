@@ -181,7 +181,7 @@ groups:
           severity: warning
         annotations:
           summary: "The cluster {{ $labels.job }} uses 80% or more of its limit of {{ $labels.limit }}."
-          description: "Delete some, or raise limits.max_{{ $labels.limit }} in cluster.yaml."
+          description: "Delete some, or raise limits.max_{{ $labels.limit }} in cluster.yaml. The limits of sleeping jobs, steps and children are fixed: let jobs end, or cancel them."
 
       - alert: WiberSlowDisk
         expr: histogram_quantile(0.99, rate(wiber_flush_duration_seconds_bucket[5m])) > 0.1
@@ -229,7 +229,9 @@ groups:
           description: "Its subscribers get records late. Check its processor and disk."
 
       - alert: WiberGroupLag
-        expr: min by (job, topic, group) (wiber_group_lag) > 10000 unless on (job, topic, group) wiber_group_paused == 1
+        expr: |
+          min by (job, topic, group) ((wiber_group_lag - wiber_group_sleeping - wiber_group_behind_sleepers) or wiber_group_lag) > 10000
+            unless on (job, topic, group) wiber_group_paused == 1
         for: 10m
         labels:
           severity: warning
@@ -278,8 +280,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Records wait for the group {{ $labels.group }} of {{ $labels.topic }}, which has no member."
-          description: "Start its workers, or delete the group."
+          summary: "Records wait for the group {{ $labels.group }} of {{ $labels.topic }}, which has no member that can take them."
+          description: "Start its workers, or delete the group. Jobs with steps need a worker that knows steps."
 
       - alert: WiberGroupStuck
         expr: max by (job, topic, group) (wiber_group_trouble_seconds{trouble="stuck"}) > 1800

@@ -18,6 +18,7 @@ mod records;
 mod report;
 mod revoking;
 mod schedules;
+mod steps;
 pub mod streams;
 mod writing;
 
@@ -39,7 +40,7 @@ pub use self::{
     report::Report,
     revoking::RevokeError,
     schedules::ScheduleError,
-    writing::{Finish, JobResult, Message, Named, Request, Submitted, WriteError, Writer},
+    writing::{Finish, JobResult, Message, Named, Request, StepWrite, Submitted, WriteError, Writer},
 };
 use crate::{
     broker::Broker,

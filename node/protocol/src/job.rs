@@ -2,9 +2,12 @@
 //!
 //! An id can be used again, and then names its newest job. A *serial* is a number that names one job of a queue for good.
 
+mod steps;
+
 use base64::{Engine as _, engine::general_purpose::STANDARD as BASE64};
 use serde::{Deserialize, Serialize};
 
+pub use self::steps::*;
 use crate::jobs::JobState;
 
 /// The first log format in which nodes keep the records of jobs.
@@ -87,7 +90,7 @@ pub struct JobRef {
     pub serial: Option<u64>,
 }
 
-/// The state of a job in its record. Unlike [`JobState`], it includes delayed jobs.
+/// The state of a job in its record. Unlike [`JobState`], it includes delayed and sleeping jobs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 #[serde(rename_all = "snake_case")]
@@ -99,13 +102,15 @@ pub enum JobStatus {
     Waiting,
     Running,
     Retrying,
+    /// It waits for a signal, a time or its children, and holds no worker.
+    Sleeping,
     Dead,
     Done,
     Cancelled,
     Lost,
 }
 
-crate::wire! { crate::codec::Compact: enum JobStatus [Delayed, Waiting, Running, Retrying, Dead, Done, Cancelled, Lost] }
+crate::wire! { crate::codec::Compact: enum JobStatus [Delayed, Waiting, Running, Retrying, Sleeping, Dead, Done, Cancelled, Lost] }
 
 impl JobStatus {
     pub const ALL: &[Self] = &[
@@ -113,6 +118,7 @@ impl JobStatus {
         Self::Waiting,
         Self::Running,
         Self::Retrying,
+        Self::Sleeping,
         Self::Dead,
         Self::Done,
         Self::Cancelled,
@@ -120,14 +126,19 @@ impl JobStatus {
     ];
 
     pub fn word(self) -> &'static str {
-        self.state().map_or("delayed", JobState::word)
+        let own = if self == Self::Sleeping {
+            "sleeping"
+        } else {
+            "delayed"
+        };
+        self.state().map_or(own, JobState::word)
     }
 
     pub fn named(word: &str) -> Option<Self> {
         Self::ALL.iter().copied().find(|status| status.word() == word)
     }
 
-    /// Returns `None` for a delayed job.
+    /// Returns `None` for a delayed or sleeping job.
     pub fn state(self) -> Option<JobState> {
         JobState::ALL.into_iter().find(|state| Self::from(*state) == self)
     }
@@ -140,7 +151,15 @@ impl JobStatus {
 
 impl From<JobState> for JobStatus {
     fn from(state: JobState) -> Self {
-        Self::ALL[state as usize + 1]
+        match state {
+            JobState::Waiting => Self::Waiting,
+            JobState::Running => Self::Running,
+            JobState::Retrying => Self::Retrying,
+            JobState::Dead => Self::Dead,
+            JobState::Done => Self::Done,
+            JobState::Cancelled => Self::Cancelled,
+            JobState::Lost => Self::Lost,
+        }
     }
 }
 
@@ -161,9 +180,13 @@ pub enum AttemptOutcome {
     WorkerLost,
     /// The job was cancelled or deleted while it ran.
     Stopped,
+    /// The job has gone to sleep, so the attempt does not count.
+    Slept,
+    /// The handler has listed other children than before, which makes the job dead.
+    OtherChildren,
 }
 
-crate::wire! { crate::codec::Compact: enum AttemptOutcome [Done, Failed, Rejected, Deferred, TimedOut, WorkerLost, Stopped] }
+crate::wire! { crate::codec::Compact: enum AttemptOutcome [Done, Failed, Rejected, Deferred, TimedOut, WorkerLost, Stopped, Slept, OtherChildren] }
 
 /// One run of a job. Times are milliseconds since the Unix epoch.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -241,11 +264,24 @@ pub struct JobRecord {
     pub user: Option<String>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enqueued_ms: Option<i64>,
-    /// When a delayed or retrying job is due. It is absent while a job waits for the one that has its unique name.
+    /// When a delayed or retrying job is due, or a wait times out. It is absent while a job waits for the one that has its unique name.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub due_ms: Option<i64>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub ended_ms: Option<i64>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub progress: Option<JobProgress>,
+    /// The wait or join in which the job sleeps.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sleeps_in: Option<JobStep>,
+    /// The steps without their values. A list of jobs lacks this field and the following ones.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub steps: Vec<JobStep>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub parent: Option<ParentJob>,
+    /// Says why a job with steps does not get on, for example because the queue of its children has no worker.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub held_up: Option<String>,
 }
 
 /// Selects jobs of a queue. A job must meet all conditions.
@@ -306,6 +342,17 @@ pub struct WorkerInfo {
     pub version: Option<String>,
     /// The names of the queue's schedules that the worker declares.
     pub schedules: Vec<String>,
+    /// Whether the worker skips stored steps. Only then does it get jobs that have some.
+    pub knows_steps: bool,
+}
+
+/// What a node answers to a worker that has named itself.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct WorkerTerms {
+    pub name: String,
+    /// With this limit, a worker can refuse a large message while its handler still runs.
+    pub max_message_bytes: u64,
 }
 
 /// Returns as much of an error as a job's record keeps: its start and its end, with a mark at the cut.

@@ -1,15 +1,18 @@
 //! What the records of the log say about single jobs, from log format 5 on.
 
+mod step;
+
 use std::sync::Arc;
 
+pub use self::step::{OTHER_CHILDREN, Piece, Reported, SignalOp, StepAction, StepOp, StepRefusal};
 use crate::{
     codec::Compact,
-    job::{Steering, WorkerInfo},
+    job::{Steering, Stepped, WorkerInfo},
     wire, wire_with,
     work_op::Receipt,
 };
 
-/// The hidden topic with the *notes* of all jobs: their results and errors. No client can name it, because of the space.
+/// The hidden topic with the *notes* of all jobs: their results, errors, steps and signals. No client can name it, because of the space.
 pub const NOTES_TOPIC: &str = "job notes";
 /// The headers of notes. A result that was not stored has [`crate::jobs::HEADER_RESULT_ERROR`] instead.
 pub const HEADER_CONTENT_TYPE: &str = "content-type";
@@ -20,11 +23,19 @@ pub enum JobOp {
     /// The message is a job with these terms.
     Enqueue(Terms),
     /// The message is the result or the error of the answer that precedes it. It is stored only if that answer has taken effect.
-    Note { queue: Arc<str>, receipt: Receipt },
+    Note {
+        queue: Arc<str>,
+        receipt: Receipt,
+    },
     /// The record also joins a queue's group or pulls from it, for this worker.
     Worker(Arc<WorkerInfo>),
     /// The record is no message, but retries or cancels the jobs with these serials.
-    Steer { steering: Steering, serials: Vec<u64> },
+    Steer {
+        steering: Steering,
+        serials: Vec<u64>,
+    },
+    Step(Arc<StepOp>),
+    Signal(SignalOp),
 }
 
 /// The options of a job that `apply` acts on. The others are headers.
@@ -74,6 +85,9 @@ pub enum JobOutcome {
         skipped: u32,
         is_full: bool,
     },
+    /// A step or signal that has a value to keep is `Published` instead.
+    Stepped(Stepped),
+    StepRefused(StepRefusal),
 }
 
 /// Returns the serial of a job that was stored at `offset` without a delay. Delayed jobs have odd serials.
@@ -89,10 +103,17 @@ wire_with!(
 );
 
 wire! { Compact:
-    enum JobOp { 0 => Enqueue(terms), 1 => Note { queue, receipt }, 2 => Worker(worker), 3 => Steer { steering, serials } }
+    enum JobOp {
+        0 => Enqueue(terms),
+        1 => Note { queue, receipt },
+        2 => Worker(worker),
+        3 => Steer { steering, serials },
+        4 => Step(op),
+        5 => Signal(op),
+    }
     struct Terms { priority, max_deliveries, unique, user, may_manage, is_sole }
     struct Unique { name, replaces, max_delay_ms }
-    struct WorkerInfo { name, version, schedules }
+    struct WorkerInfo { name, version, schedules, knows_steps }
     enum Steering [Retry, Cancel]
     enum JobOutcome {
         0 => Delayed { serial },
@@ -102,5 +123,7 @@ wire! { Compact:
         4 => PriorityInOrder,
         5 => NoteDropped,
         6 => Steered { count, skipped, is_full },
+        7 => Stepped(answer),
+        8 => StepRefused(refusal),
     }
 }

@@ -200,6 +200,9 @@ pub struct ListedJob {
     /// The job's own limit of attempts, if it has one in place of the queue's.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub max_deliveries: Option<u64>,
+    /// Whether a retrying job only sleeps in a wait or a join.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub sleeping: bool,
 }
 
 /// The retrying jobs to make due now.
@@ -268,6 +271,9 @@ pub struct Queue {
     /// Present while ended jobs go early, because of a limit or a full disk: how long they really stay, in milliseconds.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub kept_ms: Option<u64>,
+    /// How many of the retrying jobs only sleep in a wait or a join.
+    #[serde(default)]
+    pub sleeping: u64,
     /// The settings that were changed since the code of a program declared them.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub differs: Vec<Difference>,

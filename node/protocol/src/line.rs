@@ -34,7 +34,7 @@ pub use command::{
 };
 pub use command::{
     ConnectionCommand, Crashed, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite,
-    JobsCommand, check_name,
+    JobsCommand, StepCommand, StepRequest, check_name,
 };
 pub use command::{
     QueueScheduleCommand, ScheduleCommand, ScheduleReply, check_listed_schedule_name, check_schedule_name,

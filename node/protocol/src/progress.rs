@@ -72,17 +72,23 @@ pub struct Progress {
     /// `cancelled` are 0.
     pub counts: JobCounts,
     pub parked_keys: u64,
+    /// How many of the retrying jobs only sleep, and how many of the waiting ones wait for the key of a sleeper. Neither does
+    /// any harm. The second number is an estimate if there are many such keys.
+    pub sleeping: u64,
+    pub behind_sleepers: u64,
+    /// Whether jobs with steps could start, and the group's workers do not know steps.
+    pub lacks_worker_for_steps: bool,
     /// Over about five seconds. A failure is an attempt that was nacked or rejected, timed out or lost its worker.
     pub done_per_s: f64,
     pub failed_per_s: f64,
     /// The share of failures among the attempts of about two minutes, from 0 to 1.
     pub failed_share: f64,
-    /// For how long jobs have been open while none was done.
+    /// For how long jobs have been open while none was done or went to sleep.
     pub stalled_ms: u64,
     /// For how long every attempt has failed, and how many of these attempts have timed out.
     pub failing_ms: u64,
     pub timeouts: u64,
-    /// The age of the oldest job that is waiting, running or retrying.
+    /// The age of the oldest job that is waiting, running or retrying, and does not sleep.
     pub oldest_ms: Option<u64>,
     /// How long a recent job has waited for its first attempt, and how long recent attempts have taken.
     pub waited_ms: Option<u64>,
@@ -102,6 +108,15 @@ pub struct Progress {
 }
 
 impl Progress {
+    /// Returns the counts without the sleepers and the jobs behind them.
+    pub fn awake(&self) -> JobCounts {
+        JobCounts {
+            waiting: self.counts.waiting.saturating_sub(self.behind_sleepers),
+            retrying: self.counts.retrying.saturating_sub(self.sleeping),
+            ..self.counts
+        }
+    }
+
     /// Returns a value that is higher for a group that is worse off: by its worst harm, and then by the jobs that suffer.
     pub fn rank(&self) -> (usize, u64) {
         let JobCounts {
@@ -111,7 +126,7 @@ impl Progress {
             dead,
             lost,
             ..
-        } = self.counts;
+        } = self.awake();
         let Some(worst) = self.harms.first() else {
             return (0, waiting + running + retrying);
         };

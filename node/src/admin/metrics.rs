@@ -18,7 +18,7 @@ use wiber_protocol::status::{NodeStatus, PeerStatus, Role};
 use wiber_telemetry::metrics::{Kind, Page};
 
 pub(crate) use self::{
-    groups::{add_troubled, render_jobs, render_troubles},
+    groups::{add_troubled, render_jobs, render_sleepers, render_troubles},
     times::render_older,
 };
 

@@ -39,6 +39,7 @@ pub(super) async fn handle(
         metrics::add_troubled(&mut status, &findings.troubles);
         let mut page = metrics::render(&status, report.counters(), report.rpcs_left_out());
         metrics::render_jobs(&mut page, &status, |group| report.jobs_of(group));
+        metrics::render_sleepers(&mut page, &status, &findings);
         metrics::render_troubles(&mut page, &status, &findings.troubles);
         if older_names {
             metrics::render_older(&mut page, &status);

@@ -18,7 +18,7 @@ use tokio::{
     time::{Instant, timeout_at},
 };
 use tokio_util::sync::CancellationToken;
-use wiber_broker::{Finish, Message, Session, Writer, budget::input::MemoryPermit};
+use wiber_broker::{Finish, Message, Session, StepWrite, Writer, budget::input::MemoryPermit};
 use wiber_protocol::line::{InputLimits, Line, LineSplitter, MAX_LINE_BYTES, Reply};
 
 use self::{
@@ -113,6 +113,8 @@ enum Awaited {
     Message(Message),
     /// A `DONE`, with the number of the messages that follow it.
     Result(Finish, Option<usize>),
+    /// The same for a `STEP`.
+    Value(Box<StepWrite>, usize),
 }
 
 struct Reader<'a> {

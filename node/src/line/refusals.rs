@@ -159,6 +159,10 @@ pub(super) fn group_change(
         PublishOutcome::Work(WorkOutcome::TooManyMarks) => {
             WorkRefusal::TooManyMarks.write(TOO_MANY_MARKS, out);
         }
+        PublishOutcome::Job(JobOutcome::StepRefused(refusal)) => Reply::Refused {
+            text: &refusal.to_string(),
+        }
+        .write(out),
         PublishOutcome::Job(JobOutcome::NotOwner) => Reply::Refused { text: NOT_OWNER }.write(out),
         PublishOutcome::Job(JobOutcome::PriorityInOrder) => Reply::Refused {
             text: PRIORITY_IN_ORDER,

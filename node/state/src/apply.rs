@@ -22,15 +22,15 @@ use wiber_protocol::{
     record::{Batch, Origin, Record},
     revocation::Sender,
     rpc::PublishOutcome,
-    work_op::{WorkAction, WorkOp},
+    work_op::{WorkAction, WorkOp, WorkOutcome},
 };
 
-pub use self::stream_messages::WILDCARD_KEYS;
 use self::{
     admission::{Claims, is_duplicate, terms_of},
     finish::Finish,
     jobs::Answered,
 };
+pub use self::{jobs::fingerprint, stream_messages::WILDCARD_KEYS};
 use crate::{
     AdvisoryKind, Applied, Command, Delivery, Due, Key, State, Topic, Waiting,
     ids::content,
@@ -76,6 +76,7 @@ impl State {
         self.expire_consumers(log_index);
         self.review_losses();
         self.follow_jobs();
+        self.tend_joins(batch.records.len());
         let runs = batch.records.chunk_by(|a, b| a.topic == b.topic);
         let changed = runs.map(|run| &run[0].topic).chain(&applied.trimmed);
         self.consumers
@@ -107,15 +108,18 @@ impl State {
             let finish = Finish::of(atomic).filter(|_| !is_revoked);
             let is_single =
                 finish.is_none() && (atomic.len() == 1 || mutant::is_broken(Mutant::BatchNotAtomic));
-            let refusals = match &finish {
+            let decided = match &finish {
                 _ if is_revoked => Some(vec![PublishOutcome::SenderRevoked; atomic.len()]),
                 Some(finish) => self.finish_refusal(finish),
+                None if let Command::Step(op) = Command::of(&atomic[0]) => {
+                    Some(self.apply_step(origin, op, atomic))
+                }
                 None if is_single => None,
                 None => self.batch_refusal(atomic, None, |_| false),
             };
             for (at, record) in atomic.iter().enumerate() {
-                let outcome = match &refusals {
-                    Some(refusals) => refusals[at],
+                let outcome = match &decided {
+                    Some(outcomes) => outcomes[at],
                     None if record.extras().note().is_some() => self.apply_note(record, answered),
                     // The first record of a finish acknowledges its job.
                     None if is_single || (finish.is_some() && at == 0) => {
@@ -244,6 +248,8 @@ impl State {
             Command::Work(op) => self.change_work(origin, record, op),
             Command::Schedule(op) => self.apply_schedule(origin.log_index, record, op),
             Command::Steer(steering, serials) => self.steer_jobs(origin, &record.topic, steering, serials),
+            Command::Signal(op) => self.apply_signal(op, record),
+            Command::Step(_) => unreachable!("a step is applied with its messages"),
             Command::Note { .. } => unreachable!("a note is applied with its answer"),
             Command::Revoke(revocation) => {
                 crate::format_refusal(record, self.format.number).unwrap_or_else(|| {
@@ -292,6 +298,20 @@ impl State {
         match covered.zip(done) {
             Some((earlier, offset)) => self.consumed(&key, &[earlier, vec![offset]].concat()),
             None => self.consumed(&key, done.as_slice()),
+        }
+        // The cards may take back all that a pull has got, see `check_start`.
+        if let (WorkAction::Pull { token, .. }, PublishOutcome::Work(WorkOutcome::Done(1..))) =
+            (action, outcome)
+            && self.jobs.has_queue(&key.topic)
+        {
+            self.follow_jobs();
+            if self
+                .consumers
+                .get(&key)
+                .is_some_and(|group| group.holder(*token).is_none())
+            {
+                return PublishOutcome::Work(WorkOutcome::Done(0));
+            }
         }
         outcome
     }

@@ -5,7 +5,7 @@
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
     job::Steering,
-    job_op::JobOp,
+    job_op::{JobOp, SignalOp, StepOp},
     record::Record,
     revocation::Revocation,
     schedule::ScheduleOp,
@@ -42,6 +42,9 @@ pub enum Command<'a> {
     },
     /// Retries or cancels the jobs with these serials.
     Steer(Steering, &'a [u64]),
+    /// A request of a handler. Like a signal, it gets an offset if it has a value to keep.
+    Step(&'a StepOp),
+    Signal(&'a SignalOp),
 }
 
 impl<'a> Command<'a> {
@@ -66,6 +69,8 @@ impl<'a> Command<'a> {
             _ => match extras.job_op.as_deref() {
                 Some(JobOp::Note { queue, .. }) => Self::Note { queue },
                 Some(JobOp::Steer { steering, serials }) => Self::Steer(*steering, serials),
+                Some(JobOp::Step(op)) => Self::Step(op),
+                Some(JobOp::Signal(op)) => Self::Signal(op),
                 _ => Self::Publish,
             },
         }

@@ -29,7 +29,9 @@ pub enum Invariant {
     Consumers,
     #[error("the indexes, labels or notes of the jobs differ from their cards")]
     Cards,
-    #[error("the card of a job differs from its group, or from the other jobs of its unique name")]
+    #[error(
+        "the card of a job differs from its group, from its joins, or from the other jobs of its unique name"
+    )]
     JobStates,
     #[error("the streams differ from their topics, their consumers or their list of advisories")]
     Streams,

@@ -9,9 +9,11 @@
 mod card;
 mod cards;
 mod finder;
+mod joins;
 mod labels;
 mod page;
 mod register;
+mod step;
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -21,7 +23,8 @@ use std::{
 
 use wiber_protocol::{
     codec::Compact,
-    jobs::{QUEUE_GROUP, QueueChanges},
+    job::StepKind,
+    jobs::{JobState, QUEUE_GROUP, QueueChanges},
     wire,
 };
 
@@ -29,14 +32,17 @@ pub use self::card::StoredResult;
 pub(crate) use self::{
     card::{Card, Claim, Crash, End, Run, Slot, digest},
     cards::{Cards, PageKey},
+    joins::{Child, Chore, Join, Joins, Phase},
     labels::Labels,
     page::{Page, Times},
     register::Register,
+    step::{Advance, Link, Stage, Step},
 };
 use crate::{
     consumers::dead_letter_topic,
     invariant::{Checked, Invariant},
     journal::{Changes, Journaled},
+    mutant::{self, Mutant},
 };
 
 #[derive(Clone, Debug, Default)]
@@ -51,6 +57,7 @@ pub struct Jobs {
     busy: BTreeSet<u64>,
     pub(crate) cards: Cards,
     pub(crate) labels: Labels,
+    pub(crate) joins: Joins,
     /// A disk was nearly full, so the jobs that ended before this time of the replicated clock go early.
     pub(crate) hurry_ms: u64,
     /// The notes that no card needs any more. The current entry deletes them.
@@ -96,15 +103,21 @@ pub(crate) struct JobChanges {
     registers: Changes<u64, Register>,
     pages: Changes<PageKey, Arc<Page>>,
     labels: Changes<u64, Arc<str>>,
+    joins: Changes<u64, Join>,
+    children: Changes<(u64, u64), Arc<Vec<Child>>>,
     hurry_ms: u64,
 }
 
-wire! { Compact: struct JobChanges { registers, pages, labels, hurry_ms } }
+wire! { Compact: struct JobChanges { registers, pages, labels, joins, children, hurry_ms } }
 
 impl JobChanges {
     pub(crate) fn size_bytes(&self) -> usize {
         let pages = self.pages.iter().filter_map(|(_, page)| page.as_deref());
-        size_of_val(&*self.pages) + pages.map(Page::size_bytes).sum::<usize>()
+        let children = self.children.iter().filter_map(|(_, page)| page.as_deref());
+        size_of_val(&*self.joins)
+            + children.map(|page| size_of_val(&**page)).sum::<usize>()
+            + size_of_val(&*self.pages)
+            + pages.map(Page::size_bytes).sum::<usize>()
     }
 }
 
@@ -114,6 +127,8 @@ pub(crate) struct SavedJobs {
     registers: Journaled<u64, Register>,
     pages: Journaled<PageKey, Arc<Page>>,
     labels: Journaled<u64, Arc<str>>,
+    joins: Journaled<u64, Join>,
+    children: joins::Pages,
     hurry_ms: u64,
 }
 
@@ -122,6 +137,8 @@ impl SavedJobs {
         self.registers.replay(changes.registers);
         self.pages.replay(changes.pages);
         self.labels.replay(changes.labels);
+        self.joins.replay(changes.joins);
+        self.children.replay(changes.children);
         self.hurry_ms = changes.hurry_ms;
     }
 
@@ -130,6 +147,8 @@ impl SavedJobs {
             registers: self.registers.whole(),
             pages: self.pages.whole(),
             labels: self.labels.whole(),
+            joins: self.joins.whole(),
+            children: self.children.whole(),
             hurry_ms: self.hurry_ms,
         }
     }
@@ -144,6 +163,7 @@ impl Jobs {
         let mut jobs = Self {
             cards,
             labels,
+            joins: Joins::new(saved.joins, saved.children),
             hurry_ms: saved.hurry_ms,
             ..Self::default()
         };
@@ -230,22 +250,85 @@ impl Jobs {
             .slot_of(number, self.register(number).first_offset, serial)
     }
 
-    /// Removes a card, with its notes and its uses of labels.
+    /// Removes a card, with its notes, its joins and its uses of labels.
     pub(crate) fn discard(&mut self, number: u64, slot: Slot) {
         if let Some(card) = self.cards.remove(number, slot) {
-            card.labels().for_each(|label| self.labels.release(label));
+            // Only the deletion of its queue removes an open job.
+            if let Some(link) = card
+                .parent
+                .filter(|_| card.end.is_none() && !mutant::is_broken(Mutant::DeletedChildNotCounted))
+            {
+                self.joins.note_end(link, Some(JobState::Cancelled));
+            }
+            self.release(&card);
+        }
+    }
+
+    /// Removes the steps, signals and progress of a job.
+    pub(crate) fn discard_steps(&mut self, number: u64, slot: Slot) {
+        let mut taken = Card::default();
+        self.cards.edit(number, slot, |card| {
+            (taken.steps, taken.progress) = (std::mem::take(&mut card.steps), card.progress.take());
+        });
+        self.release(&taken);
+    }
+
+    fn release(&mut self, card: &Card) {
+        card.labels().for_each(|label| self.labels.release(label));
+        if card.steps.is_empty() || !mutant::is_broken(Mutant::StepsOutliveJob) {
             self.unused_notes.extend(card.notes());
         }
+        for id in card.steps.iter().filter_map(Step::join) {
+            self.joins.note_parent(id, Phase::Removed);
+        }
+    }
+
+    /// Tells the joins that a job has ended, or is open again: that of its parent, and its own.
+    pub(crate) fn tell_joins(&mut self, card: &Card) {
+        if let Some(link) = card.parent {
+            self.joins.note_end(link, card.state());
+        }
+        // A dead job keeps its children, because it can be retried.
+        for id in card
+            .steps
+            .iter()
+            .filter_map(Step::join)
+            .filter(|_| card.state() != Some(JobState::Dead))
+        {
+            self.joins
+                .note_parent(id, card.state().map_or(Phase::Open, |_| Phase::Ended));
+        }
+    }
+
+    pub(crate) fn find_step(&self, card: &Card, kind: StepKind, name: &str) -> Option<Step> {
+        let name = self.labels.find(name)?;
+        card.steps
+            .iter()
+            .find(|step| step.name == name && step.kind() == kind)
+            .copied()
+    }
+
+    /// Returns the card of a join's child, unless it is removed or its queue is deleted.
+    pub(crate) fn card_of_child(&self, join: u64, (position, child): (u64, Child)) -> Option<Card> {
+        let card = self.cards.get(child.number, Slot::Offset(child.offset))?;
+        let link = card.parent?;
+        ((link.join, link.position) == (join, position) && !self.register(child.number).is_closed)
+            .then_some(card)
     }
 
     /// Returns a generous estimate of this part's size in a snapshot.
     pub(crate) fn encoded_bytes(&self) -> u64 {
         (self.cards.bytes() + self.labels.bytes() + 128 * self.registers.len()) as u64
+            + self.joins.encoded_bytes()
     }
 
     /// Returns this part's share of [`crate::State::is_segment_full`].
     pub(crate) fn sealing_cost(&self) -> usize {
-        2 * (self.cards.pages.changed() + self.registers.changed() + self.labels.texts.changed())
+        2 * (self.cards.pages.changed()
+            + self.registers.changed()
+            + self.labels.texts.changed()
+            + self.joins.all.changed()
+            + self.joins.pages.changed())
     }
 
     pub(crate) fn take_changes(&mut self) -> JobChanges {
@@ -253,6 +336,8 @@ impl Jobs {
             registers: self.registers.take_changes(),
             pages: self.cards.pages.take_changes(),
             labels: self.labels.texts.take_changes(),
+            joins: self.joins.all.take_changes(),
+            children: self.joins.pages.take_changes(),
             hurry_ms: self.hurry_ms,
         }
     }
@@ -262,6 +347,8 @@ impl Jobs {
             registers: self.registers.clone(),
             pages: self.cards.pages.clone(),
             labels: self.labels.texts.clone(),
+            joins: self.joins.all.clone(),
+            children: self.joins.pages.clone(),
             hurry_ms: self.hurry_ms,
         }
     }
@@ -279,9 +366,14 @@ impl Jobs {
             }
         }
         needed.sort_unstable();
-        let [own, other] = [self, &rebuilt].map(|of| (&of.by_queue, &of.by_dead_topic, &of.busy, &of.labels));
+        let [own, other] =
+            [self, &rebuilt].map(|of| (&of.by_queue, &of.by_dead_topic, &of.busy, &of.labels, &of.joins));
         Invariant::Cards.require(
-            is_found && own == other && self.cards.has_indexes_of(&rebuilt.cards) && notes.eq(needed),
+            self.joins.are_counted()
+                && is_found
+                && own == other
+                && self.cards.has_indexes_of(&rebuilt.cards)
+                && notes.eq(needed),
             &[],
         )
     }

@@ -60,7 +60,7 @@ use wiber_protocol::{
 };
 
 pub use ages::{Age, Ages};
-pub use apply::WILDCARD_KEYS;
+pub use apply::{WILDCARD_KEYS, fingerprint};
 pub use checkpoint::Checkpoint;
 pub use chunks::{ChunkPlace, Chunks};
 pub use command::Command;

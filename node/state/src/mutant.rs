@@ -163,6 +163,22 @@ pub enum Mutant {
     StartUndoesOperator,
     /// A job that has died in a crash is offered to the next worker at once.
     CrashClaimedTwice,
+    /// The delivery of a job does not say that it has steps, so they run again.
+    StepsNotAnnounced,
+    /// A step is stored although its receipt has expired.
+    StepNotFenced,
+    /// A job with steps goes to a worker that does not know steps.
+    StepsToAnyWorker,
+    /// A signal that comes before its wait is confirmed and forgotten.
+    EarlySignalLost,
+    /// A parent wakes while one child is still open.
+    ParentWakesEarly,
+    /// A join does not count a child whose queue is deleted.
+    DeletedChildNotCounted,
+    /// The open children of a parent that has ended go on.
+    ChildrenOutliveParent,
+    /// The values of steps stay when their job is removed.
+    StepsOutliveJob,
     /// Only a job that is done ends its waits.
     WaitMissesEnd,
     /// The readers of a pattern get the results and errors of jobs.

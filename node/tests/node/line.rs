@@ -16,6 +16,7 @@ mod publishes;
 mod reads;
 mod revocations;
 mod schedules;
+mod steps;
 mod subscriptions;
 mod topics;
 mod writes;

@@ -84,6 +84,8 @@ impl Watermarks {
                     Command::Publish
                     | Command::Release
                     | Command::Note { .. }
+                    | Command::Step(_)
+                    | Command::Signal(_)
                     | Command::DeadLetter { .. } => {
                         subjects.touch(record.extras().key.as_deref().unwrap_or(topic), log_index);
                     }

@@ -76,6 +76,16 @@ fn sample(replica: &Replica, line: &GroupLine, key: &Key, state: &State) -> Opti
         (facts.dismissed, facts.undismissed_lost) =
             consumer.dismissed(facts.counts.lost, date_ms.cast_unsigned());
         facts.held_by = consumer.deferred_until_ms(now_ms).map(|_| LaneWait::Deferred);
+        facts.lacks_worker_for_steps =
+            facts.has_worker == Some(true) && consumer.lacks_worker_for_steps(now_ms);
+        facts.sleeping = consumer.sleeping().min(facts.counts.retrying);
+        if facts.sleeping > 0 {
+            let (behind, oldest) = consumer.behind_sleepers(key, &state.topics, facts.counts.waiting);
+            (facts.behind_sleepers, facts.oldest) = (behind, oldest.unwrap_or(facts.oldest));
+            facts.counts.retrying -= facts.sleeping;
+            facts.counts.waiting -= behind;
+            pending -= facts.sleeping;
+        }
         if facts.counts.waiting > 0 {
             note_limits(&mut facts, &state.lanes(key, now_ms, "", SAMPLED_LANES)?.lanes);
         }

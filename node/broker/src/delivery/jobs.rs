@@ -3,12 +3,16 @@
 use std::{io, sync::Arc};
 
 use wiber_protocol::{
+    job::JOBS_FORMAT,
     jobs::DeferScope,
     line::HandedOut,
     work::backoff_after,
     work_op::{Receipt, Verdict, WorkAction},
 };
-use wiber_state::{Committed, Consumer, Grant, Key, State};
+use wiber_state::{
+    Committed, Consumer, Grant, Key, State,
+    mutant::{self, Mutant},
+};
 
 use super::{ReceiptText, Receipts};
 use crate::{read::fetch::FetchError, replica::Replica};
@@ -27,6 +31,7 @@ pub struct Job {
     pub backoff_ms: Option<u64>,
     /// Whether a failure makes the job dead.
     pub is_last: bool,
+    pub has_steps: bool,
 }
 
 impl Job {
@@ -40,7 +45,7 @@ impl Job {
             how,
             &self.receipt,
             (self.ack_timeout_ms, self.backoff_ms),
-            self.is_last,
+            [self.is_last, self.has_steps],
             out,
         );
     }
@@ -85,25 +90,33 @@ impl JobReader {
         let loaded = self.replica.load_each(&self.key, &offsets, max_bytes).await?;
         let (read, unread) = grants.split_at(loaded.len());
         *grants = unread;
-        let terms = self.group(&self.replica.state.read()).map(|group| {
-            let last = read.iter().filter(|grant| {
-                group
-                    .max_attempts(grant.offset)
-                    .is_some_and(|most| grant.attempt >= most)
+        let (definition, marks): (_, Vec<_>) = {
+            let state = self.replica.state.read();
+            let (group, may_have_steps) = (
+                self.group(&state),
+                self.key.is_queue() && state.log_format() >= JOBS_FORMAT,
+            );
+            let marks = read.iter().map(|grant| {
+                let most = group.and_then(|group| group.max_attempts(grant.offset));
+                // A group knows nothing of the steps of a job that has ended meanwhile. So the worker must ask, and is refused.
+                let has_steps = may_have_steps
+                    && group.is_none_or(|group| {
+                        group.attempts(grant.offset) == 0 || group.has_steps(grant.offset)
+                    });
+                (
+                    most.is_some_and(|most| grant.attempt >= most),
+                    has_steps && !mutant::is_broken(Mutant::StepsNotAnnounced),
+                )
             });
-            (
-                group.definition.clone(),
-                last.map(|grant| grant.offset).collect::<Vec<_>>(),
-            )
-        });
-        let (backoff_ms, last) = terms
-            .as_ref()
-            .map_or((&[][..], &[][..]), |(of, last)| (&of.settings.backoff_ms, last));
+            (group.map(|group| group.definition.clone()), marks.collect())
+        };
+        let backoff_ms = definition.as_ref().map_or(&[][..], |of| &of.settings.backoff_ms);
         let (mut jobs, mut unreadable) = (Vec::with_capacity(read.len()), None);
-        for (grant, found) in read.iter().zip(loaded) {
+        for ((grant, found), (is_last, has_steps)) in read.iter().zip(loaded).zip(marks) {
             match found {
                 Ok(Some(committed)) => jobs.push(Job {
-                    is_last: last.binary_search(&grant.offset).is_ok(),
+                    is_last,
+                    has_steps,
                     committed,
                     attempt: grant.attempt.try_into().unwrap_or(u32::MAX),
                     receipt: self.receipts.text(self.receipt(grant)),

@@ -150,6 +150,7 @@ impl Replica {
         queue.counts = self.job_counts(state, &key)?;
         queue.scheduled = state.delayed.count_in(name);
         queue.kept_ms = state.kept_ms(name);
+        queue.sleeping = group.sleeping();
         queue.workers = group.workers(self.deliveries.clock_ms(state.clock_ms));
         (queue.retention, queue.keep_done_ms) = (policy.retention, policy.keep_done_ms);
         queue.deferred_until_ms = self.deferred_until_ms(state, &key);

@@ -129,7 +129,11 @@ impl Drop for Pulled {
 
 impl Replica {
     /// Returns what a pull must wait for, or `None` if a commit would deliver or would bring the search further.
-    pub(crate) fn pull_obstacle(&self, key: &Key) -> Result<Option<Prospect>, GroupRefusal> {
+    pub(crate) fn pull_obstacle(
+        &self,
+        key: &Key,
+        knows_steps: bool,
+    ) -> Result<Option<Prospect>, GroupRefusal> {
         let state = self.state.read();
         let Some(group) = state.consumers.get(key) else {
             // The request switches the log format, which converts the group.
@@ -142,6 +146,7 @@ impl Replica {
         let is_worthwhile = prospect.has_work()
             || prospect.plan.is_unfinished
             || group.has_overdue(prospect.now_ms)
+            || (knows_steps && group.has_set_aside(prospect.now_ms))
             || group.overlooks_pulls(prospect.now_ms)
             || prospect.plan.next >= state.position(key, group) + UNCOMMITTED_SEARCH;
         Ok((!is_worthwhile).then_some(prospect))

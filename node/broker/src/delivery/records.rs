@@ -6,7 +6,7 @@ use std::{collections::BTreeMap, io};
 
 use wiber_protocol::{
     job::{AttemptOutcome, HEADER_JOB_NAME, JobRecord, JobStatus, text_or_base64},
-    job_op::{HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, NOTES_TOPIC},
+    job_op::{HEADER_CONTENT_TYPE, HEADER_ERROR_KIND, NOTES_TOPIC, OTHER_CHILDREN},
     jobs::{HEADER_RESULT_ERROR, RESULTS_PREFIX},
     record::{Origin, Record},
 };
@@ -152,7 +152,7 @@ impl Replica {
         }
     }
 
-    async fn load_all(
+    pub(crate) async fn load_all(
         &self,
         topic: &str,
         mut offsets: Vec<u64>,
@@ -259,20 +259,21 @@ impl Loaded {
             attempt.error_kind.clone_from(&record.error_kind);
         }
         let unanswered = match record.attempts.last().and_then(|attempt| attempt.outcome) {
+            Some(AttemptOutcome::OtherChildren) => Some(OTHER_CHILDREN),
             Some(AttemptOutcome::TimedOut) => Some("the last attempt has timed out"),
             Some(AttemptOutcome::WorkerLost) => {
                 Some("the worker of the last attempt has crashed or lost its connection")
             }
             _ => None,
         };
-        if unanswered.is_some() || record.state == JobStatus::Done {
+        if unanswered.is_some() || matches!(record.state, JobStatus::Done | JobStatus::Sleeping) {
             (record.error, record.error_kind) = (unanswered.map(str::to_owned), None);
         }
         if let Some(error) = record.error.as_deref().filter(|_| detail == Detail::Listed) {
             record.error = preview(cause_of(error, record.error_kind.as_deref()).as_bytes());
         }
         if detail == Detail::End {
-            (record.attempts, record.key) = (Vec::new(), None);
+            (record.attempts, record.key, record.progress) = (Vec::new(), None, None);
         }
         record
     }

@@ -40,11 +40,14 @@ const SHORT_S: f64 = 5.0;
 const LONG_S: f64 = 120.0;
 
 /// What a round knows of a group.
+#[expect(clippy::struct_excessive_bools, reason = "independent observations")]
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Facts {
-    /// Without the jobs of paused lanes.
+    /// Without the jobs that the next three fields count.
     pub counts: JobCounts,
     pub in_paused_lanes: u64,
+    pub sleeping: u64,
+    pub behind_sleepers: u64,
     pub signs: Signs,
     pub parked_keys: u64,
     /// The date of the last dead letter, while the group's events have it.
@@ -54,6 +57,8 @@ pub(crate) struct Facts {
     pub is_out: bool,
     /// `None` for a NATS consumer, because each node knows only its own NATS clients.
     pub has_worker: Option<bool>,
+    /// See [`Progress::lacks_worker_for_steps`].
+    pub lacks_worker_for_steps: bool,
     /// Whether a NATS consumer has reached its `max_ack_pending`.
     pub is_full: bool,
     pub held_by: Option<LaneWait>,
@@ -74,6 +79,8 @@ pub(crate) struct Facts {
 struct Recent {
     seconds: f64,
     done: f64,
+    /// The runs that have ended their jobs or put them to sleep.
+    good: f64,
     failed: f64,
     first_failed: f64,
 }
@@ -84,6 +91,7 @@ impl Recent {
         self.seconds = self.seconds * kept + seconds;
         for (sum, more) in [
             (&mut self.done, new.done),
+            (&mut self.good, new.done + new.slept),
             (&mut self.failed, new.failed),
             (&mut self.first_failed, new.first_failed),
         ] {
@@ -130,6 +138,7 @@ fn since(before: &Attempts, now: &Attempts) -> Attempts {
     Attempts {
         started: more(|of| of.started),
         done: more(|of| of.done),
+        slept: more(|of| of.slept),
         failed: more(|of| of.failed),
         first_failed: more(|of| of.first_failed),
         timed_out: more(|of| of.timed_out),
@@ -183,11 +192,14 @@ impl Pace {
             cancelled: 0,
             ..facts.counts
         };
-        let (attempts, done_per_s) = (self.long.done + self.long.failed, self.long.per_s(self.long.done));
+        let (attempts, good_per_s) = (self.long.good + self.long.failed, self.long.per_s(self.long.good));
         let most_failed = facts.signs.most_failed.filter(|(_, failures)| *failures > 0);
         let mut progress = Progress {
             counts,
             parked_keys: facts.parked_keys,
+            sleeping: facts.sleeping,
+            behind_sleepers: facts.behind_sleepers,
+            lacks_worker_for_steps: facts.lacks_worker_for_steps,
             done_per_s: self.short.per_s(self.short.done),
             failed_per_s: self.short.per_s(self.short.failed),
             failed_share: self.long.failed / attempts.max(1.0),
@@ -203,8 +215,8 @@ impl Pace {
             most_failures: most_failed.map_or(0, |(_, failures)| failures),
             next_attempt_in_ms: facts.next_attempt_in_ms.filter(|_| counts.retrying > 0),
             held_by: facts.held_by,
-            left_ms: (counts.waiting > 0 && done_per_s > 0.0)
-                .then(|| (1_000.0 * counts.waiting as f64 / done_per_s) as u64),
+            left_ms: (counts.waiting > 0 && good_per_s > 0.0)
+                .then(|| (1_000.0 * counts.waiting as f64 / good_per_s) as u64),
             ..Progress::default()
         };
         let harms = self.harms(facts, &progress, now).into_iter();
@@ -215,6 +227,8 @@ impl Pace {
                 .or((counts.waiting == 0).then_some(LaneWait::LanePaused));
             progress.counts.waiting += facts.in_paused_lanes;
         }
+        progress.counts.waiting += facts.behind_sleepers;
+        progress.counts.retrying += facts.sleeping;
         progress
     }
 
@@ -227,7 +241,7 @@ impl Pace {
         // If the group had no jobs in the last round, they may have arrived just now. So its timers start now, too.
         let rests = facts.is_paused || facts.is_out || !is_open || self.oldest.is_none();
         for (since, ends) in [
-            (&mut self.stalled_since, rests || new.done > 0),
+            (&mut self.stalled_since, rests || new.done + new.slept > 0),
             (&mut self.waiting_since, rests || facts.counts.waiting == 0),
             (
                 &mut self.idle_since,
@@ -237,7 +251,7 @@ impl Pace {
             *since = if ends { now } else { *since };
         }
         self.last_failure = (new.failed > 0).then_some(now).or(self.last_failure);
-        if new.done > 0 || (!is_open && !self.fails_lately(now)) {
+        if new.done + new.slept > 0 || (!is_open && !self.fails_lately(now)) {
             self.failing = None;
         } else if new.failed > 0 {
             self.failing.get_or_insert((now, before));
@@ -251,7 +265,7 @@ impl Pace {
         if let Some(ran_ms) = ran_ms {
             self.usual_ms = Some(ran_ms.max(self.usual_ms.map_or(0, |usual_ms| usual_ms - usual_ms / 64)));
         }
-        let is_busy = self.short.done + self.short.failed > 0.0;
+        let is_busy = self.short.good + self.short.failed > 0.0;
         self.ran_ms = ran_ms.or(self.ran_ms.filter(|_| is_busy));
         self.waited_ms = facts.waited_ms.or(self.waited_ms.filter(|_| is_busy));
         self.oldest = is_open.then(|| match (facts.oldest_ms, self.oldest) {
@@ -281,7 +295,7 @@ impl Pace {
         let (is_parked, is_stalled) = (facts.parked_keys > 0, progress.stalled_ms >= PATIENCE_MS);
         let has_no_worker = can_start(facts)
             && match facts.has_worker {
-                Some(has_worker) => !has_worker,
+                Some(has_worker) => !has_worker || facts.lacks_worker_for_steps,
                 None => counts.running == 0 && ms(self.idle_since, now) >= PATIENCE_MS,
             };
         let long_ms = LONG_MS.max(HUNG_FACTOR * self.usual_ms.unwrap_or(0));
@@ -294,10 +308,10 @@ impl Pace {
         let hangs = !has_no_worker && (times_out || progress.longest_ms >= most_ms);
         let fails = !times_out
             && streak.failed >= MANY_FAILURES
-            && (streak.first_failed > 1 || (counts.retrying >= MANY_RETRYING && self.long.done < 0.5))
+            && (streak.first_failed > 1 || (counts.retrying >= MANY_RETRYING && self.long.good < 0.5))
             && open(counts) + counts.dead > 0;
         let is_unreliable = !fails
-            && self.long.done > 0.0
+            && self.long.good > 0.0
             && self.long.first_failed >= UNRELIABLE_JOBS
             && progress.failed_share >= UNRELIABLE_SHARE
             && self.fails_lately(now);
@@ -348,137 +362,4 @@ fn can_start(facts: &Facts) -> bool {
 }
 
 #[cfg(test)]
-mod tests {
-    use std::time::Duration;
-
-    use super::*;
-
-    /// Runs a group with a worker for some seconds, and returns its harms. `second` changes the facts.
-    fn harms_after(seconds: u64, second: impl Fn(u64, &mut Facts)) -> Vec<Harm> {
-        let start = Instant::now();
-        let (mut pace, mut harms) = (Pace::new(start, Attempts::default()), Vec::new());
-        let mut facts = Facts {
-            has_worker: Some(true),
-            ..Facts::default()
-        };
-        for at in 1..=seconds {
-            second(at, &mut facts);
-            harms = pace
-                .next(&facts, facts.counts.lost, start + Duration::from_secs(at))
-                .harms;
-        }
-        harms
-    }
-
-    /// Adds attempts of 100 ms.
-    fn work(facts: &mut Facts, done: u64, first_failed: u64, failed_again: u64) {
-        let (of, all) = (&mut facts.signs.attempts, done + first_failed + failed_again);
-        (of.started, of.timed, of.timed_ms) = (of.started + all, of.timed + all, of.timed_ms + 100 * all);
-        (of.done, of.failed, of.first_failed) = (
-            of.done + done,
-            of.failed + all - done,
-            of.first_failed + first_failed,
-        );
-    }
-
-    #[test]
-    fn a_short_queue_in_which_every_job_fails_is_harmed_after_half_a_minute_and_not_while_paused() {
-        let fail = |at, facts: &mut Facts| {
-            facts.counts.retrying = 3;
-            work(facts, 0, if at == 1 { 3 } else { 0 }, 0);
-        };
-        assert_eq!(
-            (harms_after(25, fail), harms_after(35, fail)),
-            (vec![], vec![Harm::Failing])
-        );
-        let paused = harms_after(35, |at, facts| {
-            fail(at, facts);
-            facts.is_paused = true;
-        });
-        assert_eq!(paused, []);
-        let recovered = harms_after(36, |at, facts| {
-            fail(at, facts);
-            work(facts, (at == 36).into(), 0, 0);
-        });
-        assert_eq!(recovered, []);
-    }
-
-    #[test]
-    fn one_bad_job_is_told_from_many_with_and_without_other_work() {
-        for done in [0, 1, 100] {
-            let harms = harms_after(90, |at, facts| {
-                (facts.counts.retrying, facts.signs.most_failed) = (1, Some((7, at)));
-                work(facts, done, (at == 1).into(), (at > 1).into());
-            });
-            assert_eq!(harms, [Harm::Poison], "{done}");
-        }
-        assert_eq!(
-            harms_after(20, |_, facts| work(facts, 6, 4, 0)),
-            [Harm::Unreliable]
-        );
-        assert_eq!(harms_after(20, |_, facts| work(facts, 96, 4, 0)), []);
-    }
-
-    #[test]
-    fn a_job_hangs_if_it_runs_far_longer_than_usual_or_attempts_time_out() {
-        let hold = |usual_ms| {
-            move |_, facts: &mut Facts| {
-                (facts.counts.running, facts.signs.oldest_delivery) = (1, Some((9, 9)));
-                (facts.signs.attempts.timed, facts.signs.attempts.timed_ms) = (1, usual_ms);
-            }
-        };
-        assert_eq!(harms_after(70, hold(100)), [Harm::Hung]);
-        assert_eq!(harms_after(1_000, hold(600_000)), []);
-        let harms = harms_after(35, |at, facts| {
-            let of = &mut facts.signs.attempts;
-            (facts.counts.running, of.failed, of.first_failed, of.timed_out) = (5, at, at, at);
-        });
-        assert_eq!(harms, [Harm::Hung]);
-    }
-
-    #[test]
-    fn a_backlog_is_harmless_while_it_is_young_or_soon_gone() {
-        let backlog = |waiting, rate| {
-            move |at, facts: &mut Facts| {
-                (facts.counts.waiting, facts.oldest, facts.oldest_ms) = (waiting, at, Some(1_000 * at));
-                facts.held_by = Some(LaneWait::Rate);
-                work(facts, rate, 0, 0);
-            }
-        };
-        assert_eq!(harms_after(50, backlog(500, 1)), []);
-        assert_eq!(harms_after(70, backlog(500, 100)), []);
-        assert_eq!(harms_after(70, backlog(500, 1)), [Harm::Behind]);
-        assert_eq!(harms_after(70, backlog(2, 0)), [Harm::Behind]);
-    }
-
-    #[test]
-    fn a_nats_consumer_lacks_a_worker_if_nobody_takes_what_it_could_deliver() {
-        let wait = |is_full| {
-            move |_, facts: &mut Facts| {
-                (facts.counts.waiting, facts.has_worker, facts.is_full) = (5, None, is_full);
-            }
-        };
-        assert_eq!(harms_after(25, wait(false)), []);
-        assert_eq!(harms_after(35, wait(false)), [Harm::NoWorker]);
-        assert_eq!(harms_after(35, wait(true)), [Harm::Stalled]);
-    }
-
-    #[test]
-    fn neither_an_outage_nor_deliveries_without_acknowledgements_are_a_harm() {
-        let outage = harms_after(100, |at, facts| {
-            (facts.counts.waiting, facts.is_out) = (5, at < 90);
-        });
-        let unacknowledged = harms_after(50, |at, facts| {
-            (facts.counts.waiting, facts.has_worker, facts.signs.attempts.done) = (5, None, at);
-        });
-        assert_eq!((outage, unacknowledged), (vec![], vec![]));
-    }
-
-    #[test]
-    fn a_dismissal_hides_only_its_harms() {
-        let harms = harms_after(2, |_, facts| {
-            (facts.counts.lost, facts.counts.dead, facts.dismissed) = (4, 1, vec![Harm::Lost]);
-        });
-        assert_eq!(harms, [Harm::Dead]);
-    }
-}
+mod tests;

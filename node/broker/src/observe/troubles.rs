@@ -31,7 +31,7 @@ pub enum Trouble {
     /// The group has given up on a record lately. The trouble's start is the time of the last dead letter.
     DeadLetters,
     ParkedKeys,
-    /// Records wait, and the group has no member.
+    /// Records wait, and the group has no member that can take them.
     NoMember,
     /// Records wait for their first delivery, and neither the oldest open record changes nor does the lag fall.
     Stuck,
@@ -92,6 +92,15 @@ pub struct Findings {
 }
 
 impl Findings {
+    /// Returns the number of a group's sleepers, and of the jobs that wait for their keys.
+    pub fn sleepers(&self, topic: &str, group: &str) -> [u64; 2] {
+        let known = self
+            .progress
+            .as_ref()
+            .and_then(|all| all.get(&(topic.to_owned(), group.to_owned())));
+        known.map_or([0; 2], |of| [of.sleeping, of.behind_sleepers])
+    }
+
     pub(crate) fn progress(&self, line: &GroupLine) -> Option<Box<Progress>> {
         let known = self
             .progress
@@ -105,7 +114,7 @@ impl Findings {
 #[derive(Clone)]
 pub(crate) struct Sample {
     pub line: GroupLine,
-    /// The records that are delivered and not done, without the parked ones.
+    /// The records that are delivered and not done, without the parked and the sleeping ones.
     pub pending: u64,
     pub facts: Facts,
 }
@@ -116,6 +125,8 @@ struct Seen {
     dead_letters: u64,
     next_offset: u64,
     lag: u64,
+    /// In a queue with sleepers, the number of runs that have ended well. Its oldest open record may not change for days.
+    good_runs: Option<u64>,
     lost: u64,
     newly_lost: u64,
     /// For each of [`Trouble::ALL`].
@@ -180,7 +191,7 @@ impl Watch {
                 groups.extend(since.map(|since| (since, &sample.line)));
             }
             let progress = pace.next(&sample.facts, after.newly_lost, now);
-            is_moving |= open(&progress.counts) > 0 || progress.done_per_s + progress.failed_per_s > 0.0;
+            is_moving |= open(&progress.awake()) > 0 || progress.done_per_s + progress.failed_per_s > 0.0;
             busy.extend((progress != Progress::default()).then_some((sample, progress)));
             seen.insert(key, (after, pace));
         }
@@ -230,9 +241,18 @@ impl Watch {
 impl Seen {
     fn next(self, sample: &Sample, now: Instant) -> Self {
         let line = &sample.line;
-        let has_no_member = line.members == Some(0) && line.lag > 0;
-        let stands =
-            line.next_offset == self.next_offset && line.lag >= self.lag && line.lag > sample.pending;
+        let Facts {
+            sleeping,
+            behind_sleepers,
+            signs,
+            ..
+        } = &sample.facts;
+        let lag = line.lag.saturating_sub(sleeping + behind_sleepers);
+        let good_runs = (*sleeping > 0).then_some(signs.attempts.done + signs.attempts.slept);
+        let has_no_member = (line.members == Some(0) || sample.facts.lacks_worker_for_steps) && lag > 0;
+        let stands = (line.next_offset, good_runs) == (self.next_offset, self.good_runs)
+            && lag >= self.lag
+            && lag > sample.pending;
         // The count begins again when a group is moved.
         let (more_lost, were_lost) = match sample.facts.counts.lost.checked_sub(self.lost) {
             Some(more) => (more, self.newly_lost),
@@ -246,18 +266,19 @@ impl Seen {
                 Trouble::ParkedKeys => sample.facts.parked_keys > 0,
                 Trouble::LostJobs if more_lost > 0 => return Some(now),
                 Trouble::LostJobs => were_lost > 0 && before.is_some_and(|last| now - last < AFTER_LOSS),
-                Trouble::Paused => sample.facts.is_paused && line.lag > 0,
+                Trouble::Paused => sample.facts.is_paused && lag > 0,
                 Trouble::NoMember | Trouble::Stuck | Trouble::Lag if sample.facts.is_paused => false,
                 Trouble::NoMember => has_no_member,
                 Trouble::Stuck => stands && !has_no_member && sample.facts.parked_keys == 0,
-                Trouble::Lag => line.lag > HIGH_LAG,
+                Trouble::Lag => lag > HIGH_LAG,
             };
             lasts.then(|| before.unwrap_or(now))
         });
         Self {
             dead_letters: line.dead_letters,
             next_offset: line.next_offset,
-            lag: line.lag,
+            lag,
+            good_runs,
             lost: sample.facts.counts.lost,
             newly_lost: since[Trouble::LostJobs as usize].map_or(0, |_| were_lost + more_lost),
             since,
@@ -266,134 +287,4 @@ impl Seen {
 }
 
 #[cfg(test)]
-mod tests {
-    use super::*;
-
-    fn sample(group: &str, change: impl FnOnce(&mut GroupLine)) -> Sample {
-        let mut line = GroupLine {
-            group: group.to_owned(),
-            next_offset: 1,
-            members: Some(1),
-            ..GroupLine::default()
-        };
-        change(&mut line);
-        Sample {
-            line,
-            pending: 0,
-            facts: Facts::default(),
-        }
-    }
-
-    fn names(found: &Findings, trouble: Trouble) -> Vec<&str> {
-        let named = found.troubles[trouble as usize].named.iter();
-        named.map(|(_, line)| line.group.as_str()).collect()
-    }
-
-    #[test]
-    fn only_a_new_dead_letter_is_trouble_and_only_for_a_while() {
-        let (mut watch, start) = (Watch::default(), Instant::now());
-        let [old, new] = ["old", "new"].map(|name| sample(name, |line| line.dead_letters = 1));
-        let found = watch.next(std::slice::from_ref(&old), start);
-        assert_eq!(names(&found, Trouble::DeadLetters), [""; 0]);
-        for (minutes, expected) in [(1, &["new"][..]), (10, &["new"]), (11, &[])] {
-            let found = watch.next(&[old.clone(), new.clone()], start + Duration::from_mins(minutes));
-            assert_eq!(names(&found, Trouble::DeadLetters), expected);
-        }
-    }
-
-    #[test]
-    fn a_dead_letter_between_the_start_and_the_first_round_is_new() {
-        let samples = [("old", 999), ("new", 1_000)].map(|(name, date_ms)| {
-            let mut sample = sample(name, |line| line.dead_letters = 1);
-            sample.facts.last_dead_ms = Some(date_ms);
-            sample
-        });
-        let found = Watch::new(Losses::new(), 1_000).next(&samples, Instant::now());
-        assert_eq!(names(&found, Trouble::DeadLetters), ["new"]);
-    }
-
-    #[test]
-    fn a_loss_is_trouble_from_the_first_round_until_a_day_has_passed_without_one() {
-        let earlier = Losses::from([((String::new(), "g".to_owned()), 5)]);
-        let (mut watch, start) = (Watch::new(earlier, 0), Instant::now());
-        for (hours, lost, newly_lost) in [
-            (0, 7, 2),
-            (20, 8, 3),
-            (43, 8, 3),
-            (44, 8, 0),
-            (45, 9, 1),
-            (46, 0, 0),
-        ] {
-            let mut samples = [sample("g", |_| {})];
-            samples[0].facts.counts.lost = lost;
-            let found = watch.next(&samples, start + Duration::from_hours(hours));
-            assert_eq!(
-                found.progress(&samples[0].line).unwrap().counts.lost,
-                newly_lost,
-                "{hours}"
-            );
-            assert_eq!(names(&found, Trouble::LostJobs).is_empty(), newly_lost == 0);
-        }
-    }
-
-    #[test]
-    fn the_longest_trouble_stays_named_among_many_worse_ones() {
-        let (mut watch, start) = (Watch::default(), Instant::now());
-        let first = sample("first", |line| line.lag = HIGH_LAG + 1);
-        watch.next(std::slice::from_ref(&first), start);
-        let others = (0..500).map(|number| sample(&number.to_string(), |line| line.lag = 9 * HIGH_LAG));
-        let found = watch.next(
-            &others.chain([first]).collect::<Vec<_>>(),
-            start + Duration::from_secs(1),
-        );
-        let lagging = &found.troubles[Trouble::Lag as usize];
-        assert_eq!((lagging.count, lagging.named.len()), (501, MAX_NAMED));
-        assert_eq!(
-            (lagging.named[0].0, names(&found, Trouble::Lag)[0]),
-            (start, "first")
-        );
-    }
-
-    #[test]
-    fn a_group_is_stuck_only_if_records_wait_and_nothing_moves() {
-        let round = |step: u64| {
-            [
-                sample("stuck", |line| line.lag = 5 + step),
-                sample("moving", |line| (line.lag, line.next_offset) = (5, 1 + step)),
-                sample("draining", |line| line.lag = 5 - step),
-                sample("alone", |line| (line.lag, line.members) = (5, Some(0))),
-                Sample {
-                    pending: 1,
-                    ..sample("long job", |line| line.lag = 1)
-                },
-                Sample {
-                    facts: Facts {
-                        is_paused: true,
-                        ..Facts::default()
-                    },
-                    ..sample("paused", |line| line.lag = 5)
-                },
-                Sample {
-                    facts: Facts {
-                        parked_keys: 1,
-                        ..Facts::default()
-                    },
-                    ..sample("parked", |line| line.lag = 5)
-                },
-            ]
-        };
-        let mut watch = Watch::default();
-        watch.next(&round(0), Instant::now());
-        let found = watch.next(&round(1), Instant::now());
-        assert_eq!(
-            [
-                Trouble::Stuck,
-                Trouble::NoMember,
-                Trouble::ParkedKeys,
-                Trouble::Paused
-            ]
-            .map(|trouble| names(&found, trouble)),
-            [["stuck"], ["alone"], ["parked"], ["paused"]]
-        );
-    }
-}
+mod tests;

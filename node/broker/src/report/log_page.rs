@@ -87,6 +87,8 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                     Command::Schedule(op) => Some(format!("changes the schedule {}", op.name)),
                     Command::Steer(..) => Some("retries or cancels jobs".to_owned()),
                     Command::Note { .. } => None,
+                    Command::Step(_) => Some("stores a step of a job".to_owned()),
+                    Command::Signal(_) => Some("sends a signal to a job".to_owned()),
                     Command::Revoke(_) => {
                         summary.topic = None;
                         Some("revokes a client's lost connections".to_owned())

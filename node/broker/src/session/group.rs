@@ -205,7 +205,8 @@ impl Session {
     pub async fn begin_pull(&self, key: &Key, max: u64) -> Option<BegunPull> {
         let replica = self.replica_for(key, false).await.ok()?;
         // A job that a member has given back goes first.
-        let is_ready = !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key), Ok(None));
+        let is_ready =
+            !replica.local_members.has_posts() && matches!(replica.pull_obstacle(key, false), Ok(None));
         is_ready.then_some(())?;
         Some(self.requests().begin_pull(&replica, key, max).await)
     }

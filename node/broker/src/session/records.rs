@@ -108,7 +108,16 @@ impl Session {
     ) -> Result<Option<JobRecord>, GroupRefusal> {
         self.authorize(SubjectUse::read(queue, None)).await?;
         let replica = self.replica_of_queue(queue).await?;
-        let view = replica.find_job(queue, job).await?;
+        let mut view = replica.find_job(queue, job).await?;
+        if let Some(view) = &mut view {
+            let state = replica.state.read();
+            state.add_steps(
+                queue,
+                &mut view.record,
+                replica.deliveries.clock_ms(state.clock_ms),
+                |other| other == queue || self.rights.check_name(TopicRight::Subscribe, other).is_ok(),
+            );
+        }
         let _room = account.room_for_answer(0).await;
         let loaded = replica
             .load_jobs(queue, Vec::from_iter(view), Detail::Whole)
@@ -276,7 +285,7 @@ impl Session {
             .ok_or(GroupRefusal::Refused(PublishOutcome::NeedsFormat(JOBS_FORMAT)))
     }
 
-    async fn replica_of_queue(&self, queue: &str) -> Result<Arc<Replica>, GroupRefusal> {
+    pub(super) async fn replica_of_queue(&self, queue: &str) -> Result<Arc<Replica>, GroupRefusal> {
         self.check_format().await?;
         let replica = self.strong_replica().await?;
         let exists = replica.state.read().jobs.has_queue(queue);
@@ -285,7 +294,7 @@ impl Session {
 
     /// Checks a right, and returns `None` if the user has it. With `owners_may`, a user who may only publish passes, too. The
     /// result is then the refusal to use for the jobs of other users.
-    async fn right_or_ownership(
+    pub(super) async fn right_or_ownership(
         &self,
         used: SubjectUse<'_>,
         owners_may: bool,
@@ -300,7 +309,7 @@ impl Session {
         }
     }
 
-    fn check_owner(&self, job: &JobView, of_others: Option<Forbidden>) -> Result<(), Forbidden> {
+    pub(super) fn check_owner(&self, job: &JobView, of_others: Option<Forbidden>) -> Result<(), Forbidden> {
         of_others
             .filter(|_| job.record.user.as_deref() != self.user())
             .map_or(Ok(()), Err)

@@ -2,6 +2,7 @@
 
 mod jobs;
 mod named;
+mod steps;
 mod submitted;
 
 use std::{io, sync::Arc};
@@ -10,7 +11,7 @@ use bytes::Bytes;
 use wiber_protocol::{
     event::EventKind,
     group_op::{GroupAction, GroupOp},
-    job_op::JobOp,
+    job_op::{JobOp, NOTES_TOPIC},
     line::{HEADER_REPLY_TO, LineError, PublishCommand, PublishOptions, TopicCommand},
     record::{Extras, Record},
     topic_op::TopicAction,
@@ -19,9 +20,11 @@ use wiber_protocol::{
 use wiber_state::Key;
 use wiber_telemetry::audit::{Entry, Outcome};
 
+pub(super) use self::steps::step_record;
 pub use self::{
     jobs::JobResult,
     named::{Named, Request},
+    steps::StepWrite,
     submitted::Submitted,
 };
 use super::{AccessError, Session, audit::Audited};
@@ -448,7 +451,7 @@ impl Writer {
         let moment = self.moment.get_or_insert_with(|| stamper.moment());
         let mut record = make(stamper, moment, Arc::clone(&self.topic));
         record.sender = self.session.sender();
-        if record.extras().note().is_none() && trace.allow_local(EventKind::Publish) {
+        if record.extras().note().is_none() && topic != NOTES_TOPIC && trace.allow_local(EventKind::Publish) {
             trace.local(EventKind::Publish, 0, |event| {
                 event.records = Some(1);
                 event.topic = Some(topic.to_owned());

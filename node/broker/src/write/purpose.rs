@@ -6,6 +6,7 @@
 use wiber_protocol::{
     group_op::GroupAction,
     job::Steering,
+    job_op::{SignalOp, StepAction, StepOp},
     record::Record,
     schedule::ScheduleAction,
     stream_op::{ConsumerOp, StreamOp},
@@ -39,6 +40,7 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
     let in_queue = |topic: &str, purpose| state.deletes_consumed(topic).then_some(purpose);
     let topic = &*record.topic;
     match Command::of(record) {
+        Command::Publish if let Command::Step(op) = Command::of(first) => in_queue(&op.queue, Storing),
         Command::Publish if !results::is_finish(first) => None,
         Command::Publish if !results::is_result(&first.topic, record) => in_queue(&first.topic, Storing),
         // A small result or a tombstone counts as a part of its job's acknowledgement.
@@ -46,6 +48,18 @@ fn of_record(state: &State, record: &Record, first: &Record) -> Option<Purpose> 
         Command::Publish => in_queue(&first.topic, LargeResult),
         Command::Note { queue } if results::is_small(record) => in_queue(queue, Consuming),
         Command::Note { queue } => in_queue(queue, LargeResult),
+        Command::Step(op) if matches!(op.action, StepAction::Progress { .. }) => {
+            in_queue(&op.queue, Retrying)
+        }
+        // A job cannot end without its steps and signals.
+        Command::Step(StepOp { queue, .. }) | Command::Signal(SignalOp { queue, .. }) => in_queue(
+            queue,
+            if results::is_small(record) {
+                Consuming
+            } else {
+                Storing
+            },
+        ),
         Command::Steer(Steering::Cancel, _) => in_queue(topic, Consuming),
         Command::Steer(Steering::Retry, _) => in_queue(topic, Retrying),
         Command::Revoke(revocation) if revocation.is_urgent => Some(TopicChange),

@@ -39,7 +39,7 @@ pub use self::{
     words::{check_group, check_id, check_key, check_message, check_pattern, check_topic, parse_seconds},
     work::{
         Crashed, DoneCommand, FailCommand, GroupName, JobReply, JobRequest, JobWrite, JobsCommand,
-        WorkCommand, WorkRequest, check_name,
+        StepCommand, StepRequest, WorkCommand, WorkRequest, check_name,
     },
 };
 use self::{

@@ -18,6 +18,7 @@ use super::{
     schemars(rename = "Record", description = "A stored message.")
 )]
 #[non_exhaustive]
+#[expect(clippy::struct_excessive_bools, reason = "they are keys of a JSON document")]
 pub struct RecordDetails {
     #[serde(flatten)]
     pub line: RecordLine,
@@ -47,6 +48,9 @@ pub struct RecordDetails {
     /// Whether this is the job's last attempt, so that a failure makes it dead.
     #[serde(default, skip_serializing_if = "is_false")]
     pub last: bool,
+    /// Whether the job may have stored steps. If not, its worker need not ask for them.
+    #[serde(default, skip_serializing_if = "is_false")]
+    pub steps: bool,
 }
 
 impl RecordDetails {
@@ -78,6 +82,7 @@ impl RecordDetails {
             ack_timeout_ms,
             backoff_ms,
             last,
+            steps,
         } = serde_json::from_str(&line[RECORD.len()..])?;
         Ok(Self {
             line: plain,
@@ -90,12 +95,14 @@ impl RecordDetails {
             ack_timeout_ms,
             backoff_ms,
             last,
+            steps,
         })
     }
 }
 
 /// The fields that a [`RecordLine`] lacks.
 #[derive(Deserialize)]
+#[expect(clippy::struct_excessive_bools, reason = "they are keys of a JSON document")]
 struct Rest {
     key: Option<String>,
     #[serde(default)]
@@ -109,6 +116,8 @@ struct Rest {
     backoff_ms: Option<u64>,
     #[serde(default)]
     last: bool,
+    #[serde(default)]
+    steps: bool,
 }
 
 impl Deref for RecordDetails {

@@ -45,6 +45,9 @@ pub struct RecordView<'a> {
     pub binary_safe: bool,
 }
 
+/// The receipt, the timeout, the backoff and the marks of a delivered job.
+type OfJob<'a> = (&'a dyn fmt::Display, u64, Option<u64>, [bool; 2]);
+
 impl RecordView<'_> {
     /// Appends a `MSG` line, which `SUB` delivers.
     pub fn write_msg(&self, out: &mut Vec<u8>) {
@@ -105,20 +108,20 @@ impl RecordView<'_> {
         times: (u64, Option<u64>),
         out: &mut Vec<u8>,
     ) {
-        self.write_attempt(how, receipt, times, false, out);
+        self.write_attempt(how, receipt, times, [false; 2], out);
     }
 
-    /// Like [`Self::write_job`]. `is_last` says that a failure makes the job dead.
+    /// Like [`Self::write_job`]. The `marks` say whether a failure makes the job dead, and whether it may have steps.
     pub fn write_attempt(
         &self,
         how: HandedOut<'_>,
         receipt: &dyn fmt::Display,
         (timeout_ms, backoff_ms): (u64, Option<u64>),
-        is_last: bool,
+        marks: [bool; 2],
         out: &mut Vec<u8>,
     ) {
         out.extend_from_slice(RECORD.as_bytes());
-        self.write_json_with(how, Some((receipt, timeout_ms, backoff_ms, is_last)), out);
+        self.write_json_with(how, Some((receipt, timeout_ms, backoff_ms, marks)), out);
     }
 
     /// Appends a line that has only the JSON document.
@@ -126,12 +129,7 @@ impl RecordView<'_> {
         self.write_json_with(HandedOut::default(), None, out);
     }
 
-    fn write_json_with(
-        &self,
-        how: HandedOut<'_>,
-        job: Option<(&dyn fmt::Display, u64, Option<u64>, bool)>,
-        out: &mut Vec<u8>,
-    ) {
+    fn write_json_with(&self, how: HandedOut<'_>, job: Option<OfJob<'_>>, out: &mut Vec<u8>) {
         put(out, r#"{"topic":"#, self.topic);
         put(out, r#","id":"#, self.id);
         put(out, r#","offset":"#, &self.offset);
@@ -183,7 +181,10 @@ impl RecordView<'_> {
             }
             out.push(b'}');
         }
-        if let Some((receipt, timeout_ms, backoff_ms, is_last)) = job {
+        if let Some((receipt, timeout_ms, backoff_ms, [is_last, has_steps])) = job {
+            if has_steps {
+                out.extend_from_slice(br#","steps":true"#);
+            }
             if is_last {
                 out.extend_from_slice(br#","last":true"#);
             }

@@ -91,9 +91,15 @@ pub enum WorkRefusal {
     TooManyCancelled,
     /// The queue has no room to retry or cancel further jobs until its workers have caught up.
     TooManyPending,
+    /// A step, a wait or a join breaks a rule or a limit. The receipt stays current.
+    StepRefused,
+    /// A join has listed other children than in an earlier run, so the job is dead now.
+    OtherChildren,
+    /// The job cannot take this signal.
+    SignalRefused,
 }
 
-const WORDS: [(WorkRefusal, &str); 9] = [
+const WORDS: [(WorkRefusal, &str); 12] = [
     (WorkRefusal::ReceiptExpired, "receipt_expired"),
     (WorkRefusal::AlreadyStored, "already_stored"),
     (WorkRefusal::BadSettings, "bad_settings"),
@@ -103,6 +109,9 @@ const WORDS: [(WorkRefusal, &str); 9] = [
     (WorkRefusal::Cancelled, "cancelled"),
     (WorkRefusal::TooManyCancelled, "too_many_cancelled"),
     (WorkRefusal::TooManyPending, "too_many_pending"),
+    (WorkRefusal::StepRefused, "step_refused"),
+    (WorkRefusal::OtherChildren, "other_children"),
+    (WorkRefusal::SignalRefused, "signal_refused"),
 ];
 
 impl WorkRefusal {

@@ -174,7 +174,7 @@ impl Extras {
 
     /// Returns the approximate size in bytes.
     pub(super) fn size_bytes(&self) -> usize {
-        if self.is_change() {
+        if self.is_change() || matches!(self.job_op.as_deref(), Some(JobOp::Step(_) | JobOp::Signal(_))) {
             return self.encode().len();
         }
         let of_stream = self

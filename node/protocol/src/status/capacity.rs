@@ -40,6 +40,14 @@ pub struct LimitsStatus {
     /// The stored records with a key or a time to live.
     pub tracked_records: LimitUse,
     pub delayed_records: LimitUse,
+    /// This limit and the following ones are fixed, and exist from log format 5 on.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub sleeping_jobs: Option<LimitUse>,
+    /// Only the steps and children of open and dead jobs count.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub job_steps: Option<LimitUse>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub child_jobs: Option<LimitUse>,
 }
 
 /// A count and its limit.
@@ -51,7 +59,17 @@ pub struct LimitUse {
 }
 
 impl LimitsStatus {
-    /// Returns each limit with the name of its field.
+    /// Like [`Self::named`], for the fixed limits.
+    pub fn fixed(self) -> impl Iterator<Item = (&'static str, LimitUse)> {
+        let all = [
+            ("sleeping_jobs", self.sleeping_jobs),
+            ("job_steps", self.job_steps),
+            ("child_jobs", self.child_jobs),
+        ];
+        all.into_iter().filter_map(|(name, limit)| Some((name, limit?)))
+    }
+
+    /// Returns each limit of `cluster.yaml` with the name of its field.
     pub fn named(self) -> [(&'static str, LimitUse); 3] {
         [
             ("topics", self.topics),

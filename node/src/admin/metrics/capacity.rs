@@ -62,11 +62,11 @@ pub(super) fn render(page: &mut Page, status: &NodeStatus) {
             "wiber_limit_used",
             "How much of a limit of the cluster is in use.",
         );
-        for (name, limit) in limits.named() {
+        for (name, limit) in limits.named().into_iter().chain(limits.fixed()) {
             page.sample("wiber_limit_used", &[("limit", name)], limit.used);
         }
         page.gauge("wiber_limit_max", "A limit of the cluster.");
-        for (name, limit) in limits.named() {
+        for (name, limit) in limits.named().into_iter().chain(limits.fixed()) {
             page.sample("wiber_limit_max", &[("limit", name)], limit.max);
         }
     }

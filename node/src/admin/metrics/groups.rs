@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use wiber_broker::observe::troubles::Troubled;
+use wiber_broker::observe::troubles::{Findings, Troubled};
 use wiber_protocol::{
-    jobs::{JobCounts, JobState},
+    jobs::{JobCounts, JobState, QUEUE_GROUP},
     status::{GroupStatus, NodeStatus, Role},
 };
 use wiber_telemetry::metrics::{Kind, Page};
@@ -100,6 +100,27 @@ pub(crate) fn render_jobs(
     for (group, (_, is_paused)) in &groups {
         let labels = [("topic", group.topic.as_str()), ("group", &group.group)];
         page.sample(name, &labels, u8::from(*is_paused));
+    }
+}
+
+/// Renders the two parts of a group's lag that need no worker.
+pub(crate) fn render_sleepers(page: &mut Page, status: &NodeStatus, findings: &Findings) {
+    let metrics = [
+        (
+            "wiber_group_sleeping",
+            "Jobs of a queue that sleep in a wait or a join. They also count as retrying, and as lag.",
+        ),
+        (
+            "wiber_group_behind_sleepers",
+            "Jobs of a queue that wait for the key of a sleeping job.",
+        ),
+    ];
+    for (at, (name, help)) in metrics.into_iter().enumerate() {
+        page.gauge(name, help);
+        for group in status.groups.iter().filter(|group| group.group == QUEUE_GROUP) {
+            let labels = [("topic", group.topic.as_str()), ("group", &group.group)];
+            page.sample(name, &labels, findings.sleepers(&group.topic, &group.group)[at]);
+        }
     }
 }
 

@@ -5,7 +5,7 @@
 //! permit for the whole batch and meanwhile waits only for its client, so connections cannot wait for each other in a
 //! circle.
 
-use wiber_broker::{Finish, JobResult, Message, Session};
+use wiber_broker::{Finish, JobResult, Message, Session, StepWrite};
 use wiber_protocol::line::{InputLimits, Reply, WorkRefusal};
 
 use super::{
@@ -28,6 +28,8 @@ pub(super) struct OpenBatch {
     is_announced: bool,
     /// The acknowledgement that the batch finishes, or the answer line that refuses it.
     finish: Option<Result<Finish, Vec<u8>>>,
+    /// The `STEP` that the parts belong to, or the line that answers it. The parts then get no answers of their own.
+    step: Option<Result<Box<StepWrite>, Vec<u8>>>,
     parts: Vec<Part>,
     /// At most [`InputLimits::batch_bytes`]. A part that does not fit is refused.
     content_bytes: usize,
@@ -87,6 +89,41 @@ impl Reader<'_> {
         });
     }
 
+    /// Takes a `STEP` that has its value, or the line that answers it. `count` messages follow.
+    pub(super) async fn open_step(
+        &mut self,
+        step: Result<Box<StepWrite>, Vec<u8>>,
+        count: usize,
+    ) -> Option<()> {
+        let bytes = step.as_ref().map_or(0, |step| step.value.len());
+        self.batch = Some(OpenBatch {
+            count,
+            is_announced: true,
+            step: Some(step),
+            content_bytes: bytes,
+            memory_bytes: bytes,
+            ..OpenBatch::default()
+        });
+        if count == 0 {
+            self.close_batch().await
+        } else {
+            Some(())
+        }
+    }
+
+    async fn close_step(&mut self, step: Result<Box<StepWrite>, Vec<u8>>) -> Option<()> {
+        let batch = self.batch.take()?;
+        let is_complete = batch.is_complete();
+        match (step, batch.parts.into_iter().collect()) {
+            (Err(answer), _) | (_, Err(answer)) => self.step(Step::Line(answer)).await,
+            (Ok(step), Ok(messages)) if is_complete => {
+                self.writer.add_step(*step, messages);
+                self.submit_if_full().await
+            }
+            _ => self.step(Step::line(Reply::BatchRefused { id: "-" })).await,
+        }
+    }
+
     /// Answers the `BATCH` line of the open batch now, because the client may wait for that.
     pub(super) async fn announce_batch(&mut self) -> Option<()> {
         let Some(batch) = self.batch.as_mut().filter(|batch| !batch.is_announced) else {
@@ -123,6 +160,9 @@ impl Reader<'_> {
         };
         // A client that does not read its answers must not keep the permit.
         self.large_input = None;
+        if let Some(step) = batch.step.take() {
+            return Box::pin(self.close_step(step)).await;
+        }
         if let Some(format) = batch.parts.iter().filter_map(needed_format).max() {
             Box::pin(batch.check_format(format, self.session)).await;
         }

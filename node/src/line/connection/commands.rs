@@ -341,6 +341,10 @@ impl Reader<'_> {
                 }
                 more(self.take_done(Ok(finish), with).await)
             }
+            Some(Awaited::Value(mut step, with)) => {
+                step.value = body;
+                more(Box::pin(self.open_step(Ok(step), with)).await)
+            }
             // This cannot happen: the splitter returns a body only if one is expected.
             None => Next::Drop,
         }

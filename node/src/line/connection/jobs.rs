@@ -2,10 +2,11 @@
 
 use wiber_broker::Finish;
 use wiber_protocol::{
+    job::Stepped,
     jobs::QUEUE_GROUP,
     line::{
-        Command, DoneCommand, JobRequest, JobWrite, LineError, LineSplitter, PublishCommand, PublishError,
-        WorkCommand, WorkRequest,
+        Command, DoneCommand, JobReply, JobRequest, JobWrite, LineError, LineSplitter, PublishCommand,
+        PublishError, StepCommand, StepRequest, WorkCommand, WorkRequest,
     },
     work_op::Verdict,
 };
@@ -56,6 +57,13 @@ fn counterpart<'a>(write: &'a JobWrite<'_>) -> Command<'a> {
                 verdict: fail.verdict(),
             },
         ),
+        JobWrite::Step(step) => work(
+            &step.queue,
+            WorkRequest::Answer {
+                receipt: step.receipt.clone(),
+                verdict: Verdict::Extend,
+            },
+        ),
         _ => Command::Ping,
     }
 }
@@ -76,7 +84,7 @@ impl Reader<'_> {
             Err(wrong) if has_verb("FAIL") => {
                 return more(self.step(Step::Line(error_line(wrong.error))).await);
             }
-            // Messages may follow a `DONE`, and they must not be stored one by one.
+            // Messages may follow a `DONE` or a `STEP`, and they must not be stored one by one.
             Err(wrong) => return Box::pin(self.give_up(wrong.error)).await,
             Ok(write) => write,
         };
@@ -92,6 +100,7 @@ impl Reader<'_> {
                 self.begin_message(checked, body_bytes, lines).await
             }
             JobWrite::Done(done) => more(self.begin_done(done, lines).await),
+            JobWrite::Step(step) => more(self.begin_step(step, lines).await),
             JobWrite::Fail(fail) => {
                 let taken = match self.writer.fail(fail).await {
                     Ok(()) => self.submit_if_full().await,
@@ -102,6 +111,21 @@ impl Reader<'_> {
             }
             _ => Box::pin(self.give_up(LineError::Unknown)).await,
         }
+    }
+
+    async fn begin_step(&mut self, command: StepCommand, lines: &mut LineSplitter) -> Option<()> {
+        let (bytes, with) = (command.value_bytes, command.with);
+        let answer = match self.writer.step(command).await {
+            Ok(Some(step)) => {
+                lines.expect_body(bytes.try_into().ok()?);
+                self.awaited = Some(Awaited::Value(step.into(), with));
+                return Some(());
+            }
+            Ok(None) => refusals::written(|out| JobReply::Step(Stepped::TooSoon).write(out)),
+            Err(error) => refusals::write(error),
+        };
+        lines.skip_body(bytes);
+        Box::pin(self.open_step(Err(answer), with)).await
     }
 
     async fn begin_done(&mut self, done: DoneCommand, lines: &mut LineSplitter) -> Option<()> {
@@ -153,6 +177,10 @@ impl Reader<'_> {
                 | JobRequest::Unwait { .. }
                 | JobRequest::Format
                 | JobRequest::Crashed { .. }
+                | JobRequest::Steps {
+                    request: StepRequest::Steps { .. } | StepRequest::Children { .. },
+                    ..
+                }
         );
         if line_bytes > LONG_COMMAND_BYTES {
             self.await_answers().await?;

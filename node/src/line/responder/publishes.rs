@@ -6,6 +6,8 @@ use tokio::sync::mpsc;
 use wiber_broker::{Named, Request, Submitted, Unavailable, write::PublishResult};
 use wiber_protocol::{
     group_op::{GroupAction, GroupOp},
+    job::Stepped,
+    job_op::JobOutcome,
     jobs::QUEUE_GROUP,
     line::{JobReply, LineError, Reply, WorkRefusal, WorkReply},
     revocation::REVOKED_REASON,
@@ -65,6 +67,18 @@ impl Responder<'_> {
             self.answer_head(&mut heads, at);
             match request {
                 Some(Request::Note) => {}
+                Some(Request::Step(queue, count)) => {
+                    // The first message with a refusal of its own is the cause, if the step has no other.
+                    let causes = records.by_ref().take(*count).filter(|(_, (_, of_message))| {
+                        outcome == PublishOutcome::BatchRefused && is_cause(*of_message)
+                    });
+                    match causes.min_by_key(|(at, _)| *at) {
+                        Some((_, ((request, (to, id)), cause))) => {
+                            self.answer_publish(request, to, id, cause, forwarded);
+                        }
+                        None => self.answer_step(queue, outcome),
+                    }
+                }
                 Some(Request::Work(op)) => self.answer_work(topic, op, outcome),
                 Some(Request::Finish(group, count)) => {
                     for (_, ((request, (to, id)), of_message)) in records.by_ref().take(*count) {
@@ -85,6 +99,14 @@ impl Responder<'_> {
                 }
                 _ => self.answer_publish(request, topic, id, outcome, forwarded),
             }
+        }
+    }
+
+    fn answer_step(&mut self, queue: &str, outcome: PublishOutcome) {
+        match outcome {
+            PublishOutcome::Published { .. } => JobReply::Step(Stepped::Stored).write(&mut self.out),
+            PublishOutcome::Job(JobOutcome::Stepped(answer)) => JobReply::Step(answer).write(&mut self.out),
+            refusal => refusals::group_change(refusal, (queue, QUEUE_GROUP), self.session, &mut self.out),
         }
     }
 
@@ -197,7 +219,11 @@ impl Responder<'_> {
     }
 
     fn for_each<'a>(&mut self, named: &'a Named, mut heads: &[Head], reply: impl Fn(&'a str) -> Reply<'a>) {
-        for (at, (request, (_, id))) in named.requests().zip(named.iter()).enumerate() {
+        let mut records = named.requests().zip(named.iter()).enumerate();
+        while let Some((at, (request, (_, id)))) = records.next() {
+            if let Some(Request::Step(_, count)) = request {
+                records.by_ref().take(*count).for_each(drop);
+            }
             self.answer_head(&mut heads, at);
             if !matches!(request, Some(Request::Finish(..) | Request::Note)) {
                 reply(id).write(&mut self.out);
@@ -216,6 +242,15 @@ impl Responder<'_> {
     }
 }
 
+/// Returns whether the outcome of a message in a refused batch is a reason for that refusal.
+fn is_cause(outcome: PublishOutcome) -> bool {
+    !matches!(
+        outcome,
+        PublishOutcome::BatchRefused
+            | PublishOutcome::Job(JobOutcome::Repeated { .. } | JobOutcome::Kept { .. })
+    )
+}
+
 /// Returns the answer to a change of a topic that is in effect.
 fn topic_reply<'a>(topic: &'a str, request: Option<&'a Request>, removed: u64) -> Reply<'a> {
     match request {
@@ -232,6 +267,7 @@ fn topic_reply<'a>(topic: &'a str, request: Option<&'a Request>, removed: u64) -
             | Request::Note
             | Request::Group(_)
             | Request::Work(_)
+            | Request::Step(..)
             | Request::Finish(..),
         ) => Reply::TimeoutWaitingCommit,
     }

@@ -3,10 +3,12 @@
 use std::sync::Arc;
 
 use tokio::sync::mpsc;
-use wiber_broker::{GroupRefusal, JobWaits, Key, Session, budget::output::Account, platform::runtime};
+use wiber_broker::{
+    GroupRefusal, JobWaits, Key, Session, WriteError, budget::output::Account, platform::runtime,
+};
 use wiber_protocol::{
-    job::{JobRef, MAX_WAITS},
-    line::{JobReply, JobRequest, LineError, Reply},
+    job::{JobRef, MAX_WAITS, WorkerTerms},
+    line::{JobReply, JobRequest, LineError, Reply, StepRequest},
 };
 
 use super::{Disconnected, Queued, Responder, Subscribed};
@@ -44,7 +46,10 @@ impl Responder<'_> {
             }
             JobRequest::Leader => JobReply::Leader(self.session.other_leader()).write(&mut self.out),
             JobRequest::Worker(worker) => {
-                JobReply::Worker(worker.name.clone()).write(&mut self.out);
+                let mut terms = WorkerTerms::default();
+                (terms.name, terms.max_message_bytes) =
+                    (worker.name.clone(), self.session.max_message_bytes() as u64);
+                JobReply::Worker(terms).write(&mut self.out);
                 self.session.name_worker(worker);
             }
             request => {
@@ -137,6 +142,44 @@ async fn answer(session: &Session, request: JobRequest, account: Arc<Account>) -
             };
             (&**queue, claimed.map(|job| JobReply::Crashed(job.map(Box::new))))
         }
+        JobRequest::Steps {
+            queue,
+            request: StepRequest::Steps { of, name, from },
+        } => (
+            &**queue,
+            session
+                .steps(queue, of, (name.as_deref(), *from), &account)
+                .await
+                .map(JobReply::Steps),
+        ),
+        JobRequest::Steps {
+            queue,
+            request: StepRequest::Children { of, query },
+        } => (
+            &**queue,
+            session
+                .children(queue, of, query, &account)
+                .await
+                .map(JobReply::Children),
+        ),
+        JobRequest::Steps {
+            request: StepRequest::Signal { signal, .. },
+            ..
+        } if signal.data.len() > session.max_message_bytes() => {
+            return refusals::write(WriteError::TooLarge {
+                max_bytes: session.max_message_bytes(),
+            });
+        }
+        JobRequest::Steps {
+            queue,
+            request: StepRequest::Signal { job, signal },
+        } => (
+            &**queue,
+            session
+                .signal(queue, job, signal.clone())
+                .await
+                .map(JobReply::Signalled),
+        ),
         _ => return refusals::written(|out| LineError::Unknown.write(out)),
     };
     refusals::written(|out| match reply {

@@ -5,14 +5,18 @@
 //! | `jobs/enqueue.rs` | new jobs, duplicates and unique names |
 //! | `jobs/crashes.rs` | jobs that have died without an answer |
 //! | `jobs/notes.rs` | results and errors |
+//! | `jobs/steps.rs` | steps, waits, signals and progress |
+//! | `jobs/children.rs` | joins, and what the end of a parent does to its children |
 //! | `jobs/steering.rs` | retrying and cancelling |
 //! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
 
 mod check;
+mod children;
 mod crashes;
 mod enqueue;
 mod notes;
 mod steering;
+mod steps;
 mod upkeep;
 
 use std::sync::Arc;
@@ -20,6 +24,7 @@ use std::sync::Arc;
 use wiber_protocol::{job::AttemptOutcome, jobs::JobState};
 
 pub(super) use self::notes::Answered;
+pub use self::steps::fingerprint;
 use crate::{
     State,
     consumers::{JobEvent, Key, Report},
@@ -30,9 +35,13 @@ use crate::{
 impl State {
     /// Brings the cards up to date with the groups. Call it before any decision that reads a card.
     pub(crate) fn follow_jobs(&mut self) {
-        if self.consumers.reports.is_empty() {
-            return;
+        // Following a delivery can take it back, which causes further reports.
+        while !self.consumers.reports.is_empty() {
+            self.follow_reports();
         }
+    }
+
+    fn follow_reports(&mut self) {
         for (queue, report) in std::mem::take(&mut self.consumers.reports) {
             match (report, self.jobs.number_of(&queue)) {
                 (Report::Opened, None) => self.open_register(queue),
@@ -149,6 +158,22 @@ impl State {
         if card.end.is_some() {
             self.reopen(number, slot);
         }
+        self.check_start(number, slot.number(), &card);
+    }
+
+    /// Takes back a delivery that only the card shows to be wrong. No node sends a job before the end of its entry.
+    fn check_start(&mut self, number: u64, offset: u64, card: &Card) {
+        if card.parent.is_some_and(|link| self.is_about_to_cancel(link)) {
+            self.consumers
+                .withhold(&self.key_of(number), offset, self.now().with(&self.topics));
+        } else if card.begun_steps() > 0 {
+            self.consumers
+                .recall_steps(&self.key_of(number), offset, self.now().with(&self.topics));
+        }
+    }
+
+    pub(crate) fn key_of(&self, number: u64) -> Key {
+        Key::queue(self.jobs.register(number).queue.clone())
     }
 
     fn forget_run(&mut self, run: Option<Run>) {
@@ -162,10 +187,13 @@ impl State {
     /// Marks an ended job as open again, because it was redriven or its group was moved back.
     fn reopen(&mut self, number: u64, slot: Slot) {
         let (loses_name, mut end) = (self.is_name_taken(number, slot), None);
-        self.jobs.cards.edit(number, slot, |card| {
+        let card = self.jobs.cards.edit(number, slot, |card| {
             end = card.end.take();
             card.claim.take_if(|_| loses_name);
         });
+        if let Some(card) = card.filter(|_| end.is_some()) {
+            self.jobs.tell_joins(&card);
+        }
         self.jobs.unused_notes.extend(end.as_ref().and_then(End::note));
     }
 
@@ -220,6 +248,7 @@ impl State {
         if let Some(name) = name {
             self.pass_name_on(number, name);
         }
+        self.jobs.tell_joins(&card);
         self.job_has_ended(&queue, slot, &card);
     }
 

@@ -177,8 +177,9 @@ impl Consumer {
             0
         };
         Load {
-            pending: self.pending_count() - retrying,
-            retrying,
+            pending: self.pending_count() - retrying - tally.woken,
+            retrying: retrying - tally.sleeping,
+            sleeping: tally.sleeping + tally.woken,
             error_bytes: tally.error_bytes,
         }
     }

@@ -26,6 +26,9 @@ pub enum Failure {
     MemberLeft,
     Rejected,
     Deferred,
+    /// The job has gone to sleep. It is `Woken` from the end of its sleep until its next delivery.
+    Sleeping,
+    Woken,
 }
 
 impl Failure {
@@ -36,7 +39,7 @@ impl Failure {
             Some(Self::Nacked) => "nack",
             Some(Self::MemberLeft) => "member_left",
             Some(Self::Rejected) => "reject",
-            Some(Self::Deferred) | None => "not_acknowledged",
+            Some(Self::Deferred | Self::Sleeping | Self::Woken) | None => "not_acknowledged",
         }
     }
 }
@@ -59,6 +62,16 @@ impl Fate {
             JobState::Cancelled
         }
     }
+}
+
+/// Whether a job has stored steps. A worker that does not know steps would run them again.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Steps {
+    #[default]
+    None,
+    Stored,
+    /// The job's turn came while no worker that knows steps had room, so it waits apart from the other jobs.
+    SetAside,
 }
 
 /// Where a pending record is.
@@ -97,6 +110,7 @@ pub(crate) struct Pending {
     /// The number of members that were lost with the record.
     pub losses: u8,
     pub fate: Option<Fate>,
+    pub steps: Steps,
     /// 0 in a consumer without lanes.
     pub lane: LaneId,
     /// See [`Rare`]. It is `None` while a pending record has none of these fields.
@@ -172,6 +186,10 @@ impl Pending {
         self.copy.is_none() && self.fate.is_none()
     }
 
+    pub(crate) fn is_asleep(&self) -> bool {
+        self.failure == Some(Failure::Sleeping) && self.place == Place::Waiting && self.fate.is_none()
+    }
+
     pub(crate) fn is_cancelled(&self) -> bool {
         self.fate == Some(Fate::Cancelled)
     }
@@ -181,6 +199,7 @@ impl Pending {
             (Place::Parked, _) => JobState::Dead,
             (_, Some(fate)) if self.is_cancelled() || !self.is_at_worker() => fate.state(),
             _ if self.is_at_worker() => JobState::Running,
+            _ if self.failure == Some(Failure::Woken) => JobState::Waiting,
             (Place::Waiting | Place::Due, _) if self.attempts > 0 || self.failure.is_some() => {
                 JobState::Retrying
             }

@@ -26,6 +26,8 @@ const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 pub(crate) struct Load {
     pub pending: u64,
     pub retrying: u64,
+    /// The jobs that sleep or have just woken. Their limit refuses a sleep, and holds back no delivery.
+    pub sleeping: u64,
     pub error_bytes: u64,
 }
 
@@ -61,6 +63,7 @@ impl Loads {
         let sum = &mut self.sum;
         sum.pending = sum.pending + new.pending - old.pending;
         sum.retrying = sum.retrying + new.retrying - old.retrying;
+        sum.sleeping = sum.sleeping + new.sleeping - old.sleeping;
         sum.error_bytes = sum.error_bytes + new.error_bytes - old.error_bytes;
         let [old, new] = [old, new].map(|load| match load.retrying {
             few @ 1..STEP => 1 << few.ilog2(),
@@ -71,6 +74,10 @@ impl Loads {
                 recount(&mut self.steps, &steps, adds);
             }
         }
+    }
+
+    pub(crate) fn sleeping(&self) -> u64 {
+        self.sum.sleeping
     }
 
     pub(crate) fn room(&self) -> Room {

@@ -8,4 +8,5 @@ pub(super) mod letters;
 pub(super) mod nats;
 pub(super) mod setup;
 mod steering;
+mod steps;
 mod unanswered;

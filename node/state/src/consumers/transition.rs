@@ -10,6 +10,7 @@
 //!     └─────────────────────────────── a redrive ────────────────────── dead
 //!
 //!  Ended: from any of these to cancelled or lost. A running job is first Doomed or Deleted, and ends with its attempt.
+//!  Slept: from running to retrying, where the job stays until it is Woken. It is then waiting.
 //!  A job without a holder, such as a message of a NATS consumer, is never TimedOut: it is Overdue, or simply Delivered again.
 //! ```
 //!
@@ -18,7 +19,7 @@
 
 use wiber_protocol::jobs::JobState;
 
-use super::job::{Failure, Fate, LOSSES_TO_ISOLATE, LaneId, Pending, Place};
+use super::job::{Failure, Fate, LOSSES_TO_ISOLATE, LaneId, Pending, Place, Steps};
 use crate::mutant::{self, Mutant};
 
 /// Something that happens to a pending job. Each `due_ms` is the time of the replicated clock from which the job can be delivered
@@ -46,6 +47,10 @@ pub(crate) enum Transition<'a> {
     Terminated,
     /// The job must wait, and gets its attempt back.
     Deferred {
+        due_ms: u64,
+    },
+    /// Like `Deferred`, but the job sleeps until it is `Woken`, at the latest at `due_ms`.
+    Slept {
         due_ms: u64,
     },
     /// The worker of a job without a holder needs more time. A holder keeps the deadlines of its jobs itself.
@@ -84,6 +89,14 @@ pub(crate) enum Transition<'a> {
     Rescheduled {
         due_ms: u64,
     },
+    Woken {
+        due_ms: u64,
+    },
+    /// The job has got its first step.
+    Stepped,
+    /// See [`Steps::SetAside`]. `Recalled` puts the job back among the others.
+    SetAside,
+    Recalled,
     /// The job no longer has to go alone.
     Cleared,
     /// Another job has the lock of its key.
@@ -131,6 +144,7 @@ impl Transition<'_> {
                 | Self::Rejected { .. }
                 | Self::Terminated
                 | Self::Deferred { .. }
+                | Self::Slept { .. }
                 | Self::Extended { .. }
                 | Self::Stopped
         )
@@ -144,6 +158,7 @@ impl Transition<'_> {
                 | Self::Overdue
                 | Self::Ready
                 | Self::Sorted(_)
+                | Self::Stepped
                 | Self::Doomed(_)
                 | Self::Deleted(_)
                 | Self::Lapsed
@@ -186,6 +201,14 @@ impl Transition<'_> {
                     job.return_attempt();
                 }
             }
+            Self::Slept { due_ms } => {
+                job.fail(Failure::Sleeping, due_ms, 0);
+                job.return_attempt();
+                (job.delivery, job.steps) = (0, Steps::Stored);
+                if job.error.is_some() {
+                    job.error = None;
+                }
+            }
             Self::Stopped => job.failure = Some(Failure::Nacked),
             Self::Reported(error) => job.error = error.map(Into::into),
 
@@ -211,6 +234,9 @@ impl Transition<'_> {
             Self::Extended { due_ms } | Self::Orphaned { due_ms } | Self::Rescheduled { due_ms } => {
                 job.due_ms = due_ms;
             }
+            Self::Woken { due_ms } => job.fail(Failure::Woken, due_ms, 0),
+            Self::Stepped | Self::Recalled => job.steps = Steps::Stored,
+            Self::SetAside => job.steps = Steps::SetAside,
             Self::Cleared => job.losses = 0,
             Self::Queued => job.place = Place::Queued,
             Self::Unqueued { due_ms } => (job.place, job.due_ms) = (Place::Waiting, due_ms),

@@ -2,13 +2,16 @@
 
 use wiber_protocol::{
     codec::Compact,
-    job::{AttemptOutcome, DEFAULT_KEEP_RESULT_MS},
+    job::{AttemptOutcome, DEFAULT_KEEP_RESULT_MS, StepState},
     job_op::serial_at,
     jobs::JobState,
     wire,
 };
 
-use super::labels::Label;
+use super::{
+    labels::Label,
+    step::{Advance, Link, Step},
+};
 use crate::delayed::Due;
 
 /// An ended job's id, state and result stay at least this long.
@@ -40,6 +43,10 @@ pub(crate) struct Card {
     pub claim: Option<Claim>,
     /// The offset of the job's newest dead letter.
     pub letter: Option<u64>,
+    /// The steps and the signals, in the order in which they were stored.
+    pub steps: Vec<Step>,
+    pub progress: Option<Advance>,
+    pub parent: Option<Link>,
 }
 
 /// One attempt.
@@ -106,7 +113,7 @@ pub(crate) struct Claim {
 
 wire! { Compact:
     enum Slot { 0 => Offset(offset), 1 => Delayed(number) }
-    struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter }
+    struct Card { id, enqueued_ms, name, user, is_enqueued, keep_result_ms, runs, end, release, claim, letter, steps, progress, parent }
     struct Run { attempt, worker, version, start_ms, end, error }
     struct End { state, clock_ms, date_ms, result, key, successor, crash }
     struct Crash { offers, due_ms }
@@ -181,10 +188,11 @@ impl Card {
     }
 
     /// Returns when the job ended, by the replicated clock, or `None` if its card must stay. A dead job stays for an
-    /// operator, and a cancelled job that still runs must keep its unique name.
+    /// operator, and a child for its parent. A cancelled job that still runs must keep its unique name.
     pub(crate) fn finished_ms(&self) -> Option<u64> {
         let end = self.end.as_ref()?;
-        (end.state != JobState::Dead && self.claim.is_none()).then_some(end.clock_ms)
+        let is_needed = self.claim.is_some() || self.parent.is_some_and(|link| link.is_kept);
+        (end.state != JobState::Dead && !is_needed).then_some(end.clock_ms)
     }
 
     /// Returns when the card is removed, provided that the job's data is deleted by then.
@@ -200,6 +208,14 @@ impl Card {
         self.claim
             .filter(|_| self.state() != Some(JobState::Dead))
             .map(|claim| claim.name)
+    }
+
+    /// Counts the steps, without the signals whose waits have not begun.
+    pub(crate) fn begun_steps(&self) -> usize {
+        self.steps
+            .iter()
+            .filter(|step| step.state() != StepState::Early)
+            .count()
     }
 
     pub(crate) fn is_held(&self) -> bool {
@@ -225,13 +241,22 @@ impl Card {
 
     pub(super) fn labels(&self) -> impl Iterator<Item = Label> {
         let workers = self.runs.iter().flat_map(|run| [run.worker, run.version]);
-        workers.chain([self.name, self.user])
+        let of_steps = self.steps.iter().map(|step| step.name);
+        workers
+            .chain([self.name, self.user])
+            .chain(of_steps)
+            .chain(self.progress.map(|progress| progress.text))
     }
 
     /// Returns the offsets of the card's notes.
     pub(super) fn notes(&self) -> impl Iterator<Item = u64> {
         let result = self.end.as_ref().and_then(End::note);
-        self.runs.iter().filter_map(|run| run.error).chain(result)
+        let of_steps = self.steps.iter().filter_map(|step| Some(step.note?.0));
+        self.runs
+            .iter()
+            .filter_map(|run| run.error)
+            .chain(result)
+            .chain(of_steps)
     }
 }
 

@@ -29,6 +29,7 @@ struct Indexes {
     keys: BTreeSet<(u64, u64)>,
     letters: BTreeSet<((u64, u64), u64)>,
     crashes: BTreeSet<((u64, u64), u64)>,
+    open_steps: u64,
     finished: u64,
     bytes: usize,
 }
@@ -42,11 +43,15 @@ struct Facts {
     letter: Option<(u64, u64)>,
     /// The number of the register, and when an unreported crash is due.
     crash: Option<(u64, u64)>,
-    is_finished: bool,
+    /// Steps take memory, too. So each one counts like a further job once the card is finished, and as an open step until then.
+    finished: u64,
+    open_steps: u64,
 }
 
 impl Facts {
     fn of(number: u64, card: &Card) -> Self {
+        let steps = card.steps.len() as u64;
+        let (finished, open_steps) = card.finished_ms().map_or((0, steps), |_| (1 + steps, 0));
         Self {
             name: card.claimed_name(),
             key: card.end.as_ref().and_then(|end| end.key),
@@ -55,7 +60,8 @@ impl Facts {
                 .end
                 .as_ref()
                 .and_then(|end| Some((number, end.crash?.due_ms))),
-            is_finished: card.finished_ms().is_some(),
+            finished,
+            open_steps,
         }
     }
 }
@@ -66,7 +72,8 @@ impl Indexes {
         reindex(&mut self.keys, &slot.number(), old.key, new.key);
         reindex(&mut self.letters, &slot.number(), old.letter, new.letter);
         reindex(&mut self.crashes, &slot.number(), old.crash, new.crash);
-        self.finished = self.finished + u64::from(new.is_finished) - u64::from(old.is_finished);
+        self.finished = self.finished + new.finished - old.finished;
+        self.open_steps = self.open_steps + new.open_steps - old.open_steps;
     }
 
     /// Takes the times and the size of a page before and after its change.
@@ -106,7 +113,11 @@ impl Cards {
         Self { pages, ..cards }
     }
 
-    /// Returns the number of cards that count for `max_ended_jobs`.
+    pub(crate) fn open_steps(&self) -> u64 {
+        self.indexes.open_steps
+    }
+
+    /// Returns the number of cards and steps that count for `max_ended_jobs`.
     pub(crate) fn finished(&self) -> u64 {
         self.indexes.finished
     }

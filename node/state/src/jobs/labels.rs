@@ -1,4 +1,4 @@
-//! The names of jobs, users and workers. Millions of cards repeat a few of them, so a card has only their numbers.
+//! The names of jobs, steps, users and workers. Millions of cards repeat a few of them, so a card has only their numbers.
 
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -29,6 +29,10 @@ impl Labels {
 
     pub(crate) fn text(&self, label: Label) -> Option<&str> {
         self.texts.get(&label).map(AsRef::as_ref)
+    }
+
+    pub(crate) fn find(&self, text: &str) -> Option<Label> {
+        self.numbers.get(text).copied()
     }
 
     /// Returns the label of a text, and counts one use of it.

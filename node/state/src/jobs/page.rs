@@ -116,7 +116,7 @@ impl Page {
             new.put_slice(&[slot.position(), 0, 0]);
             card.put(&mut new);
             let length = u16::try_from(new.len() - HEAD_BYTES)
-                .expect("a card has two ids and twelve attempts at most");
+                .expect("a card has two ids, twelve attempts and 1,100 steps or signals of 50 bytes at most");
             new[1..HEAD_BYTES].copy_from_slice(&length.to_le_bytes());
         }
         self.bytes = [&self.bytes[..old.start], &new, &self.bytes[old.end..]]

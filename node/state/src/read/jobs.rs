@@ -3,6 +3,7 @@
 //! The state has no texts but ids and names. So an answer is a [`JobView`], which says where the rest is in the log.
 
 mod search;
+mod steps;
 
 use std::{ops::RangeInclusive, sync::Arc};
 
@@ -216,7 +217,12 @@ impl State {
             return Some((card?.state().map_or(JobStatus::Delayed, Into::into), None));
         };
         if let Some(open) = self.open_job(number, offset, now_ms) {
-            return Some((open.state.into(), Some(open)));
+            let status = if open.sleeping {
+                JobStatus::Sleeping
+            } else {
+                open.state.into()
+            };
+            return Some((status, Some(open)));
         }
         let fate = |name: &str, offset| {
             self.topics
@@ -249,7 +255,7 @@ impl State {
 
     /// Returns the offset of a job's stored dead letter. Asks the group if the card has no letter, because the job may have
     /// died before it had a card.
-    fn letter_of(&self, register: &Register, offset: u64, of_card: Option<u64>) -> Option<u64> {
+    pub(crate) fn letter_of(&self, register: &Register, offset: u64, of_card: Option<u64>) -> Option<u64> {
         let letter = of_card.or_else(|| {
             let group = self.consumers.get(&Key::queue(register.queue.clone()))?;
             group
@@ -313,6 +319,7 @@ impl State {
         (record.name, record.user, record.error) = (text(card.name), text(card.user), open.error);
         record.enqueued_ms = (!card.id.is_empty()).then(|| moment(0));
         record.ended_ms = end.as_ref().map(|end| moment(end.date_ms));
+        self.add_progress(&card, &mut record);
         for run in &card.runs {
             let attempt = record.attempts.push_mut(Attempt::default());
             attempt.worker = text(run.worker).unwrap_or_else(|| "pull".to_owned());

@@ -2,6 +2,7 @@
 
 mod keeping;
 mod programs;
+mod steps;
 mod unique;
 
 use wiber_protocol::{

@@ -63,7 +63,10 @@ fn every_pairing_of_producer_worker_and_waiter_gets_the_result() {
 #[test]
 fn a_long_error_loses_its_middle_and_a_large_result_does_not_fail_its_job() {
     let (cluster, mut conn) = queue(1);
-    conn.check("WORKER box:7 --version 1.2", r#"OK worker "box:7""#);
+    conn.check(
+        "WORKER box:7 --version 1.2",
+        r#"OK worker {"name":"box:7","max_message_bytes":1048576}"#,
+    );
     conn.ask("ENQUEUE q 1 --id a\nx");
     let (receipt, error) = (pull(&mut conn), format!("start{}end", "x".repeat(40_000)));
     conn.check(

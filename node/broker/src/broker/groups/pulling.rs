@@ -41,6 +41,11 @@ impl BegunPull {
 }
 
 impl Requests<'_> {
+    fn knows_steps(&self) -> bool {
+        self.worker
+            .is_some_and(|worker| worker.lock().as_ref().is_some_and(|worker| worker.knows_steps))
+    }
+
     pub(crate) async fn begin_pull(&self, replica: &Arc<Replica>, key: &Key, max: u64) -> BegunPull {
         let pulled = Pulled::new(replica, key);
         let token = pulled.token;
@@ -61,7 +66,7 @@ impl Requests<'_> {
         give_up: impl Future<Output = ()>,
     ) -> Result<Option<Pulled>, GroupRefusal> {
         let mut give_up = pin!(give_up);
-        if !matches!(replica.pull_obstacle(key), Ok(None)) {
+        if !matches!(replica.pull_obstacle(key, self.knows_steps()), Ok(None)) {
             // An empty answer must not come from a node that is behind.
             replica.await_read_index().await?;
         }
@@ -98,7 +103,7 @@ impl Requests<'_> {
     ) -> Result<Result<Pulled, Prospect>, GroupRefusal> {
         let until = Instant::now() + SEARCH_TIME;
         while Instant::now() < until {
-            if let Some(prospect) = replica.pull_obstacle(key)? {
+            if let Some(prospect) = replica.pull_obstacle(key, self.knows_steps())? {
                 return Ok(Err(prospect));
             }
             if let Some(pulled) = self.begin_pull(replica, key, max).await.end().await? {

@@ -65,7 +65,7 @@ impl JobResult {
 }
 
 impl Session {
-    async fn check_job_format(&self) -> Result<(), WriteError> {
+    pub(super) async fn check_job_format(&self) -> Result<(), WriteError> {
         if self.log_format().await? < JOBS_FORMAT {
             return Err(WriteError::NeedsUpgrade(self.format_refusal(JOBS_FORMAT)));
         }

@@ -31,6 +31,8 @@ pub enum Request {
     Work(WorkOp),
     /// The acknowledgement of a finish, which gets no answer of its own, with the group and the number of its messages.
     Finish(String, usize),
+    /// A request of a handler, with its queue and the number of its messages. They get one answer together.
+    Step(Arc<str>, usize),
     CreateTopic,
     SetTopic,
     PurgeTopic,
@@ -63,14 +65,18 @@ impl Named {
             named.ids.push_str(&record.id);
             named.ends.push(named.ids.len());
             let count = named.ends.len();
+            let tied = || {
+                records[at..]
+                    .iter()
+                    .take_while(|record| record.extras().with_next)
+                    .count()
+            };
             let request = match Command::of(record) {
                 Command::Group(op) => Some(Request::Group(op.clone())),
                 Command::Work(op) if record.extras().with_next => {
-                    let tied = records[at..]
-                        .iter()
-                        .take_while(|record| record.extras().with_next);
-                    Some(Request::Finish(op.group.clone(), tied.count()))
+                    Some(Request::Finish(op.group.clone(), tied()))
                 }
+                Command::Step(op) => Some(Request::Step(op.queue.clone(), tied())),
                 Command::Work(op) => Some(Request::Work(op.clone())),
                 Command::Topic(op) => Some(op.into()),
                 Command::Note { .. } => Some(Request::Note),

@@ -1,7 +1,7 @@
 //! Reports how much of the cluster's limits is in use, and warns from 80 % on.
 
 use wiber_protocol::{
-    job::JOBS_FORMAT,
+    job::{JOBS_FORMAT, MAX_OPEN_CHILDREN, MAX_OPEN_STEPS, MAX_SLEEPERS},
     status::{LimitUse, LimitsStatus},
     upkeep::PIN_VARIABLE,
 };
@@ -19,10 +19,15 @@ impl LogFormat {
             state.cluster_limits()
         };
         let of = |used, max| LimitUse { used, max };
+        let fixed = |used, max| (state.log_format() >= JOBS_FORMAT).then(|| of(used, max));
+        let [sleepers, steps, children] = state.step_usage();
         LimitsStatus {
             topics: of(state.topics.len() as u64, max.topics),
             tracked_records: of(state.topics.totals().limited_records, max.tracked_records),
             delayed_records: of(state.delayed.count(), max.delayed_records),
+            sleeping_jobs: fixed(sleepers, MAX_SLEEPERS),
+            job_steps: fixed(steps, MAX_OPEN_STEPS),
+            child_jobs: fixed(children, MAX_OPEN_CHILDREN),
         }
     }
 
@@ -42,12 +47,18 @@ impl LogFormat {
         let passed = (format > pin).then(|| {
             format!("the cluster has log format {format}, but {PIN_VARIABLE} is {pin}: remove the variable before the next start")
         });
-        let limits = self.limits().named().into_iter();
+        let limits = self.limits();
         limits
+            .named()
+            .into_iter()
+            .chain(limits.fixed())
             .filter(|(_, limit)| limit.used > 0 && limit.used >= limit.max - limit.max / 5)
             .map(|(name, LimitUse { used, max })| {
                 let way_out = match self.obstacle(2).filter(|_| !self.is_format_2()) {
                     Some(obstacle) => format!("more need log format 2, but {obstacle}"),
+                    None if limits.fixed().any(|(fixed, _)| fixed == name) => {
+                        "let jobs end, or cancel open and dead ones".to_owned()
+                    }
                     None => format!("delete some, or raise limits.max_{name} in cluster.yaml"),
                 };
                 let things = name.replace('_', " ");

@@ -39,7 +39,11 @@ pub(super) fn push_encoded_option(out: &mut Vec<u8>, name: &str, value: &str) {
 }
 
 pub(super) fn push_encoded(out: &mut Vec<u8>, value: &str) {
-    for byte in value.bytes() {
+    push_encoded_bytes(out, value.as_bytes());
+}
+
+pub(super) fn push_encoded_bytes(out: &mut Vec<u8>, value: &[u8]) {
+    for &byte in value {
         if byte.is_ascii_graphic() && byte != b'%' {
             out.push(byte);
         } else {

@@ -3,6 +3,7 @@
 mod job_requests;
 mod job_writes;
 mod jobs;
+mod steps;
 
 use std::ops::Range;
 
@@ -10,6 +11,7 @@ pub use self::{
     job_requests::{Crashed, JobReply, JobRequest},
     job_writes::{DoneCommand, FailCommand, JobWrite, check_name},
     jobs::{GroupName, JobsCommand},
+    steps::{StepCommand, StepRequest},
 };
 use super::{
     LineError, SubscribeStart,
@@ -111,8 +113,18 @@ struct Options<'a> {
 
 impl<'a> Options<'a> {
     fn parse(mut rest: &'a str, usage: LineError) -> Result<Self, LineError> {
-        const FLAGS: [&str; 8] = [
-            "--set", "--start", "--all", "--nats", "--retry", "--cancel", "--ahead", "--reject",
+        const FLAGS: [&str; 11] = [
+            "--more",
+            "--no-wait",
+            "--last",
+            "--set",
+            "--start",
+            "--all",
+            "--nats",
+            "--retry",
+            "--cancel",
+            "--ahead",
+            "--reject",
         ];
         const MOST: usize = 10 + GroupPolicy::FIELDS.len();
         let mut given = Vec::new();

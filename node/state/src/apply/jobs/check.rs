@@ -1,10 +1,12 @@
-//! Asserts that the cards agree with their groups, and that unique names hold.
+//! Asserts that the cards agree with their groups and joins, and that unique names hold.
+
+use wiber_protocol::jobs::JobState;
 
 use crate::{
     State,
     delayed::Due,
     invariant::{Checked, Invariant},
-    jobs::{Card, Slot},
+    jobs::{Card, Child, Join, Phase, Slot, Stage},
 };
 
 impl State {
@@ -20,7 +22,10 @@ impl State {
                 .cards
                 .within(number, Slot::Offset(0)..Slot::Delayed(u64::MAX))
             {
-                if !(self.agrees_with_group(number, slot, &card) && self.respects_name(number, &card)) {
+                if !(self.agrees_with_group(number, slot, &card)
+                    && self.respects_name(number, &card)
+                    && self.sleeps_rightly(number, slot, &card))
+                {
                     let standing = self.standing(number, slot, Some(&card), self.clock_ms);
                     return Invariant::JobStates.require(
                         false,
@@ -29,7 +34,57 @@ impl State {
                 }
             }
         }
-        Ok(())
+        let wrong = self
+            .jobs
+            .joins
+            .iter()
+            .find(|(id, join)| !self.agrees_with_cards(*id, join));
+        Invariant::JobStates.require(wrong.is_none(), &[&format!("{wrong:?}")])
+    }
+
+    /// A sleeper waits for something that can still happen, and a card stays only for a join that exists.
+    fn sleeps_rightly(&self, number: u64, slot: Slot, card: &Card) -> bool {
+        let sleeps = slot
+            .offset()
+            .and_then(|offset| self.open_job(number, offset, self.clock_ms))
+            .is_some_and(|job| job.sleeping);
+        let has_cause = match card.steps.iter().find(|step| step.sleeps).map(|step| step.stage) {
+            Some(Stage::Join { id }) => self
+                .jobs
+                .joins
+                .get(id)
+                .is_some_and(|join| join.counts.open > 0 || join.chore.is_some()),
+            stage => matches!(stage, Some(Stage::Waiting { .. })),
+        };
+        (!sleeps || has_cause)
+            && card
+                .parent
+                .is_none_or(|link| !link.is_kept || self.jobs.joins.get(link.join).is_some())
+    }
+
+    fn agrees_with_cards(&self, id: u64, join: &Join) -> bool {
+        let parent = self.jobs.cards.get(join.parent.0, Slot::Offset(join.parent.1));
+        let phase = match parent
+            .filter(|card| card.steps.iter().any(|step| step.join() == Some(id)))
+            .map(|card| card.state())
+        {
+            None => Phase::Removed,
+            Some(None | Some(JobState::Dead)) => Phase::Open,
+            Some(_) => Phase::Ended,
+        };
+        let agrees = |(position, child): (u64, Child)| match self.jobs.card_of_child(id, (position, child)) {
+            None => child.end.is_some() || self.jobs.first_busy().is_some(),
+            Some(card) => {
+                (join.is_final() || card.state() == child.end)
+                    && (join.chore.is_some()
+                        || card
+                            .parent
+                            .is_some_and(|link| link.is_kept == join.keeps_children()))
+            }
+        };
+        join.phase == phase
+            && (phase != Phase::Removed || join.chore.is_some())
+            && self.jobs.joins.children(id, 0).all(agrees)
     }
 
     fn agrees_with_group(&self, number: u64, slot: Slot, card: &Card) -> bool {

@@ -307,6 +307,7 @@ impl State {
             // The other fields come from the message, because a card made by `adopt_delayed` lacks them.
             (card.enqueued_ms, card.claim) = (old.enqueued_ms, old.claim);
             card.release = Some((slot.number(), old.since_enqueue(self.now().date_ms)));
+            card.steps = old.steps;
             self.jobs.labels.release(old.name);
             self.jobs.labels.release(old.user);
         }

@@ -66,14 +66,19 @@ impl State {
                 _ => is_used = false,
             })?;
         self.jobs.unused_notes.extend(replaced);
-        if is_used && offset == 1 {
+        is_used.then(|| self.add_note(record))
+    }
+
+    /// Stores a note. A card must refer to it.
+    pub(super) fn add_note(&mut self, record: &Record) -> PublishOutcome {
+        if self.topics.next_offset(NOTES_TOPIC) == 1 {
             // With this retention each record has a row, so it can be deleted alone.
             let mut settings = TopicPolicy::DEFAULT;
             settings.retention = Retention::Done;
             self.topics
                 .open(&record.topic, self.now(), |topic| topic.configure(settings));
         }
-        is_used.then(|| self.store(record))
+        self.store(record)
     }
 
     /// Stores the result of the job at `offset`, which is done. Returns `None` if the result finds no room.

@@ -82,7 +82,7 @@ impl State {
     }
 
     /// Applies a request about one job to its group. Returns whether the job has changed, or `None` if the group has no room.
-    fn ask_group(&mut self, origin: Origin, number: u64, action: &WorkAction) -> Option<bool> {
+    pub(super) fn ask_group(&mut self, origin: Origin, number: u64, action: &WorkAction) -> Option<bool> {
         let (key, env) = (
             Key::queue(self.jobs.register(number).queue.clone()),
             self.now().with(&self.topics),
@@ -98,7 +98,7 @@ impl State {
     }
 
     /// Redrives or drops a dead job. Prefers the `letter` from the card, because the group lists only its newest dead jobs.
-    fn settle_job(
+    pub(super) fn settle_job(
         &mut self,
         origin: Origin,
         number: u64,
@@ -144,11 +144,16 @@ impl State {
         let Some(offset) = slot.offset() else {
             return Some(self.remove_delayed(&queue, &self.jobs.cards.get(number, slot)?.id));
         };
+        self.cancel_offsets(origin, number, &[offset])
+    }
+
+    pub(super) fn cancel_offsets(&mut self, origin: Origin, number: u64, offsets: &[u64]) -> Option<bool> {
+        let queue = self.jobs.register(number).queue.clone();
         let is_changed = self.ask_group(
             origin,
             number,
             &WorkAction::Cancel {
-                offsets: vec![offset],
+                offsets: offsets.to_vec(),
             },
         );
         // The group keeps a bounded list of the cancelled jobs that it must skip. If that list is long, delete the record
@@ -159,7 +164,9 @@ impl State {
             .is_some_and(Consumer::has_many_cancelled)
         {
             self.retire_ended();
-            self.remove_ended(&queue, Some(offset));
+            for offset in offsets {
+                self.remove_ended(&queue, Some(*offset));
+            }
         }
         is_changed
     }

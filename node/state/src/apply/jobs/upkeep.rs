@@ -13,7 +13,7 @@ use wiber_protocol::jobs::JobState;
 
 use crate::{
     State,
-    jobs::{Card, PageKey, Slot, Times, digest},
+    jobs::{Card, Link, PageKey, Slot, Times, digest},
     sweeps::work_per_entry,
     topic::{Keys, Purge, Work},
 };
@@ -56,13 +56,16 @@ impl State {
         }
     }
 
-    /// Returns the time of the replicated clock at which [`Self::tend_jobs`] has work.
+    /// Returns the time of the replicated clock at which [`Self::tend_jobs`] or [`Self::tend_joins`] has work.
     pub(crate) fn jobs_due_ms(&self) -> Option<u64> {
         let is_urgent =
             self.jobs.first_busy().is_some() || self.first_end_ms().is_some_and(|ms| self.goes_early(ms));
-        is_urgent
-            .then_some(0)
-            .or(self.jobs.cards.next_due().map(|(ms, _)| ms))
+        let times = [
+            is_urgent.then_some(0),
+            self.jobs.cards.next_due().map(|(ms, _)| ms),
+            self.jobs.joins.first_chore().map(|(ms, _)| ms),
+        ];
+        times.into_iter().flatten().min()
     }
 
     /// Returns when the oldest ended job or released result has ended.
@@ -284,15 +287,26 @@ impl State {
         cards.sort_by_key(|(_, card)| card.finished_ms());
         let mut times = Times::default();
         for (slot, card) in cards {
-            work.spend(2 * Work::REMOVAL);
+            work.spend((2 + card.steps.len() as u64) * Work::REMOVAL);
             times = times.and(self.visit_card(key.0, slot, card, visit).unwrap_or_default());
         }
         self.jobs.cards.change_times(key, |_| times);
     }
 
     pub(super) fn review_job(&mut self, number: u64, slot: Slot) {
-        let card = self.jobs.cards.get(number, slot);
-        if let Some(times) = card.and_then(|card| self.visit_card(number, slot, card, Visit::Review)) {
+        self.visit_one(number, slot, self.jobs.cards.get(number, slot), Visit::Review);
+    }
+
+    /// Keeps the card of a child for its parent, or lets it go by its own times.
+    pub(super) fn keep_child(&mut self, number: u64, slot: Slot, is_kept: bool) {
+        let card = self.jobs.cards.edit(number, slot, |card| {
+            card.parent = card.parent.map(|link| Link { is_kept, ..link });
+        });
+        self.visit_one(number, slot, card, Visit::Due);
+    }
+
+    fn visit_one(&mut self, number: u64, slot: Slot, card: Option<Card>, visit: Visit) {
+        if let Some(times) = card.and_then(|card| self.visit_card(number, slot, card, visit)) {
             self.jobs
                 .cards
                 .change_times((number, slot.page()), |others| others.and(times));
@@ -344,8 +358,8 @@ impl State {
         Some(self.times_of(number, slot, &card))
     }
 
-    /// Gives a card the state that its group and its topic imply. If the job's data is deleted, also deletes its errors,
-    /// because they may quote the data.
+    /// Gives a card the state that its group and its topic imply. If the job's data is deleted, also deletes its errors
+    /// and steps, because they may quote the data.
     fn correct(&mut self, number: u64, slot: Slot, card: &Card) {
         let Some(offset) = slot.offset() else { return };
         let status = self.standing(number, slot, Some(card), self.clock_ms);
@@ -355,6 +369,13 @@ impl State {
                 self.end_job(number, slot, state);
             }
             _ => {}
+        }
+        let has_steps = !card.steps.is_empty() || card.progress.is_some();
+        if has_steps
+            && !self.has_data(number, slot, card)
+            && self.open_job(number, offset, self.clock_ms).is_none()
+        {
+            self.jobs.discard_steps(number, slot);
         }
         let has_lost_letter = card
             .letter

@@ -82,6 +82,7 @@ impl Facts {
                 wake_ms,
                 pending.first_ms(Wait::End),
                 pending.first_ms(Wait::Deadline),
+                pending.first_ms(Wait::Sleep).filter(|ms| *ms < u64::MAX),
             ]
             .into_iter()
             .flatten()

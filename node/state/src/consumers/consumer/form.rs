@@ -6,7 +6,7 @@
 //! base    = definition · id · revision · created_us · newest_below · next · delivered (2) · ack_floor (2)
 //!         · redeliveries · exhausted · active_ms · count · { node bytes · missed turns }*
 //!         · delivered_us option · acknowledged_us option · count · { offset · attempts · sequence · due_ms }*
-//! rest    = { place · failure + 8 × fate + 32 × has_terms · delivery · holder · losses · key option · error option · copy option
+//! rest    = { place · failure + 8 × fate + 32 × has_terms + 64 × steps · delivery · holder · losses · key option · error option · copy option
 //!           · [terms] } for each pending
 //!         · locks
 //!         · scope · marks · count · { first · last }* · last_number · last_served · count · { holder }*

@@ -10,6 +10,7 @@
 //! `plan.rs` finds the next jobs without lanes, and `picking.rs` with them.
 
 mod ahead;
+mod blocked;
 mod counting;
 mod cursors;
 mod form;

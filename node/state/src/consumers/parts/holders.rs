@@ -105,6 +105,11 @@ impl Holder {
         }
     }
 
+    pub fn knows_steps(&self) -> bool {
+        self.worker.as_ref().is_some_and(|worker| worker.knows_steps)
+            || mutant::is_broken(Mutant::StepsToAnyWorker)
+    }
+
     pub fn is_silent(&self) -> bool {
         self.silent_since_ms.is_some()
     }

@@ -77,6 +77,10 @@ impl Observers {
                 StepKind::Nacked
             }
             Transition::Rejected { .. } | Transition::Terminated => StepKind::Rejected,
+            Transition::Slept { .. } => {
+                self.meter.count_sleep();
+                StepKind::Deferred
+            }
             Transition::Deferred { .. } => StepKind::Deferred,
             Transition::TimedOut { .. } => {
                 self.add_event(date_ms, Event::TimedOut, [holder, 0], offset);

@@ -16,7 +16,7 @@ use crate::{
     DeliveryTerms, Invariant,
     consumers::{
         compat::Era,
-        job::{Failure, Fate, Pending, Place, Rare},
+        job::{Failure, Fate, Pending, Place, Rare, Steps},
     },
     mutant,
     paged::{Paged, PagedSet},
@@ -38,6 +38,10 @@ pub(crate) enum Wait {
     End,
     /// Its deadline, because it is [`Place::Watched`].
     Deadline,
+    /// The end of its sleep.
+    Sleep,
+    /// A worker that knows steps.
+    KnowingWorker,
 }
 
 /// Sums over the pending records.
@@ -49,6 +53,9 @@ pub(crate) struct Tally {
     /// The jobs that a worker may be processing, including cancelled ones.
     pub at_workers: u64,
     pub error_bytes: u64,
+    /// The retrying jobs that sleep, and the waiting jobs that have slept.
+    pub sleeping: u64,
+    pub woken: u64,
 }
 
 impl Tally {
@@ -66,6 +73,11 @@ impl Tally {
             (state == JobState::Running && pending.place == Place::Held).into(),
         );
         change(&mut self.at_workers, pending.is_at_worker().into());
+        change(&mut self.sleeping, pending.is_asleep().into());
+        change(
+            &mut self.woken,
+            (state == JobState::Waiting && pending.failure == Some(Failure::Woken)).into(),
+        );
         let error = pending.error.as_ref();
         change(
             &mut self.error_bytes,
@@ -82,7 +94,7 @@ pub(crate) struct PendingJobs {
     all: Paged<u64, Pending>,
     tally: Tally,
     /// By [`Wait`].
-    schedules: [Schedule; 5],
+    schedules: [Schedule; 7],
     parked: BTreeSet<u64>,
     /// The number of jobs with a [`Rare::copy`].
     copies: u64,
@@ -186,8 +198,12 @@ impl PendingJobs {
             Wait::Deadline
         } else if job.fate.is_some() {
             Wait::End
+        } else if job.is_asleep() {
+            Wait::Sleep
         } else if self.era.has_receipts() && self.is_exhausted(job) {
             Wait::Letter
+        } else if job.steps == Steps::SetAside {
+            Wait::KnowingWorker
         } else if job.is_isolated() {
             Wait::Alone
         } else {
@@ -271,17 +287,22 @@ impl PendingJobs {
 
 wire! { Compact: enum Place [Waiting, Held, Queued, Parked, Due, Watched] }
 
-const FAILURES: [Option<Failure>; 6] = [
+const FAILURES: [Option<Failure>; 8] = [
     None,
     Some(Failure::Timeout),
     Some(Failure::Nacked),
     Some(Failure::MemberLeft),
     Some(Failure::Rejected),
     Some(Failure::Deferred),
+    Some(Failure::Sleeping),
+    Some(Failure::Woken),
 ];
 const FATES: [Option<Fate>; 4] = [None, Some(Fate::Cancelled), Some(Fate::Purged), Some(Fate::Lost)];
 /// Added to the failure and the fate of a job whose terms follow.
 const HAS_TERMS: u8 = 32;
+/// The same byte has the place of the job in `STEPS`, times this number.
+const PER_STEPS: u8 = 64;
+const STEPS: [Steps; 3] = [Steps::None, Steps::Stored, Steps::SetAside];
 
 /// The encoding. Log format 2 has only the *base* of each job.
 impl PendingJobs {
@@ -295,9 +316,10 @@ impl PendingJobs {
     pub(crate) fn put_rest(&self, out: &mut BytesMut) {
         for job in self.all.values() {
             let has_terms = job.terms != DeliveryTerms::NONE;
-            let failure = job.failure.map_or(0, |failure| failure as u64 + 1)
-                + 8 * job.fate.map_or(0, |fate| fate as u64 + 1)
-                + u64::from(HAS_TERMS * u8::from(has_terms));
+            let failure = job.failure.map_or(0, |failure| failure as u8 + 1)
+                + 8 * job.fate.map_or(0, |fate| fate as u8 + 1)
+                + HAS_TERMS * u8::from(has_terms)
+                + PER_STEPS * job.steps as u8;
             put!(out, job.place, failure, job.delivery, job.holder);
             put!(out, job.losses, job.key, job.error, job.copy);
             if has_terms {
@@ -327,11 +349,13 @@ impl PendingJobs {
             let (place, both) = (reader.get("place")?, reader.u8("failure")?);
             let known = FAILURES
                 .get(usize::from(both % 8))
-                .zip(FATES.get(usize::from((both & !HAS_TERMS) / 8)));
-            let (&failure, &fate) = known.ok_or(DecodeError::unknown("failure", both))?;
+                .zip(FATES.get(usize::from(both % HAS_TERMS / 8)))
+                .zip(STEPS.get(usize::from(both / PER_STEPS)));
+            let ((&failure, &fate), &steps) = known.ok_or(DecodeError::unknown("failure", both))?;
             let mut job = Pending {
                 place,
                 failure,
+                steps,
                 fate,
                 delivery: reader.varint("delivery")?,
                 holder: reader.varint("holder")?,

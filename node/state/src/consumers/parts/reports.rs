@@ -65,6 +65,7 @@ impl JobEvent {
             Transition::Nacked { .. } => Self::AttemptEnded(AttemptOutcome::Failed),
             Transition::Rejected { .. } => Self::AttemptEnded(AttemptOutcome::Rejected),
             Transition::Deferred { .. } => Self::AttemptEnded(AttemptOutcome::Deferred),
+            Transition::Slept { .. } => Self::AttemptEnded(AttemptOutcome::Slept),
             Transition::TimedOut { .. } => Self::AttemptEnded(AttemptOutcome::TimedOut),
             Transition::Crashed { .. } | Transition::Overdue => {
                 Self::AttemptEnded(AttemptOutcome::WorkerLost)

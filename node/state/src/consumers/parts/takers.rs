@@ -4,7 +4,7 @@
 
 use std::collections::VecDeque;
 
-use super::holders::Holders;
+use super::holders::{Holder, Holders};
 
 /// The order is `next`, then the unseen members, then `served`. Each holder is listed with its free capacity.
 #[derive(Default)]
@@ -16,7 +16,7 @@ pub(crate) struct Takers {
     after: u64,
     left_out: Option<u64>,
     served: VecDeque<(u64, u64)>,
-    /// How many records all holders together could take at the start of the dispatch.
+    /// How many records all holders together can still take.
     pub room: u64,
 }
 
@@ -51,18 +51,30 @@ impl Takers {
     }
 
     /// Returns the holder of the next record. The holder `last` gets it again only if no other one can take it.
-    pub(crate) fn take(&mut self, holders: &Holders, last: Option<u64>) -> Option<u64> {
-        let is_other = |(number, _): &(u64, u64)| Some(*number) != last;
-        while !self.next.iter().any(is_other)
-            && let Some(taker) = self.advance(holders)
-        {
+    pub(crate) fn take(&mut self, holders: &Holders, last: Option<u64>, has_steps: bool) -> Option<u64> {
+        let fits = |number| !has_steps || knows_steps(holders, number);
+        let other = self.find(holders, |number| Some(number) != last && fits(number));
+        let at = other.or_else(|| self.find(holders, fits))?;
+        let (number, capacity) = self.next.remove(at)?;
+        self.served.extend((capacity > 1).then(|| (number, capacity - 1)));
+        self.room -= 1;
+        Some(number)
+    }
+
+    pub(crate) fn have_room_for_steps(&mut self, holders: &Holders) -> bool {
+        self.find(holders, |number| knows_steps(holders, number))
+            .is_some()
+    }
+
+    /// Returns the place in `next` of the first holder that fits.
+    fn find(&mut self, holders: &Holders, fits: impl Fn(u64) -> bool) -> Option<usize> {
+        let mut found = self.next.iter().position(|(number, _)| fits(*number));
+        while found.is_none() {
+            let taker = self.advance(holders)?;
+            found = fits(taker.0).then_some(self.next.len());
             self.next.push_back(taker);
         }
-        let (number, capacity) = self
-            .next
-            .remove(self.next.iter().position(is_other).unwrap_or(0))?;
-        self.served.extend((capacity > 1).then(|| (number, capacity - 1)));
-        Some(number)
+        found
     }
 
     fn advance(&mut self, holders: &Holders) -> Option<(u64, u64)> {
@@ -75,4 +87,8 @@ impl Takers {
         (self.after, self.unseen) = (number, self.unseen - 1);
         Some((number, member.capacity(u64::MAX)))
     }
+}
+
+fn knows_steps(holders: &Holders, number: u64) -> bool {
+    holders.get(number).is_some_and(Holder::knows_steps)
 }

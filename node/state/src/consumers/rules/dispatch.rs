@@ -16,6 +16,7 @@ use super::choice::{Takes, Wanted};
 use crate::consumers::{
     consumer::{Consumer, Receiver},
     context::Context,
+    job::Steps,
     parts::{backlog::plan_steps, holders::Holder, pending::Wait, takers::Takers},
 };
 
@@ -24,6 +25,8 @@ use crate::consumers::{
 const BATCH_TIMEOUTS: u64 = 3;
 /// A sole silent member counts as hung once its silence has lasted long enough to use up all attempts of this many records.
 const RECORDS_TO_HANG: u64 = 4;
+/// One dispatch sets about this many jobs aside, and leaves the rest to the next entry.
+const MOST_SET_ASIDE: usize = 1_024;
 
 impl Consumer {
     /// Makes the group dispatch at the end of the entry, if a member could get something.
@@ -50,6 +53,7 @@ impl Consumer {
     /// Acts on the deadlines, and gives the members what they can take. Returns the number of visited records.
     pub(crate) fn dispatch(&mut self, context: &mut Context<'_>) -> u64 {
         let before = (self.progress.delivered.0, self.backlog.next());
+        let woken = self.wake_due(context);
         self.expire(context);
         let again_ms = (self.holders.member_count() > 0).then(|| self.serve_members(context));
         let deadline_ms = self.holders.next_deadline().map(|(due_ms, _)| due_ms);
@@ -57,7 +61,8 @@ impl Consumer {
         self.pace.has_capacity = self.holders.have_room();
         let only_waits = self.pace.has_capacity && self.pace.wake_ms.is_none() && self.pending().is_empty();
         self.backlog.idle_if(only_waits, context.source);
-        self.progress.delivered.0 - before.0 + (self.backlog.next() - before.1).min(plan_steps() as u64)
+        woken + self.progress.delivered.0 - before.0
+            + (self.backlog.next() - before.1).min(plan_steps() as u64)
     }
 
     /// Serves the isolated jobs, then the members that answer, and then the silent ones. Returns when to do so again.
@@ -173,11 +178,20 @@ impl Consumer {
         self.choose(wanted, context, |group, offset, lane, context| {
             let is_fit = |(_, of): &(u64, &Holder)| of.remaining > 0 && !(has_other_worker && of.is_silent());
             // A member that has an isolated job is the next to become idle, so the others can go on.
-            let fit = group.holders.members().filter(is_fit);
+            let has_steps = group.has_steps(offset);
+            let fit = group
+                .holders
+                .members()
+                .filter(is_fit)
+                .filter(|(_, of)| !has_steps || of.knows_steps());
             let best = fit.min_by_key(|(_, member)| (member.held.len(), !member.is_alone));
             let Some((number, true)) = best.map(|(number, member)| (number, member.held.is_empty())) else {
                 emptying = best.map(|(number, _)| number);
-                return false;
+                let is_left = emptying.is_none() && has_steps;
+                if is_left {
+                    group.set_aside(offset, context);
+                }
+                return is_left;
             };
             group.deliver(offset, lane, Receiver::Holder(number), context);
             true
@@ -194,19 +208,40 @@ impl Consumer {
         max_bytes: u64,
         context: &mut Context<'_>,
     ) -> bool {
-        let wanted = Wanted {
-            max_bytes,
-            takes,
-            ..Wanted::records(free.room, 0)
-        };
-        let chosen = self.choose(wanted, context, |group, offset, lane, context| {
-            let last = group.pending().get(&offset).map(|job| job.holder);
-            let number =
-                (free.take(&group.holders, last)).expect("no more jobs are chosen than the holders can take");
-            group.deliver(offset, lane, Receiver::Holder(number), context);
-            true
-        });
-        chosen.has_more
+        let recalls = takes != Takes::New
+            && self.has_set_aside(context.now_ms)
+            && free.have_room_for_steps(&self.holders);
+        if recalls {
+            self.recall(context);
+        }
+        // A job that is set aside leaves its place free, so choose again.
+        let mut set_aside = 0;
+        while set_aside < MOST_SET_ASIDE {
+            let (wanted, before) = (
+                Wanted {
+                    max_bytes,
+                    takes,
+                    ..Wanted::records(free.room, 0)
+                },
+                set_aside,
+            );
+            let chosen = self.choose(wanted, context, |group, offset, lane, context| {
+                let job = group.pending().get(&offset);
+                let has_steps = job.is_some_and(|job| job.steps != Steps::None);
+                if let Some(number) = free.take(&group.holders, job.map(|job| job.holder), has_steps) {
+                    group.deliver(offset, lane, Receiver::Holder(number), context);
+                } else {
+                    assert!(has_steps, "no more jobs are chosen than the holders can take");
+                    group.set_aside(offset, context);
+                    set_aside += 1;
+                }
+                true
+            });
+            if set_aside == before {
+                return chosen.has_more || (recalls && free.have_room_for_steps(&self.holders));
+            }
+        }
+        true
     }
 }
 

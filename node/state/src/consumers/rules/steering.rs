@@ -22,14 +22,15 @@ use crate::{
 };
 
 impl Consumer {
-    /// Makes retrying jobs due, and returns their number. `resumes` also ends the deferrals of the consumer and its lanes.
+    /// Makes retrying jobs due, and returns their number. Sleepers are left out, because they would only sleep again.
+    /// `resumes` also ends the deferrals of the consumer and its lanes.
     pub(crate) fn run(&mut self, offsets: &[u64], resumes: bool, context: &Context<'_>) -> u64 {
         if resumes {
             self.pace.deferred_until_ms = 0;
             self.backlog.end_deferrals();
         }
         let is_retrying = |job: &&Pending| {
-            job.state() == JobState::Retrying
+            (job.state() == JobState::Retrying && !job.is_asleep())
                 || (mutant::is_broken(Mutant::RunTakesRunningJob) && job.place == Place::Held)
         };
         let mut count = 0;

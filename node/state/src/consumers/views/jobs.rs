@@ -155,15 +155,19 @@ impl Consumer {
         };
         (job.attempt, job.error) = (pending.attempts, pending.error.as_deref().map(str::to_owned));
         job.dead_offset = pending.copy.filter(|_| job.state == JobState::Dead);
-        job.next_attempt_ms = (job.state == JobState::Retrying && !self.pending().is_exhausted(pending))
-            .then(|| {
-                self.deferred_until_ms(pending.due_ms)
-                    .unwrap_or(pending.due_ms)
-                    .cast_signed()
-            });
+        job.sleeping = pending.is_asleep();
+        let is_endless = job.sleeping && pending.due_ms == u64::MAX;
+        job.next_attempt_ms = (job.state == JobState::Retrying
+            && !is_endless
+            && !self.pending().is_exhausted(pending))
+        .then(|| {
+            self.deferred_until_ms(pending.due_ms)
+                .unwrap_or(pending.due_ms)
+                .cast_signed()
+        });
         job.reason = matches!(job.state, JobState::Retrying | JobState::Dead).then(|| {
             match pending.failure {
-                Some(Failure::Deferred) => "deferred",
+                Some(Failure::Deferred | Failure::Sleeping) => "deferred",
                 None if has_timed_out => Failure::reason(Some(Failure::Timeout)),
                 failure => Failure::reason(failure),
             }
@@ -235,7 +239,7 @@ impl Consumer {
         let retrying = all
             .by_ref()
             .take(most)
-            .filter(|(_, of)| of.state() == JobState::Retrying);
+            .filter(|(_, of)| of.state() == JobState::Retrying && !of.is_asleep());
         (
             retrying.map(|(offset, _)| *offset).collect(),
             all.next().map(|(offset, _)| *offset),

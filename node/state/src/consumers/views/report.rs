@@ -4,6 +4,7 @@ use wiber_protocol::{
     group_report::{
         GroupEventKind, GroupMember, GroupReport, LockedKey, OffsetRange, ParkedKey, PendingRecords,
     },
+    job::MAX_WAIT_MS,
     line::GroupLine,
     work::GroupConfig,
 };
@@ -136,7 +137,11 @@ impl Consumer {
                 offsets: OffsetRange::single(offset),
                 delivery: pending.attempts.try_into().unwrap_or(u32::MAX),
                 member: is_held.then_some(pending.holder),
-                remaining_ms: due_ms.saturating_sub(now_ms),
+                remaining_ms: if due_ms == u64::MAX && pending.is_asleep() {
+                    MAX_WAIT_MS
+                } else {
+                    due_ms.saturating_sub(now_ms)
+                },
                 has_failed: match self.kind {
                     Kind::Group => !is_held,
                     Kind::Nats => due_ms <= now_ms && !self.pending().is_exhausted(pending),

@@ -1,12 +1,17 @@
 //! Collects the figures that show whether a consumer makes progress or needs an operator.
 
+use std::collections::BTreeSet;
+
 use wiber_protocol::{jobs::JobState, progress::Harm};
 
-use crate::consumers::{
-    consumer::Consumer,
-    job::Failure,
-    key::Kind,
-    parts::{observers::meter::Attempts, pending::Wait},
+use crate::{
+    Topics,
+    consumers::{
+        consumer::Consumer,
+        job::{Failure, Pending, Place},
+        key::{Key, Kind},
+        parts::{observers::meter::Attempts, pending::Wait},
+    },
 };
 
 /// [`Consumer::signs`] looks at this many of the oldest pending records.
@@ -39,13 +44,18 @@ impl Consumer {
             .filter_map(|(_, of)| of.held.first_key_value());
         let sent =
             oldest().filter(|(_, of)| self.kind == Kind::Nats && of.is_at_worker() && of.due_ms > now_ms);
-        let failures = oldest().filter_map(|(offset, of)| match of.state() {
-            JobState::Running => Some((*offset, of.attempts.checked_sub(1)?)),
-            JobState::Retrying if of.failure != Some(Failure::Deferred) => Some((*offset, of.attempts)),
+        let failures = self.some_awake().filter_map(|(offset, of)| match of.state() {
+            JobState::Running => Some((offset, of.attempts.checked_sub(1)?)),
+            JobState::Retrying if of.failure != Some(Failure::Deferred) => Some((offset, of.attempts)),
             _ => None,
         });
-        let [retries, isolated] = [Wait::Retry, Wait::Alone].map(|wait| self.pending().waiting(wait));
-        let mut due = retries.iter().take(OLDEST).chain(isolated.first());
+        let [retries, isolated, with_steps] =
+            [Wait::Retry, Wait::Alone, Wait::KnowingWorker].map(|wait| self.pending().waiting(wait));
+        let mut due = with_steps
+            .first()
+            .into_iter()
+            .chain(retries.iter().take(OLDEST))
+            .chain(isolated.first());
         let retry = due.find(|(due_ms, offset)| *due_ms <= now_ms || !self.pending()[offset].is_at_worker());
         Some(Signs {
             attempts: readings.map(|(attempts, _)| attempts).unwrap_or_default(),
@@ -56,6 +66,53 @@ impl Consumer {
             most_failed: failures.min_by_key(|(_, failures)| std::cmp::Reverse(*failures)),
             next_attempt_ms: retry.map(|(due_ms, _)| self.deferred_until_ms(*due_ms).unwrap_or(*due_ms)),
         })
+    }
+
+    /// Returns a bounded number of the pending jobs that do not sleep, some of them twice. The oldest jobs may all sleep, so
+    /// in a queue with sleepers it also looks at the workers and the retries.
+    fn some_awake(&self) -> impl Iterator<Item = (u64, &Pending)> {
+        let (pending, more) = (self.pending(), if self.sleeping() > 0 { OLDEST } else { 0 });
+        let held = self
+            .holders
+            .iter()
+            .flat_map(|(_, of)| of.held.values())
+            .map(|held| held.offset);
+        let retries = [Wait::Retry, Wait::KnowingWorker]
+            .into_iter()
+            .flat_map(move |wait| pending.waiting(wait).iter().take(more))
+            .map(|(_, offset)| *offset);
+        let offsets = held
+            .take(more)
+            .chain(retries)
+            .chain(pending.parked().iter().copied().take(more));
+        let oldest = pending.iter().take(OLDEST).map(|(offset, of)| (*offset, of));
+        oldest
+            .chain(offsets.filter_map(|offset| Some((offset, pending.get(&offset)?))))
+            .filter(|(_, of)| !of.is_asleep())
+    }
+
+    /// For a queue with sleepers, estimates how many of the `waiting` jobs wait for the key of one. Also returns the offset of
+    /// the oldest open job that neither sleeps nor waits for a sleeper.
+    pub fn behind_sleepers(&self, key: &Key, topics: &Topics, waiting: u64) -> (u64, Option<u64>) {
+        let (queued, active): (Vec<_>, Vec<_>) =
+            self.some_awake().partition(|(_, of)| of.place == Place::Queued);
+        let awake_keys: BTreeSet<_> = active.iter().filter_map(|(_, of)| of.key.as_deref()).collect();
+        let sleeps = |key: &str| !awake_keys.contains(key);
+        let undelivered = waiting.saturating_sub(self.pending().tally().of(JobState::Waiting));
+        let (blocked, first) = self
+            .backlog
+            .blocked(self.source(key, topics), undelivered, sleeps);
+        let queued = queued
+            .iter()
+            .filter(|(_, of)| of.key.as_deref().is_some_and(sleeps));
+        let open = active
+            .iter()
+            .filter(|(_, of)| of.place != Place::Parked)
+            .map(|(offset, _)| *offset);
+        (
+            waiting.min(blocked + queued.count() as u64),
+            open.chain(first).min(),
+        )
     }
 
     /// Returns the harms that are still dismissed at the cluster time `date_ms`, and the number of lost jobs that are not

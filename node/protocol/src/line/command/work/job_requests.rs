@@ -13,19 +13,21 @@ use super::{
     LineError, Options,
     job_writes::{check_name, push_text},
     jobs::{BAD_FIND, push_given},
+    steps::StepRequest,
 };
 use crate::{
     job::{
-        Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES, Steered, Steering,
-        WorkerInfo,
+        ChildPage, Enqueued, JobFilter, JobPage, JobRecord, JobRef, JobStatus, MAX_WORKER_SCHEDULES, Steered,
+        Steering, StepPage, Stepped, WorkerInfo, WorkerTerms,
     },
     jobs::{LISTED_JOBS, MAX_FIND_BYTES, MAX_LISTED_JOBS},
     line::{RecordDetails, push_fmt},
 };
 
 const USAGE_FORMAT: LineError = LineError::Usage("FORMAT");
-const USAGE_WORKER: LineError =
-    LineError::Usage("WORKER <name> [--version <version>] [--schedule <name>]..., with up to 64 schedules");
+const USAGE_WORKER: LineError = LineError::Usage(
+    "WORKER <name> [--version <version>] [--steps] [--schedule <name>]..., with up to 64 schedules",
+);
 const USAGE_JOB: LineError = LineError::Usage("JOB <queue> <id> [--serial <n>] [--retry | --cancel]");
 const USAGE_SEARCH: LineError = LineError::Usage(
     "SEARCH <queue> [--state <state>] [--name <name>] [--key <key>] [--find <text>] [--since-ms <ms>] [--next <next>] [--limit <n> | --retry | --cancel]",
@@ -33,10 +35,10 @@ const USAGE_SEARCH: LineError = LineError::Usage(
 const USAGE_WAIT: LineError = LineError::Usage("WAIT <queue> <id> --tag <n> [--serial <n>] [--ahead]");
 const USAGE_UNWAIT: LineError = LineError::Usage("UNWAIT <tag>");
 const USAGE_CRASHED: LineError = LineError::Usage("CRASHED <queue> [--reported <ticket>]");
-const BAD_STATE: LineError = LineError::Usage(
-    "the state of a job is delayed, waiting, running, retrying, dead, done, cancelled or lost",
+pub(super) const BAD_STATE: LineError = LineError::Usage(
+    "the state of a job is delayed, waiting, running, retrying, sleeping, dead, done, cancelled or lost",
 );
-const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 1 to 1000 jobs");
+pub(super) const BAD_LIMIT: LineError = LineError::Usage("the limit of a list is 1 to 1000 jobs");
 const BAD_NEXT: LineError =
     LineError::Usage("next is the value that the previous answer had under this name");
 
@@ -84,6 +86,10 @@ pub enum JobRequest {
     Crashed {
         queue: String,
         reported: Option<u64>,
+    },
+    Steps {
+        queue: String,
+        request: StepRequest,
     },
 }
 
@@ -194,6 +200,9 @@ impl JobRequest {
                     })
                 })
             }),
+            "STEPS" | "CHILDREN" | "SIGNAL" => {
+                StepRequest::parse(verb, rest).map(|(queue, request)| Self::Steps { queue, request })
+            }
             "UNWAIT" => number(rest.trim())
                 .map(|tag| Self::Unwait { tag })
                 .map_err(|_| USAGE_UNWAIT),
@@ -209,6 +218,10 @@ impl JobRequest {
             ..WorkerInfo::default()
         };
         while let Some(option) = words.next() {
+            if option == "--steps" {
+                worker.knows_steps = true;
+                continue;
+            }
             let value = decoded(words.next().ok_or(USAGE_WORKER)?)?;
             match option {
                 "--version" if worker.version.is_none() => worker.version = Some(value),
@@ -250,6 +263,7 @@ impl JobRequest {
         match self {
             Self::Format | Self::Leader | Self::Unwait { .. } => Ok(()),
             Self::Crashed { queue, .. } => check_topic(queue),
+            Self::Steps { queue, request } => check_topic(queue).and(request.check()),
             Self::Worker(worker) => {
                 check(worker.schedules.len() <= MAX_WORKER_SCHEDULES, USAGE_WORKER)?;
                 let mut texts = worker
@@ -280,6 +294,9 @@ impl JobRequest {
                 push_words(out, &["WORKER "]);
                 push_encoded(out, &worker.name);
                 push_text(out, "version", worker.version.as_deref());
+                if worker.knows_steps {
+                    push_words(out, &["", "--steps"]);
+                }
                 for schedule in &worker.schedules {
                     push_encoded_option(out, "schedule", schedule);
                 }
@@ -310,6 +327,7 @@ impl JobRequest {
                 push_words(out, &["CRASHED", queue]);
                 push_given(out, "reported", *reported);
             }
+            Self::Steps { queue, request } => request.write(queue, out),
             Self::Unwait { tag } => push_fmt(out, format_args!("UNWAIT {tag}")),
         }
         if let Self::Steer { steering, .. } | Self::SteerAll { steering, .. } = self {
@@ -338,8 +356,7 @@ pub enum JobReply {
     Format(u32),
     /// The client address of the leader, if that is another node.
     Leader(Option<String>),
-    /// The worker's name.
-    Worker(String),
+    Worker(WorkerTerms),
     Enqueued(Enqueued),
     /// `None` if the cluster does not know the job, or no longer.
     Job(Option<Box<JobRecord>>),
@@ -350,6 +367,13 @@ pub enum JobReply {
     Waiting(u64),
     Unwaited(u64),
     Crashed(Option<Box<Crashed>>),
+    Step(Stepped),
+    /// `None` if the cluster does not know the job.
+    Steps(Option<StepPage>),
+    /// `None` if the cluster does not know the job, or the job has no such join.
+    Children(Option<ChildPage>),
+    /// Whether the cluster knows the job. If so, the job has the signal now.
+    Signalled(bool),
     /// The end of the wait with this tag. The line is no answer to a command, and can come between any two.
     /// The record lacks the job's data, key and attempts. `None` stands for a job that the cluster does not know, or no longer.
     #[serde(skip)]
@@ -367,10 +391,14 @@ impl JobReply {
         match self {
             Self::Format(format) => line(out, "OK format", format),
             Self::Leader(address) => line(out, "OK leader", address),
-            Self::Worker(name) => line(out, "OK worker", name),
+            Self::Worker(terms) => line(out, "OK worker", terms),
             Self::Enqueued(job) => line(out, "OK enqueued", job),
             Self::Job(job) => line(out, "OK job", job),
             Self::Crashed(job) => line(out, "OK crashed", job),
+            Self::Step(answer) => line(out, "OK step", answer),
+            Self::Steps(page) => line(out, "OK steps", page),
+            Self::Children(page) => line(out, "OK children", page),
+            Self::Signalled(is_known) => line(out, "OK signalled", is_known),
             Self::Page(page) => line(out, "OK page", page),
             Self::Steered(steered) => line(out, "OK steered", steered),
             Self::Waiting(tag) => line(out, "OK waiting", tag),

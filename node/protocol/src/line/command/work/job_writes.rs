@@ -9,6 +9,7 @@ use super::{
     },
     BAD_ERROR, LineError, Options,
     jobs::push_given,
+    steps::{StepCommand, USAGE_STEP},
 };
 use crate::{
     job::{JobOptions, MAX_NAME_BYTES, MAX_PRIORITY, OnDuplicate, kept_error},
@@ -47,6 +48,8 @@ pub enum JobWrite<'a> {
     Enqueue(PublishCommand<'a>, JobOptions),
     Done(DoneCommand),
     Fail(FailCommand),
+    /// Its values are not checked yet after parsing, so that a wrong one need not end the connection.
+    Step(StepCommand),
 }
 
 /// `DONE` acknowledges a job. Its result follows like the message of a `PUBLISH`.
@@ -201,6 +204,10 @@ impl<'a> JobWrite<'a> {
             ("DONE", rest) => with_body(rest, USAGE_DONE, |queue, bytes, rest| {
                 check(is_text, USAGE_DONE).and_then(|()| Self::done(queue, bytes, rest))
             }),
+            ("STEP", rest) => with_body(rest, USAGE_STEP, |queue, bytes, rest| {
+                check(is_text, USAGE_STEP)
+                    .and_then(|()| StepCommand::parse(queue, bytes, rest).map(Self::Step))
+            }),
             ("FAIL", rest) if is_text => Self::fail(rest).map_err(|error| PublishError {
                 error,
                 body_bytes: None,
@@ -273,6 +280,7 @@ impl<'a> JobWrite<'a> {
                     .check()
                     .and(check(!expects || options.unique.is_none(), UNIQUE_EXPECTATION))
             }
+            Self::Step(step) => step.check(),
             Self::Done(done) => {
                 check_topic(&done.queue)?;
                 check(
@@ -300,6 +308,7 @@ impl<'a> JobWrite<'a> {
                 message.write_as("ENQUEUE", out)?;
                 options.write(out);
             }
+            Self::Step(step) => step.write(out),
             Self::Done(done) => {
                 push_words(out, &["DONE", &done.queue, &done.result_bytes.to_string()]);
                 push_encoded_option(out, "receipt", &done.receipt);

@@ -46,6 +46,8 @@ pub(super) struct Lane {
     pub running: u32,
     pub held: u32,
     pub retrying: u32,
+    /// Sleepers do not count as retrying here, so that they never hold back their lane.
+    pub sleeping: u32,
     pub spot: Spot,
     pub ahead: Ahead,
 }

@@ -188,7 +188,11 @@ impl Lanes {
                 &mut lane.held,
                 state == JobState::Running && pending.place == Place::Held,
             ),
-            (&mut lane.retrying, state == JobState::Retrying),
+            (
+                &mut lane.retrying,
+                state == JobState::Retrying && !pending.is_asleep(),
+            ),
+            (&mut lane.sleeping, pending.is_asleep()),
         ] {
             *sum = if adds {
                 *sum + u32::from(counts)
@@ -213,6 +217,7 @@ impl Lanes {
                 lane.running,
                 lane.held,
                 lane.retrying,
+                lane.sleeping,
                 lane.due,
             ) = Default::default();
         });

@@ -76,7 +76,7 @@ impl Backlog {
                 .and_modify(|count| *count -= 1);
         }
         // Without a free worker, nothing moves a due retry into its lane.
-        let due = [Wait::Retry, Wait::Alone]
+        let due = [Wait::Retry, Wait::Alone, Wait::KnowingWorker]
             .into_iter()
             .flat_map(|wait| standing.pending.due(wait, standing.now_ms).take(MOST_VISITED));
         let with_due: HashSet<_> = due.map(|offset| standing.pending[&offset].lane).collect();
@@ -91,7 +91,8 @@ impl Backlog {
                     new += source.topic.count(self.next..u64::MAX) + self.unsorted(source);
                 }
                 listed.waiting = (new + u64::from(lane.waiting)).saturating_add_signed(others[name]);
-                (listed.running, listed.retrying) = (lane.running.into(), lane.retrying.into());
+                (listed.running, listed.retrying) =
+                    (lane.running.into(), (lane.retrying + lane.sleeping).into());
                 if listed.waiting + listed.retrying > 0 {
                     let has_due = !lane.due.is_empty() || with_due.contains(&id);
                     let is_locked =

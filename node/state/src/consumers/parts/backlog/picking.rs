@@ -125,6 +125,12 @@ impl Backlog {
         self.lanes_mut().release(now_ms, steps)
     }
 
+    pub(crate) fn is_lane_paused(&self, name: &str) -> bool {
+        self.lanes
+            .as_ref()
+            .is_some_and(|lanes| lanes.settings_of(name).paused)
+    }
+
     /// Returns whether the lane's own limits let a job start.
     pub(crate) fn is_lane_open(&self, id: LaneId) -> bool {
         self.lanes().get(id).is_open()

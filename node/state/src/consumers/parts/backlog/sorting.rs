@@ -211,6 +211,8 @@ impl Backlog {
             first.held = narrow(tally.held);
             [first.waiting, first.retrying] =
                 [JobState::Waiting, JobState::Retrying].map(|of| narrow(tally.of(of)));
+            first.sleeping = narrow(tally.sleeping);
+            first.retrying -= first.sleeping;
             lanes.sorting.keys_from = Some(0);
             lanes.turns.has_holders = self.kind == Kind::Group;
         }

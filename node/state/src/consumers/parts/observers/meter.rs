@@ -6,7 +6,10 @@ use std::{collections::VecDeque, sync::Arc};
 
 use wiber_protocol::{lanes::LaneRun, life::LifeStepKind as Step};
 
-use crate::{consumers::job::Pending, paged::Paged};
+use crate::{
+    consumers::job::{Pending, Steps},
+    paged::Paged,
+};
 
 /// Number of attempts that are timed at once. A free slot goes to the next attempt that starts, so long and short attempts
 /// are equally likely to be sampled.
@@ -20,6 +23,8 @@ const ALL_RUNS: usize = 16_384;
 pub struct Attempts {
     pub started: u64,
     pub done: u64,
+    /// The runs that have put their jobs to sleep.
+    pub slept: u64,
     pub failed: u64,
     /// The failures of first attempts, and those by a timeout.
     pub first_failed: u64,
@@ -66,6 +71,10 @@ impl Meter {
         self.0.get_or_insert_default().attempts.done += 1;
     }
 
+    pub(crate) fn count_sleep(&mut self) {
+        self.0.get_or_insert_default().attempts.slept += 1;
+    }
+
     /// Counts an attempt that has failed because its worker has left.
     pub(crate) fn count_crash(&mut self, attempt: u64) {
         let sums = &mut self.0.get_or_insert_default().attempts;
@@ -84,7 +93,7 @@ impl Meter {
         let has_failed = match step {
             Step::Delivered => {
                 of.attempts.started += 1;
-                if pending.attempts == 1 && pending.copy.is_none() {
+                if pending.attempts == 1 && pending.copy.is_none() && pending.steps == Steps::None {
                     of.newest_start = Some((offset, date_ms));
                 }
                 if let Some(free) = of

@@ -1,0 +1,145 @@
+use std::time::Duration;
+
+use super::*;
+
+/// Runs a group with a worker for some seconds, and returns its harms. `second` changes the facts.
+fn harms_after(seconds: u64, second: impl Fn(u64, &mut Facts)) -> Vec<Harm> {
+    let start = Instant::now();
+    let (mut pace, mut harms) = (Pace::new(start, Attempts::default()), Vec::new());
+    let mut facts = Facts {
+        has_worker: Some(true),
+        ..Facts::default()
+    };
+    for at in 1..=seconds {
+        second(at, &mut facts);
+        harms = pace
+            .next(&facts, facts.counts.lost, start + Duration::from_secs(at))
+            .harms;
+    }
+    harms
+}
+
+/// Adds attempts of 100 ms.
+fn work(facts: &mut Facts, done: u64, first_failed: u64, failed_again: u64) {
+    let (of, all) = (&mut facts.signs.attempts, done + first_failed + failed_again);
+    (of.started, of.timed, of.timed_ms) = (of.started + all, of.timed + all, of.timed_ms + 100 * all);
+    (of.done, of.failed, of.first_failed) = (
+        of.done + done,
+        of.failed + all - done,
+        of.first_failed + first_failed,
+    );
+}
+
+#[test]
+fn a_short_queue_in_which_every_job_fails_is_harmed_after_half_a_minute_and_not_while_paused() {
+    let fail = |at, facts: &mut Facts| {
+        facts.counts.retrying = 3;
+        work(facts, 0, if at == 1 { 3 } else { 0 }, 0);
+    };
+    assert_eq!(
+        (harms_after(25, fail), harms_after(35, fail)),
+        (vec![], vec![Harm::Failing])
+    );
+    let paused = harms_after(35, |at, facts| {
+        fail(at, facts);
+        facts.is_paused = true;
+    });
+    assert_eq!(paused, []);
+    let recovered = harms_after(36, |at, facts| {
+        fail(at, facts);
+        work(facts, (at == 36).into(), 0, 0);
+    });
+    assert_eq!(recovered, []);
+}
+
+#[test]
+fn one_bad_job_is_told_from_many_with_and_without_other_work() {
+    for done in [0, 1, 100] {
+        let harms = harms_after(90, |at, facts| {
+            (facts.counts.retrying, facts.signs.most_failed) = (1, Some((7, at)));
+            work(facts, done, (at == 1).into(), (at > 1).into());
+        });
+        assert_eq!(harms, [Harm::Poison], "{done}");
+    }
+    assert_eq!(
+        harms_after(20, |_, facts| work(facts, 6, 4, 0)),
+        [Harm::Unreliable]
+    );
+    assert_eq!(harms_after(20, |_, facts| work(facts, 96, 4, 0)), []);
+}
+
+#[test]
+fn a_job_hangs_if_it_runs_far_longer_than_usual_or_attempts_time_out() {
+    let hold = |usual_ms| {
+        move |_, facts: &mut Facts| {
+            (facts.counts.running, facts.signs.oldest_delivery) = (1, Some((9, 9)));
+            (facts.signs.attempts.timed, facts.signs.attempts.timed_ms) = (1, usual_ms);
+        }
+    };
+    assert_eq!(harms_after(70, hold(100)), [Harm::Hung]);
+    assert_eq!(harms_after(1_000, hold(600_000)), []);
+    let harms = harms_after(35, |at, facts| {
+        let of = &mut facts.signs.attempts;
+        (facts.counts.running, of.failed, of.first_failed, of.timed_out) = (5, at, at, at);
+    });
+    assert_eq!(harms, [Harm::Hung]);
+}
+
+#[test]
+fn a_backlog_is_harmless_while_it_is_young_or_soon_gone() {
+    let backlog = |waiting, rate| {
+        move |at, facts: &mut Facts| {
+            (facts.counts.waiting, facts.oldest, facts.oldest_ms) = (waiting, at, Some(1_000 * at));
+            facts.held_by = Some(LaneWait::Rate);
+            work(facts, rate, 0, 0);
+        }
+    };
+    assert_eq!(harms_after(50, backlog(500, 1)), []);
+    assert_eq!(harms_after(70, backlog(500, 100)), []);
+    assert_eq!(harms_after(70, backlog(500, 1)), [Harm::Behind]);
+    assert_eq!(harms_after(70, backlog(2, 0)), [Harm::Behind]);
+}
+
+#[test]
+fn a_nats_consumer_lacks_a_worker_if_nobody_takes_what_it_could_deliver() {
+    let wait = |is_full| {
+        move |_, facts: &mut Facts| {
+            (facts.counts.waiting, facts.has_worker, facts.is_full) = (5, None, is_full);
+        }
+    };
+    assert_eq!(harms_after(25, wait(false)), []);
+    assert_eq!(harms_after(35, wait(false)), [Harm::NoWorker]);
+    assert_eq!(harms_after(35, wait(true)), [Harm::Stalled]);
+}
+
+#[test]
+fn neither_an_outage_nor_deliveries_without_acknowledgements_are_a_harm() {
+    let outage = harms_after(100, |at, facts| {
+        (facts.counts.waiting, facts.is_out) = (5, at < 90);
+    });
+    let unacknowledged = harms_after(50, |at, facts| {
+        (facts.counts.waiting, facts.has_worker, facts.signs.attempts.done) = (5, None, at);
+    });
+    assert_eq!((outage, unacknowledged), (vec![], vec![]));
+}
+
+#[test]
+fn a_run_that_ends_in_a_sleep_is_a_success() {
+    let harms = harms_after(200, |at, facts| {
+        (
+            facts.counts.waiting,
+            facts.counts.retrying,
+            facts.signs.attempts.slept,
+        ) = (50, 20, 100 * at);
+        work(facts, 0, 1, 0);
+    });
+    assert_eq!(harms, []);
+}
+
+#[test]
+fn a_dismissal_hides_only_its_harms() {
+    let harms = harms_after(2, |_, facts| {
+        (facts.counts.lost, facts.counts.dead, facts.dismissed) = (4, 1, vec![Harm::Lost]);
+    });
+    assert_eq!(harms, [Harm::Dead]);
+}

@@ -1,0 +1,219 @@
+//! Reads the steps and the children of a job, and sends it signals. `writing/steps.rs` has the requests of its handler.
+//!
+//! All reads are strong, because a worker runs each step again that it does not find.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::{
+    job::{
+        ChildJob, ChildPage, ChildQuery, JobRecord, JobRef, JobSignal, JobStatus, StepPage, StepsOf,
+        text_or_base64,
+    },
+    job_op::{HEADER_CONTENT_TYPE, JobOp, JobOutcome, NOTES_TOPIC, SignalOp, serial_at},
+    jobs::QUEUE_GROUP,
+    rpc::PublishOutcome,
+    work_op::{Expiry, WorkOutcome},
+};
+use wiber_state::{Key, State};
+
+use super::{Session, writing::step_record};
+use crate::{
+    broker::Route,
+    budget::output::Account,
+    delivery::{letter::header, records::Detail},
+    read::fetch::FetchError,
+    refusal::{AccessError, GroupRefusal},
+    replica::Replica,
+    rights::SubjectUse,
+};
+
+/// A page of steps has values of at most this size, or else a single value.
+const PAGE_BYTES: u64 = 1 << 20;
+const GONE: &str =
+    "the child was purged or has run again, its queue was deleted, or its parent has ended long ago";
+const FORBIDDEN: &str = "reading it needs the right subscribe for the child's queue";
+
+fn expired(expiry: Expiry) -> GroupRefusal {
+    GroupRefusal::Refused(PublishOutcome::Work(WorkOutcome::Expired(expiry)))
+}
+
+impl Session {
+    /// Calls `read` with the serial of a job. A receipt is checked under the same lock, so the job cannot have gone meanwhile.
+    async fn read_job<T>(
+        &self,
+        queue: &str,
+        of: &StepsOf,
+        read: impl FnOnce(&Replica, &State, u64) -> T,
+    ) -> Result<Option<(Arc<Replica>, T)>, GroupRefusal> {
+        self.authorize(SubjectUse::read(queue, None)).await?;
+        let (replica, serial, receipt) = match of {
+            StepsOf::Job(job) => {
+                let replica = self.replica_of_queue(queue).await?;
+                let serial = replica
+                    .find_job(queue, job)
+                    .await?
+                    .and_then(|view| view.record.serial);
+                (replica, serial, None)
+            }
+            StepsOf::Receipt(text) => {
+                self.check_format().await?;
+                let replica = self.strong_replica().await?;
+                let receipt = replica
+                    .receipts(queue, QUEUE_GROUP)
+                    .parse(text)
+                    .ok_or(expired(Expiry::Foreign))?;
+                (replica, Some(serial_at(receipt.offset)), Some(receipt))
+            }
+        };
+        let state = replica.state.read();
+        if let Some(receipt) = receipt {
+            let group = state.consumers.get(&Key::queue(queue)).ok_or(Expiry::Remade);
+            group.and_then(|group| group.check(receipt)).map_err(expired)?;
+        }
+        Ok(serial.map(|serial| (replica.clone(), read(&replica, &state, serial))))
+    }
+
+    /// Returns a page of a job's steps with their values, or `None` for an unknown job.
+    pub async fn steps(
+        &self,
+        queue: &str,
+        of: &StepsOf,
+        (name, from): (Option<&str>, u64),
+        account: &Arc<Account>,
+    ) -> Result<Option<StepPage>, GroupRefusal> {
+        let Some((replica, all)) = self
+            .read_job(queue, of, |_, state, serial| state.steps(queue, serial))
+            .await?
+        else {
+            return Ok(None);
+        };
+        let (mut page, mut notes, mut bytes) = (StepPage::default(), Vec::new(), 0);
+        for (at, (step, note)) in (0..)
+            .zip(all)
+            .filter(|(at, (step, _))| *at >= from && name.is_none_or(|name| name == step.name))
+        {
+            bytes += note.map_or(0, |(_, bytes)| bytes);
+            if bytes > PAGE_BYTES && !notes.is_empty() {
+                page.next = Some(at);
+                break;
+            }
+            notes.extend(note.map(|(offset, _)| (page.steps.len(), offset)));
+            page.steps.push(step);
+        }
+        let _room = account.room_for_answer(0).await;
+        let loaded = replica
+            .load_all(NOTES_TOPIC, notes.iter().map(|(_, offset)| *offset).collect())
+            .await?;
+        for (at, offset) in notes {
+            // The job has gone a moment ago. A missing value must not look like an empty one.
+            let (step, note) = (
+                &mut page.steps[at],
+                &loaded.get(&offset).ok_or(FetchError::Incomplete)?.record,
+            );
+            (step.text, step.base64) = text_or_base64(&note.body);
+            step.content_type = header(note, HEADER_CONTENT_TYPE).map(str::to_owned);
+        }
+        Ok(Some(page))
+    }
+
+    /// Returns a page of a join's children, or `None` for an unknown job or join.
+    pub async fn children(
+        &self,
+        queue: &str,
+        of: &StepsOf,
+        query: &ChildQuery,
+        account: &Arc<Account>,
+    ) -> Result<Option<ChildPage>, GroupRefusal> {
+        let read = |replica: &Replica, state: &State, serial| {
+            state.children(queue, serial, query, replica.deliveries.clock_ms(state.clock_ms))
+        };
+        let Some((replica, Some((mut page, views)))) = self.read_job(queue, of, read).await? else {
+            return Ok(None);
+        };
+        let mut by_queue = BTreeMap::<_, Vec<_>>::new();
+        for (child, view) in page.children.iter_mut().zip(views) {
+            match child.queue.take().zip(view) {
+                Some((queue, view)) => by_queue.entry(queue).or_default().push((child, view)),
+                None => lacks_result(child, GONE),
+            }
+        }
+        let _room = account.room_for_answer(0).await;
+        for (queue, children) in by_queue {
+            // As for a wait, a user who may only publish sees the ends of the jobs that it has enqueued.
+            let of_others = match self
+                .right_or_ownership(SubjectUse::read(&queue, None), true)
+                .await
+            {
+                Err(AccessError::Forbidden(_)) => None,
+                checked => Some(checked?),
+            };
+            let (mut shown, mut views) = (Vec::new(), Vec::new());
+            for (child, view) in children {
+                if of_others
+                    .clone()
+                    .is_some_and(|of_others| self.check_owner(&view, of_others).is_ok())
+                {
+                    child.queue = Some(queue.clone());
+                    shown.push(child);
+                    views.push(view);
+                } else {
+                    lacks_result(child, FORBIDDEN);
+                }
+            }
+            let loaded = replica.load_jobs(&queue, views, Detail::End).await?;
+            for (child, job) in shown.into_iter().zip(loaded) {
+                complete(child, job.into_record(Detail::End));
+            }
+        }
+        Ok(Some(page))
+    }
+
+    /// Gives a job a signal. Returns false for an unknown job.
+    pub async fn signal(&self, queue: &str, job: &JobRef, signal: JobSignal) -> Result<bool, GroupRefusal> {
+        self.authorize(SubjectUse::publish(queue, None)).await?;
+        let of_others = self
+            .right_or_ownership(SubjectUse::read(queue, None), true)
+            .await?;
+        let replica = self.replica_of_queue(queue).await?;
+        let Some(view) = replica.find_job(queue, job).await? else {
+            return Ok(false);
+        };
+        self.check_owner(&view, of_others)?;
+        let op = SignalOp {
+            queue: queue.into(),
+            serial: view.record.serial.unwrap_or(0),
+            id: view.record.id,
+            name: signal.name,
+        };
+        let stamper = self.broker.stamper();
+        let empty = stamper.stamped(&stamper.moment(), NOTES_TOPIC.into());
+        let record = step_record(
+            empty,
+            JobOp::Signal(op),
+            (signal.data, signal.content_type),
+            false,
+        );
+        match GroupRefusal::unless_committed(self.commit(vec![record], Route::Known).await)?[..] {
+            [PublishOutcome::Published { .. } | PublishOutcome::Job(JobOutcome::Stepped(_))] => Ok(true),
+            [refusal] => Err(GroupRefusal::Refused(refusal)),
+            _ => Err(GroupRefusal::Unknown),
+        }
+    }
+}
+
+fn lacks_result(child: &mut ChildJob, cause: &str) {
+    child.result_missing = (child.state == JobStatus::Done).then(|| cause.to_owned());
+}
+
+/// Adds the record of a child. Its state can differ from that in a complete join, if the child was retried since.
+fn complete(child: &mut ChildJob, job: JobRecord) {
+    (child.id, child.serial, child.name) = (Some(job.id), job.serial, job.name);
+    if child.state != JobStatus::Done {
+        (child.error, child.error_kind) = (job.error, job.error_kind);
+    } else if job.state == JobStatus::Done {
+        (child.result, child.result_base64) = (job.result, job.result_base64);
+        (child.result_type, child.result_missing) = (job.result_type, job.result_missing);
+    } else {
+        lacks_result(child, GONE);
+    }
+}

@@ -1,0 +1,146 @@
+//! Writes the requests of running handlers: steps, waits, the children of joins, and progress.
+
+use bytes::Bytes;
+use wiber_protocol::{
+    job_op::{HEADER_CONTENT_TYPE, JobOp, NOTES_TOPIC, StepAction, StepOp, serial_at},
+    jobs::QUEUE_GROUP,
+    line::StepCommand,
+    record::{Extras, Record},
+};
+use wiber_state::fingerprint;
+
+use super::{Message, WriteError, Writer};
+use crate::{
+    delivery::released_results::{JSON, NOTHING},
+    refusal::AccessError,
+};
+
+/// A request that the user may make. It is checked before its value and its messages arrive.
+pub struct StepWrite {
+    op: StepOp,
+    content_type: Option<String>,
+    /// How many children of this piece the join has already.
+    listed: u64,
+    pub value: Bytes,
+}
+
+/// Returns the record of a step or a signal. The JSON `null` becomes no value at all, so that it takes no space.
+pub(in crate::session) fn step_record(
+    stamped: Record,
+    op: JobOp,
+    value: (Bytes, Option<String>),
+    with_next: bool,
+) -> Record {
+    let (body, content_type) = if value.0 == NOTHING && value.1.as_deref() == Some(JSON) {
+        Default::default()
+    } else {
+        value
+    };
+    Record {
+        headers: Vec::from_iter(
+            content_type.map(|content_type| (HEADER_CONTENT_TYPE.to_owned(), content_type)),
+        ),
+        extras: Extras {
+            job_op: Some(op.into()),
+            with_next,
+            ..Extras::default()
+        }
+        .boxed(),
+        body,
+        ..stamped
+    }
+}
+
+impl Writer {
+    /// Checks a request, for [`Self::add_step`]. Returns `None` for a report of progress that comes too soon.
+    pub async fn step(&mut self, command: StepCommand) -> Result<Option<StepWrite>, WriteError> {
+        command.check().map_err(WriteError::Invalid)?;
+        let (key, receipt) = self
+            .receipt((&command.queue, QUEUE_GROUP), &command.receipt)
+            .await?;
+        self.session.check_job_format().await?;
+        self.check_size(command.value_bytes.try_into().unwrap_or(usize::MAX))?;
+        let (replica, serial) = (
+            self.session.broker.serving().map_err(AccessError::from)?,
+            serial_at(receipt.offset),
+        );
+        let listed = match command.action {
+            StepAction::Progress { is_last: false } => {
+                let state = replica.state.read();
+                // A stale worker must learn that its run is over.
+                if state
+                    .consumers
+                    .get(&key)
+                    .is_some_and(|group| group.check(receipt).is_ok())
+                    && state.has_fresh_progress(
+                        &key.topic,
+                        serial,
+                        replica.deliveries.clock_ms(state.clock_ms),
+                    )
+                {
+                    return Ok(None);
+                }
+                0
+            }
+            StepAction::Join(piece) => {
+                // A node that is behind may know fewer children, which only makes the entry larger. But it must not count
+                // those of an earlier queue with this name.
+                let state = replica.state.read();
+                let group = state
+                    .consumers
+                    .get(&key)
+                    .filter(|group| group.id == receipt.consumer);
+                group.map_or(0, |_| {
+                    state
+                        .listed_children(&key.topic, serial, &command.name)
+                        .saturating_sub(piece.from)
+                })
+            }
+            _ => 0,
+        };
+        let op = StepOp {
+            queue: key.topic,
+            receipt,
+            name: command.name,
+            action: command.action,
+            progress: command.progress.map(Into::into),
+            known: Vec::new(),
+        };
+        Ok(Some(StepWrite {
+            op,
+            content_type: command.content_type,
+            listed,
+            value: Bytes::new(),
+        }))
+    }
+
+    /// Adds a request with its messages. A child that is stored already shrinks to its fingerprint, so a parent that wakes
+    /// does not write its children again.
+    pub fn add_step(&mut self, step: StepWrite, mut messages: Vec<Message>) {
+        let StepWrite {
+            mut op,
+            content_type,
+            listed,
+            value,
+        } = step;
+        let known = messages.drain(..messages.len().min(listed.try_into().unwrap_or(usize::MAX)));
+        op.known = known
+            .map(|of| fingerprint(&of.topic, of.options.key.as_deref(), &of.headers, &of.body))
+            .collect();
+        let (count, has_children) = (messages.len(), matches!(op.action, StepAction::Join(_)));
+        self.add(NOTES_TOPIC, |stamper, moment, topic| {
+            step_record(
+                stamper.stamped(moment, topic),
+                JobOp::Step(op.into()),
+                (value, content_type),
+                count > 0,
+            )
+        });
+        for (number, mut message) in (1..).zip(messages) {
+            if let Some(JobOp::Enqueue(terms)) = message.job_op.as_deref_mut() {
+                terms.is_sole |= has_children;
+            }
+            self.add_message(message, number < count, None);
+        }
+    }
+}

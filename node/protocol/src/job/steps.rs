@@ -1,0 +1,212 @@
+//! The documents about the steps, the progress and the children of a job (`docs/steps.md`).
+//!
+//! `apply` enforces the limits in this file, so they belong to log format 5.
+
+use serde::{Deserialize, Serialize};
+
+use super::JobStatus;
+
+/// Maximum number of steps of one job. Each wait and each join counts as one.
+pub const MAX_STEPS: usize = 1_000;
+/// Maximum number of signals that one job keeps for waits that have not begun.
+pub const MAX_EARLY_SIGNALS: usize = 100;
+pub const MAX_SIGNAL_BYTES: usize = 256 << 10;
+/// Maximum size of all values and signals of one job. A worker may read them all.
+pub const MAX_STEP_BYTES: u64 = 64 << 20;
+/// Ten years.
+pub const MAX_WAIT_MS: u64 = 3_650 * 86_400_000;
+/// Maximum number of children of one join.
+pub const MAX_CHILDREN: u64 = 1_000_000;
+/// A job has at most this many levels of children below it.
+pub const MAX_LEVELS: u8 = 8;
+/// Three limits of the whole cluster. Only jobs that are open or dead count for the last two.
+pub const MAX_SLEEPERS: u64 = 2_000_000;
+pub const MAX_OPEN_STEPS: u64 = 20_000_000;
+pub const MAX_OPEN_CHILDREN: u64 = 5_000_000;
+/// A report of progress gets a commit of its own only this long after the previous report.
+pub const PROGRESS_PERIOD_MS: u64 = 1_000;
+
+/// A step is known by its kind and its name together.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StepKind {
+    /// A function whose value is stored.
+    #[default]
+    Step,
+    /// A wait for the signal of the same name.
+    Wait,
+    Join,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum StepState {
+    /// The outcome is stored for good. A wait has its signal.
+    #[default]
+    Done,
+    /// A wait has ended without a signal.
+    TimedOut,
+    /// The handler has begun this wait or join, and has not got past it.
+    Open,
+    /// The signal has come, and the handler has not reached its wait yet.
+    Early,
+}
+
+/// One step of a job. Times are milliseconds since the Unix epoch.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct JobStep {
+    pub name: String,
+    pub kind: StepKind,
+    pub state: StepState,
+    pub started_ms: i64,
+    pub ended_ms: Option<i64>,
+    /// The step's value or the signal's data, if it is text. A job's record lists its steps without their values.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub text: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub content_type: Option<String>,
+    /// The children of a join.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub children: Option<ChildCounts>,
+}
+
+/// Some steps of a job with their values, in the order in which they were stored.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct StepPage {
+    pub steps: Vec<JobStep>,
+    /// If more steps follow, the value of `from` for the next request.
+    pub next: Option<u64>,
+}
+
+/// The children of one join. `open` counts those that have not ended.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ChildCounts {
+    pub total: u64,
+    pub open: u64,
+    pub done: u64,
+    pub dead: u64,
+    pub cancelled: u64,
+    pub lost: u64,
+}
+
+crate::wire! { crate::codec::Compact: struct ChildCounts { total, open, done, dead, cancelled, lost } }
+
+/// One child of a join. If its record was purged, or the user may not read it, only its position and its state are known.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ChildJob {
+    /// Its place in the list that the parent gave, from 0.
+    pub position: u64,
+    pub state: JobStatus,
+    pub queue: Option<String>,
+    pub id: Option<String>,
+    pub serial: Option<u64>,
+    pub name: Option<String>,
+    /// This field and the following ones are those of the child's own record.
+    pub result: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_base64: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_type: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub result_missing: Option<String>,
+    pub error: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub error_kind: Option<String>,
+}
+
+/// Some children of a join, by their positions.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ChildPage {
+    pub counts: ChildCounts,
+    pub children: Vec<ChildJob>,
+    /// If more children may follow, the value of `from` for the next request. A page can be empty and have a `next`.
+    pub next: Option<u64>,
+}
+
+/// The job that has a child, and the child's place in its join.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[non_exhaustive]
+pub struct ParentJob {
+    pub queue: String,
+    pub id: String,
+    pub serial: u64,
+    pub join: String,
+    pub position: u64,
+}
+
+/// How far a job has come, as its handler has last reported.
+#[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+pub struct JobProgress {
+    /// From 0 to 1. Six decimal places are stored.
+    pub fraction: f64,
+    /// Up to 256 bytes.
+    #[serde(default)]
+    pub text: Option<String>,
+}
+
+/// A fraction that is no number is refused.
+impl Eq for JobProgress {}
+
+/// The answer to a step, a wait, a piece of a join or a report of progress.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
+#[serde(rename_all = "snake_case")]
+#[non_exhaustive]
+pub enum Stepped {
+    /// The request has taken effect, and the handler goes on.
+    Stored,
+    /// The step had its outcome already, so nothing was stored. The handler goes on with that outcome.
+    Known,
+    /// The job sleeps, and its receipt has expired. The worker must leave the handler without another answer.
+    Sleeping,
+    /// The progress was not stored, because the previous report is less than a second old.
+    TooSoon,
+}
+
+crate::wire! { crate::codec::Compact: enum Stepped [Stored, Known, Sleeping, TooSoon] }
+
+/// Names the job whose steps or children a request reads.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub enum StepsOf {
+    /// The job of a delivery. The request is refused if the receipt has expired.
+    Receipt(String),
+    Job(super::JobRef),
+}
+
+/// Selects children of a job.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct ChildQuery {
+    /// The name of the join.
+    pub join: String,
+    pub state: Option<JobStatus>,
+    /// The first position.
+    pub from: u64,
+    /// From 1 to 1,000, which is also the default.
+    pub limit: Option<u64>,
+}
+
+/// What a job waits for.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct JobSignal {
+    pub name: String,
+    pub data: bytes::Bytes,
+    pub content_type: Option<String>,
+}

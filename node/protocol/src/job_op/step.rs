@@ -1,0 +1,161 @@
+//! What the log says about steps, signals and children.
+//!
+//! Each is a record of the hidden topic, whose body is the step's value or the signal's data. The messages of a step and the
+//! children of a join follow it as an atomic batch.
+
+use std::sync::Arc;
+
+use crate::{codec::Compact, job::JobProgress, wire, work_op::Receipt};
+
+const MILLION: f64 = 1e6;
+
+/// A request of a handler. It extends its delivery, or else puts the job to sleep.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct StepOp {
+    pub queue: Arc<str>,
+    pub receipt: Receipt,
+    /// Empty for [`StepAction::Progress`].
+    pub name: String,
+    pub action: StepAction,
+    pub progress: Option<Reported>,
+    /// The fingerprints of the first children of a piece. They stand in for children that the join has already.
+    pub known: Vec<u32>,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StepAction {
+    /// Stores the value of a function that took `ran_ms`.
+    Value {
+        ran_ms: u64,
+    },
+    /// Takes the signal of this name, or sleeps until it comes. Only the timeout of the first run counts.
+    Wait {
+        timeout_ms: Option<u64>,
+    },
+    Join(Piece),
+    /// Stores only the progress. The last report of a run is stored however young the previous one is.
+    Progress {
+        is_last: bool,
+    },
+}
+
+/// A part of the list of a join's children.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Piece {
+    /// The position of the piece's first child.
+    pub from: u64,
+    pub has_more: bool,
+    /// Whether the parent does not wait for its children, and they outlive it.
+    pub is_detached: bool,
+}
+
+/// The stored form of a [`JobProgress`].
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Reported {
+    pub millionths: u32,
+    pub text: Option<String>,
+}
+
+impl From<JobProgress> for Reported {
+    #[expect(
+        clippy::cast_possible_truncation,
+        clippy::cast_sign_loss,
+        reason = "the fraction is checked"
+    )]
+    fn from(JobProgress { fraction, text }: JobProgress) -> Self {
+        Self {
+            millionths: (fraction * MILLION).round() as u32,
+            text,
+        }
+    }
+}
+
+impl From<Reported> for JobProgress {
+    fn from(Reported { millionths, text }: Reported) -> Self {
+        Self {
+            fraction: f64::from(millionths) / MILLION,
+            text,
+        }
+    }
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct SignalOp {
+    pub queue: Arc<str>,
+    pub serial: u64,
+    /// A queue that is made anew can give the serial to another job.
+    pub id: String,
+    pub name: String,
+}
+
+/// Why a step or a signal was not stored. The first word of each text is its code on the line protocol.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum StepRefusal {
+    #[error("step_refused a job has at most 1000 steps: make them larger, or give the work to children")]
+    TooManySteps,
+    #[error(
+        "step_refused the values and signals of a job have at most 64 MiB: store large data elsewhere, and keep only its address"
+    )]
+    TooLarge,
+    #[error(
+        "step_refused the open and dead jobs of the cluster have 20 million steps: let some end, or cancel them"
+    )]
+    TooManyOpenSteps,
+    #[error("step_refused 2 million jobs of the cluster sleep already: let some end, or cancel them")]
+    TooManySleepers,
+    #[error("step_refused a join has at most a million children: give each child more work")]
+    TooManyChildren,
+    #[error(
+        "step_refused the open and dead jobs of the cluster have 5 million children: let some parents end, or cancel them"
+    )]
+    TooManyOpenChildren,
+    #[error("step_refused children can be nested eight levels deep, and this job is on the eighth")]
+    TooDeep,
+    #[error(
+        "step_refused a child must be a job of a queue, and cannot be delayed or unique: let it begin with a wait, or enqueue it in a step"
+    )]
+    BadChild,
+    #[error(
+        "step_refused a child cannot have a key in a queue with the order key, because parents could wait for each other: leave out the key, or use another queue"
+    )]
+    ChildInOrder,
+    #[error("step_refused another message has the id of one of these: use another id, or none")]
+    IdTaken,
+    #[error(
+        "step_refused the join lacks the children before this piece: send the pieces in order, from position 0"
+    )]
+    Gap,
+    #[error(
+        "step_refused this job was pulled by a worker that has not said that it knows steps, and which would never get it again: say so before the pull"
+    )]
+    UnknowingWorker,
+    #[error("other_children {OTHER_CHILDREN}")]
+    OtherChildren,
+    #[error("signal_refused the job has ended")]
+    JobEnded,
+    #[error("signal_refused the job's wait for this signal has timed out")]
+    TimedOut,
+    #[error(
+        "signal_refused the job has a signal of this name with other data: a wait takes one signal, so use a name for each"
+    )]
+    OtherSignal,
+    #[error(
+        "signal_refused the job keeps 100 signals for which it has not waited yet: check their names, or send this one later"
+    )]
+    TooManySignals,
+}
+
+/// The error of a job that has died of [`StepRefusal::OtherChildren`].
+pub const OTHER_CHILDREN: &str = "a join has listed other children than in an earlier run, so the job is dead: each run must list the same children in the same order, for example from the value of a step";
+
+wire! { Compact:
+    struct StepOp { queue, receipt, name, action, progress, known }
+    enum StepAction { 0 => Value { ran_ms }, 1 => Wait { timeout_ms }, 2 => Join(piece), 3 => Progress { is_last } }
+    struct Piece { from, has_more, is_detached }
+    struct Reported { millionths, text }
+    struct SignalOp { queue, serial, id, name }
+    enum StepRefusal [
+        TooManySteps, TooLarge, TooManyOpenSteps, TooManySleepers, TooManyChildren, TooManyOpenChildren, TooDeep, BadChild,
+        ChildInOrder, IdTaken, Gap, UnknowingWorker, OtherChildren, JobEnded, TimedOut, OtherSignal, TooManySignals,
+    ]
+}

@@ -1,0 +1,290 @@
+//! Stores the children of joins, wakes their parents, and lets children follow the end or the retry of their parent.
+//!
+//! A child is known by its position, so a run that lists it again does not store it again. Every end of a job passes `set_end` or
+//! the removal of its card, and both count it in its join. So no kind of end can leave a parent asleep.
+//!
+//! A parent can have a million children, so all that concerns them together is a *chore*, which takes several entries.
+
+use wiber_protocol::{
+    job::{AttemptOutcome, MAX_CHILDREN, MAX_LEVELS, MAX_OPEN_CHILDREN, Steering},
+    job_op::{OTHER_CHILDREN, Piece, StepRefusal},
+    jobs::JobState,
+    record::{Origin, Record},
+    rpc::PublishOutcome,
+    work_op::{Receipt, Verdict, WorkAction},
+};
+
+use super::steps::{Plan, print_of, refuse_if};
+use crate::{
+    Key, State,
+    jobs::{Card, Child, Chore, Join, Link, Phase, Slot, Stage},
+    mutant::{self, Mutant},
+    sweeps::small_records,
+};
+
+/// A chore waits this long if a queue has no room to cancel or retry a child.
+const PAUSE_MS: u64 = 1_000;
+
+fn level_of(card: &Card) -> u8 {
+    card.parent.map_or(0, |link| link.level)
+}
+
+impl State {
+    /// Compares a piece with the stored children, and checks the new ones. `known` stands for the children before `messages`.
+    pub(super) fn plan_piece<'a>(
+        &self,
+        parent: &Card,
+        (id, piece): (u64, Piece),
+        known: &[u32],
+        messages: &'a [Record],
+    ) -> Result<Plan<'a>, StepRefusal> {
+        let joins = &self.jobs.joins;
+        let join = joins.get(id).unwrap_or(Join {
+            is_detached: piece.is_detached,
+            ..Join::default()
+        });
+        let (total, first) = (join.counts.total, piece.from.saturating_add(known.len() as u64));
+        let stored = total.checked_sub(first).ok_or(StepRefusal::Gap)?;
+        let (repeated, new) = messages.split_at(messages.len().min(stored.try_into().unwrap_or(usize::MAX)));
+        let (prints, end) = (
+            known.iter().copied().chain(repeated.iter().map(print_of)),
+            first + messages.len() as u64,
+        );
+        let differs = prints
+            .zip(joins.children(id, piece.from))
+            .any(|(print, (_, child))| print != child.print)
+            || (join.is_listed && end > total)
+            || (!piece.has_more && end < total)
+            || join.is_detached != piece.is_detached;
+        refuse_if(differs, StepRefusal::OtherChildren)?;
+
+        refuse_if(end > MAX_CHILDREN, StepRefusal::TooManyChildren)?;
+        if !new.is_empty() {
+            refuse_if(level_of(parent) >= MAX_LEVELS, StepRefusal::TooDeep)?;
+            refuse_if(
+                joins.open_children() + new.len() as u64 > MAX_OPEN_CHILDREN,
+                StepRefusal::TooManyOpenChildren,
+            )?;
+        }
+        for child in new {
+            let extras = child.extras();
+            // With `is_sole`, a known id refuses the piece. Otherwise the join would lack that child.
+            refuse_if(
+                extras.may_wait() || extras.terms().is_none_or(|terms| !terms.is_sole),
+                StepRefusal::BadChild,
+            )?;
+            let group = extras
+                .key
+                .as_ref()
+                .and_then(|_| self.consumers.get(&Key::queue(child.topic.clone())));
+            refuse_if(
+                group.is_some_and(|group| group.definition.by_key()),
+                StepRefusal::ChildInOrder,
+            )?;
+        }
+        let ends = !piece.has_more && (piece.is_detached || (new.is_empty() && join.has_all_ends()));
+        Ok(Plan {
+            stage: Some(Stage::Join { id }),
+            ends,
+            sleeps_until_ms: (!piece.has_more && !ends).then_some(u64::MAX),
+            messages: new,
+        })
+    }
+
+    pub(super) fn store_piece(
+        &mut self,
+        (number, slot, parent): (u64, Slot, &Card),
+        (id, piece): (u64, Piece),
+        plan: &Plan<'_>,
+        outcomes: &mut [PublishOutcome],
+    ) {
+        if self.jobs.joins.get(id).is_none() {
+            let join = Join {
+                parent: (number, slot.number()),
+                is_detached: piece.is_detached,
+                ..Join::default()
+            };
+            self.jobs.joins.insert(id, join);
+        }
+        for (record, outcome) in plan.messages.iter().zip(outcomes) {
+            let number = self
+                .jobs
+                .number_of(&record.topic)
+                .expect("admission has found the child's queue");
+            let offset = self.topics.next_offset(&record.topic);
+            *outcome = self.store(record);
+            let position = self.jobs.joins.push(
+                id,
+                Child {
+                    number,
+                    offset,
+                    print: print_of(record),
+                    end: None,
+                },
+            );
+            let link = Link {
+                join: id,
+                position,
+                level: level_of(parent) + 1,
+                is_kept: !piece.is_detached,
+            };
+            let card = self.edit_card(number, Slot::Offset(offset), |card| card.parent = Some(link));
+            // A child that its group's filter skips has ended at once.
+            if card.end.is_some() {
+                self.jobs.tell_joins(&card);
+            }
+        }
+        self.jobs.joins.edit(id, |join| {
+            (join.is_listed, join.is_complete) = (join.is_listed || !piece.has_more, plan.ends);
+            if plan.sleeps_until_ms.is_some() && join.has_all_ends() {
+                join.conclude();
+            }
+        });
+    }
+
+    /// Makes a job dead whose run has listed other children. It could match their results with the wrong items.
+    pub(super) fn reject_parent(&mut self, origin: Origin, number: u64, receipt: Receipt) {
+        let (verdict, date_ms) = (
+            Verdict::Reject {
+                error: Some(OTHER_CHILDREN.to_owned()),
+            },
+            self.now().date_ms,
+        );
+        self.ask_group(origin, number, &WorkAction::Answer { receipt, verdict });
+        self.jobs
+            .cards
+            .edit(number, Slot::Offset(receipt.offset), |card| {
+                card.end_run(AttemptOutcome::OtherChildren, date_ms);
+            });
+    }
+
+    /// Returns whether a chore will cancel this child or one of the jobs above it. The child must not start meanwhile.
+    pub(super) fn is_about_to_cancel(&self, link: Link) -> bool {
+        let has_work = self.jobs.joins.first_chore().is_some() || self.jobs.first_busy().is_some();
+        let join = has_work.then(|| self.jobs.joins.get(link.join)).flatten();
+        let Some(join) = join.filter(|join| !join.is_detached && !join.is_complete) else {
+            return false;
+        };
+        if join.phase != Phase::Open {
+            return join.chore.is_some_and(|chore| chore.next <= link.position);
+        }
+        let (number, offset) = join.parent;
+        let parent = self
+            .jobs
+            .cards
+            .get(number, Slot::Offset(offset))
+            .filter(|card| card.end.is_none());
+        self.jobs.register(number).is_closed
+            || parent
+                .and_then(|card| card.parent)
+                .is_some_and(|link| self.is_about_to_cancel(link))
+    }
+
+    /// Does one entry's share of the chores. It comes before the dispatch, so a parent starts in the commit of its last child's end.
+    pub(in crate::apply) fn tend_joins(&mut self, records: usize) {
+        let mut left = small_records() / 4 + records as u64;
+        while left > 0
+            && let Some((_, id)) = self
+                .jobs
+                .joins
+                .first_chore()
+                .filter(|(ms, _)| *ms <= self.clock_ms)
+            && let Some(
+                join @ Join {
+                    chore: Some(Chore { next, .. }),
+                    ..
+                },
+            ) = self.jobs.joins.get(id)
+        {
+            let children = self.jobs.joins.children(id, next);
+            let children: Vec<_> = children
+                .take_while(|(position, _)| *position < next + left)
+                .collect();
+            left -= (children.len() as u64).max(1);
+            if children.is_empty() {
+                self.end_chore(id, join);
+                continue;
+            }
+            let mut runs = children.chunk_by(|(_, a), (_, b)| a.number == b.number);
+            let chore = match runs.find_map(|run| self.align(id, join, run).err()) {
+                Some(next) => Chore {
+                    next,
+                    due_ms: self.clock_ms + PAUSE_MS,
+                },
+                // New chores have the time 0, so a long one does not delay the waking of other parents.
+                None => Chore {
+                    next: next + children.len() as u64,
+                    due_ms: self.clock_ms,
+                },
+            };
+            // A change of the same queue can also end the parent, which has begun another chore then.
+            self.jobs.joins.edit(id, |now| {
+                now.chore = if now.phase == join.phase {
+                    Some(chore)
+                } else {
+                    now.chore
+                }
+            });
+        }
+    }
+
+    /// Lets some children of one queue follow their parent. If the queue has no room, fails with the position at which to go on.
+    fn align(&mut self, id: u64, join: Join, children: &[(u64, Child)]) -> Result<(), u64> {
+        let (number, mut open) = (children[0].1.number, Vec::new());
+        for &(position, child) in children {
+            let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
+                continue;
+            };
+            if card
+                .parent
+                .is_some_and(|link| link.is_kept != join.keeps_children())
+            {
+                self.keep_child(number, Slot::Offset(child.offset), join.keeps_children());
+            }
+            match (join.phase, card.state()) {
+                _ if join.is_complete => {}
+                (Phase::Open, Some(JobState::Dead)) => {
+                    self.settle_job(
+                        Origin::default(),
+                        number,
+                        child.offset,
+                        card.letter,
+                        Steering::Retry,
+                    )
+                    .ok_or(position)?;
+                }
+                (Phase::Ended | Phase::Removed, None) if !join.is_detached => open.push(child.offset),
+                _ => {}
+            }
+        }
+        if !open.is_empty() && !mutant::is_broken(Mutant::ChildrenOutliveParent) {
+            self.cancel_offsets(Origin::default(), number, &open)
+                .ok_or(children[0].0)?;
+        }
+        Ok(())
+    }
+
+    fn end_chore(&mut self, id: u64, join: Join) {
+        self.jobs.joins.edit(id, |join| join.chore = None);
+        let (number, offset) = join.parent;
+        let sleeps_here = |card: Card| {
+            card.steps
+                .iter()
+                .any(|step| step.sleeps && step.join() == Some(id))
+        };
+        if join.phase == Phase::Removed {
+            self.jobs.joins.remove(id);
+        } else if join.has_all_ends()
+            && !self.jobs.register(number).is_closed
+            && self
+                .jobs
+                .cards
+                .get(number, Slot::Offset(offset))
+                .is_some_and(sleeps_here)
+        {
+            self.consumers
+                .wake(&self.key_of(number), offset, self.now().with(&self.topics));
+            self.follow_jobs();
+        }
+    }
+}

@@ -1,0 +1,355 @@
+//! Stores the steps, waits, signals and progress of jobs.
+//!
+//! A step is a finish that does not end its job. It is an atomic batch under the receipt, so a stale worker cannot write one, and
+//! its messages are stored once. It extends the delivery, or puts the job to sleep. Each request is first planned without any
+//! change, so a refusal leaves nothing behind.
+//!
+//! A wait and its signal are one step, whichever comes first. So no signal can fall between the check and the sleep.
+
+use wiber_protocol::{
+    job::{
+        HEADER_JOB_NAME, JobStatus, MAX_EARLY_SIGNALS, MAX_OPEN_STEPS, MAX_SLEEPERS, MAX_STEP_BYTES,
+        MAX_STEPS, StepKind, StepState, Stepped,
+    },
+    job_op::{JobOutcome, NOTES_TOPIC, Reported, SignalOp, StepAction, StepOp, StepRefusal},
+    jobs::JobState,
+    record::{Origin, Record},
+    rpc::PublishOutcome,
+    work_op::{Verdict, WorkOutcome},
+};
+
+use crate::{
+    Key, State,
+    jobs::{Advance, Card, Slot, Stage, Step},
+    mutant::{self, Mutant},
+};
+
+/// What a request will do.
+#[derive(Default)]
+pub(super) struct Plan<'a> {
+    /// The step's new stage. It is `None` if the step has its outcome already, and for a report of progress.
+    pub stage: Option<Stage>,
+    pub ends: bool,
+    pub sleeps_until_ms: Option<u64>,
+    /// The messages to store. They are the last ones of the batch.
+    pub messages: &'a [Record],
+}
+
+/// Hashes what a later run must repeat of a child, and a repeat of a signal. Ids and trace headers may differ from run to run.
+pub fn fingerprint(topic: &str, key: Option<&str>, headers: &[(String, String)], body: &[u8]) -> u32 {
+    let name = headers.iter().find(|(header, _)| header == HEADER_JOB_NAME);
+    let mut hasher = blake3::Hasher::new();
+    for text in [topic, key.unwrap_or(""), name.map_or("", |(_, name)| name)] {
+        hasher.update(text.as_bytes()).update(&[0xff]);
+    }
+    u32::from_le_bytes(hasher.update(body).finalize().as_bytes().as_chunks().0[0])
+}
+
+pub(super) fn print_of(record: &Record) -> u32 {
+    fingerprint(
+        &record.topic,
+        record.extras().key.as_deref(),
+        &record.headers,
+        &record.body,
+    )
+}
+
+pub(super) fn refuse_if(is_so: bool, refusal: StepRefusal) -> Result<(), StepRefusal> {
+    if is_so { Err(refusal) } else { Ok(()) }
+}
+
+fn refused(refusal: StepRefusal) -> PublishOutcome {
+    PublishOutcome::Job(JobOutcome::StepRefused(refusal))
+}
+
+fn answered(answer: Stepped) -> PublishOutcome {
+    PublishOutcome::Job(JobOutcome::Stepped(answer))
+}
+
+fn most_sleepers() -> u64 {
+    if cfg!(test) { 12 } else { MAX_SLEEPERS }
+}
+
+impl State {
+    /// Applies a handler's request with its messages, and returns the outcome of each record.
+    pub(in crate::apply) fn apply_step(
+        &mut self,
+        origin: Origin,
+        op: &StepOp,
+        atomic: &[Record],
+    ) -> Vec<PublishOutcome> {
+        let mut outcomes = vec![PublishOutcome::BatchRefused; atomic.len()];
+        outcomes[0] = self
+            .try_step(origin, op, atomic, &mut outcomes)
+            .unwrap_or_else(refused);
+        outcomes
+    }
+
+    fn try_step(
+        &mut self,
+        origin: Origin,
+        op: &StepOp,
+        atomic: &[Record],
+        outcomes: &mut [PublishOutcome],
+    ) -> Result<PublishOutcome, StepRefusal> {
+        let (key, slot) = (Key::queue(op.queue.clone()), Slot::Offset(op.receipt.offset));
+        if let Err(expiry) = self.consumers.check_receipt(&key, op.receipt)
+            && !mutant::is_broken(Mutant::StepNotFenced)
+        {
+            self.consumers.note_refused(
+                &key,
+                op.receipt,
+                (expiry, &Verdict::Extend),
+                self.now().with(&self.topics),
+            );
+            return Ok(PublishOutcome::Work(WorkOutcome::Expired(expiry)));
+        }
+        let Some(number) = self.jobs.number_of(&op.queue) else {
+            return Ok(PublishOutcome::NoSuchGroup);
+        };
+        let card = self.jobs.cards.get(number, slot).unwrap_or_default();
+        let plan = self
+            .plan_step(origin, &key, &card, op, atomic)
+            .inspect_err(|refusal| {
+                if *refusal == StepRefusal::OtherChildren {
+                    self.reject_parent(origin, number, op.receipt);
+                }
+            })?;
+        let first = atomic.len() - plan.messages.len();
+        if let Some(refusals) = self.batch_refusal(plan.messages, None, |_| false) {
+            refuse_if(
+                refusals
+                    .iter()
+                    .any(|of| matches!(of, PublishOutcome::Duplicate { .. })),
+                StepRefusal::IdTaken,
+            )?;
+            outcomes[first..].copy_from_slice(&refusals);
+            return Ok(PublishOutcome::BatchRefused);
+        }
+
+        if let Some(progress) = &op.progress {
+            self.store_progress(number, slot, progress);
+        }
+        let ran_ms = if let StepAction::Value { ran_ms } = op.action {
+            ran_ms
+        } else {
+            0
+        };
+        let stored = self.store_step((number, slot), (&op.name, ran_ms), &plan, &atomic[0]);
+
+        if let (StepAction::Join(piece), Some(Stage::Join { id })) = (op.action, plan.stage) {
+            self.store_piece((number, slot, &card), (id, piece), &plan, &mut outcomes[first..]);
+        } else {
+            for ((ordinal, message), outcome) in
+                (origin.ordinal + 1..).zip(plan.messages).zip(&mut outcomes[1..])
+            {
+                *outcome = self.accept(Origin { ordinal, ..origin }, message);
+                self.follow_jobs();
+            }
+        }
+        let effect = (plan.stage.is_some(), plan.sleeps_until_ms);
+        self.consumers
+            .note_step(&key, op.receipt, effect, self.now().with(&self.topics));
+        Ok(
+            stored.unwrap_or(answered(match (plan.sleeps_until_ms, plan.stage, op.action) {
+                (Some(_), ..) => Stepped::Sleeping,
+                (_, Some(_), _) | (.., StepAction::Progress { .. }) => Stepped::Stored,
+                _ => Stepped::Known,
+            })),
+        )
+    }
+
+    fn plan_step<'a>(
+        &self,
+        origin: Origin,
+        key: &Key,
+        card: &Card,
+        op: &StepOp,
+        atomic: &'a [Record],
+    ) -> Result<Plan<'a>, StepRefusal> {
+        let kind = match op.action {
+            StepAction::Value { .. } => StepKind::Step,
+            StepAction::Wait { .. } => StepKind::Wait,
+            StepAction::Join(_) => StepKind::Join,
+            StepAction::Progress { .. } => return Ok(Plan::default()),
+        };
+        let old = self.jobs.find_step(card, kind, &op.name);
+        match old.map(|step| step.state()) {
+            Some(StepState::Open) => {}
+            None | Some(StepState::Early) => {
+                refuse_if(card.begun_steps() >= MAX_STEPS, StepRefusal::TooManySteps)?;
+            }
+            Some(_) => return Ok(Plan::default()),
+        }
+        self.check_room(card, old, &atomic[0])?;
+        let holder = self
+            .consumers
+            .get(key)
+            .and_then(|group| group.holder_of(op.receipt.offset));
+        refuse_if(
+            holder.is_some_and(|of| of.node.is_none() && !of.knows_steps()),
+            StepRefusal::UnknowingWorker,
+        )?;
+        let plan = match op.action {
+            StepAction::Wait { timeout_ms } => self.plan_wait(old, timeout_ms),
+            StepAction::Join(piece) => {
+                // No two records have the same place in the log, so no id of a join is ever used again.
+                let id = old
+                    .and_then(|step| step.join())
+                    .unwrap_or(origin.log_index << 20 | u64::from(origin.ordinal));
+                self.plan_piece(card, (id, piece), &op.known, &atomic[1..])?
+            }
+            _ => Plan {
+                messages: &atomic[1..],
+                ..Plan::end(Stage::Value)
+            },
+        };
+        let is_crowded = plan.sleeps_until_ms.is_some() && self.consumers.sleepers() >= most_sleepers();
+        refuse_if(is_crowded, StepRefusal::TooManySleepers).map(|()| plan)
+    }
+
+    fn plan_wait(&self, old: Option<Step>, timeout_ms: Option<u64>) -> Plan<'static> {
+        let deadline_ms = match old.map(|step| step.stage) {
+            Some(Stage::Early { print }) => return Plan::end(Stage::Signalled { print }),
+            Some(Stage::Waiting { deadline_ms }) => deadline_ms,
+            _ => timeout_ms.map(|ms| self.clock_ms.saturating_add(ms)),
+        };
+        if deadline_ms.is_some_and(|ms| ms <= self.clock_ms) {
+            return Plan::end(Stage::TimedOut);
+        }
+        Plan {
+            stage: Some(Stage::Waiting { deadline_ms }),
+            sleeps_until_ms: deadline_ms.or(Some(u64::MAX)),
+            ..Plan::default()
+        }
+    }
+
+    fn check_room(&self, card: &Card, old: Option<Step>, record: &Record) -> Result<(), StepRefusal> {
+        let bytes: u64 = card.steps.iter().filter_map(|step| Some(step.note?.1)).sum();
+        refuse_if(
+            bytes + record.body.len() as u64 > MAX_STEP_BYTES,
+            StepRefusal::TooLarge,
+        )?;
+        refuse_if(
+            old.is_none() && self.jobs.cards.open_steps() >= MAX_OPEN_STEPS,
+            StepRefusal::TooManyOpenSteps,
+        )
+    }
+
+    /// Adds or changes a step. If `record` has a value, stores it as the step's note and returns that outcome.
+    fn store_step(
+        &mut self,
+        (number, slot): (u64, Slot),
+        (name, ran_ms): (&str, u64),
+        plan: &Plan<'_>,
+        record: &Record,
+    ) -> Option<PublishOutcome> {
+        let (stage, name) = (plan.stage?, self.jobs.labels.acquire(Some(name)));
+        let has_value = !record.body.is_empty() || !record.headers.is_empty();
+        let note = has_value.then(|| (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64));
+        let (date_ms, sleeps, mut is_new) = (self.now().date_ms, plan.sleeps_until_ms.is_some(), true);
+        self.edit_card(number, slot, |card| {
+            let now_ms = card.since_enqueue(date_ms);
+            let new = Step {
+                name,
+                stage,
+                start_ms: now_ms.saturating_sub(ran_ms),
+                end_ms: plan.ends.then_some(now_ms),
+                note,
+                sleeps,
+            };
+            for step in &mut card.steps {
+                step.sleeps &= !sleeps;
+                if step.name == name && step.kind() == new.kind() {
+                    let start_ms = if step.state() == StepState::Early {
+                        now_ms
+                    } else {
+                        step.start_ms
+                    };
+                    (*step, is_new) = (
+                        Step {
+                            start_ms,
+                            note: note.or(step.note),
+                            ..new
+                        },
+                        false,
+                    );
+                }
+            }
+            card.steps.extend(is_new.then_some(new));
+        });
+        if !is_new {
+            self.jobs.labels.release(name);
+        }
+        has_value.then(|| self.add_note(record))
+    }
+
+    fn store_progress(&mut self, number: u64, slot: Slot, progress: &Reported) {
+        let new = Advance {
+            millionths: progress.millionths,
+            text: self.jobs.labels.acquire(progress.text.as_deref()),
+            clock_ms: self.clock_ms,
+        };
+        let mut old = None;
+        self.edit_card(number, slot, |card| old = card.progress.replace(new));
+        self.jobs.labels.release(old.map_or(0, |old| old.text));
+    }
+
+    pub(in crate::apply) fn apply_signal(&mut self, op: &SignalOp, record: &Record) -> PublishOutcome {
+        self.try_signal(op, record).unwrap_or_else(refused)
+    }
+
+    fn try_signal(&mut self, op: &SignalOp, record: &Record) -> Result<PublishOutcome, StepRefusal> {
+        let number = self.jobs.number_of(&op.queue).ok_or(StepRefusal::JobEnded)?;
+        let slot = self.jobs.slot_of(number, op.serial);
+        let card = self.jobs.cards.get(number, slot);
+        let (status, _) = self
+            .standing(number, slot, card.as_ref(), self.clock_ms)
+            .ok_or(StepRefusal::JobEnded)?;
+        let card = card.unwrap_or_default();
+        refuse_if(!card.id.is_empty() && card.id != op.id, StepRefusal::JobEnded)?;
+        let (old, print) = (
+            self.jobs.find_step(&card, StepKind::Wait, &op.name),
+            print_of(record),
+        );
+        let plan = match old.map(|step| step.stage) {
+            Some(Stage::Early { print: first } | Stage::Signalled { print: first }) => {
+                return refuse_if(first != print, StepRefusal::OtherSignal)
+                    .map(|()| answered(Stepped::Known));
+            }
+            Some(Stage::TimedOut) => return Err(StepRefusal::TimedOut),
+            _ if status.has_ended() && status != JobStatus::Dead => return Err(StepRefusal::JobEnded),
+            // This includes a wait whose deadline has passed. Its timeout is decided only when the handler is back.
+            Some(_) => Plan::end(Stage::Signalled { print }),
+            None if card.steps.len() - card.begun_steps() >= MAX_EARLY_SIGNALS => {
+                return Err(StepRefusal::TooManySignals);
+            }
+            None => Plan {
+                stage: Some(Stage::Early { print }).filter(|_| !mutant::is_broken(Mutant::EarlySignalLost)),
+                ..Plan::default()
+            },
+        };
+        self.check_room(&card, old, record)?;
+        let stored = self.store_step((number, slot), (&op.name, 0), &plan, record);
+        if status == JobStatus::Dead && card.end.is_none() {
+            // The job died before it had a card, so its new card does not know that yet.
+            let letter = self.letter_of(self.jobs.register(number), slot.number(), None);
+            self.set_end(number, slot, JobState::Dead, |card| card.letter = letter);
+        }
+        if old.is_some_and(|step| step.sleeps) {
+            self.consumers
+                .wake(&self.key_of(number), slot.number(), self.now().with(&self.topics));
+        }
+        Ok(stored.unwrap_or(answered(Stepped::Stored)))
+    }
+}
+
+impl Plan<'_> {
+    fn end(stage: Stage) -> Self {
+        Self {
+            stage: Some(stage),
+            ends: true,
+            ..Self::default()
+        }
+    }
+}

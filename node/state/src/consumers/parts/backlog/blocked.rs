@@ -1,0 +1,55 @@
+//! Estimates how much of the backlog waits for certain keys. No decision of `apply` depends on it.
+//!
+//! There can be millions of locks, so it looks only at the keys of the oldest, the next and the newest waiting records. That is
+//! exact for a short backlog, and for a long one with few keys.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use super::Backlog;
+use crate::consumers::context::Source;
+
+/// The number of records in each of the four samples.
+const SAMPLED: usize = 256;
+
+impl Backlog {
+    /// Returns how many of the `waiting` records wait for the taken lock of a key that `blocks`, and the oldest other record.
+    pub(crate) fn blocked(
+        &self,
+        source: Source<'_>,
+        waiting: u64,
+        blocks: impl Fn(&str) -> bool,
+    ) -> (u64, Option<u64>) {
+        let first = self.first_waiting(source);
+        let Some(table) = source
+            .topic
+            .table()
+            .filter(|_| waiting > 0 && !self.locks.is_empty())
+        else {
+            return (0, (waiting > 0).then_some(first));
+        };
+        let end = source.topic.high_watermark + 1;
+        let starts = [first, self.position(source), end.saturating_sub(SAMPLED as u64)];
+        let passed = self.locks.passed().take(SAMPLED).map(|(from, _)| *from);
+        let offsets = starts
+            .into_iter()
+            .flat_map(|start| (start..end).take(SAMPLED))
+            .chain(passed);
+        let (mut blocked, mut others) = (BTreeMap::new(), BTreeSet::new());
+        for offset in
+            offsets.filter(|offset| source.topic.size_of(*offset).is_some() && self.awaits(*offset, source))
+        {
+            let key = source.key_of(offset, None).filter(|key| blocks(key));
+            match key.and_then(|key| Some((key, self.locks.get(key)?, table.of_key(key)?))) {
+                Some((key, lock, records)) if lock.is_taken => {
+                    _ = blocked.insert(key, records.count_from(lock.from));
+                }
+                _ => _ = others.insert(offset),
+            }
+        }
+        let (mut count, free) = (blocked.values().sum::<u64>(), others.len() as u64);
+        if blocked.len() >= SAMPLED / 4 {
+            count = count.max(waiting.saturating_mul(count) / (count + free).max(1));
+        }
+        (count.min(waiting.saturating_sub(free)), others.first().copied())
+    }
+}

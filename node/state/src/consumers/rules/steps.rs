@@ -1,0 +1,146 @@
+//! What the delivery engine knows of steps: a job can sleep, and a job with steps needs a worker that knows them.
+//!
+//! A sleeper is a pending job with its own schedule, so it keeps its key and costs nothing until its time. A job with steps takes
+//! its turn like any other, so lanes and priorities hold. Only if no fitting worker has room at that moment is the job set aside,
+//! and it is recalled when one has. Thus older workers go on with the other jobs during a deploy.
+
+use wiber_protocol::{jobs::JobState, lanes::lane_of};
+
+use crate::{
+    Topics,
+    consumers::{
+        consumer::Consumer,
+        context::Context,
+        job::{Failure, Place, Steps},
+        key::Key,
+        parts::{holders::Holder, pending::Wait},
+        transition::Transition,
+    },
+};
+
+/// One dispatch wakes or recalls at most this many jobs. The next entry goes on with the rest.
+const MOST_WOKEN: usize = 4_096;
+const MOST_RECALLED: usize = 64;
+
+impl Consumer {
+    pub(crate) fn wake(&mut self, offset: u64, context: &Context<'_>) {
+        if self
+            .pending()
+            .get(&offset)
+            .is_some_and(|job| job.failure == Some(Failure::Sleeping))
+        {
+            self.pass(
+                offset,
+                Transition::Woken {
+                    due_ms: context.now_ms,
+                },
+                context,
+            );
+        }
+    }
+
+    /// Wakes the sleepers whose waits have timed out, and returns their number.
+    pub(super) fn wake_due(&mut self, context: &Context<'_>) -> u64 {
+        let due: Vec<_> = self
+            .pending()
+            .due(Wait::Sleep, context.now_ms)
+            .take(MOST_WOKEN)
+            .collect();
+        for offset in &due {
+            self.wake(*offset, context);
+        }
+        due.len() as u64
+    }
+
+    pub(super) fn set_aside(&mut self, offset: u64, context: &Context<'_>) {
+        self.end_overdue(offset, context);
+        self.pass(offset, Transition::SetAside, context);
+    }
+
+    pub(super) fn recall(&mut self, context: &Context<'_>) {
+        let first = self
+            .pending()
+            .due(Wait::KnowingWorker, u64::MAX)
+            .take(MOST_RECALLED);
+        for offset in first.collect::<Vec<_>>() {
+            self.pass(offset, Transition::Recalled, context);
+        }
+    }
+
+    /// Returns the number of jobs that sleep. They also count as retrying.
+    pub fn sleeping(&self) -> u64 {
+        self.pending().tally().sleeping
+    }
+
+    /// Returns whether the job at `offset` is pending and has steps.
+    pub fn has_steps(&self, offset: u64) -> bool {
+        self.pending()
+            .get(&offset)
+            .is_some_and(|job| job.steps != Steps::None)
+    }
+
+    /// Returns whether a worker that knows steps could get jobs that the others have had to leave.
+    pub fn has_set_aside(&self, now_ms: u64) -> bool {
+        !self.pending().waiting(Wait::KnowingWorker).is_empty() && !self.is_halted(now_ms)
+    }
+
+    /// Returns whether jobs wait because no member and no current pull knows steps.
+    pub fn lacks_worker_for_steps(&self, now_ms: u64) -> bool {
+        self.has_set_aside(now_ms) && !self.holders.iter().any(|(_, holder)| holder.knows_steps())
+    }
+
+    pub(crate) fn holder_of(&self, offset: u64) -> Option<&Holder> {
+        self.holders.get(
+            self.pending()
+                .get(&offset)
+                .filter(|job| job.place == Place::Held)?
+                .holder,
+        )
+    }
+
+    /// Says why an open job does not start, as the end of a sentence about it. Returns `None` if it only waits for its turn.
+    pub(crate) fn hindrance(
+        &self,
+        key: &Key,
+        topics: &Topics,
+        offset: u64,
+        now_ms: u64,
+    ) -> Option<&'static str> {
+        let (job, settings) = (
+            self.open_job(key, topics, offset, now_ms)?,
+            &self.definition.settings,
+        );
+        let own_key = self
+            .source(key, topics)
+            .key_of(offset, self.copy_of(offset))
+            .map(AsRef::as_ref);
+        let causes = [
+            (settings.paused, "cannot start, because its queue is paused"),
+            (
+                self.is_halted(now_ms),
+                "cannot start, because its queue is deferred",
+            ),
+            (
+                self.workers(now_ms) == 0,
+                "cannot start, because its queue has no worker",
+            ),
+            (
+                self.has_steps(offset) && self.lacks_worker_for_steps(now_ms),
+                "cannot start, because no worker of its queue knows steps",
+            ),
+            (
+                self.backlog.is_lane_paused(lane_of(own_key, settings.lanes)),
+                "cannot start, because its lane is paused",
+            ),
+            (job.state == JobState::Retrying, "waits for its next attempt"),
+            (
+                self.definition.by_key() && own_key.is_some() && !self.has_steps(offset),
+                "waits for the earlier jobs of its key, because its queue has the order key",
+            ),
+        ];
+        let is_idle = matches!(job.state, JobState::Waiting | JobState::Retrying) && !job.sleeping;
+        causes
+            .into_iter()
+            .find_map(|(is_so, cause)| (is_idle && is_so).then_some(cause))
+    }
+}

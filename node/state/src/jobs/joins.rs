@@ -1,0 +1,265 @@
+//! The joins of all jobs: which children each has, and how these have ended.
+//!
+//! A join keeps the state of each child itself, because a child's card can be purged while the parent sleeps. It stands outside
+//! the parent's card, so the end of a child changes one small page and one count. The rules are in `apply/jobs/children.rs`.
+
+use std::{collections::BTreeSet, sync::Arc};
+
+use wiber_protocol::{codec::Compact, job::ChildCounts, jobs::JobState, wire};
+
+use super::step::Link;
+use crate::{
+    journal::Journaled,
+    mutant::{self, Mutant},
+    sorted::reindex,
+};
+
+const PAGE_CHILDREN: u64 = 256;
+
+/// The children by the id of their join and the number of their page.
+pub(super) type Pages = Journaled<(u64, u64), Arc<Vec<Child>>>;
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Join {
+    /// The number of the parent's register, and its offset. They mean nothing in [`Phase::Removed`].
+    pub parent: (u64, u64),
+    pub phase: Phase,
+    pub counts: ChildCounts,
+    /// Whether the last piece of the list is stored.
+    pub is_listed: bool,
+    /// Whether the handler has got past the join.
+    pub is_complete: bool,
+    /// Whether the parent does not wait for the children.
+    pub is_detached: bool,
+    pub chore: Option<Chore>,
+}
+
+/// What has become of the parent.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) enum Phase {
+    /// It may run again: it is open or dead.
+    #[default]
+    Open,
+    Ended,
+    Removed,
+}
+
+/// Work for later: the children from the position `next` on must follow a change of the parent. After the last child, the
+/// parent is woken if it may be, or the join is removed.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Chore {
+    pub next: u64,
+    pub due_ms: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Child {
+    /// The number of its register. A later queue can get that number, so only a card that links back is the child's.
+    pub number: u64,
+    pub offset: u64,
+    /// See [`crate::fingerprint`].
+    pub print: u32,
+    pub end: Option<JobState>,
+}
+
+wire! { Compact:
+    struct Join { parent, phase, counts, is_listed, is_complete, is_detached, chore }
+    enum Phase [Open, Ended, Removed]
+    struct Chore { next, due_ms }
+    struct Child { number, offset, print, end }
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Joins {
+    pub(super) all: Journaled<u64, Join>,
+    pub(super) pages: Pages,
+    /// The joins by the times of their chores.
+    chores: BTreeSet<(u64, u64)>,
+    children: u64,
+    open_children: u64,
+}
+
+fn count_of(counts: &mut ChildCounts, end: Option<JobState>) -> &mut u64 {
+    match end {
+        Some(JobState::Done) => &mut counts.done,
+        Some(JobState::Dead) => &mut counts.dead,
+        Some(JobState::Cancelled) => &mut counts.cancelled,
+        Some(JobState::Lost) => &mut counts.lost,
+        _ => &mut counts.open,
+    }
+}
+
+fn place_in_page(position: u64) -> usize {
+    (position % PAGE_CHILDREN).to_le_bytes()[0].into()
+}
+
+impl Join {
+    /// Returns whether all children have ended, and no dead one is about to be retried.
+    pub(crate) fn has_all_ends(&self) -> bool {
+        self.counts.open <= mutant::is_broken(Mutant::ParentWakesEarly).into()
+            && self.chore.is_none_or(|chore| chore.next >= self.counts.total)
+    }
+
+    /// Returns whether the parent has seen the ends of the children. A later retry of a child does not change them.
+    pub(crate) fn is_final(&self) -> bool {
+        self.is_complete && !self.is_detached
+    }
+
+    /// Returns whether the children's cards must stay.
+    pub(crate) fn keeps_children(&self) -> bool {
+        self.phase == Phase::Open && !self.is_detached
+    }
+
+    /// Asks for the end of a chore, unless one is going on.
+    pub(crate) fn conclude(&mut self) {
+        self.chore.get_or_insert(Chore {
+            next: self.counts.total,
+            due_ms: 0,
+        });
+    }
+}
+
+impl Joins {
+    pub(super) fn new(all: Journaled<u64, Join>, pages: Pages) -> Self {
+        let mut joins = Self::default();
+        for (id, join) in all.iter() {
+            joins.follow(*id, Join::default(), *join);
+        }
+        Self { all, pages, ..joins }
+    }
+
+    fn follow(&mut self, id: u64, old: Join, new: Join) {
+        let due_ms = |of: Join| of.chore.map(|chore| chore.due_ms);
+        let open = |of: Join| {
+            if of.phase == Phase::Open {
+                of.counts.total
+            } else {
+                0
+            }
+        };
+        reindex(&mut self.chores, &id, due_ms(old), due_ms(new));
+        self.children = self.children + new.counts.total - old.counts.total;
+        self.open_children = self.open_children + open(new) - open(old);
+    }
+
+    pub(crate) fn get(&self, id: u64) -> Option<Join> {
+        self.all.get(&id).copied()
+    }
+
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (u64, Join)> {
+        self.all.iter().map(|(id, join)| (*id, *join))
+    }
+
+    /// Returns the number of children whose parents are open or dead.
+    pub(crate) fn open_children(&self) -> u64 {
+        self.open_children
+    }
+
+    /// Returns the time and the join of the earliest chore.
+    pub(crate) fn first_chore(&self) -> Option<(u64, u64)> {
+        self.chores.first().copied()
+    }
+
+    /// Returns the children from a position on, with their positions.
+    pub(crate) fn children(&self, id: u64, from: u64) -> impl Iterator<Item = (u64, Child)> {
+        let pages = self.pages.range((id, from / PAGE_CHILDREN)..=(id, u64::MAX));
+        (from..=u64::MAX).zip(
+            pages
+                .flat_map(|(_, page)| page.iter().copied())
+                .skip(place_in_page(from)),
+        )
+    }
+
+    /// Adds a join that has no children yet.
+    pub(crate) fn insert(&mut self, id: u64, join: Join) {
+        self.follow(id, Join::default(), join);
+        self.all.insert(id, join);
+    }
+
+    pub(crate) fn edit(&mut self, id: u64, change: impl FnOnce(&mut Join)) {
+        if let Some((old, (), new)) = self.all.edit(&id, |join| (*join, change(join), *join)) {
+            self.follow(id, old, new);
+        }
+    }
+
+    /// Appends a child to a join, and returns its position.
+    pub(crate) fn push(&mut self, id: u64, child: Child) -> u64 {
+        let position = self.all[&id].counts.total;
+        let key = (id, position / PAGE_CHILDREN);
+        if self
+            .pages
+            .edit(&key, |page| Arc::make_mut(page).push(child))
+            .is_none()
+        {
+            self.pages.insert(key, vec![child].into());
+        }
+        self.edit(id, |join| {
+            join.counts.total += 1;
+            *count_of(&mut join.counts, child.end) += 1;
+        });
+        position
+    }
+
+    /// Counts the end of a child, or with `None` that it is open again.
+    pub(crate) fn note_end(&mut self, link: Link, end: Option<JobState>) {
+        if self.get(link.join).is_none_or(|join| join.is_final()) {
+            return;
+        }
+        let replace = |page: &mut Arc<Vec<Child>>| {
+            std::mem::replace(&mut Arc::make_mut(page)[place_in_page(link.position)].end, end)
+        };
+        if let Some(old) = self
+            .pages
+            .edit(&(link.join, link.position / PAGE_CHILDREN), replace)
+        {
+            self.edit(link.join, |join| {
+                *count_of(&mut join.counts, old) -= 1;
+                *count_of(&mut join.counts, end) += 1;
+                if join.is_listed && join.has_all_ends() {
+                    join.conclude();
+                }
+            });
+        }
+    }
+
+    /// Notes that the parent has ended, was removed, or is open again after its end.
+    pub(crate) fn note_parent(&mut self, id: u64, phase: Phase) {
+        self.edit(id, |join| {
+            let retries = phase == Phase::Open && !join.is_complete && join.counts.dead > 0;
+            let kept = join.keeps_children();
+            join.phase = phase;
+            if retries || kept != join.keeps_children() {
+                join.chore = Some(Chore::default());
+            } else if phase == Phase::Removed {
+                join.conclude();
+            }
+        });
+    }
+
+    pub(crate) fn remove(&mut self, id: u64) {
+        if let Some(join) = self.all.remove(&id) {
+            self.follow(id, join, Join::default());
+            for page in 0..join.counts.total.div_ceil(PAGE_CHILDREN) {
+                self.pages.remove(&(id, page));
+            }
+        }
+    }
+
+    /// Returns about the size in a snapshot.
+    pub(super) fn encoded_bytes(&self) -> u64 {
+        64 * self.all.len() as u64 + 16 * self.children
+    }
+
+    /// Returns whether the counts agree with the children, and no page has outlived its join.
+    pub(super) fn are_counted(&self) -> bool {
+        self.pages.keys().all(|(id, _)| self.all.contains_key(id))
+            && self.iter().all(|(id, join)| {
+                let mut counts = ChildCounts::default();
+                for (_, child) in self.children(id, 0) {
+                    counts.total += 1;
+                    *count_of(&mut counts, child.end) += 1;
+                }
+                counts == join.counts
+            })
+    }
+}

@@ -1,0 +1,95 @@
+//! What a card keeps of a job's steps, signals, progress and parent. Values and data are notes, so a step takes only a few bytes.
+
+use wiber_protocol::{
+    codec::Compact,
+    job::{StepKind, StepState},
+    wire,
+};
+
+use super::labels::Label;
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Step {
+    pub name: Label,
+    pub stage: Stage,
+    /// Both count from the job's enqueue.
+    pub start_ms: u64,
+    pub end_ms: Option<u64>,
+    /// The offset and the size of the note with the value or the signal's data.
+    pub note: Option<(u64, u64)>,
+    /// Whether the job's last sleep was in this step.
+    pub sleeps: bool,
+}
+
+/// A signal has the `print` of its data, which tells a repeat from another signal.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Stage {
+    Value,
+    /// A signal whose wait has not begun.
+    Early {
+        print: u32,
+    },
+    /// The deadline is a time of the replicated clock.
+    Waiting {
+        deadline_ms: Option<u64>,
+    },
+    Signalled {
+        print: u32,
+    },
+    TimedOut,
+    Join {
+        id: u64,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Advance {
+    pub millionths: u32,
+    pub text: Label,
+    /// When it was reported, by the replicated clock.
+    pub clock_ms: u64,
+}
+
+/// The place of a child in its parent's join.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) struct Link {
+    pub join: u64,
+    pub position: u64,
+    /// 1 for the child of a job that has no parent.
+    pub level: u8,
+    /// Whether the parent may still ask for the child's result, so that the card must stay.
+    pub is_kept: bool,
+}
+
+wire! { Compact:
+    struct Step { name, stage, start_ms, end_ms, note, sleeps }
+    enum Stage { 0 => Value, 1 => Early { print }, 2 => Waiting { deadline_ms }, 3 => Signalled { print }, 4 => TimedOut, 5 => Join { id } }
+    struct Advance { millionths, text, clock_ms }
+    struct Link { join, position, level, is_kept }
+}
+
+impl Step {
+    pub(crate) fn kind(&self) -> StepKind {
+        match self.stage {
+            Stage::Value => StepKind::Step,
+            Stage::Join { .. } => StepKind::Join,
+            _ => StepKind::Wait,
+        }
+    }
+
+    pub(crate) fn state(&self) -> StepState {
+        match (self.stage, self.end_ms) {
+            (Stage::Early { .. }, _) => StepState::Early,
+            (Stage::TimedOut, _) => StepState::TimedOut,
+            (_, Some(_)) => StepState::Done,
+            (_, None) => StepState::Open,
+        }
+    }
+
+    pub(crate) fn join(&self) -> Option<u64> {
+        match self.stage {
+            Stage::Join { id } => Some(id),
+            _ => None,
+        }
+    }
+}

@@ -1,0 +1,248 @@
+//! Describes the steps, the children and the parent of a job, and finds out why a sleeper does not get on.
+
+use std::collections::BTreeSet;
+
+use wiber_protocol::{
+    job::{
+        ChildJob, ChildPage, ChildQuery, JobRecord, JobStatus, JobStep, PROGRESS_PERIOD_MS, ParentJob,
+        StepKind,
+    },
+    job_op::{Reported, serial_at},
+    jobs::MAX_LISTED_JOBS,
+};
+
+use super::JobView;
+use crate::{
+    State,
+    jobs::{Card, Link, Phase, Slot, Stage, Step},
+};
+
+/// A page of children ends when their results and errors have this size, or after this many of them were passed or looked up.
+const PAGE_BYTES: u64 = 1 << 20;
+const PASSED_CHILDREN: usize = 65_536;
+const VISITED_CHILDREN: usize = 2_048;
+/// The search for a hindrance looks at the first open children of a join, and at the first one in each further queue.
+const FIRST_CHILDREN: usize = 16;
+const EXAMINED_JOBS: usize = 64;
+
+impl State {
+    /// Returns the use of the cluster's limits for sleepers, for the steps of open jobs, and for their children.
+    pub fn step_usage(&self) -> [u64; 3] {
+        [
+            self.consumers.sleepers(),
+            self.jobs.cards.open_steps(),
+            self.jobs.joins.open_children(),
+        ]
+    }
+
+    fn card_at(&self, queue: &str, serial: u64) -> Option<Card> {
+        let number = self.jobs.number_of(queue)?;
+        self.jobs.cards.get(number, self.jobs.slot_of(number, serial))
+    }
+
+    fn join_named(&self, queue: &str, serial: u64, name: &str) -> Option<u64> {
+        self.jobs
+            .find_step(&self.card_at(queue, serial)?, StepKind::Join, name)?
+            .join()
+    }
+
+    /// Returns how many children a join has so far.
+    pub fn listed_children(&self, queue: &str, serial: u64, join: &str) -> u64 {
+        let join = self
+            .join_named(queue, serial, join)
+            .and_then(|id| self.jobs.joins.get(id));
+        join.map_or(0, |join| join.counts.total)
+    }
+
+    /// Returns whether a job's progress is too young for another commit.
+    pub fn has_fresh_progress(&self, queue: &str, serial: u64, now_ms: u64) -> bool {
+        let progress = self.card_at(queue, serial).and_then(|card| card.progress);
+        progress.is_some_and(|progress| now_ms < progress.clock_ms + PROGRESS_PERIOD_MS)
+    }
+
+    /// Returns the steps of a job. Instead of its value, each has the offset and the size of its note.
+    pub fn steps(&self, queue: &str, serial: u64) -> Vec<(JobStep, Option<(u64, u64)>)> {
+        let card = self.card_at(queue, serial).unwrap_or_default();
+        card.steps
+            .iter()
+            .map(|step| (self.shown_step(&card, step), step.note))
+            .collect()
+    }
+
+    fn shown_step(&self, card: &Card, step: &Step) -> JobStep {
+        let (mut shown, moment) = (JobStep::default(), |ms: u64| {
+            (card.enqueued_ms + ms).cast_signed()
+        });
+        self.jobs
+            .labels
+            .text(step.name)
+            .unwrap_or_default()
+            .clone_into(&mut shown.name);
+        (shown.kind, shown.state) = (step.kind(), step.state());
+        (shown.started_ms, shown.ended_ms) = (moment(step.start_ms), step.end_ms.map(moment));
+        shown.children = step.join().and_then(|id| Some(self.jobs.joins.get(id)?.counts));
+        shown
+    }
+
+    /// Adds what every form of a record says about steps.
+    pub(super) fn add_progress(&self, card: &Card, record: &mut JobRecord) {
+        record.progress = card.progress.map(|of| {
+            Reported {
+                millionths: of.millionths,
+                text: self.jobs.labels.text(of.text).map(str::to_owned),
+            }
+            .into()
+        });
+        let sleeping = card
+            .steps
+            .iter()
+            .find(|step| step.sleeps && record.state == JobStatus::Sleeping);
+        record.sleeps_in = sleeping.map(|step| self.shown_step(card, step));
+    }
+
+    /// Adds what only the whole record of a job has. `may_read` says whether the user may know the jobs of another queue.
+    pub fn add_steps(
+        &self,
+        queue: &str,
+        record: &mut JobRecord,
+        now_ms: u64,
+        may_read: impl Fn(&str) -> bool,
+    ) {
+        let Some((number, card)) = self
+            .jobs
+            .number_of(queue)
+            .zip(record.serial.and_then(|serial| self.card_at(queue, serial)))
+        else {
+            return;
+        };
+        record.steps = card
+            .steps
+            .iter()
+            .map(|step| self.shown_step(&card, step))
+            .collect();
+        record.parent = card
+            .parent
+            .and_then(|link| self.parent_of(link))
+            .filter(|parent| may_read(&parent.queue));
+        let offset = record.offset.filter(|_| card.begun_steps() > 0);
+        let found =
+            offset.and_then(|offset| self.hindrance((number, offset), &card, now_ms, &mut { EXAMINED_JOBS }));
+        record.held_up = found.and_then(|((of, offset), cause)| {
+            let (queue, child) = (
+                &self.jobs.register(of).queue,
+                self.jobs.cards.get(of, Slot::Offset(offset))?,
+            );
+            if (of, Some(offset)) == (number, record.offset) {
+                (record.state == JobStatus::Waiting).then(|| format!("the job {cause}"))
+            } else if may_read(queue) {
+                Some(format!("the child {} in {queue} {cause}", child.id))
+            } else {
+                Some(format!("a child in another queue {cause}"))
+            }
+        });
+    }
+
+    fn parent_of(&self, link: Link) -> Option<ParentJob> {
+        let (number, offset) = self
+            .jobs
+            .joins
+            .get(link.join)
+            .filter(|join| join.phase != Phase::Removed)?
+            .parent;
+        let card = self.jobs.cards.get(number, Slot::Offset(offset))?;
+        let step = card.steps.iter().find(|step| step.join() == Some(link.join))?;
+        let mut parent = ParentJob::default();
+        (parent.queue, parent.join) = (
+            self.jobs.register(number).queue.to_string(),
+            self.jobs.labels.text(step.name)?.to_owned(),
+        );
+        (parent.serial, parent.position, parent.id) =
+            (card.serial(Slot::Offset(offset)), link.position, card.id);
+        Some(parent)
+    }
+
+    /// Returns the register and the offset of a job that does not run, and the cause. That is the given job, or one below it.
+    fn hindrance(
+        &self,
+        job @ (number, offset): (u64, u64),
+        card: &Card,
+        now_ms: u64,
+        visits: &mut usize,
+    ) -> Option<((u64, u64), &'static str)> {
+        *visits = visits.checked_sub(1)?;
+        if !self.open_job(number, offset, now_ms)?.sleeping {
+            let key = self.key_of(number);
+            return Some((
+                job,
+                self.consumers
+                    .get(&key)?
+                    .hindrance(&key, &self.topics, offset, now_ms)?,
+            ));
+        }
+        let Stage::Join { id } = card.steps.iter().find(|step| step.sleeps)?.stage else {
+            return Some((job, "sleeps until a signal or a timeout"));
+        };
+        let (mut queues, mut last) = (BTreeSet::new(), None);
+        let open = self
+            .jobs
+            .joins
+            .children(id, 0)
+            .filter(|(_, child)| child.end.is_none());
+        let examined = open.enumerate().filter(|(at, (_, child))| {
+            (last.replace(child.number) != Some(child.number) && queues.insert(child.number))
+                || *at < FIRST_CHILDREN
+        });
+        let found = examined.take(EXAMINED_JOBS).filter_map(|(_, (position, child))| {
+            let card = self.jobs.card_of_child(id, (position, child))?;
+            self.hindrance((child.number, child.offset), &card, now_ms, visits)
+        });
+        // A child that cannot start needs a person, so it comes before one that only takes its time.
+        found.min_by_key(|(_, cause)| !cause.starts_with("cannot"))
+    }
+
+    /// Returns a page of children without their results and errors, and for each child where these are.
+    pub fn children(
+        &self,
+        queue: &str,
+        serial: u64,
+        query: &ChildQuery,
+        now_ms: u64,
+    ) -> Option<(ChildPage, Vec<Option<JobView>>)> {
+        let id = self.join_named(queue, serial, &query.join)?;
+        let (mut page, mut views, mut bytes, mut visits) = (ChildPage::default(), Vec::new(), 0, 0);
+        page.counts = self.jobs.joins.get(id)?.counts;
+        for (passed, (position, child)) in self.jobs.joins.children(id, query.from).enumerate() {
+            let is_full = views.len() as u64 >= query.limit.unwrap_or(MAX_LISTED_JOBS) || bytes >= PAGE_BYTES;
+            if is_full || passed >= PASSED_CHILDREN || visits >= VISITED_CHILDREN {
+                page.next = Some(position);
+                break;
+            }
+            let end = child.end.map(JobStatus::from);
+            if query
+                .state
+                .is_some_and(|state| end != state.has_ended().then_some(state))
+            {
+                continue;
+            }
+            visits += 1;
+            let queue = self
+                .jobs
+                .card_of_child(id, (position, child))
+                .map(|_| &self.jobs.register(child.number).queue);
+            let view = queue.and_then(|queue| self.job_at(queue, serial_at(child.offset), now_ms));
+            let state = end
+                .or(view.as_ref().map(|view| view.record.state))
+                .unwrap_or(JobStatus::Cancelled);
+            if query.state.is_none_or(|wanted| wanted == state) {
+                let shown = page.children.push_mut(ChildJob::default());
+                (shown.position, shown.state, shown.queue) =
+                    (position, state, queue.map(ToString::to_string));
+                bytes += view.as_ref().map_or(0, |view| {
+                    view.note_bytes + view.letter.map_or(0, |_| view.data_bytes)
+                });
+                views.push(view);
+            }
+        }
+        Some((page, views))
+    }
+}

@@ -1,0 +1,106 @@
+//! Tests the refusals of the verbs for steps. Each must get one answer, store nothing, and leave the connection usable.
+
+use crate::support::{cluster::Cluster, conn::Conn, rows::record};
+
+/// Pulls a job, and sends the commands with its receipt in place of `$R`. Each answer must begin as expected.
+#[track_caller]
+fn run(conn: &mut Conn, script: &[(&str, &str)]) {
+    let job = record(&conn.ask("PULL q workers --wait 20000"));
+    conn.expect("OK pulled 1");
+    let receipt = format!("--receipt {}", job["receipt"].as_str().expect("a receipt"));
+    for (command, expected) in script {
+        let answer = conn.ask(&command.replace("$R", &receipt));
+        assert!(answer.starts_with(expected), "{command:.200}: {answer}");
+    }
+}
+
+#[test]
+fn a_refused_step_or_signal_gets_one_answer_from_a_follower_and_stores_nothing() {
+    let cluster = Cluster::start_steady();
+    let follower = cluster.follower();
+    cluster.await_answer(follower, "QUEUE q --backoff 0 --ack-timeout 600000", "OK queue");
+    let conn = &mut cluster.conn(follower);
+    for command in ["QUEUE keyed --order key", "QUEUE parts", "ENQUEUE q 1 --id a\nx"] {
+        assert!(conn.ask(command).starts_with("OK "));
+    }
+    run(
+        conn,
+        &[
+            ("STEP q 1 $R --name s\nx", "ERR step_refused this job was pulled"),
+            ("NACK q workers $R", "OK"),
+            ("WORKER w --steps", "OK"),
+        ],
+    );
+    let large = format!(
+        "STEP q 1500000 $R --name s --with 1\n{}\nENQUEUE parts 1\nx",
+        "PING\n".repeat(300_000)
+    );
+    let join = |child: &str| format!("STEP q 0 $R --join j --with 2\n\nENQUEUE parts 1\nx\n{child}\nx");
+    run(
+        conn,
+        &[
+            (&large, "ERR too_large"),
+            (
+                &join("ENQUEUE parts 1 --delay 5000"),
+                "ERR step_refused a child must",
+            ),
+            (
+                &join("ENQUEUE parts 1 --unique u"),
+                "ERR step_refused a child must",
+            ),
+            (&join("PUBLISH plain 1"), "ERR step_refused a child must"),
+            (
+                &join("ENQUEUE keyed 1 --key k"),
+                "ERR step_refused a child cannot have a key",
+            ),
+            (&join("ENQUEUE missing 1"), "ERR no_group missing"),
+            (
+                "STEP q 0 $R --join j --from 5\n",
+                "ERR step_refused the join lacks",
+            ),
+            (
+                "STEP q 0 $R --join j --from 18446744073709551615 --with 1\n\nENQUEUE parts 1\nx",
+                "ERR step_refused",
+            ),
+            ("STEP q 0 $R --progress NaN\n", "ERR usage: progress"),
+            (
+                "STEP q 0 $R --wait w --timeout 999999999999999\n",
+                "ERR usage: the timeout",
+            ),
+            (
+                "STEP q 0 --receipt other --name s --with 1\n\nENQUEUE parts 1\nx",
+                "ERR receipt_expired",
+            ),
+            ("STEPS q $R", r#"OK steps {"steps":[]"#),
+            ("SEARCH parts", r#"OK page {"jobs":[]"#),
+            ("CHILDREN q $R --join j", "OK children null"),
+            ("SIGNAL q --id b --name w", "OK signalled false"),
+            ("STEP q 0 $R --wait w --timeout 1\n", r#"OK step "sleeping""#),
+            ("STEP q 0 $R --name s\n", "ERR receipt_expired"),
+            ("STEPS q $R", "ERR receipt_expired"),
+            ("ACK q workers $R", "ERR receipt_expired"),
+        ],
+    );
+    run(
+        conn,
+        &[
+            ("STEP q 0 $R --wait w --timeout 600000\n", "OK step"),
+            ("SIGNAL q --id a --name w", "ERR signal_refused the job's wait"),
+            (&join("ENQUEUE parts 1"), r#"OK step "sleeping""#),
+            ("RECEIPT q workers $R", r#"OK receipt "deferred""#),
+            ("TOPIC parts --purge", "OK"),
+        ],
+    );
+    run(
+        conn,
+        &[
+            (&join("ENQUEUE parts 1 --key other"), "ERR other_children"),
+            ("STEP q 0 $R --name s\n", "ERR receipt_expired"),
+            ("JOB q a --cancel", r#"OK steered {"count":1"#),
+            (
+                "SIGNAL q --id a --name late",
+                "ERR signal_refused the job has ended",
+            ),
+        ],
+    );
+}
