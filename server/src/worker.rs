@@ -4,15 +4,18 @@ use wiber_client::{Group, JobFailure, JobValue, Publish, Published, WorkError, W
 
 use crate::{messages::Messages, request::ApiError};
 
-/// Returns `messages` for the worker that the parameters `worker` and `worker_version` name.
+/// Returns `messages` for the worker that the parameters `worker`, `worker_version` and `steps` describe.
 pub(crate) fn named(
     messages: Messages,
     name: Option<String>,
     version: Option<String>,
+    knows_steps: bool,
 ) -> Result<Messages, ApiError> {
     let mut worker = WorkerInfo::default();
+    worker.knows_steps = knows_steps;
     (worker.name, worker.version) = match name {
         Some(name) => (name, version),
+        None if knows_steps => return Err(ApiError::invalid("`steps` needs `worker`.")),
         None if version.is_none() => return Ok(messages),
         None => return Err(ApiError::invalid("`worker_version` needs `worker`.")),
     };

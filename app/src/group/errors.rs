@@ -38,7 +38,11 @@ pub(super) fn load(group: Group) -> Loaded<Errors> {
 }
 
 fn failed(group: Group) -> u64 {
-    group.read(|_, group| group.counts.map_or(0, |counts| counts.retrying + counts.dead))
+    group.read(|_, group| {
+        group.counts.map_or(0, |counts| {
+            counts.retrying.saturating_sub(group.summary.progress().sleeping) + counts.dead
+        })
+    })
 }
 
 /// Returns each state that has jobs of a kind, with their number and the position before the first.

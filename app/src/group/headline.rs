@@ -62,10 +62,11 @@ pub(super) fn clauses(group: &GroupReport, causes: &Causes) -> [String; 2] {
         progress(group),
         text_if(!causes.error.is_empty(), format!(": {}", causes.error)),
     );
-    let counts = &of.counts;
+    let counts = of.awake();
     let Some(worst) = of.harms.first() else {
         let state = match (counts.waiting, counts.running, counts.retrying) {
             _ if group.summary.paused => "paused".to_owned(),
+            (0, 0, 0) if of.counts.retrying > 0 => counted(of.counts.retrying, "job sleeps", "jobs sleep"),
             (0, 0, 0) if counts.dead + counts.lost > 0 => "no job is open".to_owned(),
             (0, 0, 0) => "up to date".to_owned(),
             (waiting, _, retrying @ 1..) if waiting == 0 || of.done_per_s == 0.0 => {
@@ -104,6 +105,7 @@ fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
         Some(Harm::Lost) => format!("They were deleted before this group had done them. Raise the topic’s limit ({}), or add workers.", causes.limits),
         Some(Harm::Hung) if of.timeouts > 0 => "The list of running jobs names the worker: restart it, or raise the timeout.".to_owned(),
         Some(Harm::Hung) => "The job has not timed out, but is slower than expected. If it is stuck, cancel it or restart its worker.".to_owned(),
+        Some(Harm::NoWorker) if of.lacks_worker_for_steps => "Jobs that have steps go only to such a worker. Upgrade the workers’ library.".to_owned(),
         Some(Harm::NoWorker) if group.nats.is_some() => "No client has asked for them lately.".to_owned(),
         Some(Harm::NoWorker) => {
             "No member is connected, and nobody has pulled lately. The jobs wait for the next worker."
@@ -121,7 +123,7 @@ fn advice(group: &GroupReport, of: &Progress, causes: &Causes) -> String {
 
 /// Says what the waiting jobs wait for, and for how long.
 fn pace(group: &GroupReport, of: &Progress) -> String {
-    if of.counts.waiting == 0 {
+    if of.awake().waiting == 0 {
         return String::new();
     }
     let limit = match of.held_by {
@@ -185,6 +187,17 @@ pub(super) fn explanation(topic: &TopicGroups, group: &GroupReport, causes: &Cau
         } else {
             pace(group, &of)
         },
+        text_if(
+            of.sleeping > 0,
+            format!(
+                "The retrying jobs include {} asleep in a wait or a join.",
+                grouped(of.sleeping)
+            ),
+        ),
+        text_if(
+            of.behind_sleepers > 0,
+            counted(of.behind_sleepers, "job waits", "jobs wait") + " for the key of a sleeping job.",
+        ),
         workers,
         text_if(
             topic.delayed > 0,

@@ -136,7 +136,7 @@ fn row(group: &GroupReport, job: &ListedJob, now_ms: i64, [may_publish, may_oper
     );
     let offered = verbs(job.state)
         .iter()
-        .filter(|_| may_operate)
+        .filter(|verb| may_operate && !(job.sleeping && **verb == "run"))
         .map(|verb| label(verb));
     let offered = offered.chain((may_publish && job.dead_offset.is_some()).then_some("edit"));
     let cells = vec![
@@ -164,9 +164,10 @@ fn tabs(group: Group, filter: Memo<Filter>) -> AnyView {
         let count = memo(move || group.read(|_, group| count_of(group, state)));
         let href = memo(move || href(group, &Filter { state, lane: filter.read().lane.clone(), ..Filter::default() }, 0));
         let is_bad = matches!(state, JobState::Retrying | JobState::Dead | JobState::Lost);
+        let asleep = move || if state == JobState::Retrying { group.read(|_, group| group.summary.progress().sleeping) } else { 0 };
         view! {
             <a href=href rel=move || relation(&href.read()) data-noscroll aria-current=move || (filter.read().state == state).then_some("true")>
-                <b class:alarm=move || { is_bad && count.get() > 0 } class:qq=move || count.get() == 0>{move || grouped(count.get())}</b>
+                <b class:alarm=move || { is_bad && count.get() > asleep() } class:qq=move || count.get() == 0>{move || grouped(count.get())}</b>
                 " "{state.word()}
             </a>
         }

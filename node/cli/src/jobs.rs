@@ -1,11 +1,14 @@
-//! `wiber jobs`: adds, shows, awaits, lists, retries and cancels the jobs of a queue, by their ids.
+//! `wiber jobs`: adds, shows, awaits, lists, signals, retries and cancels the jobs of a queue, by their ids.
 
 mod add;
+mod children;
 mod filter;
 mod list;
 mod queue;
 mod show;
+mod signal;
 mod steer;
+mod steps;
 mod wait;
 
 use clap::{Args, Subcommand};
@@ -40,9 +43,15 @@ enum Action {
         "if a job was refused, its outcome is unknown, or --wait got no result"
     ))]
     Add(Box<add::AddOptions>),
-    /// Show a job with its data, attempts, errors and result
+    /// Show a job with its data, attempts, errors, steps and result
     #[command(after_help = exit_codes!("if the job was found, in any state", "if not"))]
     Show(show::ShowOptions),
+    /// List the children of a job with their states and results
+    #[command(after_help = exit_codes!("if the children were listed, even none", "if the job or its join is unknown"))]
+    Children(children::ChildrenOptions),
+    /// Send the signal for which a job waits, now or later
+    #[command(after_help = exit_codes!("if the job has the signal", "if the job is unknown or has refused it"))]
+    Signal(signal::SignalOptions),
     /// Wait until jobs have ended, and print their results
     #[command(after_help = exit_codes!(
         "if all jobs are done",
@@ -68,7 +77,7 @@ pub(crate) fn run(options: &JobsOptions) -> anyhow::Result<()> {
         Action::Add(add) => add.check()?,
         Action::List(list) => list.check()?,
         Action::Retry(chosen) | Action::Cancel(chosen) => chosen.check()?,
-        Action::Show(_) | Action::Wait(_) => {}
+        Action::Show(_) | Action::Children(_) | Action::Signal(_) | Action::Wait(_) => {}
     }
     options.nodes.run(async |nodes| {
         let nodes = topic::leader_first(nodes.to_vec()).await;
@@ -76,6 +85,8 @@ pub(crate) fn run(options: &JobsOptions) -> anyhow::Result<()> {
         match &options.action {
             Action::Add(add) => Box::pin(add.run(client, is_json)).await,
             Action::Show(show) => show.run(client, is_json).await,
+            Action::Children(children) => children.run(client, is_json).await,
+            Action::Signal(signal) => signal.run(client, is_json).await,
             Action::Wait(wait) => wait.run(client, is_json).await,
             Action::List(list) => list.run(client, is_json).await,
             Action::Retry(chosen) => chosen.run(client, Steering::Retry, is_json).await,

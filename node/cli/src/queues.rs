@@ -77,17 +77,21 @@ const QUEUES: Listing<Queue> = Listing {
         Column::number("lost"),
         Column::text("paused"),
         Column::text("deferred until"),
+        Column::number("sleeping"),
     ],
     row,
 };
 
 fn row(queue: &Queue) -> Vec<Cell> {
-    let counts = queue.counts.by_state().map(|(_, count)| count);
+    let mut counts = queue.counts;
+    counts.retrying = counts.retrying.saturating_sub(queue.sleeping);
+    let counts = counts.by_state().map(|(_, count)| count);
     let numbers = [queue.workers, queue.scheduled].into_iter().chain(counts);
     let mut cells = vec![Cell::words(&queue.name)];
     cells.extend(numbers.map(|number| Cell::new(number.to_string())));
     cells.push(Cell::yes_or_no(queue.settings.paused));
     cells.push(Cell::known(queue.deferred_until_ms, zoned_time));
+    cells.push(Cell::new(queue.sleeping.to_string()));
     cells
 }
 
@@ -207,7 +211,20 @@ async fn list(options: &QueuesOptions, client: &Client) -> anyhow::Result<()> {
         let pattern = Pattern::new(pattern)?;
         queues.retain(|queue| pattern.matches(&queue.name));
     }
-    QUEUES.print_with_rare_column(&queues, options.json, |queue| queue.deferred_until_ms.is_some())?;
+    // The rare columns come last, so that the others keep their places for scripts.
+    let needed = |queue: &Queue| {
+        if queue.sleeping > 0 {
+            2
+        } else {
+            usize::from(queue.deferred_until_ms.is_some())
+        }
+    };
+    let count = QUEUES.columns.len() - 2 + queues.iter().map(needed).max().unwrap_or(0);
+    Listing {
+        columns: &QUEUES.columns[..count],
+        ..QUEUES
+    }
+    .print(&queues, options.json)?;
     for queue in queues.iter().filter(|_| !options.json) {
         print(&differences(queue))?;
         if let Some(kept) = queue.kept_ms.map(units::whole_span) {

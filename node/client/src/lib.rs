@@ -88,9 +88,11 @@ pub use wiber_protocol::{
     address::AddressError,
     config::{ClusterConfig, ConfigError, Limits, NodeSpec, Retention},
     job::{
-        Attempt, AttemptOutcome, Enqueued, JobFilter, JobOptions, JobPage, JobRecord, JobStatus, OnDuplicate,
-        Steered, Steering, WorkerInfo,
+        Attempt, AttemptOutcome, ChildCounts, ChildJob, ChildPage, ChildQuery, Enqueued, JobFilter,
+        JobOptions, JobPage, JobProgress, JobRecord, JobSignal, JobStatus, JobStep, OnDuplicate, ParentJob,
+        Steered, Steering, StepKind, StepPage, StepState, Stepped, WorkerInfo,
     },
+    job_op::Piece,
     jobs::{
         Declarer, DeferScope, Difference, JobCounts, JobList, JobQuery, JobState, JobsToCancel, JobsToRun,
         ListedJob, QUEUE_GROUP, Queue, QueueChanges,
@@ -120,7 +122,7 @@ pub use crate::{
     group::job::{EnqueueError, JobHandle},
     group::result::{AwaitedResult, DEFAULT_RESULT_TTL, HEADER_RESULT_TTL, ResultError, result_ttl_of},
     group::work::{
-        DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobFailure, JobResults, JobValue, QueueHandle,
+        DEFAULT_MAX_RUN, Group, GroupSetup, JobError, JobFailure, JobResults, JobValue, QueueHandle, Step,
         WorkError, Worker, WorkerEvent,
     },
     group::{AckError, DEFAULT_ACK_DEADLINE, GroupOptions, Lease, Member, MemberEvent, MemberHandle},

@@ -132,7 +132,7 @@ pub fn harms(progress: &Progress) -> String {
 
 /// Names a harm without any content of a job, so that every role may read it.
 pub fn clause(harm: Harm, of: &Progress) -> String {
-    let counts = &of.counts;
+    let counts = of.awake();
     match harm {
         Harm::Lost => counted(counts.lost, "lost job", "lost jobs"),
         Harm::Failing => format!("every job has failed for {}", roughly(of.failing_ms)),
@@ -149,6 +149,7 @@ pub fn clause(harm: Harm, of: &Progress) -> String {
                 roughly(ms)
             )
         }
+        Harm::NoWorker if of.lacks_worker_for_steps => "no worker that knows steps".to_owned(),
         Harm::NoWorker => format!("no worker for {}", jobs(counts.waiting + counts.retrying)),
         Harm::Parked => counted(of.parked_keys, "parked key", "parked keys"),
         Harm::Unreliable => format!("{:.0}\u{a0}% of the attempts fail", 100.0 * of.failed_share),
@@ -176,7 +177,7 @@ pub fn backlog(of: &Progress) -> String {
     let limit = of
         .held_by
         .map(|why| format!(" ({})", why.text().replace('\'', "’")));
-    counted(of.counts.waiting, "job waits", "jobs wait") + &limit.unwrap_or_default()
+    counted(of.awake().waiting, "job waits", "jobs wait") + &limit.unwrap_or_default()
 }
 
 #[cfg(test)]

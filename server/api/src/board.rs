@@ -8,7 +8,7 @@ use wiber_protocol::jobs::{JobState, ListedJob};
 /// A kind has at most this many characters.
 const KIND_CHARS: usize = 160;
 
-/// The errors of a group's retrying and dead jobs.
+/// The errors of a group's retrying and dead jobs. Sleeping jobs are left out.
 #[derive(Clone, Debug, Default, PartialEq, Serialize, Deserialize)]
 #[cfg_attr(feature = "schema", derive(schemars::JsonSchema))]
 pub struct Errors {
@@ -70,6 +70,7 @@ pub fn cause(job: &ListedJob) -> &str {
     // The error of an earlier attempt says nothing about one that got no answer.
     let error = job.error.as_deref().and_then(cause_line);
     match (job.reason.as_deref(), error) {
+        _ if job.sleeping => "sleeps in a wait or a join",
         (Some("deferred"), _) => "deferred by its worker",
         (Some("ack_timeout"), _) => "no answer within the timeout",
         (Some("member_left"), _) => "its worker crashed or left",

@@ -22,20 +22,27 @@ use wiber_telemetry::audit::{Actor, Audit, Entry, Outcome, PERIOD, listed, liste
 
 use crate::openapi::Route;
 
-/// The paths to which a POST only publishes, reads, answers a job or logs in.
+/// The paths to which a POST only publishes, reads, answers or signals a job, or logs in.
 const ROUTINE: &[&str] = &[
     "/api/batch",
     "/api/events/{pattern}/ticket",
     "/api/fn/history",
     "/api/fn/publish",
     "/api/groups/{topic}/{group}/ack",
+    "/api/groups/{topic}/{group}/children",
     "/api/groups/{topic}/{group}/defer",
     "/api/groups/{topic}/{group}/extend",
+    "/api/groups/{topic}/{group}/join",
     "/api/groups/{topic}/{group}/nack",
+    "/api/groups/{topic}/{group}/progress",
     "/api/groups/{topic}/{group}/pull",
     "/api/groups/{topic}/{group}/reject",
+    "/api/groups/{topic}/{group}/step",
+    "/api/groups/{topic}/{group}/steps",
+    "/api/groups/{topic}/{group}/wait",
     "/api/nats/tail",
     "/api/queues/{queue}/jobs",
+    "/api/queues/{queue}/jobs/{id}/signal",
     "/api/topics/{topic}/records",
     "/api/topics/{topic}/republish",
     "/api/topics/{topic}/request",

@@ -67,6 +67,9 @@ struct Pull {
     worker: Option<String>,
     /// With `worker`, the version of its program.
     worker_version: Option<String>,
+    /// With `worker`, says that the worker skips stored steps. Only then may it write steps, and gets the jobs that have some.
+    #[schemars(with = "Option<bool>")]
+    steps: bool,
 }
 
 from_params!(Pull {
@@ -74,6 +77,7 @@ from_params!(Pull {
     wait_ms: number_in(0..=MAX_PULL_WAIT_MS).unwrap_or(0),
     worker: checked(check_name),
     worker_version: checked(check_name),
+    steps: flag(),
 } with IS_OPTIONAL);
 
 #[derive(Serialize, JsonSchema)]
@@ -92,10 +96,11 @@ async fn pull(
         wait_ms,
         worker,
         worker_version,
+        steps,
     }): JsonBody<Pull>,
 ) -> Result<Json<Pulled>, ApiError> {
     let messages = gateway.messages.metered(connection.clone());
-    let group = worker::named(messages, worker, worker_version)?.group(&topic, &group)?;
+    let group = worker::named(messages, worker, worker_version, steps)?.group(&topic, &group)?;
     let place = (wait_ms > 0)
         .then(|| connection.wait_for(Waiting::Pull))
         .transpose();

@@ -1,7 +1,9 @@
-//! The routes below `/api/queues/{queue}/jobs`, which name jobs by their ids. This file has those for one stored job.
+//! The routes below `/api/queues/{queue}/jobs`, which name jobs by their ids, and those for steps. This file has those for one stored job.
 
 mod enqueue;
 mod filtered;
+mod step_reads;
+mod step_writes;
 
 use std::{sync::Arc, time::Duration};
 
@@ -45,7 +47,11 @@ pub(super) fn routes() -> Routes<GatewayState> {
             )
             .function(None);
     }
-    enqueue::routes().merge(filtered::routes()).merge(routes)
+    enqueue::routes()
+        .merge(filtered::routes())
+        .merge(step_writes::routes())
+        .merge(step_reads::routes())
+        .merge(routes)
 }
 
 fn queue_error(error: WorkError) -> ApiError {

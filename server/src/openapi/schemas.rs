@@ -62,6 +62,7 @@ pub(super) fn path_variable(path: &str, name: &str, generator: &mut SchemaGenera
             "acme",
             "The name of the lane: the first parts of its keys.",
         ),
+        "join" => (String::json_schema(generator), "pack", "The name of the join."),
         "name" | "queue" => (topic, "mail", "The name of the queue or the schedule."),
         "message_id" => (MessageId::json_schema(generator), "m-1", "The id of the message."),
         "id" if path.contains("/jobs/") => (MessageId::json_schema(generator), "m-1", "The id of the job."),

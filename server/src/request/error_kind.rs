@@ -33,7 +33,7 @@ impl ErrorKind {
         kind(
             404,
             "not_found",
-            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_queue`, `no_job`, `no_schedule`, `no_result`, `no_value`, `no_dead_letter` and `not_delayed`.",
+            "Unknown path or node. More specific codes are `no_such_group`, `no_topic`, `no_queue`, `no_job`, `no_join`, `no_schedule`, `no_result`, `no_value`, `no_dead_letter` and `not_delayed`.",
         ),
         kind(405, "method_not_allowed", "The path does not accept this method."),
         kind(
@@ -41,7 +41,7 @@ impl ErrorKind {
             "conflict",
             "The request contradicts the cluster's state. More specific codes are `id_conflict`, `id_expired`, \
              `offset_mismatch`, `key_mismatch`, `already_stored`, `topic_exists`, `delete_denied`, `not_delivered`, \
-             `receipt_expired`, `cancelled`, `job_dead`, `job_cancelled`, `job_lost`, `too_many_cancelled` and `too_many_marks`.",
+             `receipt_expired`, `cancelled`, `job_dead`, `job_cancelled`, `job_lost`, `step_refused`, `other_children`, `signal_refused`, `too_many_cancelled` and `too_many_marks`.",
         ),
         kind(410, "offset_out_of_range", "This offset was deleted."),
         kind(413, "too_large", "The message or the request is too large."),

@@ -69,6 +69,9 @@ pub(super) struct RecordsQuery {
     worker: Option<String>,
     /// With `worker`, the version of its program.
     worker_version: Option<String>,
+    /// With `worker`, says that the worker skips stored steps. Only then may it write steps, and gets the jobs that have some.
+    #[schemars(with = "Option<bool>")]
+    steps: bool,
 }
 
 from_params!(RecordsQuery {
@@ -87,6 +90,7 @@ from_params!(RecordsQuery {
     limit: number(),
     worker: checked(check_name),
     worker_version: checked(check_name),
+    steps: flag(),
 });
 
 pub(super) fn start_of(
@@ -298,7 +302,12 @@ pub(super) async fn open(
         query.start()?,
         gateway.messages.metered(upgrade.connection.clone()),
     );
-    let messages = worker::named(messages, query.worker.clone(), query.worker_version.clone())?;
+    let messages = worker::named(
+        messages,
+        query.worker.clone(),
+        query.worker_version.clone(),
+        query.steps,
+    )?;
     if role < UserRole::Operate {
         query.keep_group_settings(&messages, &pattern).await?;
     }

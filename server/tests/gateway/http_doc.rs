@@ -1,5 +1,5 @@
 //! Runs the `curl` commands in `docs/http.md`, and compares each answer with the line after the command. In this line,
-//! `…` stands for any text.
+//! `…` stands for any text. In a command, `$R` stands for the last receipt.
 
 use wiber_testkit::{TIMEOUT, wait_for};
 
@@ -58,7 +58,7 @@ fn run(home: &Home, command: &str) -> String {
 #[test]
 fn the_documented_examples_are_correct() {
     let home = real_node("");
-    let mut examples = 0;
+    let (mut examples, mut receipt) = (0, String::new());
     let mut lines = DOCUMENT.lines();
     while let Some(line) = lines.next() {
         if let Some(command) = line.strip_prefix("$ ") {
@@ -71,7 +71,11 @@ fn the_documented_examples_are_correct() {
                     fits(expected, &run(&other, command)).then_some(())
                 });
             } else {
-                assert_fits(&run(&home, command), expected);
+                let answer = run(&home, &command.replace("$R", &receipt));
+                assert_fits(&answer, expected);
+                if let Some((_, rest)) = answer.split_once(r#""receipt":""#) {
+                    rest.split('"').next().unwrap().clone_into(&mut receipt);
+                }
             }
             examples += 1;
         }

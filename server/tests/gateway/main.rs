@@ -40,6 +40,7 @@ mod slow_readers;
 mod socket;
 mod sockets;
 mod start;
+mod steps;
 mod tools;
 mod topics;
 mod waiting;

@@ -2,7 +2,7 @@
 
 use clap::{
     Args,
-    builder::{PossibleValuesParser, TypedValueParser as _},
+    builder::{PossibleValuesParser, TypedValueParser},
 };
 use wiber_client::{JobFilter, JobStatus};
 
@@ -11,11 +11,15 @@ use crate::{
     topic, when,
 };
 
+pub(super) fn states() -> impl TypedValueParser<Value = JobStatus> {
+    PossibleValuesParser::new(JobStatus::ALL.iter().map(|state| state.word()))
+        .try_map(|word| JobStatus::named(&word).ok_or("unknown state"))
+}
+
 #[derive(Clone, Debug, Args)]
 pub(super) struct FilterOptions {
     /// Only the jobs in this state
-    #[arg(long, value_parser = PossibleValuesParser::new(JobStatus::ALL.iter().map(|state| state.word()))
-        .try_map(|word| JobStatus::named(&word).ok_or("unknown state")))]
+    #[arg(long, value_parser = states())]
     state: Option<JobStatus>,
     /// Only the jobs with this name
     #[arg(long, value_parser = topic::name)]

@@ -4,7 +4,7 @@ use clap::Args;
 use wiber_client::{Client, JobRecord};
 use wiber_protocol::jobs::{LISTED_JOBS, MAX_LISTED_JOBS};
 
-use super::{filter::FilterOptions, queue::QueueName};
+use super::{filter::FilterOptions, queue::QueueName, steps};
 use crate::{
     exit::{UsageError, one_line},
     format::{print_json, zoned_time},
@@ -16,7 +16,7 @@ use crate::{
 /// The table shows this many characters of a job's data, result or error.
 const SHOWN_CHARS: usize = 40;
 /// The most jobs that one command holds in memory. `--next` continues a longer list.
-const MAX_LIMIT: u64 = 100_000;
+pub(super) const MAX_LIMIT: u64 = 100_000;
 
 #[derive(Clone, Debug, Args)]
 pub(super) struct ListOptions {
@@ -51,7 +51,7 @@ impl ListOptions {
         if is_json {
             return print_json(&serde_json::json!({"jobs": jobs, "next": filter.next}));
         }
-        JOBS.print(&jobs, false)?;
+        JOBS.print_with_rare_column(&jobs, false, |job| steps::standing(job).is_some())?;
         if let Some(next) = filter.next {
             warn(&format!(
                 "older jobs may follow: raise --limit, or add --next {next}"
@@ -73,6 +73,7 @@ const JOBS: Listing<JobRecord> = Listing {
         Column::text("due"),
         Column::text("data"),
         Column::text("result or error"),
+        Column::text("progress"),
     ],
     row,
 };
@@ -88,24 +89,26 @@ fn row(job: &JobRecord) -> Vec<Cell> {
         Cell::known(job.due_ms, zoned_time),
         Cell::known(job.text.as_deref(), start),
         Cell::known(job.result.as_deref().or(headline(job)), start),
+        Cell::known(steps::standing(job).as_deref(), one_line),
     ]
 }
 
 /// Returns the line of a job's error that has the cause: the first one if it names the kind, as in JavaScript, or else the last.
 pub(super) fn headline(job: &JobRecord) -> Option<&str> {
-    let error = job.error.as_deref()?.trim();
-    if job
-        .error_kind
-        .as_ref()
-        .is_some_and(|kind| error.starts_with(kind))
-    {
+    cause(job.error.as_deref(), job.error_kind.as_deref())
+}
+
+/// Like [`headline`].
+pub(super) fn cause<'a>(error: Option<&'a str>, kind: Option<&str>) -> Option<&'a str> {
+    let error = error?.trim();
+    if kind.is_some_and(|kind| error.starts_with(kind)) {
         error.lines().next()
     } else {
         error.lines().next_back()
     }
 }
 
-fn start(text: &str) -> String {
+pub(super) fn start(text: &str) -> String {
     let text = one_line(text);
     match text.char_indices().nth(SHOWN_CHARS - 1) {
         Some((at, _)) => format!("{}…", &text[..at]),

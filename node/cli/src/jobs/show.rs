@@ -2,9 +2,9 @@
 
 use anyhow::Context as _;
 use clap::Args;
-use wiber_client::{Attempt, AttemptOutcome, Client, JobRecord, JobStatus};
+use wiber_client::{Attempt, AttemptOutcome, Client, JobRecord, JobStatus, JobStep};
 
-use super::queue::QueueName;
+use super::{queue::QueueName, steps};
 use crate::{
     format::{print_json, without_controls, zoned_time},
     output::print,
@@ -21,19 +21,39 @@ pub(super) struct ShowOptions {
     /// The job's id. An id that was used again names its newest job
     #[arg(value_parser = topic::id)]
     id: String,
+    /// Also show the values of the steps and the data of the signals
+    #[arg(long)]
+    values: bool,
 }
 
 impl ShowOptions {
     pub(super) async fn run(&self, client: &Client, is_json: bool) -> anyhow::Result<()> {
         let found = client.job(&self.queue.name, &self.id).get().await;
-        let job = found
+        let mut job = found
             .map_err(|error| self.queue.explain(error))?
             .with_context(|| self.queue.lacks(&self.id))?;
+        if self.values {
+            job.steps = self.steps_with_values(client, job.serial).await?;
+        }
         if is_json {
             print_json(&job)
         } else {
             print(&described(&job)).map(drop)
         }
+    }
+
+    async fn steps_with_values(&self, client: &Client, serial: Option<u64>) -> anyhow::Result<Vec<JobStep>> {
+        let job = client.job(&self.queue.name, &self.id).with_serial(serial);
+        let (mut steps, mut next) = (Vec::new(), Some(0));
+        while let Some(from) = next {
+            let page = job
+                .steps(None, from)
+                .await?
+                .with_context(|| self.queue.lacks(&self.id))?;
+            steps.extend(page.steps);
+            next = page.next;
+        }
+        Ok(steps)
     }
 }
 
@@ -48,6 +68,10 @@ fn described(job: &JobRecord) -> String {
     let fields = [
         ("id", Some(job.id.clone())),
         ("state", Some(job.state.word().to_owned())),
+        ("sleeps for", job.sleeps_in.as_ref().map(steps::awaited)),
+        ("held up", job.held_up.clone()),
+        ("progress", job.progress.as_ref().map(steps::progress)),
+        ("parent", job.parent.as_ref().map(steps::parent)),
         ("replaced by", job.successor.clone()),
         ("name", job.name.clone()),
         ("key", job.key.clone()),
@@ -69,7 +93,14 @@ fn described(job: &JobRecord) -> String {
     let known = fields
         .into_iter()
         .filter_map(|(label, value)| Some(field(label, &value?)));
-    known.chain(job.attempts.iter().map(attempt)).collect()
+    let steps = job.steps.iter().map(|step| {
+        let ((label, line), value) = (steps::described(step), step.text.clone().or(binary(&step.base64)));
+        field(label, &format!("{line}\n{}", value.unwrap_or_default()))
+    });
+    known
+        .chain(steps)
+        .chain(job.attempts.iter().map(attempt))
+        .collect()
 }
 
 /// Indents all lines of the value, so that a user's text cannot look like another field.
@@ -91,6 +122,8 @@ fn attempt(attempt: &Attempt) -> String {
         Some(AttemptOutcome::TimedOut) => "timed out",
         Some(AttemptOutcome::WorkerLost) => "lost its worker",
         Some(AttemptOutcome::Stopped) => "stopped",
+        Some(AttemptOutcome::Slept) => "went to sleep",
+        Some(AttemptOutcome::OtherChildren) => "listed other children",
         Some(_) => "ended",
     };
     let took = |ended: i64| units::whole_span(u64::try_from(ended - attempt.started_ms).unwrap_or(0));

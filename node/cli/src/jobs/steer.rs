@@ -117,6 +117,7 @@ impl SteerOptions {
                     format!("the job {id} stays dead, because another job has its unique name")
                 }
                 (_, None) => self.queue.lacks(id),
+(Steering::Retry, Some(JobStatus::Sleeping)) => format!("the job {id} sleeps, and a retry does not wake it; `wiber jobs show` says what it waits for"),
                 (Steering::Retry, Some(state)) if state.has_ended() => {
                     format!(
                         "the job {id} is {}, so it cannot run again; add a new job",

@@ -42,6 +42,10 @@ pub(super) fn lines(status: &NodeStatus) -> Option<String> {
         max_bytes: configuration.max_bytes,
         max_message_bytes: configuration.max_message_bytes,
     };
+    let used = limits.fixed().filter(|(_, limit)| limit.used > 0);
+    let used: Vec<_> = used
+        .map(|(name, limit)| format!("{} of {} {}", limit.used, limit.max, name.replace('_', " ")))
+        .collect();
     let limits = ClusterLimits {
         topics: limits.topics.max,
         tracked_records: limits.tracked_records.max,
@@ -72,6 +76,7 @@ pub(super) fn lines(status: &NodeStatus) -> Option<String> {
         ),
         format!("limits: {}", section("limits.")?),
     ];
+    lines.extend((!used.is_empty()).then(|| format!("fixed limits: {}", used.join(", "))));
     lines.extend(status.zone_rules.as_ref().and_then(zones));
     lines.extend(configuration.differences.iter().map(ToString::to_string));
     Some(lines.iter().map(|line| escaped(line) + "\n").collect())

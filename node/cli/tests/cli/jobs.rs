@@ -28,7 +28,7 @@ pub(crate) fn worker(cluster: &Cluster, options: &str, script: &str) -> Process 
 
 /// Checks the exit code of a command, and a part of its stderr. Returns its stdout.
 #[track_caller]
-fn says(cluster: &Cluster, line: &str, code: i32, expected: &str) -> String {
+pub(crate) fn says(cluster: &Cluster, line: &str, code: i32, expected: &str) -> String {
     let (found, out, errors) = cluster.run(&line.split(' ').collect::<Vec<_>>());
     assert!(
         found == Some(code) && errors.contains(expected),

@@ -27,6 +27,7 @@ mod retention;
 mod schedules;
 mod security;
 mod status;
+mod steps;
 mod terminal;
 mod up_with_gateway;
 mod work;

@@ -7,6 +7,7 @@ mod nats;
 mod reload;
 mod reports;
 mod schedules;
+mod steps;
 mod subjects;
 mod table;
 

@@ -3,6 +3,7 @@
 mod enqueue;
 mod older;
 mod requests;
+mod steps;
 mod waits;
 
 use std::{sync::Arc, time::Duration};
@@ -74,6 +75,8 @@ impl Client {
     }
 
     /// Returns a clone whose members and pulls have this name and version in the records of their jobs.
+    ///
+    /// With [`WorkerInfo::knows_steps`], they also get the jobs that have [steps](crate::Step). A [`crate::Worker`] never does.
     pub fn as_worker(&self, worker: WorkerInfo) -> Result<Self, LineError> {
         JobRequest::Worker(worker.clone()).check()?;
         Ok(Self {
@@ -120,7 +123,7 @@ impl JobHandle {
         }
     }
 
-    /// Sets how long [`Self::retry`] and [`Self::cancel`] look for a node. The default is [`DEFAULT_ACK_DEADLINE`].
+    /// Sets how long [`Self::retry`], [`Self::cancel`] and [`Self::signal`] look for a node. The default is [`DEFAULT_ACK_DEADLINE`].
     #[must_use]
     pub fn deadline(self, deadline: Duration) -> Self {
         Self { deadline, ..self }

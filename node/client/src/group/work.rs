@@ -10,6 +10,7 @@ mod parts;
 mod queue;
 mod setup;
 mod slow;
+mod step;
 mod worker;
 
 use std::{sync::Arc, time::Duration};
@@ -29,6 +30,7 @@ pub use self::{
     outcome::{JobFailure, JobValue},
     queue::QueueHandle,
     setup::GroupSetup,
+    step::Step,
     worker::{DEFAULT_MAX_RUN, JobError, JobResults, Worker, WorkerEvent},
 };
 use crate::{

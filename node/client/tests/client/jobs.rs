@@ -1,6 +1,8 @@
 //! What the client sends for jobs, with scripted nodes.
 
-use wiber_client::{Declarer, JobFailure, JobStatus, JobValue, NewJob, Publish, Refusal};
+use wiber_client::{
+    Declarer, JobFailure, JobStatus, JobValue, NewJob, Publish, Refusal, Step, Stepped, WorkError,
+};
 
 use crate::support::{DEADLINE, FakeNode, NodeConnection, client, options, soon};
 
@@ -147,4 +149,39 @@ async fn the_worker_of_a_handle_declares_as_the_handle_does() {
     let working = tokio::spawn(worker.run(async |_| Ok(())));
     soon(async { node.accept().await.expect("QUEUE q --by use").await }).await;
     working.abort();
+}
+
+#[tokio::test]
+async fn a_wait_whose_reply_was_lost_sleeps_only_if_the_cluster_says_so() {
+    for (last_answer, has_slept) in [("deferred", true), ("unanswered", false)] {
+        let node = FakeNode::start("n1").await;
+        let (group, wait) = (
+            client(&[&node.spec], options()).group("q", "workers"),
+            Step::wait("w", None),
+        );
+        let script = async {
+            for is_lost in [true, false] {
+                let mut connection = node.accept().await;
+                answer(&mut connection, "FORMAT", "OK format 5").await;
+                connection.expect("STEP q 0 --receipt r --wait w").await;
+                if !is_lost {
+                    answer(&mut connection, "", "ERR receipt_expired it is over").await;
+                    answer(
+                        &mut connection,
+                        "RECEIPT q workers --receipt r",
+                        &format!("OK receipt {last_answer:?}"),
+                    )
+                    .await;
+                }
+            }
+        };
+        let (result, ()) = soon(async { tokio::join!(group.step("r", &wait), script) }).await;
+        assert!(
+            matches!(
+                (&result, has_slept),
+                (Ok(Stepped::Sleeping), true) | (Err(WorkError::Unknown(_)), false)
+            ),
+            "{result:?}"
+        );
+    }
 }

@@ -24,6 +24,8 @@ use super::{
 enum Reading {
     /// All jobs took this time.
     Rate,
+    /// All steps took this time.
+    StepRate,
     /// Like `Rate`, and Wiber should reach this multiple of the rate of `BullMQ`.
     RateAbovePeer(f64),
     /// The median result was this late.
@@ -73,7 +75,7 @@ impl Round<'_> {
             name,
             reading,
             value: match reading {
-                Reading::Rate | Reading::RateAbovePeer(_) => count / took.as_secs_f64(),
+                Reading::Rate | Reading::StepRate | Reading::RateAbovePeer(_) => count / took.as_secs_f64(),
                 Reading::Lateness => took.as_secs_f64() * 1e3,
             },
             processor_us: (self.processor_time)().saturating_sub(used).as_secs_f64() * 1e6 / count,
@@ -145,7 +147,12 @@ fn report(mut all: Vec<Measured>, results: &mut Results) {
         results.note(match reading {
             Reading::Lateness if own_load.is_some() => figure("ms").at_most(MAX_LATENESS_MS),
             Reading::Lateness => figure("ms"),
-            _ => figure("jobs/s").noting(format!("the servers take {processor_us:.1} µs each")),
+            _ => figure(if let Reading::StepRate = reading {
+                "steps/s"
+            } else {
+                "jobs/s"
+            })
+            .noting(format!("the servers take {processor_us:.1} µs each")),
         });
         if let (Reading::RateAbovePeer(target), Some(load)) = (reading, own_load) {
             let peer = format!("{load}: {}", BULLMQ.name);

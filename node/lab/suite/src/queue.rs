@@ -1,10 +1,13 @@
-//! `./dev soak-queue`: passes many jobs through a queue while one is stuck, and lets many jobs retry at once. Fails if the
-//! nodes grow with the former, or get large or slow with the latter. `records.rs` does the same for jobs that are kept.
+//! `./dev soak-queue`: passes many jobs through a queue while one is stuck, and lets many jobs retry or sleep at once. Fails if the
+//! nodes grow with the former, or get large or slow with the latter. `records.rs` does the same for jobs that are kept, and
+//! `children.rs` for one large join.
 #![expect(clippy::cast_precision_loss, reason = "no count comes near 53 bits")]
 
+mod children;
 mod records;
 
 use std::{
+    ops::Range,
     sync::{
         Arc,
         atomic::{AtomicU64, Ordering::Relaxed},
@@ -32,33 +35,56 @@ const MONTH_MS: u64 = 30 * 86_400_000;
 /// Pass jobs through a queue of a private cluster, and fail if it grows or gets slow
 #[derive(Clone, Debug, clap::Args)]
 pub(super) struct QueueOptions {
+    /// The parts to run [default: all]
+    #[arg(value_name = "PART")]
+    parts: Vec<Part>,
     /// The number of jobs, each with a key of its own, that pass one stuck job
     #[arg(long, default_value_t = 25_000_000)]
     jobs: u64,
-    /// The number of jobs that retry at once
+    /// The number of jobs that retry at once, and of those that sleep
     #[arg(long, default_value_t = 1_000_000)]
     retrying: u64,
-    /// Give each retrying job a key of its own, and keep the order of keys
+    /// Give each retrying or sleeping job a key of its own, and keep the order of keys
     #[arg(long)]
     retrying_keys: bool,
     /// The number of jobs with results that pass a cluster with the limits of docs/production.md
     #[arg(long, default_value_t = 10_000_000)]
     with_results: u64,
+    /// The number of children of one parent
+    #[arg(long, default_value_t = 100_000)]
+    children: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+enum Part {
+    Retrying,
+    Sleeping,
+    Children,
+    Stuck,
+    Results,
 }
 
 /// Returns what is wrong; nothing if the run has passed.
 pub(super) fn run(options: &QueueOptions, home: &Arc<Home>) -> anyhow::Result<Vec<String>> {
     let guard = Arc::new(Guard::start(home.folder(), Duration::from_hours(2))?);
     let mut wrong = Vec::new();
-    for (count, part, limits) in [
-        (options.retrying, retry as fn(&Cluster, &QueueOptions) -> _, ""),
+    for (part, count, limits) in [
+        (Part::Retrying, options.retrying, ""),
+        (Part::Sleeping, options.retrying, ""),
+        (Part::Children, options.children, ""),
         // The records of the last minute would otherwise fill the first tenths.
-        (options.jobs, pass, "limits: { max_ended_jobs: 100000 }\n"),
-        (options.with_results, records::keep, records::LIMITS),
+        (Part::Stuck, options.jobs, "limits: { max_ended_jobs: 100000 }\n"),
+        (Part::Results, options.with_results, records::LIMITS),
     ] {
-        if count > 0 {
+        if count > 0 && (options.parts.is_empty() || options.parts.contains(&part)) {
             let cluster = Cluster::start(home.clone(), guard.clone(), [&[]; 3], &[], limits)?;
-            wrong.extend(part(&cluster, options).with_context(|| cluster.last_error_line())?);
+            let found = match part {
+                Part::Retrying | Part::Sleeping => put_off(&cluster, options, part),
+                Part::Children => children::join(&cluster, options.children),
+                Part::Stuck => pass(&cluster, options),
+                Part::Results => records::keep(&cluster, options),
+            };
+            wrong.extend(found.with_context(|| cluster.last_error_line())?);
             cluster.end()?;
         }
     }
@@ -85,22 +111,30 @@ fn receipt_of(record: &[u8]) -> anyhow::Result<&str> {
     Ok(str::from_utf8(receipt.context("a job has no receipt")?)?)
 }
 
-/// Sends the `job` for each number, and has a member send the `answer` for each receipt. Calls `sample` with the number of answered ones.
+/// Returns a function that sends the `job` for each of some numbers.
+fn one_by_one(
+    job: impl Fn(u64) -> String + Sync,
+) -> impl Fn(&mut Conn, Range<u64>) -> anyhow::Result<()> + Sync {
+    move |conn, numbers| send_all(conn, numbers.end - numbers.start, |at| job(numbers.start + at))
+}
+
+/// Lets `send` add the jobs in rounds, and has a member send the `answer` for each receipt. Calls `sample` with the number of answered ones.
 fn work(
     cluster: &Cluster,
     jobs: u64,
-    job: impl Fn(u64) -> String + Sync,
+    send: impl Fn(&mut Conn, Range<u64>) -> anyhow::Result<()> + Sync,
     answer: impl Fn(&str) -> String,
     mut sample: impl FnMut(u64) -> anyhow::Result<()> + Send,
 ) -> anyhow::Result<()> {
     let (mut producer, mut worker, answered) = (connect(cluster)?, connect(cluster)?, &AtomicU64::new(0));
+    ask(&mut worker, "WORKER soak --steps")?;
     ask(&mut worker, "WORK q workers --max-in-flight 1024")?;
     let mut produce = || {
         for first in (0..jobs).step_by(usize::try_from(ROUND)?) {
             while first > answered.load(Relaxed).saturating_add(ROUND) {
                 thread::sleep(Duration::from_millis(1));
             }
-            send_all(&mut producer, ROUND.min(jobs - first), |at| job(first + at))?;
+            send(&mut producer, first..jobs.min(first + ROUND))?;
             sample(answered.load(Relaxed))?;
         }
         anyhow::Ok(())
@@ -168,7 +202,7 @@ fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>
         |number| message(number, true),
         |receipt: &str| format!("ACK q workers --receipt {receipt}\n"),
     );
-    work(cluster, jobs, job, ack, |done| {
+    work(cluster, jobs, one_by_one(job), ack, |done| {
         // Cleaning can delete a file while it is measured. The next sample follows in a moment.
         let disk = ["log", "index"].map(|folder| cluster.disk_bytes(folder).unwrap_or(0));
         let now = [memory_mb(cluster), disk.iter().sum::<u64>() as f64 / 1e6];
@@ -193,7 +227,8 @@ fn pass(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>
     Ok(wrong)
 }
 
-fn retry(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String>> {
+/// Lets all jobs retry in a month, or sleep for that long.
+fn put_off(cluster: &Cluster, options: &QueueOptions, part: Part) -> anyhow::Result<Vec<String>> {
     let (mut conn, jobs, mut peak) = (connect(cluster)?, options.retrying, 0.0_f64);
     let (before, order) = (
         memory_mb(cluster),
@@ -203,30 +238,41 @@ fn retry(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<Vec<String
         &mut conn,
         &format!("QUEUE q --order {order} --backoff {MONTH_MS}"),
     )?;
-    let nack =
-        |receipt: &str| format!("NACK q workers --receipt {receipt} --error the%20provider%20is%20down\n");
+    let state = if part == Part::Sleeping {
+        "sleeping"
+    } else {
+        "retrying"
+    };
+    let answer = |receipt: &str| match part {
+        Part::Sleeping => format!("STEP q 0 --receipt {receipt} --wait signed --timeout {MONTH_MS}\n\n"),
+        _ => format!("NACK q workers --receipt {receipt} --error the%20provider%20is%20down\n"),
+    };
     let job = |number| message(number, options.retrying_keys);
-    work(cluster, jobs, job, nack, |_| {
+    work(cluster, jobs, one_by_one(job), answer, |_| {
         peak = peak.max(memory_mb(cluster));
         Ok(())
     })?;
-    ensure!(counts(&mut conn)?.retrying == jobs, "not all jobs retry");
+    ensure!(counts(&mut conn)?.retrying == jobs, "not all jobs are {state}");
     let mut times_ms = Vec::new();
+    let watch = Duration::from_millis((jobs / 200).clamp(200, 5_000));
     for _ in 0..PROBES {
         let began = Instant::now();
         let receipt = start_job(&mut conn)?;
         times_ms.push(began.elapsed().as_secs_f64() * 1e3);
         ask(&mut conn, &format!("ACK q workers --receipt {receipt}"))?;
-        thread::sleep(Duration::from_millis(25));
+        thread::sleep(watch / u32::try_from(PROBES)?);
     }
+    let processor_time = || cluster.processor_times().into_iter().sum::<Duration>();
+    let used = processor_time();
+    thread::sleep(watch);
+    let idle = 100.0 * processor_time().saturating_sub(used).div_duration_f64(watch);
     times_ms.sort_by(f64::total_cmp);
     let (after, median, longest) = (memory_mb(cluster), times_ms[PROBES / 2], times_ms[PROBES - 1]);
     say(format_args!(
-        "{jobs} retrying jobs: a node has {after:.0} MB, {before:.0} MB before, and {peak:.0} MB at the peak; \
-         a new job starts in {median:.1} ms, the slowest of {PROBES} in {longest:.1} ms"
+        "{jobs} {state} jobs: a node has {after:.0} MB, {before:.0} MB before, and {peak:.0} MB at the peak; \
+         a new job starts in {median:.1} ms, the slowest of {PROBES} in {longest:.1} ms; at rest, all nodes take {idle:.1} % of a core"
     ));
-    let large =
-        (after - before > MOST_MB).then(|| format!("the retrying jobs take {:.0} MB", after - before));
+    let large = (after - before > MOST_MB).then(|| format!("the {state} jobs take {:.0} MB", after - before));
     let slow = (longest > MOST_START_MS && jobs >= 1_000_000)
         .then(|| format!("a job took {longest:.0} ms to start"));
     Ok(large.into_iter().chain(slow).collect())

@@ -122,6 +122,8 @@ fn the_soak_of_a_queue_counts_every_job() {
             "3000",
             "--retrying",
             "2000",
+            "--children",
+            "1500",
             "--with-results",
             "1000",
             "--dir",
@@ -134,6 +136,8 @@ fn the_soak_of_a_queue_counts_every_job() {
         output.status.success()
             && said.contains("done: 3000")
             && said.contains("2000 retrying jobs")
+            && said.contains("2000 sleeping jobs")
+            && said.contains("1500 children")
             && said.contains("1000 kept jobs"),
         "{said}{}",
         String::from_utf8_lossy(&output.stderr)

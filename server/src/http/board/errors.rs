@@ -100,7 +100,10 @@ impl Tallies {
                 while let Some(after) = next.filter(|_| tally.sender_count() > 1) {
                     let _turn = self.turns.acquire().await;
                     let list = group.jobs(query_of(state, after)).await?;
-                    list.jobs.iter().for_each(|job| kinds.add(job));
+                    list.jobs
+                        .iter()
+                        .filter(|job| !job.sleeping)
+                        .for_each(|job| kinds.add(job));
                     next = list.next_after;
                     if !tally.borrow().errors.is_complete {
                         tally.send_modify(|tally| tally.errors = kinds.errors(false));

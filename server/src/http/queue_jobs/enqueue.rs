@@ -17,7 +17,10 @@ use crate::{
     batch_message::{BatchMessage, StoredResult, check_one_delay},
     http::{body::JsonBody, trace_context::TraceContext},
     messages::CHANGE_TIMEOUT,
-    openapi::{Routes, Section, schemas::MessageId},
+    openapi::{
+        Routes, Section,
+        schemas::{MessageId, TopicName},
+    },
     request::{
         ApiError, FromParams, GatewayState, NoParams, Params, PathOf, QueryOf, batch_error, from_params,
         publish_error,
@@ -139,6 +142,45 @@ impl JobToAdd {
     }
 }
 
+/// A job that a step adds, or a child.
+#[derive(JsonSchema)]
+pub(super) struct FurtherJob {
+    /// The default is the queue of the running job.
+    #[schemars(with = "Option<TopicName>")]
+    queue: Option<String>,
+    #[schemars(flatten)]
+    job: JobToAdd,
+}
+
+/// Returns the keys of a job, followed by `others`.
+const fn with_job_keys<const N: usize>(others: &[&'static str]) -> [&'static str; N] {
+    let mut names = [""; N];
+    let (of_job, own) = names.split_at_mut(JobToAdd::NAMES.len());
+    of_job.copy_from_slice(JobToAdd::NAMES);
+    own.copy_from_slice(others);
+    names
+}
+
+impl FromParams for FurtherJob {
+    const NAMES: &'static [&'static str] = &with_job_keys::<{ JobToAdd::NAMES.len() + 1 }>(&["queue"]);
+
+    fn from_params(params: &Params) -> Result<Self, ApiError> {
+        Ok(Self {
+            queue: params.checked("queue", check_topic)?,
+            job: JobToAdd::from_params(params)?,
+        })
+    }
+}
+
+impl FurtherJob {
+    pub(super) fn into_publish(mut self, own_queue: &str) -> Publish {
+        let id = self.job.id.take();
+        id.into_iter()
+            .fold(self.job.into_job(), NewJob::id)
+            .to(self.queue.as_deref().unwrap_or(own_queue))
+    }
+}
+
 #[derive(JsonSchema)]
 struct Enqueue {
     /// Instead of one job, 1 to 1,000 jobs with at most 2 MiB together. They are stored in one commit.
@@ -151,13 +193,8 @@ struct Enqueue {
 }
 
 impl FromParams for Enqueue {
-    const NAMES: &'static [&'static str] = &{
-        let mut names = [""; JobToAdd::NAMES.len() + 2];
-        let (of_job, own) = names.split_at_mut(JobToAdd::NAMES.len());
-        of_job.copy_from_slice(JobToAdd::NAMES);
-        own.copy_from_slice(&["jobs", "messages"]);
-        names
-    };
+    const NAMES: &'static [&'static str] =
+        &with_job_keys::<{ JobToAdd::NAMES.len() + 2 }>(&["jobs", "messages"]);
 
     fn from_params(params: &Params) -> Result<Self, ApiError> {
         let read = Self {

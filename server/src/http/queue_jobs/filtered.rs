@@ -10,7 +10,7 @@ use axum::{
 use schemars::JsonSchema;
 use tokio::time::Instant;
 use wiber_api::role::UserRole;
-use wiber_client::{JobFilter, JobPage, JobRecord, JobStatus, Steered, Steering};
+use wiber_client::{JobFilter, JobPage, JobProgress, JobRecord, JobStatus, Steered, Steering};
 use wiber_protocol::{
     jobs::{LISTED_JOBS, MAX_LISTED_JOBS},
     line::{check_key, check_name},
@@ -36,7 +36,7 @@ pub(super) fn routes() -> Routes<GatewayState> {
         .for_look("GET /api/queues/{queue}/jobs", search)
         .summary("search_jobs", "List and search the jobs of a queue")
         .details(
-            "The role `look` gets no ids, names, keys, data, results and errors, and may not filter by them.",
+            "The role `look` gets no ids, names, keys, data, results, errors, steps and texts of progress, and may not filter by them.",
         )
         .for_operate(
             "POST /api/queues/{queue}/jobs/retry",
@@ -79,7 +79,7 @@ from_params!(Filter {
     next: text(),
 });
 
-fn states() -> Vec<(&'static str, JobStatus)> {
+pub(super) fn states() -> Vec<(&'static str, JobStatus)> {
     JobStatus::ALL
         .iter()
         .map(|state| (state.word(), *state))
@@ -159,6 +159,10 @@ fn shown(role: UserRole, job: JobRecord) -> JobRecord {
     (shown.state, shown.serial, shown.offset) = (job.state, job.serial, job.offset);
     (shown.priority, shown.max_deliveries, shown.attempts) = (job.priority, job.max_deliveries, job.attempts);
     (shown.enqueued_ms, shown.due_ms, shown.ended_ms) = (job.enqueued_ms, job.due_ms, job.ended_ms);
+    shown.progress = job.progress.map(|progress| JobProgress {
+        text: None,
+        ..progress
+    });
     for attempt in &mut shown.attempts {
         (attempt.error, attempt.error_kind) = (None, None);
     }

@@ -12,6 +12,7 @@ use crate::{
     home::Home,
     http::Answer,
     socket::upgrade,
+    steps::Run,
     topics::{batch, call},
 };
 
@@ -23,6 +24,7 @@ const TOPICS: [&str; 3] = ["topic", "dead.topic.group", "stream"];
 /// Stores the marker in the [`TOPICS`]. The group `group` gets a dead letter, a parked key and a locked key. Returns the
 /// receipt of a pending job.
 fn plant(home: &Home) -> String {
+    plant_sleeper(home);
     plant_job(home);
     let settings = r#"{"start":true,"order":"key","on_exhausted":"hold","ack_timeout_ms":600000}"#;
     call(home, "PUT /api/groups/topic/group", settings, 200);
@@ -104,6 +106,25 @@ fn plant(home: &Home) -> String {
             .then_some(())
     });
     receipt
+}
+
+/// Stores the marker in the steps, the progress and a signal of a sleeping job of the queue `queue`.
+fn plant_sleeper(home: &Home) {
+    call(home, "POST /api/queues/queue/jobs", r#"{"id":"s"}"#, 200);
+    let (run, named) = (Run::pull(home, "queue"), json!({"name": MARKER, "text": MARKER}));
+    call(
+        home,
+        "POST /api/queues/queue/jobs/s/signal",
+        &named.to_string(),
+        200,
+    );
+    run.send("step", named, 200);
+    run.send("progress", json!({"fraction": 0.5, "text": MARKER}), 200);
+    run.send(
+        "join",
+        json!({"name": MARKER, "children": [{"queue": "parts", "text": MARKER}]}),
+        200,
+    );
 }
 
 /// Stores the marker in a failed job of the queue `queue`, and names it as an id in requests that are audited.
@@ -209,6 +230,18 @@ fn the_role_look_gets_no_part_of_a_message() {
     home.start_real_nodes(&[]);
     let receipt = plant(&home);
     search_answers(&home, "look", &[MARKER, &receipt]);
+    for path in [
+        "groups/queue/workers/jobs?state=retrying",
+        "topics/queue/groups?group=workers",
+        "queues/parts/jobs",
+    ] {
+        let answer = ask_as(&home, "look", "GET", &format!("/api/{path}"), "");
+        assert!(
+            answer.status == 200 && !answer.text().contains(MARKER),
+            "{}",
+            answer.text()
+        );
+    }
     let log = home.log();
     assert!(log.contains("/lanes/…") && !log.contains(MARKER), "{log}");
 }
@@ -260,6 +293,8 @@ fn a_gateway_shows_as_much_as_its_user_may_see() {
         "GET topic/export",
         "GET /api/history/topic",
         "GET /api/queues/queue/jobs",
+        "GET /api/queues/queue/jobs/s/steps",
+        "GET /api/queues/queue/jobs/s/children/j",
         "GET /api/groups/topic/group/jobs",
         "GET /api/trace/message?topic=topic",
         "POST /api/groups/topic/group/pull",

@@ -77,7 +77,7 @@ async fn first_line(mut stream: Stream, request: &str) -> String {
 async fn may_send_line(connector: &Connector, port: u16, command: &str) -> bool {
     let stream = connector.open_and_log_in(HOST, port).await.expect("a login");
     let command = command.replace("`, then `", "\n");
-    let body = if ["PUBLISH", "ENQUEUE", "DONE"]
+    let body = if ["PUBLISH", "ENQUEUE", "DONE", "STEP "]
         .iter()
         .any(|verb| command.contains(verb))
     {

@@ -4,7 +4,7 @@ use wiber_protocol::line::{LineError, Reply, WorkRefusal};
 
 use crate::{BatchError, PublishError, Refusal, attempts::GaveUp, link::OLDER_FORMAT};
 
-/// Why a call of a [`crate::Group`] failed. Only after [`Self::Unknown`] can it have had an effect.
+/// Why a call of a [`crate::Group`] failed. Only after [`Self::Unknown`] and [`WorkRefusal::OtherChildren`] can it have had an effect.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum WorkError {
@@ -26,7 +26,7 @@ pub enum WorkError {
     /// The cluster has refused the request for this reason, which the text explains.
     #[error("{1}")]
     Refused(WorkRefusal, String),
-    /// A message of a finish was refused, or is a duplicate. The receipt stays current.
+    /// A message of a finish or a step was refused, or is a duplicate. The receipt stays current.
     #[error(transparent)]
     Message(#[from] BatchError),
     /// The request is invalid, or access was denied.

@@ -16,11 +16,13 @@ use tokio::{
 };
 use wiber_protocol::config::NodeSpec;
 
-use super::Round;
+use super::{Reading, Round};
 use crate::{conn::Conn, plan::Plan, topics::send_all};
 
 const CONNECTIONS: usize = 64;
 const IDLE_WORKERS: usize = 1_000;
+const STEPS: u64 = 10;
+const STORED: &str = r#"OK step "stored""#;
 const BODY: [u8; 256] = [b'x'; 256];
 
 /// What a connection does with a queue.
@@ -31,7 +33,37 @@ enum Role {
     Member(u32),
     Puller,
     /// A member that stores a message with each acknowledgement.
-    Finisher,
+    Finisher(u32),
+    /// A member that holds one job, and stores [`STEPS`] values one after the other. Its load counts steps in place of jobs.
+    Stepper,
+}
+
+/// The job of a [`Role::Stepper`].
+#[derive(Default)]
+struct Steps {
+    receipt: String,
+    unsent: u64,
+    is_waiting: bool,
+}
+
+impl Steps {
+    /// Sends the next step, once the previous one has its answer. The acknowledgement follows the last step at once.
+    fn go_on(&mut self, queue: &str, line: &[u8], out: &mut Vec<u8>) -> std::io::Result<()> {
+        self.is_waiting &= !line.starts_with(STORED.as_bytes());
+        if self.is_waiting || self.unsent == 0 {
+            return Ok(());
+        }
+        (self.unsent, self.is_waiting) = (self.unsent - 1, true);
+        writeln!(
+            out,
+            "STEP {queue} 2 --receipt {} --name step-{}\nok",
+            self.receipt, self.unsent
+        )?;
+        if self.unsent == 0 {
+            writeln!(out, "ACK {queue} workers --receipt {}", self.receipt)?;
+        }
+        Ok(())
+    }
 }
 
 struct Load<'a> {
@@ -49,13 +81,28 @@ struct Load<'a> {
 pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyhow::Result<bool> {
     let mut conn = Conn::open(leader)?;
     let has_queues = conn.ask("QUEUES\n", |_| Ok(())).is_ok();
+    let has_steps = conn.ask("WORKER bench --steps\n", |_| Ok(())).is_ok();
     let (many, few) = (plan.jobs, plan.jobs / 25);
     let [producers, members, pullers] =
         [Role::Producer, Role::Member(1), Role::Puller].map(|role| [role; CONNECTIONS]);
-    let loads: [(&str, &str, u64, u64, &[Role]); 7] = [
+    let loads: [(&str, &str, u64, u64, &[Role]); 9] = [
         ("64 producers, one job each", "a", 0, many, &producers),
         ("64 workers, one job each", "h", many, many, &members),
         ("64 workers that pull", "b", many, many, &pullers),
+        (
+            "64 workers, a finish for each job",
+            "i",
+            many,
+            many,
+            &[Role::Finisher(1); CONNECTIONS],
+        ),
+        (
+            "64 workers, ten steps for each job",
+            "j",
+            many / STEPS,
+            many / STEPS * STEPS,
+            &[Role::Stepper; CONNECTIONS],
+        ),
         (
             "one worker, 1,024 acknowledgements at a time",
             "c",
@@ -68,7 +115,7 @@ pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyh
             "d",
             2 * many,
             2 * many,
-            &[Role::Finisher],
+            &[Role::Finisher(1_024)],
         ),
         ("one producer alone", "e", 0, few, &[Role::Producer]),
         (
@@ -86,6 +133,11 @@ pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyh
         .build()?;
     let loads = loads.into_iter().chain([idle]);
     for (name, queue, backlog, count, roles) in loads.filter(|(name, ..)| plan.has_load(name)) {
+        let reading = match roles[0] {
+            Role::Stepper if !has_steps => continue,
+            Role::Stepper => Reading::StepRate,
+            _ => Reading::Rate,
+        };
         let declaration = if has_queues {
             format!("QUEUE {queue} --keep-done 0\n")
         } else {
@@ -101,7 +153,7 @@ pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyh
             only_produces: roles.iter().all(|role| matches!(role, Role::Producer)),
         };
         let sockets = runtime.block_on(load.connect(roles))?;
-        round.measure(name, count, || runtime.block_on(load.run(sockets)))?;
+        round.measure_as(reading, name, count, || runtime.block_on(load.run(sockets)))?;
     }
     Ok(has_queues)
 }
@@ -146,10 +198,13 @@ impl Load<'_> {
         match role {
             Role::Producer => self.publish(&mut out)?,
             Role::Member(_) if has_joined => {}
-            Role::Member(in_flight) => out.extend(self.join(in_flight).as_bytes()),
-            Role::Finisher => out.extend(self.join(1_024).as_bytes()),
+            Role::Member(in_flight) | Role::Finisher(in_flight) => {
+                out.extend(self.join(in_flight).as_bytes())
+            }
+            Role::Stepper => write!(out, "WORKER bench --steps\n{}", self.join(1))?,
             Role::Puller => writeln!(out, "PULL {queue} workers --wait 20000")?,
         }
+        let mut steps = Steps::default();
         let receipts = memmem::Finder::new(r#""receipt":""#);
         loop {
             socket.write_all(&out).await?;
@@ -165,9 +220,16 @@ impl Load<'_> {
                 if line.starts_with(b"RECORD ") {
                     let rest = &line[receipts.find(line).context("a receipt")? + receipts.needle().len()..];
                     let receipt = std::str::from_utf8(&rest[..memchr(b'"', rest).context("a receipt")?])?;
-                    self.answer(role, receipt, &mut out)?;
+                    if let Role::Stepper = role {
+                        (steps.receipt, steps.unsent) = (receipt.to_owned(), STEPS);
+                    } else {
+                        self.answer(role, receipt, &mut out)?;
+                    }
                 } else if self.take(role, line, &mut out)? && self.left.replace(self.left.get() - 1) == 1 {
                     return Ok(());
+                }
+                if let Role::Stepper = role {
+                    steps.go_on(queue, line, &mut out)?;
                 }
             }
             input.drain(..start);
@@ -188,7 +250,7 @@ impl Load<'_> {
 
     fn answer(&self, role: Role, receipt: &str, out: &mut Vec<u8>) -> anyhow::Result<()> {
         let queue = self.queue;
-        if let Role::Finisher = role {
+        if let Role::Finisher(_) = role {
             return Ok(writeln!(
                 out,
                 "BATCH 1 --ack {queue} workers --receipt {receipt}\nPUBLISH next 2\nok"
@@ -206,6 +268,8 @@ impl Load<'_> {
         let is = |start: &str| line.starts_with(start.as_bytes());
         Ok(match role {
             Role::Producer if is("OK published ") => self.publish(out).map(|()| self.only_produces)?,
+            Role::Stepper if is(STORED) => true,
+            Role::Stepper if is("OK acked ") || is("OK worker ") => false,
             _ if is("OK acked ") || is("OK published ") => true,
             _ if is("OK subscribed ") || is("OK pulled ") || is("OK batch ") => false,
             _ => bail!("`{}`", String::from_utf8_lossy(line)),

@@ -9,14 +9,14 @@ use std::{
 use anyhow::{Context as _, bail, ensure};
 use wiber_protocol::line::JobReply;
 
-use super::{PROBES, QueueOptions, ask, connect, counts, memory_mb, work};
+use super::{PROBES, QueueOptions, ask, connect, counts, memory_mb, one_by_one, work};
 use crate::{cluster::Cluster, conn::Conn, say};
 
 /// The limits that `docs/production.md` recommends.
 pub(super) const LIMITS: &str = "limits: { max_topics: 200000, max_tracked_records: 2000000, max_delayed_records: 100000, max_ended_jobs: 1000000 }\n";
 const KEPT: u64 = 1_000_000;
 const MOST_FIND_MS: f64 = 5.0;
-const MOST_PAUSE_MS: f64 = 100.0;
+pub(super) const MOST_PAUSE_MS: f64 = 100.0;
 
 /// It is as long as the ids that the libraries make.
 fn id(number: u64) -> String {
@@ -34,7 +34,7 @@ pub(super) fn keep(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<
     ask(&mut conn, "QUEUE q")?;
     let job = |number| format!("ENQUEUE q 64 --id {}\n{number:064}\n", id(number));
     let done = |receipt: &str| format!("DONE q 4 --receipt {receipt} --type text/plain\nsent\n");
-    work(cluster, jobs, job, done, |_| {
+    work(cluster, jobs, one_by_one(job), done, |_| {
         peak = peak.max(memory_mb(cluster));
         Ok(())
     })?;
@@ -61,7 +61,7 @@ pub(super) fn keep(cluster: &Cluster, options: &QueueOptions) -> anyhow::Result<
     }
     times_ms.sort_by(f64::total_cmp);
     let (median, slowest, began) = (times_ms[PROBES / 2], times_ms[PROBES - 1], Instant::now());
-    let pause_ms = longest_publish_ms(cluster, || search_all(&mut conn))?;
+    let pause_ms = slowest_ms(vec![connect(cluster)?], "PUB beside x", || search_all(&mut conn))?;
     say(format_args!(
         "among {kept} kept jobs, one is found in {median:.1} ms, the slowest of {PROBES} in {slowest:.1} ms; \
          a search of all takes {:.1} s, and the slowest publish meanwhile {pause_ms:.1} ms",
@@ -84,20 +84,26 @@ fn search_all(conn: &mut Conn) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Publishes to the leader again and again while `task` runs.
-fn longest_publish_ms(cluster: &Cluster, task: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<f64> {
-    let (mut conn, is_done) = (connect(cluster)?, AtomicBool::new(false));
+/// Sends a command on each connection again and again while `task` runs. Returns the time of the slowest answer.
+pub(super) fn slowest_ms(
+    mut conns: Vec<Conn>,
+    command: &str,
+    task: impl FnOnce() -> anyhow::Result<()>,
+) -> anyhow::Result<f64> {
+    let is_done = AtomicBool::new(false);
     thread::scope(|scope| {
-        let publisher = scope.spawn(|| {
+        let asker = scope.spawn(|| {
             let mut longest = 0.0_f64;
             while !is_done.load(Relaxed) {
-                longest = longest.max(timed_ms(&mut conn, "PUB beside x")?.1);
+                for conn in &mut conns {
+                    longest = longest.max(timed_ms(conn, command)?.1);
+                }
                 thread::sleep(Duration::from_millis(1));
             }
             Ok(longest)
         });
         let result = task();
         is_done.store(true, Relaxed);
-        result.and(publisher.join().ok().context("the publisher has panicked")?)
+        result.and(asker.join().ok().context("the asking thread has panicked")?)
     })
 }

@@ -1,0 +1,94 @@
+//! The words of `wiber jobs` for steps, sleep, progress and children.
+
+use wiber_client::{ChildCounts, JobProgress, JobRecord, JobStep, ParentJob, StepKind, StepState};
+
+use crate::{format::zoned_time, units};
+
+pub(super) fn progress(progress: &JobProgress) -> String {
+    // Only a job that has reported 1 is at 100%. The small term makes up for fractions such as 0.29, which a float lacks.
+    let percent = format!("{}%", (progress.fraction * 100.0 + 1e-9).floor());
+    progress
+        .text
+        .iter()
+        .fold(percent, |percent, text| format!("{percent}, {text}"))
+}
+
+pub(super) fn parent(
+    ParentJob {
+        queue,
+        id,
+        join,
+        position,
+        ..
+    }: &ParentJob,
+) -> String {
+    format!("{id} in {queue}, at position {position} of its join {join}")
+}
+
+/// Says what a job waits for that sleeps in this step.
+pub(super) fn awaited(step: &JobStep) -> String {
+    match step.children {
+        Some(counts) => format!(
+            "{} of the {} children of {}",
+            counts.open, counts.total, step.name
+        ),
+        None => format!("the signal {}", step.name),
+    }
+}
+
+/// Says how far an open job has come, if that is known.
+pub(super) fn standing(job: &JobRecord) -> Option<String> {
+    let sleep = job
+        .sleeps_in
+        .as_ref()
+        .map(|step| format!("sleeps for {}", awaited(step)));
+    let parts: Vec<_> = job.progress.iter().map(progress).chain(sleep).collect();
+    (!parts.is_empty() && !job.state.has_ended()).then(|| parts.join("; "))
+}
+
+pub(super) fn counted(of: ChildCounts) -> String {
+    let states = [
+        (of.open, "open"),
+        (of.done, "done"),
+        (of.dead, "dead"),
+        (of.cancelled, "cancelled"),
+        (of.lost, "lost"),
+    ];
+    let all = format!(
+        "{} {}",
+        of.total,
+        if of.total == 1 { "child" } else { "children" }
+    );
+    states
+        .iter()
+        .filter(|(count, _)| *count > 0)
+        .fold(all, |text, (count, state)| format!("{text}, {count} {state}"))
+}
+
+/// Returns the label and the line of a step.
+pub(super) fn described(step: &JobStep) -> (&'static str, String) {
+    let (label, done) = match step.kind {
+        StepKind::Wait => ("wait", "signalled"),
+        StepKind::Join => ("join", "complete"),
+        _ => ("step", "done"),
+    };
+    let took_ms = step
+        .ended_ms
+        .and_then(|ended| u64::try_from(ended - step.started_ms).ok());
+    let (took, started) = (
+        units::whole_span(took_ms.unwrap_or(0)),
+        zoned_time(step.started_ms),
+    );
+    let ended = |how| format!("{how} after {}, started {started}", took.trim_end());
+    let state = match step.state {
+        StepState::Done => ended(done),
+        StepState::TimedOut => ended("timed out"),
+        StepState::Early => format!("not reached yet, signalled {started}"),
+        _ => format!("open since {started}"),
+    };
+    let children = step.children.map(|counts| format!("; {}", counted(counts)));
+    (
+        label,
+        format!("{}: {state}{}", step.name, children.unwrap_or_default()),
+    )
+}

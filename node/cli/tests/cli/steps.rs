@@ -1,0 +1,141 @@
+//! Steps, signals and children in the Rust library and in `wiber jobs`, also after a restart and a restore.
+
+use std::error::Error;
+
+use wiber_client::{Group, JobProgress, JobValue, NewJob, Piece, Step, Stepped, WorkerInfo};
+
+use crate::{
+    backup::restore,
+    cluster::{Cluster, TIMEOUT},
+    jobs::{document, says},
+    library::client,
+};
+
+type Checked<T = ()> = Result<T, Box<dyn Error>>;
+
+/// Pulls a job as a worker that knows steps. Returns its group and its receipt.
+async fn pull(cluster: &Cluster, queue: &str) -> Checked<(Group, String)> {
+    let mut worker = WorkerInfo::default();
+    (worker.name, worker.knows_steps) = ("w".to_owned(), true);
+    let group = client(cluster)
+        .as_worker(worker)?
+        .group(queue, "workers")
+        .deadline(TIMEOUT);
+    let receipt = group.pull(1, TIMEOUT).await?.pop().and_then(|job| job.receipt);
+    Ok((group, receipt.ok_or("no job")?))
+}
+
+fn pack() -> Step {
+    Step::join(
+        "pack",
+        Piece::default(),
+        ["tea", "cups"].map(|item| NewJob::new(item).to("parts")),
+    )
+}
+
+#[track_caller]
+fn shows(cluster: &Cluster, line: &str, parts: &[&str]) {
+    let text = cluster.ok(line).split_whitespace().collect::<Vec<_>>().join(" ");
+    for part in parts {
+        assert!(text.contains(part), "{line}: {part}: {text}");
+    }
+}
+
+/// Leaves the job `a` with a value, a progress and an early signal, asleep for one of two children.
+async fn begin(cluster: &Cluster) -> Checked {
+    cluster.ok("jobs add q x --id a");
+    let (orders, receipt) = pull(cluster, "q").await?;
+    let progress = JobProgress {
+        fraction: 0.29,
+        text: Some("packing".to_owned()),
+    };
+    let charge = Step::value("charge", "ch_17")
+        .messages([NewJob::new("bill").to("mails")])
+        .with_progress(progress);
+    orders.step(&receipt, &charge).await?;
+    assert_eq!(orders.step(&receipt, &charge).await?, Stepped::Known);
+    assert_eq!(orders.step(&receipt, &pack()).await?, Stepped::Sleeping);
+    shows(cluster, "jobs show q a", &["held up"]);
+    says(
+        cluster,
+        "jobs signal q a signed Ada",
+        0,
+        "still sleeps for 2 of the 2 children of pack",
+    );
+    says(cluster, "jobs signal q a signed Bob", 1, "other data");
+    says(cluster, "jobs signal q b signed", 1, "no job with the id b");
+    says(cluster, "jobs retry q a", 1, "does not wake it");
+    says(cluster, "jobs children q a other", 1, "only these joins: pack");
+    let (parts, receipt) = pull(cluster, "parts").await?;
+    parts.done(&receipt, &JobValue::new("packed"), &[], None).await?;
+    Ok(())
+}
+
+/// Checks what [`begin`] has left, and takes the job to its end.
+async fn go_on(cluster: &Cluster) -> Checked {
+    let expected = [
+        "state sleeping",
+        "sleeps for 1 of the 2 children of pack",
+        "29%, packing",
+        "step charge: done",
+        "ch_17",
+        "wait signed: not reached yet",
+        "Ada",
+    ];
+    shows(cluster, "jobs show q a --values", &expected);
+    assert!(!cluster.ok("jobs show q a").contains("ch_17"));
+    shows(cluster, "jobs q --state sleeping", &["29%, packing; sleeps for"]);
+    shows(
+        cluster,
+        "jobs children q a",
+        &["packed", "pack: 2 children, 1 open, 1 done"],
+    );
+    shows(cluster, "queues q", &["sleeping", " 0 0 0 0 0 0 0 0 no - 1"]);
+    assert_eq!(
+        document(cluster, "queues mails")["queues"][0]["counts"]["waiting"],
+        1
+    );
+    let open = document(cluster, "jobs children q a pack --state waiting");
+    let child = open["children"][0]["id"].as_str().ok_or("no child")?;
+    shows(
+        cluster,
+        &format!("jobs show parts {child}"),
+        &["parent a in q, at position 1 of its join pack"],
+    );
+    cluster.ok(&format!("jobs cancel parts {child}"));
+
+    let (orders, receipt) = pull(cluster, "q").await?;
+    for step in [pack(), Step::wait("signed", None)] {
+        assert_ne!(orders.step(&receipt, &step).await?, Stepped::Sleeping);
+    }
+    assert_eq!(
+        orders.steps(&receipt, Some("signed"), 0).await?.steps[0]
+            .text
+            .as_deref(),
+        Some("Ada")
+    );
+    orders.ack(&receipt).await?;
+    shows(
+        cluster,
+        "jobs show q a",
+        &["state done", "2 children, 1 done, 1 cancelled"],
+    );
+    Ok(())
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn a_sleeping_job_goes_on_after_a_restart_and_after_a_restore() -> Checked {
+    let (mut cluster, mut restored) = (Cluster::start(1), Cluster::of(1));
+    begin(&cluster).await?;
+    let file = cluster.path("backup");
+    cluster.stdout_of(&["backup", file.to_str().ok_or("no UTF-8")?]);
+    let (code, _, errors) = restore(&restored, &file);
+    assert_eq!(code, Some(0), "{errors}");
+    cluster.stop(0);
+    for cluster in [&mut cluster, &mut restored] {
+        cluster.start_node(0);
+        cluster.wait_for_leader();
+        go_on(cluster).await?;
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! Reads the steps and the children of a job, by its id or by a receipt, and sends signals. All of it needs log format 5.
+
+use tokio::time::Instant;
+use wiber_protocol::{
+    job::{ChildPage, ChildQuery, JobSignal, StepPage, StepsOf},
+    line::{JobReply, JobRequest, StepRequest},
+};
+
+use super::{JobHandle, requests::line_of};
+use crate::{
+    Client, Group, QUEUE_GROUP, WorkError,
+    attempts::Outcome,
+    link::{Answer, JobVerbs},
+};
+
+fn about(queue: &str, request: StepRequest) -> JobRequest {
+    JobRequest::Steps {
+        queue: queue.to_owned(),
+        request,
+    }
+}
+
+impl Client {
+    async fn read_steps(
+        &self,
+        queue: &str,
+        of: StepsOf,
+        name: Option<&str>,
+        from: u64,
+    ) -> Result<Option<StepPage>, WorkError> {
+        let name = name.map(str::to_owned);
+        let result = |reply| match reply {
+            JobReply::Steps(page) => Some(page),
+            _ => None,
+        };
+        self.read_jobs(&about(queue, StepRequest::Steps { of, name, from }), result)
+            .await
+    }
+
+    async fn read_children(
+        &self,
+        queue: &str,
+        of: StepsOf,
+        query: ChildQuery,
+    ) -> Result<Option<ChildPage>, WorkError> {
+        let result = |reply| match reply {
+            JobReply::Children(page) => Some(page),
+            _ => None,
+        };
+        self.read_jobs(&about(queue, StepRequest::Children { of, query }), result)
+            .await
+    }
+}
+
+impl Group {
+    /// Like [`JobHandle::steps`], for the job of a current receipt. A job has steps of earlier runs only if it came with
+    /// [`crate::RecordDetails::steps`].
+    pub async fn steps(&self, receipt: &str, name: Option<&str>, from: u64) -> Result<StepPage, WorkError> {
+        let of = StepsOf::Receipt(receipt.to_owned());
+        let page = self
+            .client
+            .read_steps(self.queue_with_steps()?, of, name, from)
+            .await?;
+        page.ok_or_else(|| WorkError::ReceiptExpired("the cluster does not know its job".to_owned()))
+    }
+
+    /// Like [`JobHandle::children`], for the job of a current receipt.
+    pub async fn children(&self, receipt: &str, query: &ChildQuery) -> Result<Option<ChildPage>, WorkError> {
+        let of = StepsOf::Receipt(receipt.to_owned());
+        self.client
+            .read_children(self.queue_with_steps()?, of, query.clone())
+            .await
+    }
+}
+
+impl JobHandle {
+    /// Returns a page of the job's steps with their values, or `None` for an unknown job. With `name`, it has only the steps of
+    /// that name. `from` is 0, or [`StepPage::next`] of the previous page.
+    pub async fn steps(&self, name: Option<&str>, from: u64) -> Result<Option<StepPage>, WorkError> {
+        self.client
+            .read_steps(&self.queue, StepsOf::Job(self.job.clone()), name, from)
+            .await
+    }
+
+    /// Returns a page of the children of a join, or `None` for an unknown job or join.
+    pub async fn children(&self, query: &ChildQuery) -> Result<Option<ChildPage>, WorkError> {
+        self.client
+            .read_children(&self.queue, StepsOf::Job(self.job.clone()), query.clone())
+            .await
+    }
+
+    /// Sends the signal for which the job waits, now or later. Returns `false` for an unknown job.
+    ///
+    /// A repeat with the same data changes nothing. Other data, a wait that has timed out and a job that is over get
+    /// [`crate::WorkRefusal::SignalRefused`].
+    pub async fn signal(&self, signal: &JobSignal) -> Result<bool, WorkError> {
+        let request = StepRequest::Signal {
+            job: self.job.clone(),
+            signal: signal.clone(),
+        };
+        let (command, until) = (
+            line_of(&about(&self.queue, request))?,
+            Instant::now() + self.deadline,
+        );
+        let judge = |answer: &Answer, may_be_done: bool| match JobReply::parse(&answer.reply) {
+            Some(JobReply::Signalled(false)) if may_be_done => Outcome::Done(Err(WorkError::Unknown(
+                "an attempt got no reply, and the next one did not find the job".to_owned(),
+            ))),
+            Some(JobReply::Signalled(is_known)) => Outcome::Done(Ok(is_known)),
+            _ => self
+                .client
+                .group(&self.queue, QUEUE_GROUP)
+                .judge_refusal(&answer.reply, may_be_done),
+        };
+        self.client
+            .inner
+            .retry_verbs(&command, JobVerbs::Required, until, judge)
+            .await?
+    }
+}

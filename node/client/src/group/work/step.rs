@@ -1,0 +1,245 @@
+//! What a running handler writes under its receipt: steps, waits, the pieces of joins, and progress (`docs/steps.md`).
+//!
+//! The cluster knows a step by its name and a child by its position, so a request whose answer was lost is simply sent again.
+
+use std::time::Duration;
+
+use bytes::Bytes;
+use tokio::time::Instant;
+use wiber_protocol::{
+    job::{JobProgress, Stepped},
+    job_op::{Piece, StepAction},
+    jobs::QUEUE_GROUP,
+    line::{JobReply, JobWrite, Reply, StepCommand, WorkRefusal},
+    record::LARGEST_BODY_BYTES,
+    work::LastAnswer,
+};
+
+use super::{Group, WorkError, after_lost_attempt, millis, parts::Parts};
+use crate::{
+    BatchError, Publish, PublishError,
+    attempts::Outcome,
+    batch::with_messages,
+    link::{Answer, JobVerbs},
+};
+
+/// A request for [`Group::step`].
+///
+/// ```no_run
+/// # async fn example(client: &wiber_client::Client) -> Result<(), Box<dyn std::error::Error>> {
+/// use std::time::Duration;
+/// use wiber_client::{QUEUE_GROUP, Step, Stepped, WorkerInfo};
+///
+/// let mut worker = WorkerInfo::default();
+/// (worker.name, worker.knows_steps) = ("shop-1".to_owned(), true);
+/// let orders = client.as_worker(worker)?.group("orders", QUEUE_GROUP);
+/// for job in orders.pull(1, Duration::from_secs(20)).await? {
+///     let receipt = job.receipt.as_deref().unwrap_or_default();
+///     if orders.steps(receipt, Some("charge"), 0).await?.steps.is_empty() {
+///         orders.step(receipt, &Step::value("charge", "ch_17")).await?;
+///     }
+///     if orders.step(receipt, &Step::wait("signed", None)).await? != Stepped::Sleeping {
+///         orders.ack(receipt).await?;
+///     }
+/// }
+/// # Ok(())
+/// # }
+/// ```
+#[derive(Clone, Debug, PartialEq, Eq)]
+#[must_use]
+pub struct Step {
+    name: String,
+    action: StepAction,
+    value: Bytes,
+    content_type: Option<String>,
+    progress: Option<JobProgress>,
+    messages: Vec<Publish>,
+}
+
+impl Step {
+    fn new(name: impl Into<String>, action: StepAction) -> Self {
+        Self {
+            name: name.into(),
+            action,
+            value: Bytes::new(),
+            content_type: None,
+            progress: None,
+            messages: Vec::new(),
+        }
+    }
+
+    /// Stores the value of a step, unless the job has a step of this name.
+    pub fn value(name: impl Into<String>, value: impl Into<Bytes>) -> Self {
+        Self {
+            value: value.into(),
+            ..Self::new(name, StepAction::Value { ran_ms: 0 })
+        }
+    }
+
+    /// Takes the signal of this name, or sleeps until it comes. Only the timeout of the first run counts. [`Group::steps`] has
+    /// the outcome.
+    pub fn wait(name: impl Into<String>, timeout: Option<Duration>) -> Self {
+        Self::new(
+            name,
+            StepAction::Wait {
+                timeout_ms: timeout.map(millis),
+            },
+        )
+    }
+
+    /// Lists up to 1,000 children, each made by [`crate::NewJob::to`]. After the last piece, the job sleeps until all have ended.
+    /// Each run must list the same children from position 0, until one gets past the join.
+    pub fn join(name: impl Into<String>, piece: Piece, children: impl IntoIterator<Item = Publish>) -> Self {
+        Self::new(name, StepAction::Join(piece)).messages(children)
+    }
+
+    /// Only reports progress. Within a second of the previous report, it is stored only if it `is_last` in its run.
+    pub fn progress(progress: JobProgress, is_last: bool) -> Self {
+        Self::new("", StepAction::Progress { is_last }).with_progress(progress)
+    }
+
+    /// Also reports progress, in the same commit.
+    pub fn with_progress(mut self, progress: JobProgress) -> Self {
+        self.progress = Some(progress);
+        self
+    }
+
+    /// Sets the content type of a [value](Self::value), such as `application/json`.
+    pub fn content_type(mut self, content_type: impl Into<String>) -> Self {
+        self.content_type = Some(content_type.into());
+        self
+    }
+
+    /// Says how long it took to get a [value](Self::value).
+    pub fn ran(mut self, time: Duration) -> Self {
+        if let StepAction::Value { ran_ms } = &mut self.action {
+            *ran_ms = millis(time);
+        }
+        self
+    }
+
+    /// Adds messages and jobs to a [value](Self::value). They are stored with it, exactly once, and have the limits of a batch.
+    pub fn messages(mut self, messages: impl IntoIterator<Item = Publish>) -> Self {
+        self.messages.extend(messages);
+        self
+    }
+
+    fn may_sleep(&self) -> bool {
+        matches!(
+            self.action,
+            StepAction::Wait { .. }
+                | StepAction::Join(Piece {
+                    has_more: false,
+                    is_detached: false,
+                    ..
+                })
+        )
+    }
+
+    fn encode(&self, queue: &str, receipt: &str) -> Result<Bytes, WorkError> {
+        if self.value.len() > LARGEST_BODY_BYTES {
+            let max_bytes = LARGEST_BODY_BYTES as u64;
+            return Err(WorkError::Message(PublishError::TooLarge { max_bytes }.into()));
+        }
+        let command = StepCommand {
+            queue: queue.to_owned(),
+            receipt: receipt.to_owned(),
+            name: self.name.clone(),
+            action: self.action,
+            value_bytes: self.value.len() as u64,
+            content_type: self.content_type.clone(),
+            progress: self.progress.clone(),
+            with: self.messages.len(),
+        };
+        let mut head = Vec::with_capacity(self.value.len() + 256);
+        JobWrite::Step(command).write(&mut head)?;
+        head.extend_from_slice(&self.value);
+        head.push(b'\n');
+        Ok(with_messages(
+            head,
+            self.messages
+                .iter()
+                .map(|message| (message, message.id.as_deref())),
+        )?)
+    }
+}
+
+impl Group {
+    /// Writes a step of the job that has this receipt, and extends its delivery. A missing queue of its jobs is declared. It needs
+    /// log format 5, and a client that [knows steps](crate::Client::as_worker).
+    ///
+    /// After [`Stepped::Sleeping`], send no other answer. End a [`crate::Lease`] before a wait or a join, or else it could take
+    /// the job's next delivery. [`Stepped::Known`] can also stem from an attempt of this call whose reply was lost.
+    ///
+    /// After [`WorkError::Unknown`], repeat the call. [`WorkError::ReceiptExpired`], [`WorkError::Cancelled`] and
+    /// [`WorkRefusal::OtherChildren`] end the run. After any other error, the receipt stays current.
+    pub async fn step(&self, receipt: &str, step: &Step) -> Result<Stepped, WorkError> {
+        let command = step.encode(self.queue_with_steps()?, receipt)?;
+        let (inner, until) = (&self.client.inner, Instant::now() + self.deadline);
+        let judge = |answer: &Answer, may_be_done| {
+            self.judge_step(step, &answer.reply)
+                .map(|result| (result, may_be_done))
+        };
+        loop {
+            return match inner
+                .retry_verbs(&command, JobVerbs::Required, until, judge)
+                .await?
+            {
+                (Err(WorkError::Message(refused)), _) if refused.error.lacks_queue() => {
+                    let mut parts = Parts::new(&self.client, &step.messages, self.deadline);
+                    Box::pin(parts.remedy(refused))
+                        .await
+                        .map_err(WorkError::of_remedy)?;
+                    continue;
+                }
+                (result @ (Ok(_) | Err(WorkError::Refused(WorkRefusal::OtherChildren, _))), _)
+                | (result, false) => result,
+                (Err(error), true) => {
+                    let has_slept = step.may_sleep()
+                        && error.ends_receipt()
+                        && Box::pin(self.last_answer(receipt, until)).await == LastAnswer::Deferred;
+                    has_slept
+                        .then_some(Stepped::Sleeping)
+                        .ok_or_else(|| after_lost_attempt(&error))
+                }
+            };
+        }
+    }
+
+    /// Returns the name of the queue. Fails for any other group.
+    pub(crate) fn queue_with_steps(&self) -> Result<&str, WorkError> {
+        (&*self.name == QUEUE_GROUP)
+            .then_some(&*self.topic)
+            .ok_or_else(|| {
+                WorkError::Rejected(format!(
+                    "only the jobs of a queue have steps, in its group `{QUEUE_GROUP}`"
+                ))
+            })
+    }
+
+    /// One line answers the step and all its messages.
+    fn judge_step(&self, step: &Step, line: &str) -> Outcome<Result<Stepped, WorkError>> {
+        if let Some(JobReply::Step(stepped)) = JobReply::parse(line) {
+            return Outcome::Done(Ok(stepped));
+        }
+        if WorkRefusal::parse(line).is_some() || self.is_missing(line) || line.starts_with("ERR cannot_read")
+        {
+            return self.judge_refusal(line, false);
+        }
+        let mut messages = step.messages.iter();
+        let (id, index) = match Reply::parse(line) {
+            Some(Reply::IdConflict { id } | Reply::IdExpired { id }) => {
+                (id, messages.position(|part| part.id.as_deref() == Some(id)))
+            }
+            Some(Reply::NoSuchGroup { topic, .. }) => (
+                "",
+                messages.position(|part| part.job.is_some() && part.topic == topic),
+            ),
+            _ => ("", None),
+        };
+        match self.client.inner.judge_publish(id, line) {
+            Outcome::Done(Err(error)) => Outcome::Done(Err(BatchError { index, error }.into())),
+            _ => self.client.inner.judge_failure(line),
+        }
+    }
+}

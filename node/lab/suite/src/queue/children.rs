@@ -1,0 +1,116 @@
+//! Compares the children of one parent with as many plain jobs, and then cancels a parent whose children all wait.
+
+use std::{
+    ops::Range,
+    time::{Duration, Instant},
+};
+
+use anyhow::ensure;
+
+use super::{
+    ask, connect, counts, one_by_one, receipt_of,
+    records::{MOST_PAUSE_MS, slowest_ms},
+    work,
+};
+use crate::{cluster::Cluster, conn::Conn, say, topics::send_all, wait_for};
+
+const PIECE: u64 = 1_000;
+/// The targets hold for this number of children.
+const JUDGED: u64 = 100_000;
+const LEAST_PERCENT: f64 = 70.0;
+const MOST_CANCEL_S: f64 = 5.0;
+/// A request that needs a node's thread and its state, and neither its disk nor another node.
+const PROBE: &str = "FORMAT";
+
+fn job(number: u64) -> String {
+    format!("ENQUEUE q 64\n{number:064}\n")
+}
+
+fn pull_parent(conn: &mut Conn) -> anyhow::Result<String> {
+    let mut receipt = String::new();
+    conn.ask("PULL parents workers --wait 20000\n", |line| {
+        receipt_of(line).map(|text| text.clone_into(&mut receipt))
+    })?;
+    ensure!(!receipt.is_empty(), "the parent was not delivered");
+    Ok(receipt)
+}
+
+/// Lists the children at some `positions` of a join that has `total` of them.
+fn list(conn: &mut Conn, receipt: &str, positions: Range<u64>, total: u64) -> anyhow::Result<()> {
+    let piece = |at| {
+        let from = positions.start + at * PIECE;
+        let end = positions.end.min(from + PIECE);
+        let more = if end < total { " --more" } else { "" };
+        let mut piece = format!(
+            "STEP parents 0 --receipt {receipt} --join all --from {from}{more} --with {}\n\n",
+            end - from
+        );
+        piece.extend((from..end).map(job));
+        piece
+    };
+    send_all(conn, (positions.end - positions.start).div_ceil(PIECE), piece)
+}
+
+/// Returns how many seconds `task` takes, and the longest pause of a node meanwhile in milliseconds.
+fn timed(cluster: &Cluster, task: impl FnOnce() -> anyhow::Result<()>) -> anyhow::Result<(f64, f64)> {
+    let conns = cluster.nodes().iter().map(Conn::open).collect::<Result<_, _>>()?;
+    let began = Instant::now();
+    let pause_ms = slowest_ms(conns, PROBE, task)?;
+    Ok((began.elapsed().as_secs_f64(), pause_ms))
+}
+
+pub(super) fn join(cluster: &Cluster, total: u64) -> anyhow::Result<Vec<String>> {
+    let conn = &mut connect(cluster)?;
+    for command in [
+        "QUEUE q",
+        "QUEUE parents",
+        "WORKER soak --steps",
+        "ENQUEUE parents 1\nx",
+    ] {
+        ask(conn, command)?;
+    }
+    let done = |receipt: &str| format!("DONE q 4 --receipt {receipt} --type text/plain\nsent\n");
+    let (plain_s, plain_pause) = timed(cluster, || {
+        work(cluster, total, one_by_one(job), done, |_| Ok(()))
+    })?;
+    let (join_s, join_pause) = timed(cluster, || {
+        let receipt = pull_parent(conn)?;
+        work(
+            cluster,
+            total,
+            |conn, positions| list(conn, &receipt, positions, total),
+            done,
+            |_| Ok(()),
+        )?;
+        let receipt = pull_parent(conn)?;
+        list(conn, &receipt, 0..total, total)?;
+        ask(conn, &format!("ACK parents workers --receipt {receipt}")).map(drop)
+    })?;
+    ensure!(counts(conn)?.done == 2 * total, "not all children are done");
+
+    ask(conn, "ENQUEUE parents 1 --id cancelled\nx")?;
+    let receipt = pull_parent(conn)?;
+    list(conn, &receipt, 0..total, total)?;
+    let (cancel_s, cancel_pause) = timed(cluster, || {
+        ask(conn, "JOB parents cancelled --cancel")?;
+        wait_for("all children are cancelled", Duration::from_mins(2), || {
+            Ok((counts(conn)?.cancelled == total).then_some(()))
+        })
+    })?;
+
+    let (rate, percent, pause) = (
+        total as f64 / join_s,
+        100.0 * plain_s / join_s,
+        join_pause.max(cancel_pause),
+    );
+    say(format_args!(
+        "{total} children at {rate:.0} a second, which is {percent:.0} % of plain jobs; cancelled in {cancel_s:.2} s; the longest pause \
+         of a node is {join_pause:.0} ms with children, {cancel_pause:.0} ms in the cancel, and {plain_pause:.0} ms with plain jobs"
+    ));
+    let wrong = [
+        (percent < LEAST_PERCENT).then(|| format!("children run at {percent:.0} % of plain jobs")),
+        (pause > MOST_PAUSE_MS).then(|| format!("children have held a node for {pause:.0} ms")),
+        (cancel_s > MOST_CANCEL_S).then(|| format!("cancelling the children took {cancel_s:.1} s")),
+    ];
+    Ok(wrong.into_iter().flatten().filter(|_| total == JUDGED).collect())
+}
