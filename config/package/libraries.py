@@ -1,6 +1,7 @@
 """Makes the wheels and the npm packages `wiber` and `wiber-server`: `libraries.py PROGRAMS OUT VERSION`.
 
 It needs no build tool from the network. The TypeScript library must be compiled already.
+`libraries.py --launcher OUT VERSION` makes npm's `wiber-server` again, after OUT has received further platforms.
 """
 
 import base64
@@ -8,7 +9,6 @@ import hashlib
 import io
 import json
 import platform
-import re
 import subprocess
 import sys
 import tarfile
@@ -16,10 +16,13 @@ import tomllib
 import zipfile
 from pathlib import Path
 
-ROOT = Path(__file__).parents[2]
+HERE = Path(__file__).resolve().parent
+ROOT = HERE.parents[1]
 PYTHON, TYPESCRIPT = ROOT / "node/sdk/python", ROOT / "node/sdk/typescript"
 LICENSE = "MIT OR Apache-2.0"
 SERVER = "The programs wiber, wiber-node and wiber-gateway of Wiber, a replicated job queue and message log"
+SERVER_README = (HERE / "server.md").read_text()
+PROGRAMS = ["wiber", "wiber-node", "wiber-gateway"]
 Files = dict[str, bytes]
 
 
@@ -37,6 +40,8 @@ def write_wheel(
     stem = f"{name.replace('-', '_')}-{version}"
     info = f"{stem}.dist-info"
     head = f"Metadata-Version: 2.4\nName: {name}\nVersion: {version}\nLicense-Expression: {LICENSE}\n"
+    head += "".join(f"License-File: {file}\n" for file in read(ROOT, "LICENSE-*"))
+    head += "Description-Content-Type: text/markdown\n"
     is_pure = str(tag == "any").lower()
     files = files | read(ROOT, "LICENSE-*", f"{info}/licenses/")
     files[f"{info}/METADATA"] = (head + metadata).encode()
@@ -69,34 +74,60 @@ def write_npm_package(out: Path, manifest: dict[str, object], files: Files) -> N
 def platform_tag(programs: Path) -> str:
     """Names the oldest system that runs the programs."""
     if sys.platform == "darwin":
+        # `./dev package` builds for this version.
         return f"macosx_11_0_{platform.machine()}"
-    needs = subprocess.check_output(["objdump", "-p", *programs.iterdir()], text=True)
-    return f"manylinux_2_{max(map(int, re.findall(r'GLIBC_2[.]([0-9]+)', needs)))}_{platform.machine()}"
+    glibc = subprocess.check_output([HERE / "needed-glibc", *programs.iterdir()], text=True)
+    return f"manylinux_2_{int(glibc.split('.')[1])}_{platform.machine()}"
 
 
-def main(programs: Path, out: Path, version: str) -> None:
+def write_npm_server(out: Path, name: str, version: str, fields: dict[str, object], files: Files) -> None:
+    # Without `preferUnplugged`, Yarn may keep the files in a zip archive, where they cannot be started.
+    manifest = {"name": name, "version": version, "description": SERVER, "license": LICENSE, "preferUnplugged": True}
+    write_npm_package(out / "npm", manifest | fields, files | {"README.md": SERVER_README.encode()})
+
+
+def write_npm_launcher(out: Path, version: str) -> None:
+    """Writes `wiber-server`, whose commands start the programs in the package of the user's platform.
+
+    It depends only on the platforms that `out` has, so that an installation from these files asks no registry.
+    """
+    suffix = f"-{version}.tgz"
+    platforms = {path.name.removesuffix(suffix): version for path in sorted(out.glob(f"npm/wiber-server-*{suffix}"))}
+    # The library, also in its released versions, starts `wiber-server/bin/wiber`.
+    commands = {name: f"bin/{name}" for name in PROGRAMS}
+    launcher = (HERE / "launcher").read_text()
+    files = {path: launcher.replace("@PROGRAM@", name).encode() for name, path in commands.items()}
+    write_npm_server(out, "wiber-server", version, {"bin": commands, "optionalDependencies": platforms}, files)
+
+
+def write_packages(programs: Path, out: Path, version: str, tag: str) -> None:
     project = tomllib.loads((PYTHON / "pyproject.toml").read_text())["project"]
     manifest = json.loads((TYPESCRIPT / "package.json").read_text())
     if {project["version"], manifest["version"]} != {version}:
         sys.exit(f"The libraries in node/sdk must have the version of the programs, {version}.")
 
     metadata = f"Summary: {project['description']}\nRequires-Python: {project['requires-python']}\n"
-    metadata += f"Description-Content-Type: text/markdown\n\n{(PYTHON / 'README.md').read_text()}"
+    metadata += f"\n{(PYTHON / 'README.md').read_text()}"
     plugin = f"[pytest11]\nwiber = {project['entry-points']['pytest11']['wiber']}\n"
     sources = read(PYTHON, "wiber/**/*.py") | read(PYTHON, "wiber/py.typed")
     write_wheel(out / "python", "wiber", version, "any", metadata, sources, plugin)
     scripts = read(programs, "*", f"wiber_server-{version}.data/scripts/")
-    write_wheel(out / "python", "wiber-server", version, platform_tag(programs), f"Summary: {SERVER}\n", scripts)
+    write_wheel(out / "python", "wiber-server", version, tag, f"Summary: {SERVER}\n\n{SERVER_README}", scripts)
 
     if not (TYPESCRIPT / "dist").exists():
         return print("No npm packages: they need Node.")
     del manifest["scripts"]
     write_npm_package(out / "npm", manifest, read(TYPESCRIPT, "dist/**/*.*") | read(TYPESCRIPT, "README.md"))
-    files = read(programs, "*", "bin/")
-    server = {"name": "wiber-server", "version": version, "description": SERVER, "license": LICENSE}
-    system = {"os": [sys.platform], "cpu": ["x64" if platform.machine() == "x86_64" else "arm64"]}
-    write_npm_package(out / "npm", {**server, **system, "bin": {Path(path).name: path for path in files}}, files)
+    system, cpu = "linux" if "linux" in tag else "darwin", "x64" if tag.endswith("x86_64") else "arm64"
+    needs: dict[str, object] = {"os": [system], "cpu": [cpu]}
+    if system == "linux":
+        needs["libc"] = ["glibc"]
+    write_npm_server(out, f"wiber-server-{system}-{cpu}", version, needs, read(programs, "*", "bin/"))
+    write_npm_launcher(out, version)
 
 
 if __name__ == "__main__":
-    main(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3])
+    if sys.argv[1] == "--launcher":
+        write_npm_launcher(Path(sys.argv[2]), sys.argv[3])
+    else:
+        write_packages(Path(sys.argv[1]), Path(sys.argv[2]), sys.argv[3], platform_tag(Path(sys.argv[1])))

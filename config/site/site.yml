@@ -125,3 +125,4 @@ nav:
       - internals.md
       - simulation.md
       - developing.md
+      - releasing.md
