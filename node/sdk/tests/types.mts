@@ -62,3 +62,22 @@ const options: WorkerOptions = { concurrency: 2 };
 const worker = new Worker(new Queue<Mail>("q"), (job) => typeOf(job).is<Job<Mail>>(true), options);
 process.on("SIGTERM", worker.stop.bind(worker));
 export const all: Worker[] = [worker];
+
+queue.task("steps", async (_, job) => {
+  typeOf(await job.step("a", async () => ({ at: new Date() }))).is<{ at: string }>(true);
+  typeOf(await job.step("b", () => {})).is<null>(true);
+  typeOf(await job.step("c", () => new Date(), { schema: z.coerce.date() })).is<Date>(true);
+  typeOf(await job.wait("d")).is<unknown>(true);
+  typeOf(await job.wait<{ at: Date }>("e", { timeoutMs: 5 })).is<{ at: string } | null>(true);
+  typeOf(await job.wait("f", { schema: z.coerce.date() })).is<Date | null>(true);
+  const mixed = await job.join("g", [send.message({ to: "a" }), tick.message()]);
+  typeOf(await mixed.results()).is<({ to: string; at: string[] } | number | null)[]>(true);
+  // @ts-expect-error: the call would run in each run
+  job.step("h", send({ to: "a" }));
+  // @ts-expect-error: this job is enqueued already
+  job.join("i", [tick.enqueue()]);
+});
+
+type ReleasedState = "delayed" | "waiting" | "running" | "retrying" | "dead" | "done" | "cancelled" | "lost";
+typeOf(await queue.job(1).state()).is<ReleasedState | undefined>(true);
+typeOf(await queue.counts()).is<Record<ReleasedState, number>>(true);

@@ -22,7 +22,8 @@ export function refuseWhileCapturing(): void {
   if (capturing.messages) throw new WiberError("no cluster is asked during capture(); use temporaryCluster for this");
 }
 
-function enqueuedOf({ topic, headers, body, given }: Message): Enqueued {
+/** @internal */
+export function enqueuedOf({ topic, headers, body, given }: Message): Enqueued {
   const [type, bytes] = [typeOf(headers), Buffer.from(body)];
   const own = Object.entries(headers).filter(([name]) => !/^(content-type|result-ttl-ms|job-(name|data))$/.test(name));
   const options = { ...given.options, name: undefined, headers: own.length > 0 ? Object.fromEntries(own) : undefined };

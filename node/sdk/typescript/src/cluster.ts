@@ -62,6 +62,8 @@ export type Asker = Pick<Cluster, "ask" | "hasRecords">;
 
 export class Cluster {
   id = "";
+  /** The user and the given addresses. Clients that share them can send each other's jobs. */
+  readonly identity: string;
   readonly subscriptions = new Set<{ close(): void }>();
   readonly declarations = new Declarations(this);
   /** The given addresses, and those of further members that have answered. `#next` is the one in use. */
@@ -85,6 +87,7 @@ export class Cluster {
     private readonly timeoutMs: number,
   ) {
     this.#access = access;
+    this.identity = [access.login.split(" ")[1], ...given.toSorted()].join(" ");
     this.#addresses = [...given];
     this.#next = given[Math.floor(Math.random() * given.length)] ?? "";
   }

@@ -77,10 +77,16 @@ export async function learnLimit(shift: Shift, cluster: Asker, name: string): Pr
 }
 
 function reportCrash(shift: Shift, { record, deliveries, reason }: Crashed): Promise<void> {
-  const add = () => {
-    throw new TypeError("a dead job stores no further message; use the enqueue of a queue or a task");
+  const refuse = () => {
+    throw new TypeError("a dead job stores no further message or step; use the enqueue of a queue or a task");
   };
-  const run = { signal: new AbortController().signal, stopping: false, isLastAttempt: true, add };
+  const run = {
+    signal: new AbortController().signal,
+    stopping: false,
+    isLastAttempt: true,
+    add: refuse,
+    steps: refuse,
+  };
   const error = new JobCrashed(`its worker has crashed, timed out or lost its node (${reason})`);
   return reportDeath(shift, new Job({ ...record, delivery: deliveries }, run), error);
 }

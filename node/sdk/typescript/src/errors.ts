@@ -36,6 +36,9 @@ export class Denied extends Refused {}
 /** The id was used for another message, or `expect` or `expectKey` does not hold. */
 export class Conflict extends Refused {}
 
+/** In a handler: this call would overfill a finish or a step, and has added nothing. If it is not caught, the job is dead at once. */
+export class TooLarge extends Refused {}
+
 /** The cluster was restored, or the topic began at offset 1 again. The subscription can go on. */
 export class Restarted extends WiberError {}
 
@@ -88,10 +91,18 @@ export class Defer extends Named {
   }
 }
 
+/** Leaves the handler of a job that sleeps in `job.wait` or `job.join`. It is no failure, so a `catch` must throw it again. */
+export class Sleeping extends Named {
+  /** `step` is the name of the wait or the join. */
+  constructor(readonly step: string) {
+    super(`the job sleeps in ${step}`);
+  }
+}
+
 /** Makes the job a dead letter now. */
 export class Reject extends Named {}
 
-/** The data does not fit its task. An enqueue stores nothing, and in a worker the job is dead at once. */
+/** The data does not fit its task, step or wait. An enqueue stores nothing, and in a worker the job is dead at once. */
 export class InvalidData extends Reject {}
 
 /** The worker has no task with the job's name. That fails only the attempt, because a deploy may be half done. */
@@ -105,7 +116,7 @@ export class WorkerStopped extends WiberError {}
 
 shareClasses({ WiberError, Unavailable, OutcomeUnknown, Refused, Denied, Conflict, Restarted, Skipped, TimedOut });
 shareClasses({ JobFailed, JobCancelled, JobLost, JobCrashed, ResultMissing, UnknownTask, WorkerStopped });
-shareClasses({ Retry, Defer, Reject, InvalidData });
+shareClasses({ Retry, Defer, Reject, InvalidData, Sleeping, TooLarge });
 
 /** @internal */
 export function milliseconds<T extends number | undefined>(time: T): T {

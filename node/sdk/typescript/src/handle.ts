@@ -1,15 +1,29 @@
-/** A job as its producer sees it: its record, its result, its retry and its cancellation. */
+/** A job as its producer sees it: its record, its result, its steps and signals, its retry and its cancellation. */
 
 import { performance } from "./builtins.js";
 import { refuseWhileCapturing } from "./capture.js";
+import { Children, type ReadChildren } from "./children.js";
 import { type Cluster, NO_OLDER_FORM } from "./cluster.js";
 import * as compat from "./compat.js";
-import { codeOf, JobCancelled, JobFailed, JobLost, milliseconds, ResultMissing } from "./errors.js";
-import { refuseOthers } from "./line.js";
-import { decoded } from "./message.js";
-import { type JobFields, type JobRecord, type JobRef, type JobState, recordOf, wordsOf } from "./records.js";
+import { codeOf, milliseconds, Refused, WiberError } from "./errors.js";
+import { line, refuseOthers, required, stepName } from "./line.js";
+import { encodedWhole } from "./message.js";
+import {
+  allSteps,
+  type JobFields,
+  type JobRecord,
+  type JobRef,
+  type JobState,
+  type JobStep,
+  outcomeOf,
+  recordOf,
+  stepOf,
+  wordsOf,
+} from "./records.js";
 import type { Stored } from "./store.js";
 import { Waits } from "./waits.js";
+
+const MAX_SIGNAL_BYTES = 256 << 10;
 
 export interface WaitOptions {
   /** After this time the wait throws `TimedOut`, and the job goes on. The default is no limit. */
@@ -24,18 +38,27 @@ export class JobHandle<Result = unknown> {
   readonly id: string;
   /** Whether the enqueue has stored nothing, because this job already had the id or the unique name. */
   readonly duplicate: boolean;
-  readonly #cluster: Cluster;
+  readonly #home: Cluster;
+  readonly #step: Stored["step"];
   readonly #job: JobRef;
   readonly #isAhead: boolean;
 
   /** @internal */
-  constructor(cluster: Cluster, queue: string, { id, duplicate, serial, offset, isAhead = false }: Stored) {
+  constructor(cluster: Cluster, queue: string, { id, duplicate, serial, offset, step, isAhead = false }: Stored) {
     this.queue = queue;
     this.id = id;
     this.duplicate = duplicate;
-    this.#cluster = cluster;
+    this.#home = cluster;
+    this.#step = step;
     this.#isAhead = isAhead;
     this.#job = { queue, id, cluster: cluster.id, serial, offset };
+  }
+
+  /** Each request begins here. It would not find a job whose step is not stored. */
+  get #cluster(): Cluster {
+    if (!this.#step || this.#step.state === "stored") return this.#home;
+    const problem = `the job ${this.id} does not exist until the step ${this.#step.name} is stored`;
+    throw new WiberError(`${problem}; return its id from the step, or wait for it with job.join`);
   }
 
   /** Returns the job's record, or `undefined` for a job that the cluster does not know, or no longer. */
@@ -44,10 +67,11 @@ export class JobHandle<Result = unknown> {
     return job ? recordOf(job) : undefined;
   }
 
-  /** Returns `undefined` for a job that the cluster does not know, or no longer. */
+  /** Returns `undefined` for a job that the cluster does not know, or no longer. Only `get` tells sleeping from retrying. */
   async state(): Promise<JobState | undefined> {
     if (!(await this.#cluster.hasRecords())) return (await compat.look(this.#cluster, this.#job)).state;
-    return (await this.#ask(""))?.state;
+    const state = (await this.#ask(""))?.state;
+    return state === "sleeping" ? "retrying" : state;
   }
 
   /**
@@ -94,13 +118,46 @@ export class JobHandle<Result = unknown> {
     }
   }
 
+  /**
+   * Ends the job's `wait` of this name, also if that has not begun. `data` has up to 256 KiB. Throws `Refused` with the code
+   * `signal_refused` if the job is unknown or has ended, the wait has timed out, or the name has other data already.
+   */
+  async signal(name: string, data?: unknown): Promise<void> {
+    const [type, body] = encodedWhole("data", data);
+    if (Buffer.byteLength(body) > MAX_SIGNAL_BYTES)
+      throw new Refused("too_large: a signal has at most 256 KiB; store the data elsewhere, and send its address");
+    const bytes = Buffer.from(body).toString("hex").replace(/../g, "%$&") || undefined;
+    if (!(await this.#askSteps("SIGNAL", { name: required(stepName(name), "a name"), type, data: bytes })))
+      throw new Refused(`signal_refused: the queue ${this.queue} has no job ${this.id}, or no longer`);
+  }
+
+  /** Returns the job's steps with their values, and its signals with their data. An unknown job has none. */
+  async steps(): Promise<(JobStep & { value: unknown })[]> {
+    return (await allSteps((from) => this.#askSteps("STEPS", { from }))).map(stepOf);
+  }
+
+  /** Returns the children of one of the job's joins, or `undefined` if the job is unknown or has not reached it. */
+  async children(join: string): Promise<Children | undefined> {
+    const name = required(stepName(join), "a name");
+    const read: ReadChildren = (query) => this.#askSteps("CHILDREN", { join: name, ...query });
+    const page = await read({ limit: 1 });
+    return page ? new Children(join, page.counts, read) : undefined;
+  }
+
+  #askSteps<T>(verb: string, options: Record<string, unknown>): Promise<T | null> {
+    return this.#send((cluster) => line([verb, wordsOf(this.#job, cluster, "--id ")], options), verb === "SIGNAL");
+  }
+
   async #ask(steering: string): Promise<(JobFields & { count?: number }) | null> {
+    const command = (cluster: string) => `JOB ${wordsOf(this.#job, cluster)}${steering}\n`;
+    const job = await this.#send<JobFields>(command, steering !== "");
+    if (job) this.#keepTo(job);
+    return job;
+  }
+
+  async #send<T>(command: (cluster: string) => string, changes: boolean): Promise<T | null> {
     try {
-      const command = (cluster: string) => `JOB ${wordsOf(this.#job, cluster)}${steering}\n`;
-      const asking = { changes: steering !== "", reads: steering === "", older: NO_OLDER_FORM };
-      const job = (await this.#cluster.ask(command, asking)).document<JobFields | null>();
-      if (job) this.#keepTo(job);
-      return job;
+      return (await this.#cluster.ask(command, { changes, reads: !changes, older: NO_OLDER_FORM })).document();
     } catch (error) {
       if (codeOf(error) !== "no_group") throw error;
       return null;
@@ -115,20 +172,6 @@ export class JobHandle<Result = unknown> {
 
   #outcome(job: JobFields): Result {
     this.#keepTo(job);
-    const { state, successor } = job;
-    if (state === "done" && !job.result_missing)
-      return decoded(job.result_type, job.result, job.result_base64) as Result;
-    const name = `the job ${this.id} of ${this.queue}`;
-    if (state === "done") throw new ResultMissing(`${name} is done, but has no result: ${job.result_missing}`);
-    if (state === "dead") {
-      const error = new JobFailed(`${name} is dead: ${job.error ?? "its workers have crashed or timed out"}`);
-      throw Object.assign(error, { kind: job.error_kind });
-    }
-    if (state === "cancelled") {
-      const error = new JobCancelled(`${name} was cancelled${successor ? `, and replaced by ${successor}` : ""}`);
-      throw Object.assign(error, { successor });
-    }
-    if (state === "lost") throw new JobLost(`${name} was deleted before its end, by a limit or its time to live`);
-    throw new ResultMissing(`${name} is unknown or has ended, and its result has expired or was not kept`);
+    return outcomeOf(`the job ${this.id} of ${this.queue}`, job) as Result;
   }
 }

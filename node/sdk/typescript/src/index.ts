@@ -1,9 +1,10 @@
 /** Job queues and a replicated log. All times are milliseconds. */
 
+export type { Child, Children, ChildSource } from "./children.js";
 export { Client, type ClientOptions, defaultClient, type Published } from "./client.js";
 export * from "./errors.js";
 export { JobHandle, type WaitOptions } from "./handle.js";
-export { Job } from "./job.js";
+export { Job, type JoinOptions, type SignalWaitOptions } from "./job.js";
 export type { Json, JsonResult } from "./json.js";
 export { type Logger, setLogger } from "./log.js";
 export { type JobOptions, Message, type MessageOptions, StoredRecord } from "./message.js";
@@ -17,7 +18,18 @@ export {
   Queue,
   type QueueOptions,
 } from "./queue.js";
-export type { Attempt, JobFilter, JobRecord, JobState, JobSummary, Steered } from "./records.js";
+export type {
+  Attempt,
+  ChildCounts,
+  JobFilter,
+  JobProgress,
+  JobRecord,
+  JobState,
+  JobStatus,
+  JobStep,
+  JobSummary,
+  Steered,
+} from "./records.js";
 export type { Schedule, ScheduleOptions, ScheduleRun } from "./schedules.js";
 export type { Schema } from "./schema.js";
 export { type SubscribeOptions, Subscription } from "./subscription.js";

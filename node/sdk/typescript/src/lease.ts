@@ -1,12 +1,14 @@
 /** One job in a worker: extends its deadline while the handler runs, and answers with the handler's outcome. */
 
+import { Batch } from "./batch.js";
 import { performance } from "./builtins.js";
 import type { Asking, Cluster } from "./cluster.js";
 import * as compat from "./compat.js";
 import type { Connection } from "./connection.js";
 import { inFreshContext } from "./context.js";
 import { reportDeath } from "./deaths.js";
-import { described, ERROR_HALF } from "./describe.js";
+import { described } from "./describe.js";
+import { ending, resultOf } from "./ending.js";
 import {
   Conflict,
   codeOf,
@@ -15,41 +17,30 @@ import {
   JobLost,
   Reject,
   Retry,
+  Sleeping,
   TimedOut,
+  TooLarge,
   Unavailable,
   WiberError,
   WorkerStopped,
 } from "./errors.js";
 import { Job, type Run, titleOf } from "./job.js";
-import { changeIn } from "./json.js";
-import { escaped, GROUP, line, option } from "./line.js";
+import { escaped, GROUP, line } from "./line.js";
 import { log } from "./log.js";
-import {
-  allReady,
-  type Commands,
-  type Encoded,
-  encoded,
-  encodedFor,
-  type Fields,
-  framed,
-  JOB_NAME,
-  joined,
-  type Message,
-  RESULT_TTL,
-} from "./message.js";
+import { allReady, type Fields, JOB_NAME, joined, MAX_BATCH, type Message, RESULT_TTL } from "./message.js";
 import { aroundAttempt, type DeadHook } from "./middleware.js";
 import type { Route } from "./routes.js";
+import { Stepping } from "./stepping.js";
+import { Steps } from "./steps.js";
 import { after, Latch, type Places, sleep } from "./time.js";
 import { inConsumerSpan } from "./tracing.js";
 
 /** Only the answer to an extension tells of a cancellation. After the loss of a node, the cluster waits just 6 s for one. */
 const [EXTEND_MS, HURRIED_MS] = [3_000, 500];
-/** After `maxRunMs`, a handler has this long to stop. */
+/** After `maxRunMs` or the start of a sleep, a handler has this long to stop. */
 const STOP_MS = 5_000;
 const NO_ROOM_MS = 60_000;
 const MAX_DELAY_MS = 30 * 86_400_000;
-/** A node reads no larger result. It decides itself about a smaller one. */
-const MAX_RESULT_BYTES = 8 << 20;
 const OVER = ["receipt_expired", "cancelled", "no_group"];
 
 /** What a lease needs of its worker. */
@@ -60,6 +51,7 @@ export interface Shift {
   maxRunMs: number;
   /** The queue's limit of attempts, where the nodes may not mark the last one. */
   maxDeliveries: number | undefined;
+  maxMessageBytes: number;
   places: Places;
   stopping: Latch;
   /** The grace time is over, and the handlers have had their moment to end. */
@@ -82,9 +74,11 @@ export class Lease implements Run {
   #cancelDeadline: (() => void) | undefined;
   /** It is made at its first use, because that takes longer than the rest of a short job. */
   #stop: AbortController | undefined;
-  #stopReason: Error | undefined;
+  stopReason: Error | undefined;
   readonly #route: Route;
-  readonly #messages: Message[] = [];
+  /** The messages of the finish. They are made at their first use, like the steps. */
+  #batch: Batch | undefined;
+  #steps: Steps<Stepping> | undefined;
   readonly #job: Job;
 
   /** `delivery` and `via` are replaced when the job is delivered again. */
@@ -100,7 +94,7 @@ export class Lease implements Run {
 
   get signal(): AbortSignal {
     this.#stop ??= new AbortController();
-    if (this.#stopReason) this.#stop.abort(this.#stopReason);
+    if (this.stopReason) this.#stop.abort(this.stopReason);
     return this.#stop.signal;
   }
 
@@ -115,28 +109,51 @@ export class Lease implements Run {
     return [this.#route, this.shift].some(({ maxDeliveries }) => maxDeliveries && delivery >= maxDeliveries);
   }
 
+  get isRunning(): boolean {
+    return this.#running !== undefined;
+  }
+
+  steps(): Steps {
+    this.#steps ??= new Steps(new Stepping(this.shift, this));
+    return this.#steps;
+  }
+
   add(message: Message): void {
-    if (this.#running) return void this.#messages.push(message);
-    const text = `${this.#name} has ended, so its message to ${message.topic} is not stored; add it before the handler returns, or use the enqueue of a queue or a task`;
+    // Before log format 5, the result is one of the messages.
+    const maxCount = MAX_BATCH - Number(this.shift.cluster.isOlder && RESULT_TTL in this.#job.headers);
+    this.#batch ??= new Batch("the end of a job", this.shift.maxMessageBytes, maxCount);
+    if (this.#running) return void (this.#steps?.batch ?? this.#batch).add([{ message, id: message.id }]);
+    const text = `${this.title} has ended, so its message to ${message.topic} is not stored; add it before the handler returns, or use the enqueue of a queue or a task`;
     if (this.#route.isTask) throw new WiberError(text);
     log.warn(text);
   }
 
-  get #name(): string {
+  get title(): string {
     return titleOf(this.#job);
   }
 
-  #abort(reason: Error): void {
-    this.#stopReason ??= reason;
+  abort(reason: Error): void {
+    this.stopReason ??= reason;
     this.#stop?.abort(reason);
+  }
+
+  /** The cluster has ended the delivery in a wait or a join. A handler that goes on all the same loses its place. */
+  leave(reason: Error): void {
+    this.takesReceipts = false;
+    const abandon = () => {
+      if (!this.#running) return;
+      this.abort(new JobLost(`the run is over: ${reason.message}`));
+      this.#running.end({ error: this.stopReason });
+    };
+    this.ended.listen(after(STOP_MS, abandon));
   }
 
   /** Signals the handler at the end of the grace time. */
   interrupt(): void {
     if (!this.#running) return;
-    log.warn(`${this.#name} still runs at the end of the grace time, and is told to stop`);
-    this.#abort(new WorkerStopped("the worker shuts down, and its grace time is over"));
-    this.shift.abandoning.listen(() => this.#running?.end({ error: this.#stopReason }));
+    log.warn(`${this.title} still runs at the end of the grace time, and is told to stop`);
+    this.abort(new WorkerStopped("the worker shuts down, and its grace time is over"));
+    this.shift.abandoning.listen(() => this.#running?.end({ error: this.stopReason }));
   }
 
   /** Returns whether the cluster has given the job back while it was on its way. */
@@ -146,10 +163,10 @@ export class Lease implements Run {
       await this.shift.cluster.ask(line(["EXTEND", topic, GROUP], { receipt }), { until: this.shift.givingUp });
       return false;
     } catch (error) {
-      log.info(`cannot extend ${this.#name} before its start: ${error}`);
+      log.info(`cannot extend ${this.title} before its start: ${error}`);
       if (codeOf(error) !== "cancelled") return OVER.includes(codeOf(error)) && receipt === this.delivery.receipt;
       // The job keeps its key until it is answered.
-      this.#abort(new JobCancelled("the job was cancelled"));
+      this.abort(new JobCancelled("the job was cancelled"));
       return false;
     }
   }
@@ -175,18 +192,36 @@ export class Lease implements Run {
       this.#running = undefined;
       this.#cancelDeadline?.();
       this.shift.places.leave();
-      failure = "value" in ended ? await this.#finish(ended.value) : ended;
-      if (failure && this.#stopReason) {
-        log.info(`${this.#name} was stopped: ${this.#stopReason}`);
-        failure = { error: this.#stopReason instanceof TimedOut ? this.#stopReason : new Defer(0) };
+      const store = this.#steps?.store;
+      store?.reporter.ended.set();
+      if (store?.isAnswered) return await this.#reportLeaving(store.over, ended);
+      if (store?.over) failure = { error: store.over };
+      else failure = "value" in ended ? await this.#finish(ended.value) : ended;
+      if (failure && this.stopReason) {
+        log.info(`${this.title} was stopped: ${this.stopReason}`);
+        failure = { error: this.stopReason instanceof TimedOut ? this.stopReason : new Defer(0) };
       }
       if (failure) await this.#giveBack(failure.error);
     } catch (error) {
       if (!OVER.includes(codeOf(error)))
-        log.warn(`${this.#name} may run again, because its answer may not be stored: ${error}`);
+        log.warn(`${this.title} may run again, because its answer may not be stored: ${error}`);
+    } finally {
+      this.#end();
     }
-    this.#end();
     return failure;
+  }
+
+  async #reportLeaving(reason: unknown, ended: Ended): Promise<Failure | undefined> {
+    if (!(reason instanceof Sleeping))
+      return reportDeath(this.shift, this.#job, reason).then(() => ({ error: reason }));
+    let dropped = "value" in ended ? "Its result is ignored" : this.#steps?.lateCalls && "A further step has not run";
+    if ("error" in ended && ended.error !== reason) dropped = `This error is ignored: ${described(ended.error)[0]}`;
+    if (dropped)
+      log.error(
+        `${this.title} sleeps in ${reason.step}, but its handler or a middleware has gone on. Await the call, and ` +
+          `begin each catch around it with \`if (error instanceof Sleeping) throw error\`. ${dropped}`,
+      );
+    return undefined;
   }
 
   /** Starts the timers for extensions and for `maxRunMs`. The worker calls it late, so that a short job needs none. */
@@ -203,25 +238,34 @@ export class Lease implements Run {
     const [running, maxRunMs] = [this.#running, this.#route.maxRunMs ?? this.shift.maxRunMs];
     if (!running) return;
     this.#cancelDeadline = after(Math.max(Math.ceil(running.startedMs + maxRunMs - performance.now()), 0), () => {
-      this.#abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
-      this.#cancelDeadline = after(STOP_MS, () => running.end({ error: this.#stopReason }));
+      this.abort(new TimedOut(`the job has run for more than ${maxRunMs} ms`));
+      this.#cancelDeadline = after(STOP_MS, () => running.end({ error: this.stopReason }));
     });
   }
 
   #call(): Promise<Ended> {
     return new Promise((end) => {
-      if (this.stopping || this.#stopReason) return end({ error: new Defer(0) });
+      if (this.stopping || this.stopReason) return end({ error: new Defer(0) });
       this.#running = { startedMs: performance.now(), end };
       if (this.#isWatched) this.#setDeadline();
+      const settle = (ended: Ended) => (this.#steps ? void this.#settle(this.#steps, ended).then(end) : end(ended));
       try {
         Promise.resolve(aroundAttempt(this.#job, this.#route.handler)).then(
-          (value) => end({ value }),
-          (error: unknown) => end({ error }),
+          (value) => settle({ value }),
+          (error: unknown) => settle({ error }),
         );
       } catch (error) {
-        end({ error });
+        settle({ error });
       }
     });
+  }
+
+  /** Stores the steps and the progress that the handler has left behind. */
+  async #settle(steps: Steps<Stepping>, ended: Ended): Promise<Ended> {
+    const unseen = await steps.settle(this.title, "error" in ended);
+    if (steps.store.isAnswered) return ended;
+    if (this.#running) await steps.store.reporter.flush();
+    return ("value" in ended && unseen) || ended;
   }
 
   /** Begins after the first pause, which most jobs do not reach. */
@@ -231,7 +275,7 @@ export class Lease implements Run {
       const { receipt, topic } = this.delivery;
       waitedMs += pauseMs;
       if (expired === receipt) {
-        if (this.takesReceipts) this.#abort(new JobLost("the job is no longer this worker's, and may run elsewhere"));
+        if (this.takesReceipts) this.abort(new JobLost("the job is no longer this worker's, and may run elsewhere"));
       } else if (waitedMs >= Math.min(EXTEND_MS, timeoutMs / 3) || this.via.closed.isSet || this.via.silentTicks > 0) {
         waitedMs = 0;
         try {
@@ -240,59 +284,30 @@ export class Lease implements Run {
           ).document();
           pauseMs = Math.min(HURRIED_MS, timeoutMs / 3);
         } catch (error) {
-          if (codeOf(error) === "cancelled") return this.#abort(new JobCancelled("the job was cancelled"));
+          if (codeOf(error) === "cancelled") return this.abort(new JobCancelled("the job was cancelled"));
           // The next pause gives a new delivery the time to arrive.
           if (OVER.includes(codeOf(error))) expired = receipt;
-          else log.info(`cannot extend ${this.#name}: ${error}`);
+          else log.info(`cannot extend ${this.title}: ${error}`);
         }
       }
     } while (!(await this.ended.wait(pauseMs)));
   }
 
-  /** Returns the job's result, if it asks for one, or a text that says why the value cannot be sent. */
-  #result(value: unknown): Encoded | string | undefined {
-    if (!(RESULT_TTL in this.#job.headers)) return undefined;
-    try {
-      const { isTask } = this.#route;
-      const result = isTask ? encoded(value) : encodedFor(this.#job.topic, "result", value);
-      // The type of a task's result tells of each conversion, so only a loss is refused.
-      const loss = isTask && result[0] === "application/json" && changeIn(value, true);
-      if (loss) throw new TypeError(`result${loss.path} is ${loss.what}`);
-      if (Buffer.byteLength(result[1]) <= MAX_RESULT_BYTES) return result;
-      throw new RangeError(`too_large: the value has more than ${MAX_RESULT_BYTES} bytes`);
-    } catch (error) {
-      log.warn(`the result of ${this.#name} cannot be stored: ${error}`);
-      return String(error).slice(0, ERROR_HALF) || "the value is no JSON";
-    }
-  }
-
-  /** Returns the command that ends the job, without the further messages that follow it. */
-  #ending(result: Encoded | string | undefined): Commands {
-    const { receipt, topic } = this.delivery;
-    const count = this.#messages.length;
-    if (result === undefined)
-      return `${count > 0 ? `BATCH ${count} --ack` : "ACK"} ${topic} ${GROUP} --receipt ${receipt}\n`;
-    const body = Array.isArray(result) ? result[1] : "";
-    const about = Array.isArray(result) ? option("type", result[0]) : option("missing", escaped(result, "a cause"));
-    const options = `--receipt ${receipt}${about}${option("with", count || undefined)}`;
-    return framed(`DONE ${topic} ${Buffer.byteLength(body)} ${options}`, body);
-  }
-
   /** Ends the job together with its messages. Returns an error if the job must be given back instead. */
   async #finish(value: unknown): Promise<Failure | undefined> {
-    const further = this.#messages;
+    const further = this.#batch?.messages ?? [];
     try {
       if (further.length > 0) await allReady(further);
     } catch (error) {
       return { error };
     }
-    const result = this.#result(value);
+    const result = resultOf(this.#job, this.#route.isTask, value);
     let older: compat.Finish | undefined;
     for (let waitsSince = 0; ; ) {
       const { receipt } = this.delivery;
       try {
         const parts = further.map((of) => of.encode(of.id));
-        await this.shift.cluster.ask(joined(this.#ending(result), parts), {
+        await this.shift.cluster.ask(joined(ending(this.delivery, result, further.length), parts), {
           count: further.length + 1,
           needs: further.map((of) => of.declaration),
           stores: further.length > 0,
@@ -307,22 +322,22 @@ export class Lease implements Run {
         const [code, text] = [codeOf(error) || "outage", (error as Error).message];
         const isOver = OVER.includes(code);
         if (isOver && receipt === this.delivery.receipt) {
-          log.info(`${this.#name} was ended before this answer, or belongs to another worker: ${text}`);
+          log.info(`${this.title} was ended before this answer, or belongs to another worker: ${text}`);
           return undefined;
         }
         if (isOver || older?.dropsResult(error as Error)) continue;
         if (error instanceof Conflict && !code.endsWith("mismatch") && error.index !== undefined) {
           const [known] = further.splice(error.index, 1);
-          if (code === "id_conflict") log.warn(`${this.#name} leaves out a message to ${known?.topic}: ${text}`);
+          if (code === "id_conflict") log.warn(`${this.title} leaves out a message to ${known?.topic}: ${text}`);
         } else if (/^(too_large|usage|bad_)/.test(code)) {
           return { error: new Reject(`its messages were refused: ${text}`) };
         } else if (!/^(outage|forbidden|unauthorized|untrusted|topic_full|too_many|needs_)/.test(code)) {
           return { error };
         } else if (this.shift.stopping.isSet || (waitsSince && performance.now() - waitsSince > this.shift.maxRunMs)) {
-          log.warn(`${this.#name} will run again, because its end cannot be stored: ${text}`);
+          log.warn(`${this.title} will run again, because its end cannot be stored: ${text}`);
           return code === "outage" ? undefined : { error: new Defer(NO_ROOM_MS) };
         } else {
-          if (!waitsSince) log.warn(`the end of ${this.#name} waits: ${text}`);
+          if (!waitsSince) log.warn(`the end of ${this.title} waits: ${text}`);
           waitsSince ||= performance.now();
           await sleep(HURRIED_MS);
         }
@@ -332,13 +347,14 @@ export class Lease implements Run {
 
   async #giveBack(error: unknown): Promise<void> {
     const { attempt, topic } = this.#job;
-    const isDead = error instanceof Reject || (this.isLastAttempt && !(error instanceof Defer));
+    const isFinal = error instanceof Reject || error instanceof TooLarge;
+    const isDead = isFinal || (this.isLastAttempt && !(error instanceof Defer));
     // The job is still held, so if the process dies in a hook, the job is reported again.
     if (isDead) await reportDeath(this.shift, this.#job, error);
     this.takesReceipts = false;
     const wishedMs = !isDead && (error instanceof Defer || error instanceof Retry) ? error.delayMs : undefined;
     const delay = wishedMs && Math.min(wishedMs, MAX_DELAY_MS);
-    if (delay !== wishedMs) log.warn(`${this.#name} waits for 30 days, the longest delay, and not for ${wishedMs} ms`);
+    if (delay !== wishedMs) log.warn(`${this.title} waits for 30 days, the longest delay, and not for ${wishedMs} ms`);
     const [{ delivery }, asking] = [this, { until: this.shift.givingUp } as Asking];
     const { receipt } = delivery;
     let command: string;
@@ -347,8 +363,8 @@ export class Lease implements Run {
     } else {
       const [text, kind] = described(error);
       const isOverTaskLimit = isDead && !delivery.last && this.#route.maxDeliveries !== undefined;
-      const reject = error instanceof Reject || isOverTaskLimit;
-      if (!isDead) log.warn(`${this.#name} has failed in attempt ${attempt}: ${text}`);
+      const reject = isFinal || isOverTaskLimit;
+      if (!isDead) log.warn(`${this.title} has failed in attempt ${attempt}: ${text}`);
       const about = { error: escaped(text, "an error"), kind: escaped(kind, "a kind") };
       command = line(["FAIL", topic], { receipt, ...about, delay, reject });
       asking.older = () => compat.failure(delivery, text, reject, delay);

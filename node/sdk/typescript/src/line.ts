@@ -38,6 +38,11 @@ export function label(text: unknown, what: string): string | undefined {
   throw new RangeError(`${what} has 1 to 256 bytes, without control characters: ${inspect(text)}`);
 }
 
+/** Checks the name of a step, a wait, a signal or a join. */
+export function stepName(name: unknown): string {
+  return label(name ?? "", "the name of a step or a signal") as string;
+}
+
 export function required(text: unknown, what: string): string {
   if (typeof text === "string" && /^\w[\w./-]*$/.test(text)) return text;
   if (isName(text)) return encodeURIComponent(Buffer.from(String(text)).toString());

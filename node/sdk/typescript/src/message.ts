@@ -86,6 +86,14 @@ export function encodedFor(topic: string, root: string, data: unknown): Encoded 
   return result;
 }
 
+/** @internal Like `encoded`, for a value whose type tells of each conversion. Throws if JSON would lose a part of it. */
+export function encodedWhole(root: string, data: unknown): Encoded {
+  const result = encoded(data);
+  const loss = result[0] === "application/json" && changeIn(data, true);
+  if (loss) throw new TypeError(`${root}${loss.path} is ${loss.what}`);
+  return result;
+}
+
 /** @internal */
 export function encoded(data: unknown): Encoded {
   if (typeof data === "string") return ["text/plain", data];
@@ -153,8 +161,12 @@ function termsOf({ unique, onDuplicate = "keep", maxDelayMs, priority = 0, maxDe
   );
 }
 
+declare const RESULT: unique symbol;
+
 /** A message for a batch. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
-export class Message {
+export class Message<Result = unknown> {
+  /** It exists only for the type checker, which learns from it what the children of a join return. */
+  declare readonly [RESULT]?: Result;
   readonly topic: string;
   readonly id: string | undefined;
   readonly headers: Record<string, string>;
@@ -220,6 +232,19 @@ export class Message {
     return this.#headerOptions + this.#options;
   }
 
+  /** @internal */
+  get bodyBytes(): number {
+    return Buffer.byteLength(this.#body);
+  }
+
+  /** @internal What a node counts towards the limit of a batch, without the id. It adds a header for `maxDeliveries`. */
+  get contentBytes(): number {
+    const { key, maxDeliveries } = this.given.options;
+    let texts = `${key ?? ""}${maxDeliveries ? `job-max-deliveries${maxDeliveries}` : ""}`;
+    for (const name in this.headers) texts += name + this.headers[name];
+    return this.bodyBytes + Buffer.byteLength(texts);
+  }
+
   /** @internal About the bytes that it takes in a batch, without its id. */
   get size(): number {
     return Buffer.byteLength(this.#body) + this.#headerOptions.length + this.#options.length + this.terms.length;
@@ -258,6 +283,7 @@ export interface Fields {
   ack_timeout_ms: number;
   delivery: number;
   last?: boolean;
+  steps?: boolean;
 }
 
 /** A stored message. Nothing checks that its `data` has the type `Data`. */

@@ -4,6 +4,7 @@ import { shared } from "./copies.js";
 import { WiberError } from "./errors.js";
 import type { Job } from "./job.js";
 import type { Message } from "./message.js";
+import { Watched } from "./time.js";
 import { inProducerSpan, isTracing } from "./tracing.js";
 
 /** A job on its way to its queue. */
@@ -32,7 +33,8 @@ export interface Middleware {
   enqueue?(job: NewJob, next: () => Promise<void>): unknown;
   /**
    * Surrounds each attempt. `next` runs the handler. A returned value other than `undefined` replaces the result. To skip
-   * the handler, return such a value; without it and without `next`, the attempt fails.
+   * the handler, return such a value; without it and without `next`, the attempt fails. `next` also rejects with `Defer`
+   * and `Sleeping`, which are no failures: throw them again.
    */
   attempt?(job: Job, next: () => Promise<unknown>): unknown;
   /** Runs at each job's last failure, after the hooks of its task and its worker. */
@@ -54,28 +56,14 @@ export function use(middleware: Middleware): () => void {
   };
 }
 
-/** The promise of `next`. It tells an error that middleware has caught from one that nobody has waited for. */
-class Next<T> extends Promise<T> {
-  isAwaited = false;
-
-  // biome-ignore lint/suspicious/noThenProperty: `await` and `catch` call it
-  override then<A = T, B = never>(
-    onValue?: ((value: T) => A | PromiseLike<A>) | null,
-    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
-  ): Promise<A | B> {
-    this.isAwaited = true;
-    return super.then(onValue, onError);
-  }
-}
-
 /** Runs one layer. It need neither await nor return what `next` gives it. */
 async function layer<T>(outer: (next: () => Promise<T>) => unknown, inner: () => T | Promise<T>): Promise<unknown> {
-  let last: Next<T> | undefined;
+  let last: Watched<T> | undefined;
   let hasFailed = false;
   const own = await outer(() => {
-    [last, hasFailed] = [new Next((resolve) => resolve((async () => inner())())), false];
-    Promise.prototype.then.call(last, undefined, () => {
-      hasFailed = true;
+    [last, hasFailed] = [new Watched((resolve) => resolve((async () => inner())())), false];
+    void last.onEnd((failure) => {
+      if (failure) hasFailed = true;
     });
     return last;
   });

@@ -12,9 +12,18 @@ import { allReady, type JobOptions, Message } from "./message.js";
 import { aroundEnqueue, watchesEnqueues } from "./middleware.js";
 import type { TxOption } from "./outbox/drivers.js";
 import { insert, usesOutbox } from "./outbox/writing.js";
-import { camelCased, filterOptions, type JobFilter, type JobState, type JobSummary, type Steered } from "./records.js";
+import {
+  filterOptions,
+  type JobFilter,
+  type JobState,
+  type JobStatus,
+  type JobSummary,
+  type Steered,
+  summaryOf,
+} from "./records.js";
 import { type Schedule, type ScheduleOptions, Schedules } from "./schedules.js";
 import type { Schema } from "./schema.js";
+import { stepFor } from "./scope.js";
 import { pieces, type Stored, store } from "./store.js";
 import { newTask, type Task, type TaskOptions } from "./task.js";
 
@@ -82,6 +91,8 @@ export interface ListedJob {
   attempt: number;
   error: string | null;
   worker: string | null;
+  /** Whether a retrying job only sleeps in a wait or a join. */
+  sleeping?: boolean;
 }
 
 /** A delayed job has no offset yet. */
@@ -170,9 +181,9 @@ export class Queue<Data = unknown, Result = unknown> {
     return Message.job(this.name, this.declaration, this.#keepResultMs, data, options);
   }
 
-  /** Returns a job for `enqueueMany`, `job.enqueue` or `Client.batch`. */
-  message(data: Data, options: JobOptions = {}): Message {
-    const message = this.draft(data, options);
+  /** Returns a job for `enqueueMany`, `job.enqueue`, `job.join` or `Client.batch`. */
+  message(data: Data, options: JobOptions = {}): Message<Result> {
+    const message = this.draft(data, options) as Message<Result>;
     if (!watchesEnqueues()) return message;
     message.ready = Promise.all([message.ready, aroundEnqueue(message, "create", () => message)]);
     // The call that stores the job awaits it, and throws its error.
@@ -180,9 +191,12 @@ export class Queue<Data = unknown, Result = unknown> {
     return message;
   }
 
-  /** Adds a job. `data` is bytes, a string, or anything that `JSON.stringify` takes. */
+  /** Adds a job. `data` is bytes, a string, or anything that `JSON.stringify` takes. Inside `job.step`, it is stored with the step. */
   async enqueue(data: Data, { tx, ...options }: JobOptions & TxOption = {}): Promise<JobHandle<Result>> {
-    const [{ cluster }, message] = [this.client, this.draft(data, options)];
+    const { cluster } = this.client;
+    const held = tx === undefined && stepFor(cluster)?.hold([this.message(data, options)]);
+    if (held) return new JobHandle(cluster, this.name, (await held)[0] as Stored);
+    const message = this.draft(data, options);
     const commit = async () =>
       (await (usesOutbox(tx) ? insert(tx, [message]) : store(cluster, [message], false)))[0] as Stored;
     const stored = await (watchesEnqueues() ? aroundEnqueue(message, "send", commit) : commit());
@@ -205,7 +219,8 @@ export class Queue<Data = unknown, Result = unknown> {
       throw new TypeError(`a message must come from the queue ${this.name}, and takes no further options`);
     });
     const [{ cluster }, enqueued] = [this.client, [] as JobHandle<Result>[]];
-    if (usesOutbox(tx)) return (await insert(tx, messages)).map((row) => new JobHandle(cluster, this.name, row));
+    const held = usesOutbox(tx) ? insert(tx, messages) : stepFor(cluster)?.hold(messages);
+    if (held) return (await held).map((row) => new JobHandle(cluster, this.name, row));
     const add = async (piece: Message[]) => {
       try {
         for (const stored of await store(cluster, piece, false))
@@ -231,14 +246,18 @@ export class Queue<Data = unknown, Result = unknown> {
     return new JobHandle(this.client.cluster, this.name, { id: word(id, "an id"), duplicate: false });
   }
 
-  /** Returns the number of jobs in each state. */
-  async counts(): Promise<Record<JobState, number>> {
+  /** Returns the number of jobs in each state, with the sleeping ones apart from the retrying ones. */
+  counts(options: { sleeping: true }): Promise<Record<JobStatus, number>>;
+  /** Returns the number of jobs in each state. A sleeping job counts as retrying. */
+  counts(): Promise<Record<JobState, number>>;
+  async counts(options?: { sleeping: true }): Promise<Record<JobState, number>> {
     const answer = await this.client.cluster.ask(line(["QUEUES"], { name: this.name }), {
       needs: [this.client.cluster.declarations.forReader(this.declaration)],
     });
-    const [queue] = answer.document<{ counts: Record<JobState, number>; scheduled: number }[]>();
+    const [queue] = answer.document<{ counts: Record<JobState, number>; scheduled: number; sleeping?: number }[]>();
     if (!queue) throw new Refused(`no_group: the queue ${this.name} was deleted`);
-    return { ...queue.counts, delayed: queue.scheduled };
+    const { counts, scheduled: delayed, sleeping = 0 } = queue;
+    return { ...counts, delayed, ...(options?.sleeping && { sleeping, retrying: counts.retrying - sleeping }) };
   }
 
   /** Lists up to `limit` jobs, by default 100, `after` an offset. Delayed jobs are listed only by their state. */
@@ -261,7 +280,7 @@ export class Queue<Data = unknown, Result = unknown> {
       throw new RangeError(`a limit is a whole number from 1 up, not ${limit}`);
     const found: JobSummary[] = [];
     for await (const { jobs } of this.#steps({ ...filterOptions(filter), limit: Math.min(limit, MAX_PAGE) }, false))
-      if (found.push(...jobs.map(camelCased<JobSummary>)) >= limit) break;
+      if (found.push(...jobs.map(summaryOf)) >= limit) break;
     return found.slice(0, limit);
   }
 

@@ -1,9 +1,34 @@
 /** The records of jobs, and the filters that select them. */
 
+import { JobCancelled, JobFailed, JobLost, ResultMissing } from "./errors.js";
 import { escaped, refuseOthers, unix, word } from "./line.js";
-import { decoded } from "./message.js";
+import { decoded, type Encoded } from "./message.js";
 
+/** Here a sleeping job counts as retrying. */
 export type JobState = "delayed" | "waiting" | "running" | "retrying" | "dead" | "done" | "cancelled" | "lost";
+
+/** The state in a job's record. A sleeping job waits for a signal, a time or its children, and holds no worker. */
+export type JobStatus = JobState | "sleeping";
+
+export interface JobProgress {
+  /** From 0 to 1. */
+  fraction: number;
+  text: string | null;
+}
+
+/** The children of one join. `open` counts those that have not ended. */
+export type ChildCounts = Record<"total" | "open" | "done" | "dead" | "cancelled" | "lost", number>;
+
+/** A step, a wait or a join. Times are milliseconds since the Unix epoch. */
+export interface JobStep {
+  name: string;
+  kind: "step" | "wait" | "join";
+  /** The handler has not got past an "open" wait or join. An "early" signal has come before its wait. */
+  state: "done" | "timed_out" | "open" | "early";
+  startedMs: number;
+  endedMs: number | null;
+  children?: ChildCounts;
+}
 
 /** One run of a job. Times are milliseconds since the Unix epoch. */
 export interface Attempt {
@@ -13,7 +38,17 @@ export interface Attempt {
   startedMs: number;
   /** `null` while the attempt runs, like `outcome`. */
   endedMs: number | null;
-  outcome: "done" | "failed" | "rejected" | "deferred" | "timed_out" | "worker_lost" | "stopped" | null;
+  outcome:
+    | "done"
+    | "failed"
+    | "rejected"
+    | "deferred"
+    | "timed_out"
+    | "worker_lost"
+    | "stopped"
+    | "slept"
+    | "other_children"
+    | null;
   error: string | null;
   errorKind?: string;
 }
@@ -24,7 +59,7 @@ interface JobFacts {
   /** `null` once the job's data has gone, like `text`. */
   key: string | null;
   text: string | null;
-  state: JobState;
+  state: JobStatus;
   /** The first attempt and the last ten, oldest first. */
   attempts: Attempt[];
   /** Why a done job lacks its result. */
@@ -42,6 +77,9 @@ interface JobFacts {
   enqueuedMs?: number;
   dueMs?: number;
   endedMs?: number;
+  progress?: JobProgress;
+  /** The wait or join in which the job sleeps. */
+  sleepsIn?: JobStep;
 }
 
 /** A job in a list. `text`, `result` and `error` are cut to 200 characters, and the attempts lack their errors. */
@@ -55,11 +93,17 @@ export interface JobRecord<Result = unknown> extends JobFacts {
   data: unknown;
   /** The value that the handler has returned. */
   result: Result | null;
+  /** `handle.steps()` also has their values. */
+  steps: JobStep[];
+  /** The job whose join has this one as a child. */
+  parent?: { queue: string; id: string; join: string; position: number };
+  /** Why a job with steps does not get on, for example because the queue of its children has no worker. */
+  heldUp?: string;
 }
 
 /** A job must meet all conditions. */
 export interface JobFilter {
-  state?: JobState;
+  state?: JobStatus;
   name?: string;
   key?: string | number;
   /** The job's id, name, key, data, result or an error contains this text. */
@@ -76,7 +120,7 @@ export interface Steered {
 
 /** @internal A job's record in the line protocol. */
 export interface JobFields {
-  state?: JobState;
+  state?: JobStatus;
   serial?: number;
   offset?: number;
   text?: string | null;
@@ -89,7 +133,15 @@ export interface JobFields {
   error?: string | null;
   error_kind?: string;
   successor?: string;
+  sleeps_in?: ListedStep;
+  held_up?: string;
 }
+
+/** @internal The outcome of a step in the line protocol. */
+export type StepFields = Pick<JobStep, "state" | "children"> & Pick<JobFields, "text" | "base64" | "content_type">;
+
+/** @internal */
+export type ListedStep = StepFields & Pick<JobStep, "name" | "kind">;
 
 /** @internal Names a job. Its serial and its offset hold only in `cluster`. */
 export interface JobRef {
@@ -101,10 +153,10 @@ export interface JobRef {
 }
 
 /** @internal Returns the words that name a job in a command for this cluster. */
-export function wordsOf({ queue, id, cluster, serial, offset }: JobRef, current: string): string {
+export function wordsOf({ queue, id, cluster, serial, offset }: JobRef, current: string, beforeId = ""): string {
   // A handle from before log format 5 has only an offset. A node takes twice the offset as a serial.
   const known = serial ?? (offset && 2 * offset);
-  return known && cluster === current ? `${queue} ${id} --serial ${known}` : `${queue} ${id}`;
+  return `${queue} ${beforeId}${id}${known && cluster === current ? ` --serial ${known}` : ""}`;
 }
 
 /** @internal Renames the keys of a document, and of the documents in its lists. */
@@ -116,23 +168,76 @@ export function camelCased<T>(document: object): T {
   return Object.fromEntries(entries);
 }
 
+/** @internal Like `decoded`. A job that has failed for its broken JSON must still be shown. */
+export function readable(...[type, text, base64]: Parameters<typeof decoded>): unknown {
+  try {
+    return decoded(type, text, base64);
+  } catch {
+    return text;
+  }
+}
+
+/** @internal */
+export function summaryOf(job: JobFields): JobSummary {
+  return camelCased(job.sleeps_in ? { ...job, sleeps_in: camelCased(job.sleeps_in) } : job);
+}
+
 /** @internal */
 export function recordOf<Result>({ base64, result_base64, ...job }: JobFields): JobRecord<Result> {
-  const value = (...[type, text, bytes]: Parameters<typeof decoded>) => {
-    try {
-      return decoded(type, text, bytes);
-    } catch {
-      // A job that has failed for its broken JSON must still be shown.
-      return text;
-    }
-  };
-  const data = value(job.content_type, job.text, base64);
-  return { ...camelCased(job), data, result: value(job.result_type, job.result, result_base64) as Result };
+  const data = readable(job.content_type, job.text, base64);
+  return { steps: [], ...summaryOf(job), data, result: readable(job.result_type, job.result, result_base64) as Result };
+}
+
+/** @internal Returns the result of a job, or throws why it has none. */
+export function outcomeOf(name: string, job: JobFields): unknown {
+  const { state, successor } = job;
+  if (state === "done" && !job.result_missing) return decoded(job.result_type, job.result, job.result_base64);
+  if (state === "done") throw new ResultMissing(`${name} is done, but has no result: ${job.result_missing}`);
+  if (state === "dead") {
+    const error = new JobFailed(`${name} is dead: ${job.error ?? "its workers have crashed or timed out"}`);
+    throw Object.assign(error, { kind: job.error_kind });
+  }
+  if (state === "cancelled") {
+    const error = new JobCancelled(`${name} was cancelled${successor ? `, and replaced by ${successor}` : ""}`);
+    throw Object.assign(error, { successor });
+  }
+  if (state === "lost") throw new JobLost(`${name} was deleted before its end, by a limit or its time to live`);
+  if (state) throw new ResultMissing(`${name} has no result yet: it is ${state}`);
+  throw new ResultMissing(`${name} is unknown or has ended, and its result has expired or was not kept`);
+}
+
+/** @internal Returns a step as the cluster will return it. */
+export function fieldsOf([content_type, body]: Encoded): StepFields {
+  const bytes = Buffer.from(body);
+  const value = typeof body === "string" ? { text: bytes.toString() } : { base64: bytes.toString("base64") };
+  return { state: "done", content_type, ...value };
+}
+
+/** @internal */
+export function storedValue({ content_type, text, base64 }: StepFields): unknown {
+  return readable(content_type, text, base64);
+}
+
+/** @internal */
+export function stepOf(step: ListedStep): JobStep & { value: unknown } {
+  const { content_type, text, base64, ...facts } = step;
+  return { ...camelCased<JobStep>(facts), value: storedValue(step) };
+}
+
+/** @internal Reads all pages of a job's steps. */
+export async function allSteps(
+  read: (from: number) => Promise<{ steps: ListedStep[]; next: number | null } | null>,
+): Promise<ListedStep[]> {
+  const steps: ListedStep[] = [];
+  for (let page = await read(0); page; page = page.next === null ? null : await read(page.next))
+    steps.push(...page.steps);
+  return steps;
 }
 
 /** @internal Says how far a job is, for the message of a timeout. */
-export function progressOf({ state, error }: JobFields): string {
-  return `it is ${state ?? "not stored"}${error ? ` after ${error}` : ""}`;
+export function progressOf({ state, error, sleeps_in, held_up }: JobFields): string {
+  const detail = sleeps_in ? ` in ${sleeps_in.name}` : error ? ` after ${error}` : "";
+  return `it is ${state ?? "not stored"}${detail}${held_up ? `; ${held_up}` : ""}`;
 }
 
 /** @internal */

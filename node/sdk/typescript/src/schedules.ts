@@ -7,7 +7,7 @@ import { codeOf, milliseconds, Refused } from "./errors.js";
 import { escaped, headerOptions, label, line, refuseOthers, settings, word } from "./line.js";
 import { log } from "./log.js";
 import { encodedFor, headersOf } from "./message.js";
-import { camelCased, type JobState } from "./records.js";
+import { camelCased, type JobStatus } from "./records.js";
 import type { Stored } from "./store.js";
 
 /** It needs `cron` or `everyMs`. */
@@ -32,7 +32,7 @@ export interface ScheduleRun {
   atMs: number;
   outcome: "stored" | "skipped" | "refused";
   jobId: string | null;
-  state: JobState | null;
+  state: JobStatus | null;
   /** Why the run was refused. */
   error: string | null;
 }

@@ -25,12 +25,18 @@ function textOf({ path = [], message }: Issue): string {
   return `${["data", ...keys].join(".")}: ${message}`;
 }
 
+/** @internal */
+export function checkSchema(schema: Schema | undefined): void {
+  if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
+    throw new TypeError("a schema is a Standard Schema, such as one of Zod, Valibot or ArkType");
+}
+
 /** @internal Passes the schema's output to `then`, or throws `InvalidData`. Only an asynchronous schema costs a promise. */
-export function validate<T>(schema: Schema, task: string, data: unknown, then: (value: unknown) => T): T | Promise<T> {
+export function validate<T>(schema: Schema, owner: string, data: unknown, then: (value: unknown) => T): T | Promise<T> {
   const judge = (verdict: Verdict<unknown>) => {
     if (!verdict.issues) return then(verdict.value);
     const issues = Array.from(verdict.issues, textOf).slice(0, MAX_ISSUES).join("; ");
-    throw new InvalidData(`the data, as JSON carries it, does not fit the task ${task}: ${issues}`);
+    throw new InvalidData(`the data, as JSON carries it, does not fit ${owner}: ${issues}`);
   };
   const verdict = schema["~standard"].validate(data);
   return "then" in verdict ? verdict.then(judge) : judge(verdict);

@@ -8,7 +8,7 @@ import { newId } from "./line.js";
 import { allReady, joined, MAX_BATCH, type Message } from "./message.js";
 
 /** Half of the smallest limit for the size of a batch. */
-const PIECE_BYTES = 1 << 20;
+export const PIECE_BYTES = 1 << 20;
 
 /** The answer for one message. */
 export interface Stored {
@@ -18,6 +18,8 @@ export interface Stored {
   serial?: number;
   /** The job is a row of an outbox, so the cluster may not have it yet. */
   isAhead?: boolean;
+  /** The job is stored together with this step. */
+  step?: { name: string; state: string };
 }
 
 function storedOf(text: string, sentId: string, isOwnId: boolean): Stored {

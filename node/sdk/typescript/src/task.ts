@@ -6,14 +6,14 @@ import type { Job } from "./job.js";
 import { changeIn, type JsonResult } from "./json.js";
 import { refuseOthers, word } from "./line.js";
 import { log } from "./log.js";
-import { makeJob } from "./made.js";
+import { newJob } from "./made.js";
 import { type JobOptions, JsonText, MESSAGE_AS_DATA, Message, NO_DATA } from "./message.js";
 import type { DeadHook } from "./middleware.js";
 import type { TxOption } from "./outbox/drivers.js";
 import type { Queue } from "./queue.js";
 import { checkHandler, checkHook, type Route } from "./routes.js";
 import type { ScheduleOptions } from "./schedules.js";
-import { type Schema, validate } from "./schema.js";
+import { checkSchema, type Schema, validate } from "./schema.js";
 
 export interface TaskOptions<Data = unknown> {
   /** The attempts before a job of this task is dead. The default is the queue's limit, which a job of `cron` never exceeds. */
@@ -54,8 +54,8 @@ export interface Task<Input = unknown, Result = unknown, Data = Input, Stored = 
   enqueue(data: Input | Omitted<Input>, options?: TaskJobOptions & TxOption): Promise<JobHandle<Stored>>;
   /** Adds any number of jobs in their order, like `Queue.enqueueMany`. */
   enqueueMany(all: Iterable<Input>, options?: Omit<TaskJobOptions, "id"> & TxOption): Promise<JobHandle<Stored>[]>;
-  /** Returns a job for `job.enqueue`, `Queue.enqueueMany` or `Client.batch`. */
-  message(data: Input | Omitted<Input>, options?: TaskJobOptions): Message;
+  /** Returns a job for `job.enqueue`, `job.join`, `Queue.enqueueMany` or `Client.batch`. */
+  message(data: Input | Omitted<Input>, options?: TaskJobOptions): Message<Stored>;
   /** Returns a handle for the newest job with this id. */
   job(id: string | number): JobHandle<Stored>;
 }
@@ -69,7 +69,8 @@ function jsonOf(task: string, schema: Schema | undefined, data: unknown): JsonTe
     throw new InvalidData(`in a job of the task ${task}, data${path} is ${change.what}; convert it${wayOut}`);
   }
   const text = JSON.stringify(data) ?? "null";
-  const checking = schema && validate(schema, task, data === undefined ? data : JSON.parse(text), () => undefined);
+  const checking =
+    schema && validate(schema, `the task ${task}`, data === undefined ? data : JSON.parse(text), () => undefined);
   return new JsonText(data, text, checking);
 }
 
@@ -102,8 +103,7 @@ export function newTask(
   refuseOthers(others, "a task");
   if (typeof name !== "string") throw new TypeError('a task needs a name first: queue.task("send", handler)');
   checkHandler(handler);
-  if (schema !== undefined && typeof schema?.["~standard"]?.validate !== "function")
-    throw new TypeError("a schema is a Standard Schema, such as one of Zod, Valibot or ArkType");
+  checkSchema(schema);
   if (zone !== undefined && !cron) throw new TypeError("a zone needs a cron");
   if (cron) checkCron(name, schema, priority);
   const optionsOf = (given: JobOptions = {}): JobOptions => {
@@ -122,7 +122,7 @@ export function newTask(
   const schedule: ScheduleOptions<unknown> = { cron, zone, jobName: name, data: new JsonText(undefined, "null") };
   const route: Route = {
     handler: schema
-      ? (job) => validate(schema, name, dataOf(job), (data) => handler(data, job))
+      ? (job) => validate(schema, `the task ${name}`, dataOf(job), (data) => handler(data, job))
       : (job) => handler(dataOf(job), job),
     isTask: true,
     maxRunMs: milliseconds(maxRunMs),
@@ -133,7 +133,7 @@ export function newTask(
   const message = (data: unknown, given?: JobOptions) => queue.message(jsonOf(name, schema, data), optionsOf(given));
   // A schema's output need not be JSON, so a job that is made for such a call has no data.
   const call = (data: unknown, job?: Job) =>
-    handler(data, job ?? makeJob(changeIn(data, true) ? null : data, { queue: queue.name, name }));
+    handler(data, job ?? newJob(changeIn(data, true) ? null : data, { queue: queue.name, name }, false));
   return Object.assign(Object.defineProperty(call, "name", { value: name }), {
     queue,
     route,

@@ -9,7 +9,7 @@ import { log } from "./log.js";
 import { running } from "./signals.js";
 
 export { capture, type Enqueued } from "./capture.js";
-export { type MadeJobOptions, makeJob } from "./made.js";
+export { type MadeJob, type MadeJobOptions, makeJob } from "./made.js";
 
 /** Three nodes and a gateway. */
 export interface TemporaryCluster {

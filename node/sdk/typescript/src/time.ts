@@ -83,3 +83,25 @@ export class Places {
     }
   }
 }
+
+/** A promise that tells an error that the program has caught from one that nobody has waited for. */
+export class Watched<T> extends Promise<T> {
+  isAwaited = false;
+
+  // biome-ignore lint/suspicious/noThenProperty: `await` and `catch` call it
+  override then<A = T, B = never>(
+    onValue?: ((value: T) => A | PromiseLike<A>) | null,
+    onError?: ((error: unknown) => B | PromiseLike<B>) | null,
+  ): Promise<A | B> {
+    this.isAwaited = true;
+    return super.then(onValue, onError);
+  }
+
+  /** Listens without counting as an `await`. */
+  onEnd(listener: (failure?: { error: unknown }) => void): Promise<void> {
+    return super.then(
+      () => listener(),
+      (error) => listener({ error }),
+    );
+  }
+}

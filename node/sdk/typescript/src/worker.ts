@@ -1,5 +1,6 @@
 /** Workers: they join a queue, and stay in it through failures. */
 
+import { LARGEST_MESSAGE_BYTES } from "./batch.js";
 import { clearTimeout, os, setTimeout } from "./builtins.js";
 import { type Connection, NodeFailed, PATIENT_TICKS } from "./connection.js";
 import { Contact } from "./contact.js";
@@ -46,6 +47,8 @@ export interface WorkerOptions<Data = unknown> {
 }
 
 const PING_MS = 500;
+/** An operator can change the limit of a message, so the worker asks for it again after so many pings. */
+const PINGS_PER_LIMIT = 10;
 /** A job gets its timers at most this long after its arrival. */
 const WATCH_MS = 50;
 /** After the grace time, a handler has this long to stop. */
@@ -120,6 +123,7 @@ export class Worker<Data = unknown, Result = unknown> {
     const declared = [...this.#schedules.keys()].map((schedule) => option("schedule", required(schedule, "a name")));
     this.#introduction = line(["WORKER", required(workerName, "a name") + declared.join("")], {
       version: escaped(label(version, "a version"), "a version"),
+      steps: true,
     });
     this.#graceMs = milliseconds(graceMs);
     this.#holdMs = Math.max(milliseconds(maxRunMs), ...[...named.values()].map((route) => route.maxRunMs ?? 0));
@@ -129,6 +133,7 @@ export class Worker<Data = unknown, Result = unknown> {
       onDead: checkHook(onDead),
       maxRunMs: milliseconds(maxRunMs),
       maxDeliveries: undefined,
+      maxMessageBytes: LARGEST_MESSAGE_BYTES,
       // After a lost connection, the new node does not count the jobs that still run.
       places: new Places(concurrency),
       stopping: new Latch(),
@@ -277,7 +282,7 @@ export class Worker<Data = unknown, Result = unknown> {
     let isMember = false;
     try {
       await cluster.revokeLost(connection);
-      await connection.askIfKnown(this.#introduction);
+      await this.#introduce(connection);
       // The end of this connection counts as a crash, so only `#leave` closes it.
       connection.closesWhenSilent = false;
       const work = line(["WORK", name, GROUP], { maxInFlight: this.#concurrency });
@@ -287,9 +292,11 @@ export class Worker<Data = unknown, Result = unknown> {
       isMember = this.#hasJoined = true;
       this.#member = connection;
       log.info(`the worker of ${name} has joined at ${connection.address}`);
-      while (!stopping.isSet) {
+      for (let pings = 1; !stopping.isSet; pings++) {
         await connection.closed.wait(PING_MS);
         contact.hasStalled();
+        if (pings % PINGS_PER_LIMIT === 0)
+          this.#introduce(connection).catch((error) => log.info(`cannot ask for the limit of a message: ${error}`));
         await unlessSilent(connection, "PING\n");
       }
     } catch (error) {
@@ -304,6 +311,12 @@ export class Worker<Data = unknown, Result = unknown> {
       this.#member = undefined;
       left.set();
     }
+  }
+
+  /** Describes the worker, and learns the limit of a message, unless the node is too old. */
+  async #introduce(connection: Connection): Promise<void> {
+    const limits = (await connection.askIfKnown(this.#introduction))?.document<{ max_message_bytes?: number }>();
+    this.#shift.maxMessageBytes = limits?.max_message_bytes ?? LARGEST_MESSAGE_BYTES;
   }
 
   /** Gives back the jobs that are on their way, and closes the connection when the others have ended. */

@@ -1,0 +1,69 @@
+/** The messages of a finish or a step. They share one commit, so the call that adds too much must fail, and not that commit. */
+
+import { TooLarge } from "./errors.js";
+import { MAX_BATCH, type Message } from "./message.js";
+
+/** The default of `limits.max_message`, and its highest value. */
+export const [USUAL_MESSAGE_BYTES, LARGEST_MESSAGE_BYTES] = [1 << 20, 8 << 20];
+
+/** A message, and the id that it is sent with. */
+export interface Part {
+  message: Message;
+  id: string | undefined;
+}
+
+export function checkSize(what: string, bytes: number, maxBytes: number): void {
+  if (bytes <= maxBytes) return;
+  const problem = `${what} has ${bytes} bytes, and the limit is ${maxBytes}`;
+  throw new TooLarge(`too_large: ${problem}; store the data elsewhere, and pass on its address`);
+}
+
+function bytesOf(parts: Part[]): number {
+  return parts.reduce((sum, { message, id = "" }) => sum + message.contentBytes + Buffer.byteLength(id), 0);
+}
+
+export class Batch {
+  parts: Part[] = [];
+  #bytes = 0;
+
+  /** `owner` names the finish or the step in errors. */
+  constructor(
+    private readonly owner: string,
+    private readonly maxMessageBytes: number,
+    private readonly maxCount: number = MAX_BATCH,
+  ) {}
+
+  get messages(): Message[] {
+    return this.parts.map(({ message }) => message);
+  }
+
+  /** Adds all parts, or none. */
+  add(parts: Part[]): void {
+    for (const { message } of parts)
+      checkSize(`a message to ${message.topic}`, message.bodyBytes, this.maxMessageBytes);
+    if (this.parts.length + parts.length > this.maxCount) throw this.#overfilled(`${this.maxCount} messages`);
+    this.#take(bytesOf(parts));
+    this.parts.push(...parts);
+  }
+
+  remove(parts: Part[]): void {
+    this.parts = this.parts.filter((part) => !parts.includes(part));
+    this.#bytes = bytesOf(this.parts);
+  }
+
+  addValue(bytes: number): void {
+    checkSize(`the value of ${this.owner}`, bytes, this.maxMessageBytes);
+    this.#take(bytes);
+  }
+
+  #take(bytes: number): void {
+    const maxBytes = USUAL_MESSAGE_BYTES + Math.max(this.maxMessageBytes, USUAL_MESSAGE_BYTES);
+    if (this.#bytes + bytes > maxBytes) throw this.#overfilled(`${maxBytes} bytes`);
+    this.#bytes += bytes;
+  }
+
+  #overfilled(limit: string): TooLarge {
+    const wayOut = "for more jobs, use job.join(name, messages, { wait: false })";
+    return new TooLarge(`too_large: ${this.owner} stores at most ${limit}; ${wayOut}`);
+  }
+}

@@ -1,0 +1,107 @@
+/** The children of a join. They go to the cluster in pieces and come back in pages, so a million need little memory. */
+
+import { checkSize } from "./batch.js";
+import { ResultMissing } from "./errors.js";
+import { MAX_BATCH, Message } from "./message.js";
+import { type ChildCounts, type JobFields, type JobStatus, outcomeOf, readable } from "./records.js";
+import { PIECE_BYTES } from "./store.js";
+
+/** The jobs of a join, each from `task.message` or `queue.message`. */
+export type ChildSource<Of extends Message = Message> = Iterable<Of> | AsyncIterable<Of>;
+
+interface ChildFacts {
+  /** Its place in the list of the join, from 0. */
+  position: number;
+  state: JobStatus;
+  /** `null` if the child's record was purged or may not be read, like `id`. */
+  queue: string | null;
+  id: string | null;
+  name: string | null;
+  error: string | null;
+}
+
+export interface Child<Result = unknown> extends ChildFacts {
+  /** `null` unless the child is done. */
+  result: Result | null;
+  /** Why a done child lacks its result. */
+  resultMissing?: string;
+  errorKind?: string;
+}
+
+/** @internal A child in the line protocol. */
+export type ChildFields = ChildFacts & JobFields;
+
+/** @internal Returns `null` for an unknown job or join. */
+export type ReadChildren = (query: {
+  from?: number;
+  limit?: number;
+}) => Promise<{ counts: ChildCounts; children: ChildFields[]; next: number | null } | null>;
+
+/** The counts of a join's children. `for await` gives each child, in the order of their list. */
+export class Children<Result = unknown> implements ChildCounts {
+  declare readonly total: number;
+  /** Those that have not ended. */
+  declare readonly open: number;
+  declare readonly done: number;
+  declare readonly dead: number;
+  declare readonly cancelled: number;
+  declare readonly lost: number;
+  readonly #join: string;
+  readonly #read: ReadChildren;
+
+  /** @internal */
+  constructor(join: string, counts: ChildCounts, read: ReadChildren) {
+    Object.assign(this, counts);
+    this.#join = join;
+    this.#read = read;
+  }
+
+  async *[Symbol.asyncIterator](): AsyncGenerator<Child<Result>, void> {
+    for await (const page of this.#pages()) {
+      for (const child of page) {
+        const { position, state, queue, id, name, error, result_missing: resultMissing, error_kind: errorKind } = child;
+        const result = readable(child.result_type, child.result, child.result_base64) as Result;
+        yield { position, state, queue, id, name, result, resultMissing, error, errorKind };
+      }
+    }
+  }
+
+  /** Returns all results. For the first child without one, throws `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing`. */
+  async results(): Promise<Result[]> {
+    const results: Result[] = [];
+    for await (const page of this.#pages())
+      for (const child of page)
+        results.push(outcomeOf(`the child ${child.position} of ${this.#join}`, child) as Result);
+    return results;
+  }
+
+  async *#pages(): AsyncGenerator<ChildFields[]> {
+    for (let from: number | null = 0; from !== null; ) {
+      const page: Awaited<ReturnType<ReadChildren>> = await this.#read({ from });
+      if (!page) throw new ResultMissing(`the children of ${this.#join} have gone with their parent`);
+      yield page.children;
+      from = page.next;
+    }
+  }
+}
+
+/** @internal Splits children into batches that a node takes. Only the last one can be empty. */
+export async function* piecesOf(
+  source: ChildSource,
+  maxMessageBytes: number,
+): AsyncGenerator<[messages: Message[], hasMore: boolean]> {
+  const usage = "a join takes a list or a generator of jobs; make each with task.message or queue.message";
+  if (!(Symbol.iterator in Object(source) || Symbol.asyncIterator in Object(source))) throw new TypeError(usage);
+  let [piece, bytes] = [[] as Message[], 0];
+  for await (const message of source) {
+    if (!(message instanceof Message && message.declaration)) throw new TypeError(usage);
+    checkSize(`a child in ${message.topic}`, message.bodyBytes, maxMessageBytes);
+    if (piece.length === MAX_BATCH || (bytes > 0 && bytes + message.size > PIECE_BYTES)) {
+      yield [piece, true];
+      [piece, bytes] = [[], 0];
+    }
+    piece.push(message);
+    bytes += message.size;
+  }
+  yield [piece, false];
+}

@@ -1,0 +1,32 @@
+/** The result of a job, and the command that stores it. */
+
+import { LARGEST_MESSAGE_BYTES } from "./batch.js";
+import { ERROR_HALF } from "./describe.js";
+import { type Job, titleOf } from "./job.js";
+import { escaped, GROUP, option } from "./line.js";
+import { log } from "./log.js";
+import { type Commands, type Encoded, encodedFor, encodedWhole, type Fields, framed, RESULT_TTL } from "./message.js";
+
+/** Returns the job's result, if it asks for one, or a text that says why the value cannot be sent. */
+export function resultOf(job: Job, isTask: boolean, value: unknown): Encoded | string | undefined {
+  if (!(RESULT_TTL in job.headers)) return undefined;
+  try {
+    const result = isTask ? encodedWhole("result", value) : encodedFor(job.topic, "result", value);
+    // A node reads no larger result. It decides itself about a smaller one.
+    if (Buffer.byteLength(result[1]) <= LARGEST_MESSAGE_BYTES) return result;
+    throw new RangeError(`too_large: the value has more than ${LARGEST_MESSAGE_BYTES} bytes`);
+  } catch (error) {
+    log.warn(`the result of ${titleOf(job)} cannot be stored: ${error}`);
+    return String(error).slice(0, ERROR_HALF) || "the value is no JSON";
+  }
+}
+
+/** Returns the command that ends the job, without the `count` further messages that follow it. */
+export function ending({ receipt, topic }: Fields, result: Encoded | string | undefined, count: number): Commands {
+  if (result === undefined)
+    return `${count > 0 ? `BATCH ${count} --ack` : "ACK"} ${topic} ${GROUP} --receipt ${receipt}\n`;
+  const body = Array.isArray(result) ? result[1] : "";
+  const about = Array.isArray(result) ? option("type", result[0]) : option("missing", escaped(result, "a cause"));
+  const options = `--receipt ${receipt}${about}${option("with", count || undefined)}`;
+  return framed(`DONE ${topic} ${Buffer.byteLength(body)} ${options}`, body);
+}

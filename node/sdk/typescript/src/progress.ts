@@ -1,0 +1,71 @@
+/** Sends a job's newest progress in the background, at most once a second. */
+
+import { inspect, TextEncoder } from "./builtins.js";
+import { codeOf } from "./errors.js";
+import { escaped, option } from "./line.js";
+import { log } from "./log.js";
+import type { JobProgress } from "./records.js";
+import { Latch } from "./time.js";
+
+const PERIOD_MS = 1_000;
+const textBytes = new Uint8Array(256);
+const encoder = new TextEncoder();
+
+/** Returns the progress as the cluster stores it. */
+export function progressFrom(given: number, text: string | undefined): JobProgress {
+  const fraction = Math.round(given * 1e6) / 1e6;
+  if (!(typeof given === "number" && fraction >= 0 && fraction <= 1))
+    throw new RangeError(`progress is a number from 0 to 1, not ${inspect(given)}`);
+  const whole = `${text ?? ""}`;
+  return { fraction, text: whole.slice(0, encoder.encodeInto(whole, textBytes).read) || null };
+}
+
+/** Sends a `STEP` with these further options, and returns its answer. */
+type Send = (options: string) => Promise<string>;
+
+export class Reporter {
+  readonly ended = new Latch();
+  #newest: JobProgress | undefined;
+  #stored: JobProgress | undefined;
+  #isRepeating = false;
+
+  constructor(private readonly send: Send) {}
+
+  report(progress: JobProgress): void {
+    if (progress.fraction === this.#newest?.fraction && progress.text === this.#newest.text) return;
+    this.#newest = progress;
+    if (!this.#isRepeating) void this.#repeat();
+  }
+
+  /** Adds progress that is not stored yet to a request, which saves a commit. */
+  async along(send: Send): Promise<string> {
+    const sent = this.#newest;
+    if (!sent || sent === this.#stored) return send("");
+    const answer = await send(option("progress", sent.fraction) + option("text", escaped(sent.text, "a text")));
+    if (answer === "stored" || answer === "sleeping") this.#stored = sent;
+    return answer;
+  }
+
+  /** Stores the last report of the run. */
+  async flush(): Promise<void> {
+    this.ended.set();
+    if (this.#newest !== this.#stored) await this.#store(" --last");
+  }
+
+  async #repeat(): Promise<void> {
+    this.#isRepeating = true;
+    for (let pauseMs = 0; !(await this.ended.wait(pauseMs)) && this.#newest !== this.#stored; pauseMs = PERIOD_MS)
+      await this.#store("");
+    this.#isRepeating = false;
+  }
+
+  async #store(flag: string): Promise<void> {
+    try {
+      await this.along((options) => this.send(options + flag));
+    } catch (error) {
+      // The lease reports an outage or the loss of its job.
+      const isKnown = ["", "receipt_expired", "cancelled", "no_group"].includes(codeOf(error));
+      (isKnown ? log.info : log.warnOnce)(`the progress of a job is not stored: ${error}`);
+    }
+  }
+}

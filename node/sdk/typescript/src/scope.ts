@@ -1,0 +1,72 @@
+/** Tells in which step some code runs, so that the jobs that it enqueues are stored with that step. */
+
+import type { Batch } from "./batch.js";
+import { crypto, hooks } from "./builtins.js";
+import type { Cluster } from "./cluster.js";
+import { shared } from "./copies.js";
+import { WiberError } from "./errors.js";
+import { log } from "./log.js";
+import { allReady, type Message } from "./message.js";
+import type { StepStore } from "./steps.js";
+import type { Stored } from "./store.js";
+
+/** It slows the promises of a process only from its first `run` on. */
+const current = shared("scope", new hooks.AsyncLocalStorage<Scope>());
+
+/** The function of a step, or the iterable of a join, which has no `batch`. */
+export class Scope {
+  state: "running" | "returned" | "stored" | "failed" = "running";
+  /** The steps that have ended inside it. If it fails, their names are free again, too. */
+  readonly names: string[] = [];
+  readonly outer: Scope | undefined = runningScope();
+
+  constructor(
+    readonly store: StepStore,
+    readonly name: string,
+    readonly batch?: Batch,
+  ) {}
+
+  async run<T>(work: () => T): Promise<Awaited<T>> {
+    try {
+      const value = await current.run(this, work);
+      this.state = "returned";
+      return value;
+    } catch (error) {
+      this.state = "failed";
+      throw error;
+    }
+  }
+
+  /** Adds the jobs of a plain enqueue before its first `await`, so that they need not be awaited. */
+  async hold(messages: Message[]): Promise<Stored[]> {
+    // The cluster would refuse a numbered id of `newId` if the step ends long after a later one was stored.
+    const parts = messages.map((message) => ({ message, id: message.id ?? crypto.randomBytes(12).toString("hex") }));
+    this.batch?.add(parts);
+    try {
+      await allReady(messages);
+    } catch (error) {
+      this.batch?.remove(parts);
+      throw error;
+    }
+    return parts.map(({ id }) => ({ id, duplicate: false, step: this }));
+  }
+}
+
+/** Returns the innermost scope that still runs. With `store`, only those of that job count. */
+export function runningScope(store?: StepStore): Scope | undefined {
+  let scope = current.getStore();
+  while (scope && (scope.state !== "running" || (store && scope.store !== store))) scope = scope.outer;
+  return scope;
+}
+
+/** Returns the step that takes a message for this cluster, or from the job with this store. */
+export function stepFor(target: Cluster | StepStore): Scope | undefined {
+  for (let scope = current.getStore(); scope; scope = scope.outer) {
+    const { batch, store, state, name } = scope;
+    if (!batch || !("identity" in target ? store.holdsJobsOf(target) : store === target)) continue;
+    if (state === "running") return scope;
+    if (state === "failed") throw new WiberError(`the step ${name} has failed, so nothing that it enqueues is stored`);
+    log.warnOnce(`the step ${name} enqueues after its end, and so not exactly once; await all its work`, "late step");
+  }
+  return undefined;
+}

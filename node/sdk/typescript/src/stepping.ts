@@ -1,0 +1,189 @@
+/**
+ * Keeps the steps of a delivered job in its cluster, under the job's receipt.
+ *
+ * Each request is safe to repeat. An outage is waited out, because a handler would take its error for that of the step.
+ */
+
+import type { Part } from "./batch.js";
+import type { ReadChildren } from "./children.js";
+import { type Cluster, NO_OLDER_FORM, needsUpgrade } from "./cluster.js";
+import { NodeFailed } from "./connection.js";
+import { codeOf, JobCancelled, JobLost, Refused, Sleeping, Unavailable, WiberError, WorkerStopped } from "./errors.js";
+import type { Lease, Shift } from "./lease.js";
+import { GROUP, line, option, required } from "./line.js";
+import { log } from "./log.js";
+import { type Encoded, framed, joined } from "./message.js";
+import { Reporter } from "./progress.js";
+import { allSteps, type JobProgress, type ListedStep, type StepFields } from "./records.js";
+import { keyOf, type Piece, type StepStore } from "./steps.js";
+import { sleep } from "./time.js";
+
+/** The pause between two attempts, which also gives a new delivery the time to arrive. */
+const PAUSE_MS = 500;
+
+export class Stepping implements StepStore {
+  readonly failingMs = 5_000;
+  over: Error | undefined;
+  /** Whether the cluster has ended the delivery, so that the worker must not answer it. */
+  isAnswered = false;
+  readonly reporter = new Reporter((options) => this.#send(options));
+  #loaded: { receipt: string; steps: Promise<Map<string, StepFields>> } | undefined;
+
+  constructor(
+    private readonly shift: Shift,
+    private readonly lease: Lease,
+  ) {}
+
+  get maxMessageBytes(): number {
+    return this.shift.maxMessageBytes;
+  }
+
+  check(): void {
+    this.over ??= this.lease.stopReason;
+    if (!this.lease.isRunning)
+      this.over ??= new WiberError(`the attempt of ${this.lease.title} has ended; use its steps inside the handler`);
+    if (this.over) throw this.over;
+  }
+
+  holdsJobsOf({ identity }: Cluster): boolean {
+    return identity === this.shift.cluster.identity;
+  }
+
+  report(progress: JobProgress): void {
+    if (this.lease.isRunning) this.reporter.report(progress);
+  }
+
+  load(): Promise<Map<string, StepFields>> {
+    const { receipt } = this.lease.delivery;
+    // Between two deliveries to this worker, another one may have stored steps.
+    if (this.#loaded?.receipt !== receipt) this.#loaded = { receipt, steps: this.#load() };
+    return this.#loaded.steps;
+  }
+
+  async #load(): Promise<Map<string, StepFields>> {
+    const { cluster, givingUp } = this.shift;
+    if (!(await this.#repeat(() => cluster.hasRecords(true, givingUp)))) throw needsUpgrade("a step, a wait or a join");
+    const steps = this.lease.delivery.steps ? await this.#steps() : [];
+    return new Map(steps.filter(({ state }) => state !== "early").map((step) => [keyOf(step.kind, step.name), step]));
+  }
+
+  async save(name: string, [type, body]: Encoded, parts: Part[], ranMs: number): Promise<StepFields | undefined> {
+    const answer = await this.#write(` --name ${required(name, "a name")} --type ${type} --ran ${ranMs}`, parts, body);
+    return answer === "known" ? this.#outcome("step", name) : undefined;
+  }
+
+  async wait(name: string, timeoutMs: number | undefined): Promise<StepFields> {
+    await this.#maySleep(name, ` --wait ${required(name, "a name")}${option("timeout", timeoutMs)}`, []);
+    return this.#outcome("wait", name);
+  }
+
+  async list(name: string, { from, messages, hasMore, isDetached }: Piece): Promise<boolean> {
+    const options = line([""], { join: required(name, "a name"), from, more: hasMore, noWait: isDetached }).trimEnd();
+    const parts = messages.map((message) => ({ message, id: message.id }));
+    if (hasMore || isDetached) return (await this.#write(options, parts)) === "known" || !hasMore;
+    await this.#maySleep(name, options, parts);
+    return true;
+  }
+
+  children(name: string): ReadChildren {
+    return (query) => this.#read("CHILDREN", { join: required(name, "a name"), ...query });
+  }
+
+  #steps(name?: string): Promise<ListedStep[]> {
+    return allSteps((from) => this.#read("STEPS", { name, from }));
+  }
+
+  async #outcome(kind: string, name: string): Promise<StepFields> {
+    const step = (await this.#steps(required(name, "a name"))).find((of) => of.kind === kind);
+    if (step && step.state !== "open") return step;
+    throw this.#stop(new JobLost(`the cluster no longer has the ${kind} ${name} of this job`));
+  }
+
+  async #maySleep(name: string, options: string, parts: Part[]): Promise<void> {
+    const { lease } = this;
+    // The job can wake and arrive here before the answer does. That delivery is a new run, and replaces this lease.
+    lease.takesReceipts = false;
+    lease.watch();
+    try {
+      if ((await this.#write(options, parts)) === "sleeping") throw this.#leave(new Sleeping(name));
+    } finally {
+      lease.takesReceipts = lease.isRunning && !this.over;
+    }
+  }
+
+  #read<T>(verb: string, options: object): Promise<T> {
+    return this.#repeat(async () => {
+      const { topic, receipt } = this.lease.delivery;
+      return this.#ask<T>(line([verb, topic], { receipt, ...options }));
+    });
+  }
+
+  async #ask<T>(command: string): Promise<T> {
+    return (await this.shift.cluster.ask(command, { reads: true, until: this.shift.givingUp })).document();
+  }
+
+  #write(options: string, parts: Part[], body?: Encoded[1]): Promise<string> {
+    return this.#repeat(async () => {
+      const { topic, receipt } = this.lease.delivery;
+      try {
+        return await this.reporter.along((progress) => this.#send(options + progress, parts, body));
+      } catch (error) {
+        if (codeOf(error) === "other_children") throw this.#leave(error as Refused);
+        if (codeOf(error) !== "receipt_expired" || body !== undefined) throw error;
+        // This wait or join may have ended the delivery itself, and its first answer was lost.
+        const answer = await this.#ask(line(["RECEIPT", topic, GROUP], { receipt }));
+        if (answer === "deferred" && !this.lease.takesReceipts) return "sleeping";
+        if (answer !== "rejected") throw error;
+        throw this.#leave(new Refused("other_children: a join has listed other children than in an earlier run"));
+      }
+    });
+  }
+
+  async #send(options: string, parts: Part[] = [], body: Encoded[1] = ""): Promise<string> {
+    const { topic, receipt } = this.lease.delivery;
+    const words = `STEP ${topic} ${Buffer.byteLength(body)} --receipt ${receipt}${options}`;
+    const messages = parts.map(({ message, id }) => message.encode(id));
+    const commands = joined(framed(words + option("with", parts.length || undefined), body), messages);
+    const needs = [...new Set(parts.map(({ message }) => message.declaration))];
+    const asking = { needs, stores: parts.length > 0, until: this.shift.givingUp, older: NO_OLDER_FORM };
+    return (await this.shift.cluster.ask(commands, asking)).document();
+  }
+
+  /** Repeats a request through outages and new deliveries. Throws its refusal, or the reason why the run is over. */
+  async #repeat<T>(request: () => Promise<T>): Promise<T> {
+    const { lease } = this;
+    for (let hasWarned = false; ; ) {
+      // A step that has run is still stored after its handler was told to stop.
+      if (this.isAnswered || !lease.isRunning) this.check();
+      const { receipt } = lease.delivery;
+      try {
+        return await request();
+      } catch (error) {
+        if (codeOf(error) === "cancelled") throw this.#stop(new JobCancelled("the job was cancelled"));
+        if (["receipt_expired", "no_group"].includes(codeOf(error))) {
+          if (lease.takesReceipts && receipt === lease.delivery.receipt) await sleep(PAUSE_MS);
+          if (receipt !== lease.delivery.receipt) continue;
+          throw this.#stop(new JobLost("the job is no longer this worker's, and may run elsewhere"));
+        }
+        if (!(error instanceof Unavailable || error instanceof NodeFailed)) throw error;
+        if (!hasWarned) log.warn(`a step of ${lease.title} waits for the cluster: ${error.message}`);
+        hasWarned = true;
+        if (await this.shift.stopping.wait(PAUSE_MS)) this.#stop(new WorkerStopped("the worker stops in an outage"));
+        this.check();
+      }
+    }
+  }
+
+  #stop(reason: Error): Error {
+    if (!this.isAnswered) this.lease.abort(reason);
+    this.over ??= this.lease.stopReason ?? reason;
+    return this.over;
+  }
+
+  #leave(reason: Error): Error {
+    [this.over, this.isAnswered] = [reason, true];
+    this.reporter.ended.set();
+    this.lease.leave(reason);
+    return reason;
+  }
+}

@@ -1,0 +1,254 @@
+/**
+ * The steps, waits and joins of one run of a handler: which are skipped, and when the job may sleep.
+ *
+ * A sleep ends the receipt, so a step that still ran could not be stored. Therefore a job sleeps only while no step runs,
+ * and no step begins while the cluster decides about a sleep.
+ */
+
+import { Batch, type Part } from "./batch.js";
+import { performance } from "./builtins.js";
+import { Children, type ChildSource, piecesOf, type ReadChildren } from "./children.js";
+import type { Cluster } from "./cluster.js";
+import { InvalidData, milliseconds, Refused, WiberError } from "./errors.js";
+import { refuseOthers, stepName } from "./line.js";
+import { log } from "./log.js";
+import { allReady, type Encoded, encodedWhole, type Message } from "./message.js";
+import { fieldsOf, type JobProgress, type JobStep, type StepFields, storedValue } from "./records.js";
+import { checkSchema, type Schema, validate } from "./schema.js";
+import { runningScope, Scope, stepFor } from "./scope.js";
+import { Latch, sleep, Watched } from "./time.js";
+
+const MAX_STEPS = 1_000;
+const MAX_WAIT_MS = 3_650 * 86_400_000;
+
+/** Some children of a join. The job can sleep at the last piece, unless the join `isDetached`. */
+export interface Piece {
+  from: number;
+  messages: Message[];
+  hasMore: boolean;
+  isDetached: boolean;
+}
+
+/** Keeps the steps of a job: in a cluster, or in memory for a test. `wait` and `list` can throw `Sleeping`. */
+export interface StepStore {
+  readonly maxMessageBytes: number;
+  /** After a step beside a wait has failed, the handler has this long to fail, too. Then the job sleeps. */
+  readonly failingMs: number;
+  /** Why the run cannot go on, once a call has thrown that. It decides the attempt, whatever the handler does. */
+  readonly over: Error | undefined;
+  /** Throws if no further step may begin. */
+  check(): void;
+  holdsJobsOf(cluster: Cluster): boolean;
+  /** Returns the steps that the job has begun, by `keyOf`. */
+  load(): Promise<Map<string, StepFields>>;
+  /** Returns the stored step if there was one already. */
+  save(name: string, value: Encoded, parts: Part[], ranMs: number): Promise<StepFields | undefined>;
+  wait(name: string, timeoutMs: number | undefined): Promise<StepFields>;
+  /** Returns whether the join is complete. */
+  list(name: string, piece: Piece): Promise<boolean>;
+  children(name: string): ReadChildren;
+  report(progress: JobProgress): void;
+}
+
+export function keyOf(kind: JobStep["kind"], name: string): string {
+  return `${kind} ${name}`;
+}
+
+export class Steps<Store extends StepStore = StepStore> {
+  readonly #names = new Set<string>();
+  /** The calls that have not ended, and those that have failed. */
+  readonly #pending = new Set<Promise<unknown>>();
+  readonly #failures = new Map<string, { call: Watched<unknown>; error: unknown }>();
+  /** The steps that run, and the joins that list their children. */
+  readonly #working = new Set<Promise<unknown>>();
+  /** The request that may put the job to sleep. */
+  #deciding: Promise<unknown> | undefined;
+  readonly #handlerFailed = new Latch();
+  /** The calls that have failed beside another one. Their errors may be on their way out of the handler. */
+  readonly #failing = new Set<string>();
+  /** The calls after the run was over. */
+  lateCalls = 0;
+
+  constructor(readonly store: Store) {}
+
+  /** The messages of the step in which the caller runs. */
+  get batch(): Batch | undefined {
+    return stepFor(this.store)?.batch;
+  }
+
+  step(given: string, work: () => unknown, { schema, ...others }: { schema?: Schema }): Promise<unknown> {
+    return this.#call("step", given, async (name, stored, all) => {
+      refuseOthers(others, "a step");
+      checkSchema(schema);
+      if (typeof work !== "function")
+        throw new TypeError("a step takes a function, so that later runs can skip it: job.step(name, () => …)");
+      const read = (step: StepFields) => checked(schema, `the step ${name}`, storedValue(step));
+      if (stored) return read(stored);
+      const batch = new Batch(`the step ${name}`, this.store.maxMessageBytes);
+      const scope = new Scope(this.store, name, batch);
+      return this.#work(async () => {
+        try {
+          const beganMs = performance.now();
+          const value = encodedValue(name, await scope.run(work));
+          const [ranMs, own] = [Math.round(performance.now() - beganMs), fieldsOf(value)];
+          batch.addValue(Buffer.byteLength(value[1]));
+          const [result] = await Promise.all([read(own), allReady(batch.messages)]);
+          const earlier = await this.store.save(name, value, batch.parts, ranMs);
+          scope.state = "stored";
+          all.set(keyOf("step", name), earlier ?? own);
+          runningScope(this.store)?.names.push(...scope.names);
+          return earlier ? read(earlier) : result;
+        } catch (error) {
+          for (const inner of scope.names) this.#names.delete(inner);
+          all.delete(keyOf("step", name));
+          throw error;
+        }
+      });
+    });
+  }
+
+  wait(given: string, { timeoutMs, schema, ...others }: { timeoutMs?: number; schema?: Schema }): Promise<unknown> {
+    return this.#call("wait", given, async (name, stored) => {
+      refuseOthers(others, "a wait");
+      checkSchema(schema);
+      if ((milliseconds(timeoutMs) ?? 0) > MAX_WAIT_MS)
+        throw new RangeError("the timeout of a wait is at most 3650 days; leave it out to wait for ever");
+      const step = stored ?? (await this.#maySleep(() => this.store.wait(name, milliseconds(timeoutMs))));
+      return step.state === "timed_out" ? null : checked(schema, `the wait ${name}`, storedValue(step) ?? true);
+    });
+  }
+
+  join(given: string, source: ChildSource, { wait = true, ...others }: { wait?: boolean }): Promise<Children> {
+    return this.#call("join", given, async (name, stored) => {
+      refuseOthers(others, "a join");
+      if (!stored) {
+        const last = await this.#work(() => new Scope(this.store, name).run(() => this.#list(name, source, !wait)));
+        if (last) await this.#maySleep(() => this.store.list(name, last));
+      }
+      const read = this.store.children(name);
+      const counts = stored?.children ?? (await read({ limit: 1 }))?.counts;
+      if (!counts) throw new WiberError(`the cluster no longer has the join ${name}`);
+      return new Children(name, counts, read);
+    });
+  }
+
+  /** Sends the children. Returns the piece at which the job may sleep, unless the join is complete. */
+  async #list(name: string, source: ChildSource, isDetached: boolean): Promise<Piece | undefined> {
+    let from = 0;
+    for await (const [messages, hasMore] of piecesOf(source, this.store.maxMessageBytes)) {
+      await allReady(messages);
+      this.#check();
+      const piece = { from, messages, hasMore, isDetached };
+      // Beside another wait or join, the job may sleep there first. These children must run meanwhile.
+      if (!hasMore && !isDetached && (this.#pending.size === 1 || messages.length === 0)) return piece;
+      if (await this.store.list(name, { ...piece, hasMore: hasMore || !isDetached })) return undefined;
+      from += messages.length;
+    }
+    return { from, messages: [], hasMore: false, isDetached };
+  }
+
+  /** Waits for the calls that the handler has left behind. Returns a failure that nobody has awaited. */
+  async settle(job: string, hasFailed: boolean): Promise<{ error: unknown } | undefined> {
+    if (hasFailed) this.#handlerFailed.set();
+    else if (this.#pending.size > 0)
+      log.warn(`the handler of ${job} has returned before a step, a wait or a join has ended; await each of them`);
+    while (this.#pending.size > 0) {
+      await Promise.all(this.#pending);
+      await sleep(0);
+    }
+    return this.#unseenFailure();
+  }
+
+  #unseenFailure(): { error: unknown } | undefined {
+    return [...this.#failures.values()].find(({ call }) => !call.isAwaited);
+  }
+
+  #check(): void {
+    this.store.check();
+    if (this.#handlerFailed.isSet && !runningScope(this.store)?.batch)
+      throw new WiberError("the handler has failed, so no further step begins");
+  }
+
+  /** Claims the name, and gives `work` the outcome from an earlier run. A forgotten `await` does not end the process. */
+  #call<T>(
+    kind: JobStep["kind"],
+    given: string,
+    work: (name: string, stored: StepFields | undefined, all: Map<string, StepFields>) => Promise<T>,
+  ): Promise<T> {
+    // A loop that catches each error and tries again would block the process for ever.
+    if (this.store.over && ++this.lateCalls > MAX_STEPS) return new Promise(() => {});
+    const run = async () => {
+      this.#check();
+      const [name, outer] = [stepName(given), runningScope(this.store)];
+      if (outer && kind !== "step")
+        throw new TypeError(`the ${kind} ${name} is inside ${outer.name}, where the job cannot sleep; move it out`);
+      if (this.#names.has(name))
+        throw new TypeError(`the name ${name} is used twice in one run; in a loop, add the item's id to it`);
+      this.#names.add(name);
+      this.#failures.delete(given);
+      this.#failing.delete(name);
+      try {
+        const [all, key] = [await this.store.load(), keyOf(kind, name)];
+        if (!all.has(key) && all.size >= MAX_STEPS)
+          throw new Refused(`step_refused: a job has at most ${MAX_STEPS} steps; make them larger, or use children`);
+        const step: StepFields = all.get(key) ?? { state: "open" };
+        const value = await work(name, step.state === "open" ? undefined : step, all.set(key, step));
+        outer?.names.push(name);
+        return value;
+      } catch (error) {
+        this.#names.delete(name);
+        if (!outer && this.#pending.size > 1) this.#failing.add(name);
+        throw error;
+      }
+    };
+    const call = new Watched<T>((resolve) => resolve(run()));
+    const ended = call.onEnd((failure) => {
+      if (failure) this.#failures.set(given, { call, ...failure });
+      this.#pending.delete(ended);
+    });
+    this.#pending.add(ended);
+    return call;
+  }
+
+  /** Runs `work`, and keeps the job awake meanwhile. */
+  async #work<T>(work: () => Promise<T>): Promise<T> {
+    while (this.#deciding) await this.#deciding;
+    this.#check();
+    const working = work();
+    this.#working.add(working);
+    return working.finally(() => this.#working.delete(working));
+  }
+
+  /** Sends a request that may put the job to sleep, as soon as nothing else runs. */
+  async #maySleep<T>(request: () => Promise<T>): Promise<T> {
+    do {
+      await Promise.allSettled([...this.#working, this.#deciding]);
+      // Another branch of a `Promise.all` may go on to its next step.
+      await sleep(0);
+      this.#check();
+      const unseen = this.#unseenFailure();
+      if (unseen) throw unseen.error;
+      if (this.#failing.size > 0) await this.#handlerFailed.wait(this.store.failingMs);
+      this.#failing.clear();
+    } while (this.#working.size > 0 || this.#deciding);
+    this.#check();
+    const deciding = request().finally(() => {
+      this.#deciding = undefined;
+    });
+    this.#deciding = Promise.allSettled([deciding]);
+    return deciding;
+  }
+}
+
+function checked(schema: Schema | undefined, owner: string, value: unknown): unknown {
+  return schema ? validate(schema, owner, value, (output) => output) : value;
+}
+
+/** A value that cannot be stored makes the job dead, because each further attempt would repeat the step's effects. */
+function encodedValue(name: string, value: unknown): Encoded {
+  try {
+    return encodedWhole("value", value);
+  } catch (cause) {
+    throw new InvalidData(`the step ${name} has run, but its value cannot be stored: ${cause}; return plain data`);
+  }
+}
