@@ -119,6 +119,7 @@ sentry_sdk.set_tag("service", "shop")
 def plain(user: str) -> None:
     if user:
         sentry_sdk.set_user({"id": user})
+    wiber.current_job().wait("pause", 0.01)
     raise KeyError(user)
 
 @queue.task
@@ -126,7 +127,7 @@ async def awaited(user: str) -> None:
     plain(user)
 
 with wiber.Worker(queue):
-    for job in [task.enqueue(user) for task in (plain, awaited) for user in ("ada", "")]:
+    for job in (task.enqueue(user) for task in (plain, awaited) for user in ("ada", "")):
         with contextlib.suppress(wiber.JobFailed):
             job.result(60)
 seen = [(of.get("user", {}).get("id"), of["tags"]["service"], of["exception"]["values"][0]["type"]) for of in events]

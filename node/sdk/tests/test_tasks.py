@@ -263,7 +263,7 @@ def test_middleware_surrounds_enqueues_and_attempts_in_fresh_contexts(new_queue:
     assert steps == ["nobody", "nobody", f"dead for {me}", *["nobody", f"session of {me}"] * 2, f"dead for {me}"]
 
 
-def test_spans_follow_the_conventions_and_a_deferral_is_no_error(
+def test_spans_follow_the_conventions_and_a_deferral_or_sleep_is_no_error(
     new_queue: str, monkeypatch: pytest.MonkeyPatch
 ) -> None:
     provider, exporter, queue = TracerProvider(), InMemorySpanExporter(), wiber.Queue(new_queue)
@@ -275,14 +275,17 @@ def test_spans_follow_the_conventions_and_a_deferral_is_no_error(
     def flaky() -> None:
         if errors:
             raise errors.pop()
+        wiber.current_job().wait("go")
 
     job = flaky.enqueue()
     with wiber.Worker(queue):
+        wait_for("the sleep", job.steps)
+        job.signal("go")
         job.result(PATIENCE)
     spans: Any = exporter.get_finished_spans()
     assert [(of.name, of.kind.name, of.status.is_ok, of.attributes.get("error.type")) for of in spans] == [
         (f"send {new_queue}", "PRODUCER", True, None),
-        *((f"process {new_queue}", "CONSUMER", not error, error) for error in (None, "Retry", None)),
+        *((f"process {new_queue}", "CONSUMER", not error, error) for error in (None, "Retry", None, None)),
     ]
     assert {of.parent.span_id for of in spans[1:]} == {spans[0].context.span_id}
     assert {of.attributes["messaging.message.id"] for of in spans} == {job.id}

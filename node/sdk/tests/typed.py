@@ -41,6 +41,18 @@ async def right(now: datetime, released: wiber.JobHandle) -> None:
     wiber.run(wiber.Worker(queue, [charge, greet], concurrency=2), wiber.Worker(queue, lambda job: job.attempt))
 
 
+async def steps(job: wiber.Job, now: datetime) -> None:
+    assert_type(job.step("a", lambda: charge(1, now), returns=Decimal), Decimal)
+    assert_type(await job.astep("b", lambda: greet("Ada")), list[str])
+    assert_type(await job.astep("c", lambda: now.day), int)
+    assert_type(job.wait("d", 5, returns=Decimal), Decimal | None)
+    assert_type(await job.await_signal("e", returns=list[int]), list[int])
+    assert_type(job.join("f", (charge.message(user, now) for user in range(3))).results(), list[Decimal])
+    assert_type(await job.ajoin("g", [queue.message()]), wiber.Children[Any])
+    assert_type(queue.counts(sleeping=True)["sleeping"], int)
+    job.join("h", [greet.enqueue("Ada")])  # type: ignore[arg-type]
+
+
 def wrong(now: datetime) -> None:
     charge.enqueue("1", now)  # type: ignore[arg-type]
     charge.enqueue(1)  # type: ignore[call-arg]

@@ -5,6 +5,7 @@ Each method that talks to the cluster has two forms: `enqueue` blocks, and `aenq
 """
 
 from . import outbox
+from .children import Child, Children
 from .client import Client, Published, default_client
 from .errors import (
     Conflict,
@@ -22,7 +23,9 @@ from .errors import (
     ResultMissing,
     Retry,
     Skipped,
+    Sleeping,
     TimedOut,
+    TooLarge,
     Unavailable,
     UnknownTask,
     WiberError,
@@ -33,7 +36,7 @@ from .job import Job, current_job
 from .message import JobOptions, Message, Record
 from .middleware import Middleware, NewJob, use
 from .queues import Queue
-from .records import Attempt, JobRecord, JobSummary, Steered
+from .records import Attempt, JobRecord, JobSummary, Steered, StepRecord
 from .runner import run
 from .schedules import Schedule, ScheduleRun
 from .subscription import Subscription
@@ -43,6 +46,8 @@ from .worker import Worker, WorkerOptions
 __all__ = [
     "AsyncTask",
     "Attempt",
+    "Child",
+    "Children",
     "Client",
     "Conflict",
     "Defer",
@@ -72,12 +77,15 @@ __all__ = [
     "Schedule",
     "ScheduleRun",
     "Skipped",
+    "Sleeping",
     "Steered",
+    "StepRecord",
     "Subscription",
     "Task",
     "TaskCall",
     "TaskOptions",
     "TimedOut",
+    "TooLarge",
     "Unavailable",
     "UnknownTask",
     "WiberError",

@@ -16,6 +16,7 @@ from .cluster import log
 from .failure import sendable
 from .job import CURRENT, Job
 from .message import RESULT_TTL, Encoded, encoded
+from .passage import Passage
 
 if TYPE_CHECKING:
     from .worker import Worker
@@ -61,6 +62,7 @@ class Caller:
     ) -> None:
         self.worker, self.given_loop, self._in_thread = worker, loop, in_thread
         self._is_async, self._context = inspect.iscoroutinefunction(worker.handler), copy_context()
+        self.home = worker.queue.client._identity
 
     def fresh_context(self, job: Job, is_async: bool = False) -> Context:
         """As usual in Python, a thread begins with no variables, and a task with a copy of its starter's."""
@@ -120,7 +122,7 @@ class _Attempt(Running):
         super().__init__()
         self._caller, self._job, self.task = caller, job, caller.worker._task_of(job)
         self._handler = self.task._run if self.task else caller.worker.handler
-        job._is_of_task = self.task is not None
+        job._is_of_task, job._home = self.task is not None, caller.home
 
     def in_thread(self) -> None:
         job, value = self._job, None
@@ -129,8 +131,10 @@ class _Attempt(Running):
                 middleware.enter(stack, "attempt", job)
                 try:
                     value = self._caller.awaited(self._handler(job), job)
-                finally:
-                    self.context = copy_context()
+                except BaseException as error:
+                    self._leave(error)
+                    raise
+                self._leave(None)
         except BaseException as error:  # noqa: BLE001 - It becomes the job's error.
             return self.end(None, error)
         self.end(value, None)
@@ -141,14 +145,34 @@ class _Attempt(Running):
             async with AsyncExitStack() as stack:
                 await middleware.enter_async(stack, job)
                 try:
-                    return await self._handler(job)
-                finally:
-                    self.context = copy_context()
+                    value = await self._handler(job)
+                except BaseException as error:
+                    self._leave(error)
+                    raise
+                self._leave(None)
+                return value
+
+    def _leave(self, error: BaseException | None) -> None:
+        """Shows a sleep to the middleware and the span, also if the handler has swallowed or wrapped it."""
+        self.context, passage = copy_context(), self._job._passage
+        if passage and (outcome := passage.outcome(error)) is not error:
+            assert outcome is not None
+            raise outcome
 
     def end(self, value: Any, error: BaseException | None) -> None:
         self._job._has_ended, self._job._notify = True, lambda: None
         ended = Ended(self._result(value)) if error is None else Ended(None, error, self.context)
-        self.ended.get_loop().call_soon_threadsafe(threads.settle, self.ended, ended)
+        if passage := self._job._passage:
+            threads.submit(self._close(passage, ended))
+        else:
+            self.ended.get_loop().call_soon_threadsafe(threads.settle, self.ended, ended)
+
+    async def _close(self, passage: Passage, ended: Ended) -> None:
+        try:
+            await passage.close()
+        except Exception:  # noqa: BLE001 - The job must still be answered.
+            log.exception("cannot store the last progress of %s", self._job._title)
+        threads.settle(self.ended, Ended(None, passage.outcome(ended.error), self.context) if passage.exit else ended)
 
     def _result(self, value: Any) -> Encoded | str | None:
         if RESULT_TTL not in self._job.headers:

@@ -3,8 +3,10 @@
 from __future__ import annotations
 
 import asyncio
+import copy
 import faulthandler
 import io
+import itertools
 import os
 import pickle
 import queue
@@ -12,13 +14,17 @@ import signal
 import socket
 import sys
 from collections.abc import Callable
+from typing import Any
 
 from . import threads
 from .attempt import Caller, Ended
 from .cluster import log
+from .errors import Sleeping
 from .failure import report
 from .job import Job
+from .message import Message
 from .processes import frame, names_of, receive
+from .step_requests import StepRequest, Write
 
 _PR_SET_PDEATHSIG = 1
 
@@ -59,18 +65,44 @@ def _leave_signals_to_parent() -> None:
         signal.signal(number, on_signal)
 
 
+def _portable(message: Message) -> Message:
+    """Returns a copy without objects of the program."""
+    own = copy.copy(message)
+    own._given, own.headers = {}, {str(name): str(value) for name, value in message.headers.items()}
+    return own
+
+
+class _Parent:
+    """Passes the requests of steps to the parent, which has the job's receipt."""
+
+    def __init__(self, writer: asyncio.StreamWriter) -> None:
+        self._writer, self._numbers = writer, itertools.count()
+        self.replies: dict[int, asyncio.Future[Any]] = {}
+
+    async def ask(self, request: StepRequest) -> Any:
+        if isinstance(request, Write):
+            request = request._replace(messages=list(map(_portable, request.messages)))
+        self._writer.write(frame(("step", number := next(self._numbers), request)))
+        self.replies[number] = asyncio.get_running_loop().create_future()
+        if isinstance(reply := await self.replies[number], Exception):
+            raise reply
+        return reply
+
+
 async def _attempt(caller: Caller, job: Job, writer: asyncio.StreamWriter) -> None:
     try:
         running = caller.call(job)
         assert running, "the library's loop for handlers is never closed"
         ended = await running.ended
-        if ended.error is not None:
+        if job._passage and isinstance(job._passage.exit, Sleeping):
+            ended = Ended(error=Sleeping())
+        elif ended.error is not None:
             # The parent reports a stopped job, because it kills a child that takes too long after the signal.
             ended = Ended(error=job.stopped or await report(caller, job, ended))
-        for message in job._messages:
-            # These may be objects of the program.
-            message._given, message.headers = {}, {str(name): str(value) for name, value in message.headers.items()}
-        writer.write(frame((ended, job._messages, _resident_bytes())))
+        if job._finish:
+            job._finish.messages = list(map(_portable, job._finish.messages))
+        writer.write(frame((ended, job._finish, _resident_bytes())))
+        job._link = None
     except Exception:  # noqa: BLE001 - The parent fails the job.
         log.exception("cannot answer for %s", job._title)
         os._exit(1)
@@ -80,16 +112,20 @@ async def _serve(descriptor: int, callers: dict[tuple[str, int], Caller]) -> Non
     threads.process.sockets.add(link := socket.socket(fileno=descriptor))
     reader, writer = await asyncio.open_connection(sock=link)
     writer.write(frame("ready"))
-    job = None
+    job, parent = None, _Parent(writer)
     while message := await receive(reader):
         match message:
-            case "job", worker, fields:
-                threads.spawn(_attempt(callers[worker], job := Job(fields), writer))
+            case "job", worker, fields, limits:
+                job = Job(fields)
+                job._link, job._limits = parent.ask, limits
+                threads.spawn(_attempt(callers[worker], job, writer))
+            case "reply", number, reply:
+                threads.settle(parent.replies.pop(number), reply)
             case "signal", stopping, stopped if job:
                 job.stopping = stopping
                 if stopped:
                     job._stop(stopped)
-    if job and not job._has_ended:
+    if job and (not job._has_ended or (job._passage and job._passage.running)):
         # The parent has died, so the job already runs elsewhere.
         os.killpg(0, signal.SIGKILL)
     writer.close()

@@ -98,6 +98,11 @@ class Client:
         self._clusters: dict[object, Cluster] = {}
 
     @property
+    def _identity(self) -> object:
+        """It is equal for the clients of one user at the same addresses."""
+        return frozenset(self._addresses), self._login
+
+    @property
     def _cluster(self) -> Cluster:
         if (key := (threads.this_process(), stand_in)) not in self._clusters:
             make = stand_in or functools.partial(Cluster, self._addresses, self._tls, self._login)

@@ -64,7 +64,7 @@ class Finish:
             return False
         if error.code in ("too_large", "usage") and _RESULT_ERROR not in self._result.headers:
             self._set(str(error))
-        elif isinstance(error, Denied) and self._result.topic in str(error):
+        elif error.code == "usage" or (isinstance(error, Denied) and self._result.topic in str(error)):
             self._result = None
         else:
             return False

@@ -128,4 +128,12 @@ class Reject(Exception):
 
 
 class InvalidData(Reject):
-    """The job's data does not fit the annotations of its task, so the job is dead at once."""
+    """The job's data does not fit the annotations of its task, or a step's value its type. It is dead at once."""
+
+
+class TooLarge(Refused, Reject):
+    """This call would overfill a finish or a step, and has added nothing. Uncaught, it makes the job dead at once."""
+
+
+class Sleeping(BaseException):
+    """Leaves a handler whose job sleeps in a wait or a join. It is no failure, so let it pass."""

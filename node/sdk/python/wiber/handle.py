@@ -6,20 +6,26 @@ import asyncio
 import copy
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Generic
+from urllib.parse import quote
 
 from . import compat, threads
+from .children import Children
 from .client import Client
 from .cluster import no_older_form
-from .errors import Denied, JobCancelled, JobFailed, JobLost, Refused, ResultMissing, Seconds, seconds
-from .message import decoded
+from .errors import Denied, Refused, ResultMissing, Seconds, seconds
+from .message import escaped, label, line
 from .notices import warn_once
-from .records import JobFields, JobRecord, JobRef, State, record_of
+from .records import JobFields, JobRecord, JobRef, State, StepRecord, outcome_of, record_of, step_of
+from .step_values import dump_by_class
 from .threads import blocking, on_loop
 
 __all__ = ["JobHandle", "State"]
+_MAX_SIGNAL_BYTES = 256 << 10
 
 if TYPE_CHECKING:
     from typing_extensions import TypeVar
+
+    from .steps import Step
 
     T_co = TypeVar("T_co", covariant=True, default=Any)
 else:
@@ -30,6 +36,9 @@ else:
 
 class JobHandle(Generic[T_co]):
     """Names a job. Another program gets the same with `Queue.job(id)`."""
+
+    #: The step that has enqueued the job, and stores it.
+    _step: Step | None = None
 
     def __init__(
         self,
@@ -59,10 +68,13 @@ class JobHandle(Generic[T_co]):
 
     @on_loop
     async def astate(self) -> State | None:
-        """Returns `None` for a job that the cluster does not know, or no longer."""
+        """Returns `None` for a job that the cluster does not know, or no longer.
+
+        A sleeping job counts as "retrying" here. The record from `get` says "sleeping".
+        """
         cluster = self._client._cluster
         job = await (self._ask("") if await cluster.has_records() else compat.look(cluster, self._job))
-        return job.get("state")
+        return "retrying" if job.get("state") == "sleeping" else job.get("state")
 
     state = blocking(astate)
 
@@ -84,6 +96,7 @@ class JobHandle(Generic[T_co]):
 
     @on_loop
     async def _result(self, timeout: Seconds | None, ahead: bool) -> Any:
+        self._check_stored()
         cluster, until = self._client._cluster, None if timeout is None else threads.now() + seconds(timeout)
         ahead = ahead or (self._is_ahead and self._job.serial is None)
 
@@ -126,19 +139,67 @@ class JobHandle(Generic[T_co]):
 
     cancel = blocking(acancel)
 
-    async def _ask(self, steering: str) -> JobFields:
+    async def asignal(self, name: str, data: Any = None) -> None:
+        """Ends the job's `wait` of this name, which need not have begun. `data` is JSON, a dataclass or a model.
+
+        Raises `Refused` if the job is unknown or has ended, the wait has timed out, or the name came with other data.
+        """
+        kind, body = dump_by_class("the data of a signal", data)
+        if len(body) > _MAX_SIGNAL_BYTES:
+            raise Refused("too_large: a signal has at most 256 KiB; store the data elsewhere, and send its name")
+        options = {} if data is None else {"type": kind, "data": quote(body) or None}
+        if not await self._ask_steps("SIGNAL", name=escaped(label(name, "a signal's name"), "a name"), **options):
+            raise Refused(f"signal_refused the job {self.id} of {self.queue} is unknown, or not stored yet")
+
+    signal = blocking(asignal)
+
+    async def asteps(self) -> list[StepRecord]:
+        """Returns the job's steps, waits and joins with their values. An unknown job has none."""
+        steps, position = list[StepRecord](), 0
+        while position is not None and (page := await self._ask_steps("STEPS", **{"from": position})):
+            steps += map(step_of, page["steps"])
+            position = page["next"]
+        return steps
+
+    steps = blocking(asteps)
+
+    async def achildren(self, join: str) -> Children | None:
+        """Returns the children of the job's join, or `None` if it has no join of this name."""
+        name = escaped(label(join, "a join's name"), "a name")
+
+        async def read(position: int) -> Any:
+            if page := await self._ask_steps("CHILDREN", join=name, **{"from": position}):
+                return page
+            raise ResultMissing(f"the job {self.id} of {self.queue} was deleted, and with it the list of its children")
+
+        first = await self._ask_steps("CHILDREN", join=name, limit=1)
+        return Children(first["counts"], read) if first else None
+
+    children = blocking(achildren)
+
+    @on_loop
+    async def _ask_steps(self, verb: str, **options: object) -> Any:
+        return await self._document(
+            lambda cluster: line(verb, self._job.words(cluster, "--id "), **options), changes=verb == "SIGNAL"
+        )
+
+    def _check_stored(self) -> None:
+        if self._step:
+            self._step.check_stored()
+
+    async def _document(self, command: Callable[[str], bytes], changes: bool) -> Any:
+        self._check_stored()
         try:
-            answer = await self._client._cluster.ask(
-                lambda cluster: f"JOB {self._job.words(cluster)}{steering}\n".encode(),
-                changes=bool(steering),
-                reads=not steering,
-                older=no_older_form,
-            )
+            answer = await self._client._cluster.ask(command, changes=changes, reads=not changes, older=no_older_form)
         except Refused as error:
             if error.code != "no_group":
                 raise
-            return {}
-        job: JobFields = answer.document or {}
+            return None
+        return answer.document
+
+    async def _ask(self, steering: str) -> JobFields:
+        found = await self._document(lambda cluster: line("JOB", self._job.words(cluster) + steering), bool(steering))
+        job: JobFields = found or {}
         self._keep_to(job)
         return job
 
@@ -149,22 +210,7 @@ class JobHandle(Generic[T_co]):
 
     def _outcome(self, job: JobFields) -> Any:
         self._keep_to(job)
-        name, state, successor = f"the job {self.id} of {self.queue}", job.get("state"), job.get("successor")
-        if state == "done" and not job.get("result_missing"):
-            return decoded(job.get("result_type"), job.get("result"), job.get("result_base64"))
-        if state == "done":
-            raise ResultMissing(f"{name} is done, but has no result: {job['result_missing']}")
-        if state == "dead":
-            failed = JobFailed(f"{name} is dead: {job['error'] or 'its workers have crashed or timed out'}")
-            failed.kind = job.get("error_kind")
-            raise failed
-        if state == "cancelled":
-            cancelled = JobCancelled(f"{name} was cancelled" + (f", and replaced by {successor}" if successor else ""))
-            cancelled.successor = successor
-            raise cancelled
-        if state == "lost":
-            raise JobLost(f"{name} was deleted before its end, by a limit or its time to live")
-        raise ResultMissing(f"{name} is unknown or has ended, and its result has expired or was not kept")
+        return outcome_of(f"the job {self.id} of {self.queue}", job)
 
     def __repr__(self) -> str:
         return f"<JobHandle {self.queue} {self.id}>"

@@ -4,21 +4,39 @@ from __future__ import annotations
 
 import logging
 import threading
-from collections.abc import Callable
-from contextvars import ContextVar
-from typing import TYPE_CHECKING, Any
+from collections.abc import AsyncIterable, Awaitable, Callable, Iterable
+from typing import TYPE_CHECKING, Any, TypeVar, overload
 
+from .batch import Batch, Limits
+from .children import Children
 from .errors import Defer, Seconds, TimedOut, WiberError, seconds
 from .message import JOB_NAME, JobOptions, Message, Options, Record
+from .passage import CURRENT, Passage
+from .step_requests import Link
+from .steps import Join, Step, Wait, enclosing
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+    from .children import TaskMessage
     from .queues import Queue
+
+__all__ = ["CURRENT", "Job", "current_job"]
+T = TypeVar("T")
+_MAX_PROGRESS_BYTES = 256
 
 
 class Job(Record):
     """A delivered job. It runs at least once, so make its effects idempotent, for example by its `id`."""
+
+    _limits = Limits()
+    #: The way to the job's steps, while it is delivered.
+    _link: Link | None = None
+    #: The cluster and the user of its worker. A job in a unit test has none.
+    _home: object = None
+    #: These two are made at their first use, so that a plain job pays nothing.
+    _passage: Passage | None = None
+    _finish: Batch | None = None
 
     def __init__(self, fields: dict[str, Any]) -> None:
         super().__init__(fields)
@@ -36,16 +54,17 @@ class Job(Record):
         self._signalled = threading.Event()
         #: Tells the handler's task or process that `stopping` or `stopped` has changed.
         self._notify: Callable[[], object] = lambda: None
-        self._messages: list[Message] = []
         self._has_ended = self._is_of_task = False
 
     def check(self) -> None:
         """Raises if the handler should stop. A plain handler calls this between its steps."""
+        if self._passage and self._passage.exit:
+            raise self._passage.exit
         if self.stopped:
             raise self.stopped
 
     def sleep(self, time: Seconds) -> None:
-        """Like `time.sleep`, but raises as soon as the handler should stop."""
+        """Like `time.sleep`, but raises as soon as the handler should stop. A pause by `wait` holds no worker."""
         self._signalled.wait(seconds(time))
         self.check()
 
@@ -53,6 +72,7 @@ class Job(Record):
         """Adds a further job when the handler returns, in one commit with the end of this one.
 
         Pass a queue and data, or `task.message(…)`. The job can have the same unique name as this one.
+        Inside a step, the job is stored with that step. Raises `TooLarge` if the commit is full.
         """
         if isinstance(queue, Message) and data is None and not options:
             return self._add(queue)
@@ -64,13 +84,116 @@ class Job(Record):
         """Like `enqueue`, for a message to a topic."""
         self._add(Message(topic, data, **options))
 
+    def step(self, name: str, function: Callable[[], T], *, returns: object = None) -> T:
+        """Calls `function`, and stores its value together with the jobs that it enqueues. Later runs skip the call.
+
+        The value travels as JSON, also in the first run. It is rebuilt as the type `returns`, or else as the function's
+        return annotation. If the function raises, nothing is stored.
+        """
+        value: T = Step(self._passing(), name, function, returns).run()
+        return value
+
+    @overload
+    async def astep(self, name: str, function: Callable[[], Awaitable[T]], *, returns: object = None) -> T: ...
+
+    @overload
+    async def astep(self, name: str, function: Callable[[], T], *, returns: object = None) -> T: ...
+
+    async def astep(self, name: str, function: Callable[[], Any], *, returns: object = None) -> Any:
+        """The `async` form of `step`. It awaits what the function returns, if that can be awaited."""
+        return await Step(self._passing(), name, function, returns).arun()
+
+    @overload
+    def wait(self, name: str, timeout: None = None, *, returns: type[T]) -> T: ...
+
+    @overload
+    def wait(self, name: str, timeout: Seconds | None, *, returns: type[T]) -> T | None: ...
+
+    @overload
+    def wait(self, name: str, timeout: Seconds | None = None, *, returns: object = None) -> Any: ...
+
+    def wait(self, name: str, timeout: Seconds | None = None, *, returns: object = None) -> Any:
+        """Sleeps until `JobHandle.signal` sends this name. The handler is left, and later runs again from its top.
+
+        Returns the signal's data as the type `returns`, `True` for a signal without data, and `None` after the timeout.
+        """
+        return Wait(self._passing(), name, timeout, returns).run()
+
+    @overload
+    async def await_signal(self, name: str, timeout: None = None, *, returns: type[T]) -> T: ...
+
+    @overload
+    async def await_signal(self, name: str, timeout: Seconds | None, *, returns: type[T]) -> T | None: ...
+
+    @overload
+    async def await_signal(self, name: str, timeout: Seconds | None = None, *, returns: object = None) -> Any: ...
+
+    async def await_signal(self, name: str, timeout: Seconds | None = None, *, returns: object = None) -> Any:
+        """The `async` form of `wait`."""
+        return await Wait(self._passing(), name, timeout, returns).arun()
+
+    @overload
+    def join(self, name: str, children: Iterable[TaskMessage[T]], *, wait: bool = True) -> Children[T]: ...
+
+    @overload
+    def join(self, name: str, children: Iterable[Message], *, wait: bool = True) -> Children: ...
+
+    def join(self, name: str, children: Iterable[Message], *, wait: bool = True) -> Children:
+        """Enqueues up to a million jobs from `task.message(…)`, each once, and sleeps until all have ended in any way.
+
+        Each run must list the same children in the same order. With `wait=False`, the handler goes on, and the
+        children outlive its job.
+        """
+        return Join(self._passing(), name, wait).run(children)
+
+    @overload
+    async def ajoin(
+        self, name: str, children: Iterable[TaskMessage[T]] | AsyncIterable[TaskMessage[T]], *, wait: bool = True
+    ) -> Children[T]: ...
+
+    @overload
+    async def ajoin(
+        self, name: str, children: Iterable[Message] | AsyncIterable[Message], *, wait: bool = True
+    ) -> Children: ...
+
+    async def ajoin(
+        self, name: str, children: Iterable[Message] | AsyncIterable[Message], *, wait: bool = True
+    ) -> Children:
+        """The `async` form of `join`."""
+        return await Join(self._passing(), name, wait).arun(children)
+
+    def progress(self, fraction: float, text: str | None = None) -> None:
+        """Shows how far the job is, from 0 to 1, with up to 256 bytes of text.
+
+        It returns at once, so `async` handlers call it, too. The newest report is stored about once a second.
+        """
+        # A sum of fractions can be a little above 1.
+        if not 0 <= (rounded := round(float(fraction), 6)) <= 1:
+            raise ValueError(f"progress is a number from 0 to 1, not {fraction!r}")
+        cut = (text or "").encode(errors="replace")[:_MAX_PROGRESS_BYTES].decode(errors="ignore")
+        self._report(rounded, cut or None)
+
+    def _report(self, fraction: float, text: str | None) -> None:
+        self._passing().report((fraction, text))
+
+    def _passing(self) -> Passage:
+        # Unlike an assignment, `setdefault` gives all threads the same object.
+        passage: Passage = self._passage or vars(self).setdefault("_passage", Passage(self))
+        return passage
+
     @property
     def _title(self) -> str:
         return f"the job {self.id}{f' ({self.name})' if self.name else ''} of {self.topic}"
 
     def _add(self, message: Message) -> None:
+        if step := enclosing(self):
+            return step.add(message)
+        self._add_to_finish(message)
+
+    def _add_to_finish(self, message: Message) -> None:
         if not self._has_ended:
-            return self._messages.append(message)
+            finish: Batch = self._finish or vars(self).setdefault("_finish", Batch(self._limits, "the end of a job"))
+            return finish.add(message)
         problem = f"{self._title} has ended, so its message to {message.topic} is not stored; enqueue it directly"
         if self._is_of_task:
             raise RuntimeError(problem)
@@ -92,9 +215,6 @@ class Job(Record):
         if not self.stopped:
             return error
         return self.stopped if isinstance(self.stopped, TimedOut) else Defer(0)
-
-
-CURRENT: ContextVar[Job] = ContextVar("wiber.job")
 
 
 def current_job() -> Job:

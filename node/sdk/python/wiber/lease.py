@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import functools
-from typing import TYPE_CHECKING
+from typing import TYPE_CHECKING, Any
 
 from . import compat, threads
 from .attempt import Ended, Running
@@ -18,6 +18,7 @@ from .errors import (
     JobLost,
     Refused,
     Reject,
+    Sleeping,
     TimedOut,
     Unavailable,
     WiberError,
@@ -25,7 +26,9 @@ from .errors import (
 )
 from .failure import Failure, delay_ms, report
 from .job import Job
+from .journal import Journal
 from .message import GROUP, Encoded, escaped, joined, line, needs_of
+from .step_requests import StepRequest
 
 if TYPE_CHECKING:
     from .shift import Shift
@@ -41,7 +44,13 @@ _OVER = ("receipt_expired", "cancelled", "no_group")
 
 
 class Lease:
+    job: Job
     task: asyncio.Task[None]
+    #: Set when a step has ended the delivery, which then takes no answer.
+    exit: Sleeping | Reject | None = None
+    #: The receipt of a delivery whose stored steps have not been read yet.
+    unread_steps: str | None = None
+    _journal: Journal | None = None
 
     def __init__(self, shift: Shift, job: Job, via: Connection) -> None:
         self._shift, self._cluster, self._stopping = shift, shift.cluster, shift.stopping
@@ -59,26 +68,36 @@ class Lease:
         #: The handler's start, and the end of the wait for it, while it runs.
         self._running: tuple[float, asyncio.Future[None]] | None = None
         self._deadline: asyncio.Task[None] | None = None
+        job._link, job._limits = self.serve, shift.limits_of(job)
         self.renew(job, via)
 
     def renew(self, delivery: Job, via: Connection) -> None:
-        self._receipt, self._via = delivery._fields["receipt"], via
+        self.receipt, self._via = delivery._fields["receipt"], via
         self._timeout = delivery._fields["ack_timeout_ms"] / 1000
+        if "steps" in delivery._fields:
+            self.unread_steps = self.receipt
+
+    async def serve(self, request: StepRequest) -> Any:
+        self._journal = self._journal or Journal(self, self._cluster)
+        return await self._journal.serve(request)
 
     async def run(self, may_be_stale: bool) -> None:
         try:
             if may_be_stale and await self._has_left():
                 return
             ended = await self._work()
-            if ended.error is not None:
+            if isinstance(self.exit, Sleeping):
+                log.debug("%s sleeps", self._name)
+            elif ended.error is not None:
                 answer = await report(self._shift.caller, self.job, ended)
                 self.takes_receipts = False
-                await self._give_back(answer)
+                if not self.exit:
+                    await self._give_back(answer)
         except WiberError as error:
             if not (isinstance(error, Refused) and error.code in _OVER):
                 log.warning("%s may run again, because its answer may not be stored: %s", self._name, error)
         finally:
-            self.takes_receipts = False
+            self.takes_receipts, self.job._link, self._journal = False, None, None
             self._shift.forget(self)
             if self._extending:
                 self._extending.cancel()
@@ -97,7 +116,7 @@ class Lease:
 
     async def _has_left(self) -> bool:
         """Returns whether the cluster has given the job back while it was on its way."""
-        receipt = self._receipt
+        receipt = self.receipt
         try:
             await self._cluster.ask(line("EXTEND", self.job.topic, GROUP, receipt=receipt))
         except WiberError as error:
@@ -106,7 +125,7 @@ class Lease:
                 # The job keeps its key until it is answered.
                 self.job._stop(JobCancelled("the job was cancelled"))
                 return False
-            return isinstance(error, Refused) and error.code in _OVER and receipt == self._receipt
+            return isinstance(error, Refused) and error.code in _OVER and receipt == self.receipt
         return False
 
     async def _work(self) -> Ended:
@@ -176,7 +195,9 @@ class Lease:
             pause = min(_HURRIED_SECONDS, self._timeout / 3)
             await asyncio.sleep(pause - late)
             late = 0
-            waited, receipt = waited + pause, self._receipt
+            waited, receipt = waited + pause, self.receipt
+            if self.exit:
+                return
             if expired == receipt:
                 job._stop(JobLost("the job is no longer this worker's, and may run elsewhere"))
             elif waited >= min(_EXTEND_SECONDS, self._timeout / 3) or self._via.closed.done() or self._via.silent_ticks:
@@ -191,18 +212,18 @@ class Lease:
                     # The next pause gives a new delivery the time to arrive.
                     expired = receipt if isinstance(error, Refused) and error.code in _OVER else None
 
-    def _ending(self, result: Encoded | str | None) -> bytes:
+    def _ending(self, result: Encoded | str | None, count: int) -> bytes:
         """Returns the command that ends the job, without the further messages that follow it."""
-        job, count = self.job, len(self.job._messages)
+        job = self.job
         if result is None:
-            return line(f"BATCH {count} --ack" if count else "ACK", job.topic, GROUP, receipt=self._receipt)
+            return line(f"BATCH {count} --ack" if count else "ACK", job.topic, GROUP, receipt=self.receipt)
         kind, body = result if isinstance(result, tuple) else (None, b"")
         options = {"type": kind, "missing": None if kind else escaped(result, "a cause"), "with": count or None}
-        return line("DONE", job.topic, len(body), receipt=self._receipt, **options) + body + b"\n"
+        return line("DONE", job.topic, len(body), receipt=self.receipt, **options) + body + b"\n"
 
     async def _finish(self, result: Encoded | str | None) -> BaseException | None:
         """Ends the job together with its messages. Returns an error if the job must be given back instead."""
-        job, further, waits_since = self.job, self.job._messages, None
+        job, further, waits_since = self.job, self.job._finish.messages if self.job._finish else [], None
         older: compat.Finish | None = None
 
         def older_form() -> Request | None:
@@ -211,10 +232,10 @@ class Lease:
             return older.request(receipt, further)
 
         while True:
-            receipt = self._receipt
+            receipt = self.receipt
             try:
                 await self._cluster.ask(
-                    joined(self._ending(result), [message.encode(message.id) for message in further]),
+                    joined(self._ending(result, len(further)), [message.encode(message.id) for message in further]),
                     len(further) + 1,
                     needs=needs_of(further),
                     stores=bool(further),
@@ -223,7 +244,7 @@ class Lease:
                 return None
             except WiberError as error:
                 code = error.code if isinstance(error, Refused) else "outage"
-                if code in _OVER and receipt == self._receipt:
+                if code in _OVER and receipt == self.receipt:
                     log.info("%s was ended before this answer, or belongs to another worker: %s", self._name, error)
                     return None
                 if code in _OVER or (older and older.drops_result(error)):
@@ -246,7 +267,7 @@ class Lease:
                     await asyncio.sleep(_HURRIED_SECONDS)
 
     async def _give_back(self, answer: Defer | Failure) -> None:
-        queue, receipt, older = self.job.topic, self._receipt, None
+        queue, receipt, older = self.job.topic, self.receipt, None
         if isinstance(answer, Defer):
             scope = answer.scope.replace("queue", "group")
             command = line("DEFER", queue, GROUP, receipt=receipt, delay=delay_ms(answer, queue), scope=scope)

@@ -38,7 +38,10 @@ class Middleware:
         yield
 
     def attempt(self, job: Job) -> Iterator[None]:
-        """Surrounds an attempt, in the handler's thread or task. If it swallows the error, the job is done."""
+        """Surrounds an attempt, in the handler's thread or task. If it swallows the error, the job is done.
+
+        When the job goes to sleep, the `yield` raises `Sleeping`, which is no `Exception` and must pass.
+        """
         yield
 
     async def aattempt(self, job: Job) -> AsyncIterator[None]:

@@ -20,8 +20,9 @@ from typing import TYPE_CHECKING, Any
 from . import threads
 from .attempt import Ended, Running
 from .cluster import log
-from .errors import JobCrashed, TimedOut, WiberError
+from .errors import JobCrashed, JobLost, TimedOut, WiberError
 from .job import Job
+from .step_requests import StepRequest
 from .worker import Worker
 
 if TYPE_CHECKING:
@@ -82,6 +83,20 @@ class _Child:
     def send(self, *message: object) -> None:
         if not self.writer.is_closing():
             self.writer.write(frame(message))
+
+    async def answer(self) -> Any:
+        """Serves the requests of the job's steps, and returns the message that ends its attempt."""
+        while (message := await receive(self.reader)) and message[0] == "step":
+            threads.spawn(self._serve(self.work[0] if self.work else None, *message[1:]))
+        return message
+
+    async def _serve(self, job: Job | None, number: int, request: StepRequest) -> None:
+        try:
+            if not (job and job._link):
+                raise JobLost("the job's attempt has ended")
+            self.send("reply", number, await job._link(request))
+        except Exception as error:  # noqa: BLE001 - The child raises it.
+            self.send("reply", number, error)
 
     async def exited(self, pause: float) -> None:
         while self.process.poll() is None:  # noqa: ASYNC110 - asyncio's watchers of children do not work under gevent.
@@ -146,7 +161,7 @@ class Pool:
             return None
         child, running = self._idle.pop(0), Running()
         child.work, running.kill = (job, running), child.kill
-        child.send("job", self._names[worker], job._fields)
+        child.send("job", self._names[worker], job._fields, job._limits)
         job._notify = lambda: None if running.ended.done() else child.send("signal", job.stopping, job.stopped)
         return running
 
@@ -196,10 +211,10 @@ class Pool:
         while not child.writer.is_closing():
             self._idle.append(child)
             self._has_idle.set()
-            if not ((answer := await receive(child.reader)) and child.work):
+            if not ((answer := await child.answer()) and child.work):
                 return
             (job, running), child.work, count = child.work, None, count + 1
-            ended, job._messages, size = answer
+            ended, job._finish, size = answer
             threads.settle(running.ended, ended)
             # A cancelled handler may have left a thread, such as that of `asyncio.to_thread`.
             has_overrun = isinstance(job.stopped, TimedOut)

@@ -2,7 +2,9 @@
 
 from __future__ import annotations
 
+import copy
 import inspect
+import os
 from collections.abc import Callable, Coroutine, Iterable, Sequence
 from contextlib import ExitStack
 from typing import TYPE_CHECKING, Any, Literal, ParamSpec, TypeVar, overload
@@ -16,6 +18,7 @@ from .message import JOB_NAME, JobOptions, Message, job_message, line, ms, setti
 from .notices import with_unit
 from .outbox import writing
 from .steering import Limit, Steering
+from .steps import STEP, Step
 from .store import pieces, store
 from .tasks import AsyncTask, Task, TaskDecorator, TaskOptions
 from .threads import blocking, on_loop
@@ -125,6 +128,8 @@ class Queue(Steering):
             message, span = self._begin(stack, "send", data, options)
             if tx is not None:
                 return self._ahead(message, (await writing.ainsert(tx, [message]))[0], span)
+            if step := self._step():
+                return self._add_to(step, [message], span)[0]
             return await self._store(message, span)
         raise _swallowed()
 
@@ -135,6 +140,8 @@ class Queue(Steering):
             message, span = self._begin(stack, "send", data, options)
             if tx is not None:
                 return self._ahead(message, writing.insert(tx, [message])[0], span)
+            if step := self._step():
+                return self._add_to(step, [message], span)[0]
             return self._store_now(message, span)
         raise _swallowed()
 
@@ -143,8 +150,23 @@ class Queue(Steering):
         tx = options.pop("tx", None)
         return None if tx is None or self.client._cluster.capture else tx
 
+    def _step(self) -> Step | None:
+        """Returns the step that runs here, unless its commit goes to another cluster or has another user's rights."""
+        step = STEP.get(None)
+        return step if step and step.is_open and step.job._home in (None, self.client._identity) else None
+
+    def _add_to(self, step: Step, messages: list[Message], span: Any = None) -> list[JobHandle]:
+        messages, handles = list(map(copy.copy, messages)), []
+        for message in messages:
+            # The ids of `new_id` expire if later ones are stored long before them.
+            message.id = message.id or os.urandom(12).hex()
+            handles.append(handle := self._ahead(message, message.id, span))
+            handle._step, handle._is_ahead = step, False
+        step.add(*messages)
+        return handles
+
     def _ahead(self, message: Message, id: str, span: Any = None) -> JobHandle:
-        """Returns the handle of a row in an outbox."""
+        """Returns the handle of a job that is stored later, such as a row in an outbox."""
         handle, task = self.job(id), self._tasks.get(message.headers.get(JOB_NAME, ""))
         handle._is_ahead = True
         if span:
@@ -180,6 +202,8 @@ class Queue(Steering):
         tx, messages = self._take_tx(options), self._messages(jobs, options)
         if tx is not None:
             return list(map(self._ahead, messages, await writing.ainsert(tx, messages)))
+        if step := self._step():
+            return self._add_to(step, messages)
         return await self._enqueue_all(messages)
 
     def enqueue_many(self, jobs: Iterable[Any], **options: Unpack[JobOptions]) -> list[JobHandle]:
@@ -187,6 +211,8 @@ class Queue(Steering):
         tx, messages = self._take_tx(options), self._messages(jobs, options)
         if tx is not None:
             return list(map(self._ahead, messages, writing.insert(tx, messages)))
+        if step := self._step():
+            return self._add_to(step, messages)
         return blocking(self._enqueue_all)(messages)
 
     def _messages(self, jobs: Iterable[Any], options: JobOptions) -> list[Message]:

@@ -6,9 +6,12 @@ from dataclasses import dataclass
 from datetime import datetime
 from typing import Any, Literal, TypedDict, cast
 
+from .errors import JobCancelled, JobFailed, JobLost, ResultMissing
 from .message import decoded, escaped, label, refuse_others, word
 
 State = Literal["delayed", "waiting", "running", "retrying", "dead", "done", "cancelled", "lost"]
+#: The state in a job's record. `State` counts a sleeping job as retrying.
+Status = Literal[State, "sleeping"]
 #: A job's record in the line protocol. It is empty for an unknown job.
 JobFields = dict[str, Any]
 
@@ -22,9 +25,48 @@ class Attempt(TypedDict):
     started_ms: int
     #: `None` while the attempt runs, like `outcome`.
     ended_ms: int | None
-    outcome: Literal["done", "failed", "rejected", "deferred", "timed_out", "worker_lost", "stopped"] | None
+    outcome: (
+        Literal[
+            "done", "failed", "rejected", "deferred", "timed_out", "worker_lost", "stopped", "slept", "other_children"
+        ]
+        | None
+    )
     error: str | None
     error_kind: str | None
+
+
+class Progress(TypedDict):
+    """The last report of a job's handler."""
+
+    fraction: float
+    text: str | None
+
+
+class StepSummary(TypedDict):
+    """A step, a wait or a join. An `early` one is a signal that has come before its wait."""
+
+    name: str
+    kind: Literal["step", "wait", "join"]
+    state: Literal["done", "timed_out", "open", "early"]
+    started_ms: int
+    ended_ms: int | None
+    #: The numbers of a join's children.
+    children: dict[Literal["total", "open", "done", "dead", "cancelled", "lost"], int] | None
+
+
+class StepRecord(StepSummary):
+    """A step with its value, or a wait with its signal's data."""
+
+    value: Any
+
+
+class Parent(TypedDict):
+    """The job that has a child, and the child's place in its join."""
+
+    queue: str
+    id: str
+    join: str
+    position: int
 
 
 class _JobFacts(TypedDict):
@@ -33,7 +75,7 @@ class _JobFacts(TypedDict):
     #: `None` once the job's data has gone, like `text`.
     key: str | None
     text: str | None
-    state: State
+    state: Status
     #: The first attempt and the last ten, oldest first.
     attempts: list[Attempt]
     #: Why a done job lacks its result.
@@ -51,6 +93,9 @@ class _JobFacts(TypedDict):
     enqueued_ms: int | None
     due_ms: int | None
     ended_ms: int | None
+    progress: Progress | None
+    #: The wait or join of a sleeping job.
+    sleeps_in: StepSummary | None
 
 
 class JobSummary(_JobFacts):
@@ -66,12 +111,16 @@ class JobRecord(_JobFacts):
     data: Any
     #: The value that the handler has returned.
     result: Any
+    steps: list[StepSummary]
+    parent: Parent | None
+    #: Why a job with steps does not get on, for example because its children's queue has no worker.
+    held_up: str | None
 
 
 class JobFilter(TypedDict, total=False):
     """A job must meet all conditions."""
 
-    state: State | None
+    state: Status | None
     name: str | None
     key: str | int | None
     #: The job's id, name, key, data, result or an error contains this text.
@@ -98,28 +147,68 @@ class JobRef:
     serial: int | None
     offset: int | None
 
-    def words(self, cluster: str) -> str:
+    def words(self, cluster: str, before_id: str = "") -> str:
         """Returns the words that name the job in a command for this cluster."""
         # A handle from before log format 5 has only an offset. A node takes twice the offset as a serial.
         serial = self.serial or (self.offset and 2 * self.offset)
-        return f"{self.queue} {self.id}" + (f" --serial {serial}" if serial and cluster == self.cluster else "")
+        return f"{self.queue} {before_id}{self.id}" + (
+            f" --serial {serial}" if serial and cluster == self.cluster else ""
+        )
+
+
+def _shaped(shape: type, fields: JobFields | None) -> Any:
+    """Returns exactly the keys of a `TypedDict`. A node leaves out those without a value."""
+    return fields and {name: fields.get(name) for name in shape.__annotations__}
+
+
+def _shown(fields: JobFields, kind: str = "content_type", text: str = "text", binary: str = "base64") -> Any:
+    try:
+        return decoded(fields.get(kind), fields.get(text), fields.get(binary))
+    except ValueError:
+        # A job that has failed for its broken JSON must still be shown.
+        return fields.get(text)
 
 
 def summary_of(job: JobFields) -> JobSummary:
-    attempts = [{name: attempt.get(name) for name in Attempt.__annotations__} for attempt in job["attempts"]]
-    return cast(JobSummary, {name: job.get(name) for name in JobSummary.__annotations__} | {"attempts": attempts})
+    summary: JobSummary = _shaped(JobSummary, job)
+    summary["attempts"] = [_shaped(Attempt, attempt) for attempt in job["attempts"]]
+    summary["sleeps_in"] = _shaped(StepSummary, job.get("sleeps_in"))
+    return summary
 
 
 def record_of(job: JobFields) -> JobRecord:
-    def value(kind: str, text: str, binary: str) -> Any:
-        try:
-            return decoded(job.get(kind), job.get(text), job.get(binary))
-        except ValueError:
-            # A job that has failed for its broken JSON must still be shown.
-            return job.get(text)
+    return {
+        **summary_of(job),
+        "data": _shown(job),
+        "result": _shown(job, "result_type", "result", "result_base64"),
+        "steps": [_shaped(StepSummary, step) for step in job.get("steps", ())],
+        "parent": _shaped(Parent, job.get("parent")),
+        "held_up": job.get("held_up"),
+    }
 
-    data, result = value("content_type", "text", "base64"), value("result_type", "result", "result_base64")
-    return {**summary_of(job), "data": data, "result": result}
+
+def step_of(step: JobFields) -> StepRecord:
+    return cast(StepRecord, _shaped(StepSummary, step) | {"value": _shown(step)})
+
+
+def outcome_of(name: str, job: JobFields) -> Any:
+    """Returns the result of an ended job, or raises why it has none."""
+    state, successor = job.get("state"), job.get("successor")
+    if state == "done" and not job.get("result_missing"):
+        return decoded(job.get("result_type"), job.get("result"), job.get("result_base64"))
+    if state == "done":
+        raise ResultMissing(f"{name} is done, but has no result: {job['result_missing']}")
+    if state == "dead":
+        failed = JobFailed(f"{name} is dead: {job.get('error') or 'its workers have crashed or timed out'}")
+        failed.kind = job.get("error_kind")
+        raise failed
+    if state == "cancelled":
+        cancelled = JobCancelled(f"{name} was cancelled" + (f", and replaced by {successor}" if successor else ""))
+        cancelled.successor = successor
+        raise cancelled
+    if state == "lost":
+        raise JobLost(f"{name} was deleted before its end, by a limit or its time to live")
+    raise ResultMissing(f"{name} is unknown or has ended, and its result has expired or was not kept")
 
 
 def progress_of(job: JobFields) -> str:

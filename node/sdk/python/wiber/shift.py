@@ -11,6 +11,7 @@ from typing import TYPE_CHECKING, Any
 
 from . import threads
 from .attempt import Caller, Ended
+from .batch import Limits
 from .cluster import log
 from .connection import PATIENT_TICKS, Connection, NodeFailed
 from .contact import Contact
@@ -18,7 +19,7 @@ from .errors import Refused, WiberError
 from .failure import report_crashes
 from .job import Job
 from .lease import Lease
-from .message import GROUP, escaped, line, ms
+from .message import GROUP, MAX_BATCH, RESULT_TTL, escaped, line, ms
 from .schedules import Schedules
 
 if TYPE_CHECKING:
@@ -56,6 +57,7 @@ class Shift:
         self._stuck: set[Lease] = set()
         #: The queue's limit of attempts, if the nodes may be too old to mark the last one.
         self._max_deliveries: int | None = None
+        self._limits = Limits()
         self._must_rejoin = False
         #: The newest lease of each job.
         self.leases: dict[tuple[int, str], Lease] = {}
@@ -69,6 +71,7 @@ class Shift:
             escaped(worker.name or f"{socket.gethostname()[:64]}:{os.getpid()}", "a name"),
             *(f"--schedule {escaped(name, 'a name')}" for name in self.crons),
             version=escaped(worker.version, "a version"),
+            steps=True,
         )
         self.ended = threads.submit(self._run())
 
@@ -84,6 +87,11 @@ class Shift:
             self._error = WiberError(f"the worker of {self.name} stops, because {cause}")
             log.error("%s", self._error)
             self.stop(self.worker.grace)
+
+    def limits_of(self, job: Job) -> Limits:
+        # Before log format 5, the result is one of the finish's messages.
+        has_result = self.cluster.is_older and RESULT_TTL in job.headers
+        return Limits(MAX_BATCH - 1, self._limits.message_bytes) if has_result else self._limits
 
     def _end_grace(self) -> None:
         for lease in self.running:
@@ -219,7 +227,8 @@ class Shift:
         self._must_rejoin = False
         try:
             await cluster.revoke_lost(connection)
-            await connection.ask_if_known(self.introduction)
+            if welcome := await connection.ask_if_known(self.introduction):
+                self._limits = Limits(message_bytes=welcome.document["max_message_bytes"])
             # The end of this connection counts as a crash, so it stays until `_leave` has ended.
             connection.on_push, connection.closes_when_silent = take, False
             try:

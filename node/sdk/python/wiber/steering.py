@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import AsyncIterator
-from typing import TYPE_CHECKING, Any, Literal
+from typing import TYPE_CHECKING, Any, Literal, overload
 
 from . import compat
 from .client import Client, default_client
@@ -13,7 +13,7 @@ from .errors import Refused, Seconds
 from .handle import JobHandle
 from .message import GROUP, escaped, line, required, settings
 from .notices import with_unit
-from .records import JobFilter, JobSummary, State, Steered, filter_options, summary_of
+from .records import JobFilter, JobSummary, State, Status, Steered, filter_options, summary_of
 from .schedules import Schedule, Schedules
 from .store import Stored
 from .threads import blocking, on_loop
@@ -49,15 +49,36 @@ class Steering:
         need = self._declaration if verb == "LANE" else self._as_reader
         return (await self.client._cluster.ask(command, changes=changes, needs=[need])).document
 
+    @overload
+    async def acounts(self) -> dict[State, int]: ...
+
+    @overload
+    async def acounts(self, *, sleeping: bool) -> dict[Status, int]: ...
+
+    async def acounts(self, *, sleeping: bool = False) -> dict[Any, int]:
+        """The `async` form of `counts`."""
+        return await self._counts(sleeping)
+
+    @overload
+    def counts(self) -> dict[State, int]: ...
+
+    @overload
+    def counts(self, *, sleeping: bool) -> dict[Status, int]: ...
+
+    def counts(self, *, sleeping: bool = False) -> dict[Any, int]:
+        """Returns the number of jobs in each state. Without `sleeping`, the sleeping jobs count as retrying."""
+        return blocking(self._counts)(sleeping)
+
     @on_loop
-    async def acounts(self) -> dict[State, int]:
-        """Returns the number of jobs in each state."""
+    async def _counts(self, sleeping: bool) -> dict[Status, int]:
         command = line("QUEUES", name=self.name)
         for queue in (await self.client._cluster.ask(command, needs=[self._as_reader])).document:
-            return {**queue["counts"], "delayed": queue["scheduled"]}
+            counts: dict[Status, int] = {**queue["counts"], "delayed": queue["scheduled"]}
+            if sleeping:
+                counts["sleeping"] = queue.get("sleeping", 0)
+                counts["retrying"] -= counts["sleeping"]
+            return counts
         raise Refused(f"no_group: the queue {self.name} was deleted")
-
-    counts = blocking(acounts)
 
     @on_loop
     async def ajobs(self, state: State | None = None, *, after: int = 0, limit: int = 100) -> list[dict[str, Any]]:

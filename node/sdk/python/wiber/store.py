@@ -12,7 +12,7 @@ from .errors import OutcomeUnknown
 from .message import MAX_BATCH, Message, joined, needs_of, new_id
 
 #: Half of the smallest limit for the size of a batch.
-_PIECE_BYTES = 1 << 20
+PIECE_BYTES = 1 << 20
 
 
 class Stored(NamedTuple):
@@ -68,7 +68,7 @@ def pieces(messages: Sequence[Message]) -> Iterator[list[Message]]:
     """Splits jobs into batches that a node takes. A batch cannot have an id twice."""
     piece, size, ids = list[Message](), 0, set[str]()
     for message in messages:
-        if len(piece) == MAX_BATCH or (piece and size + message.size > _PIECE_BYTES) or message.id in ids:
+        if len(piece) == MAX_BATCH or (piece and size + message.size > PIECE_BYTES) or message.id in ids:
             yield piece
             piece, size, ids = [], 0, set()
         piece.append(message)

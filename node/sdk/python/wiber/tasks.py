@@ -11,17 +11,19 @@ from collections.abc import Callable, Coroutine
 from pathlib import Path
 from typing import TYPE_CHECKING, Any, Generic, ParamSpec, Protocol, TypedDict, TypeVar, overload
 
+from .children import RESULT_LOADERS
 from .cluster import log
 from .errors import InvalidData, ResultMissing, Seconds, seconds
 from .handle import JobHandle
 from .job import Job
-from .message import JobOptions, Message, label, refuse_others, terms_of, word
+from .message import JobOptions, label, refuse_others, terms_of, word
 from .middleware import OnDead, checked_hook, signature_of
 from .values import Codec, Compiler, Misfit, record
 
 if TYPE_CHECKING:
     from typing_extensions import Unpack
 
+    from .children import TaskMessage
     from .queues import Queue
 
 P = ParamSpec("P")
@@ -74,9 +76,9 @@ class TaskCall(Generic[P, T]):
         task = self._task
         return task._typed(await task.queue.aenqueue(task._data(args, kwargs), **self._options))
 
-    def message(self, /, *args: P.args, **kwargs: P.kwargs) -> Message:
-        """Returns the job for `Queue.enqueue_many`, `Client.batch` or `Job.enqueue`."""
-        return self._task.queue.message(self._task._data(args, kwargs), **self._options)
+    def message(self, /, *args: P.args, **kwargs: P.kwargs) -> TaskMessage[T]:
+        """Returns the job for `Queue.enqueue_many`, `Client.batch`, `Job.enqueue` or `Job.join`."""
+        return typing.cast("TaskMessage[T]", self._task.queue.message(self._task._data(args, kwargs), **self._options))
 
 
 def _module_of(function: Callable[..., object]) -> str:
@@ -125,6 +127,7 @@ class Task(TaskCall[P, T]):
         self._origin = _module_of(function), function.__qualname__
         add_task(queue._tasks, self)
         DECLARED[queue.name, self.name, self._origin, queue._place] = self
+        RESULT_LOADERS[queue.name, self.name] = self._load_result
 
     def __call__(self, /, *args: P.args, **kwargs: P.kwargs) -> T:
         return typing.cast(T, self.function(*args, **kwargs))

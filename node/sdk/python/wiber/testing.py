@@ -12,18 +12,20 @@ import shutil
 import subprocess
 import sysconfig
 import time
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterator, Mapping, Sequence
 from contextlib import contextmanager
 from dataclasses import dataclass, field
-from typing import Any, NoReturn
+from typing import Any, NoReturn, cast
 from unittest import mock
 
 from . import client as clients
 from . import cluster as clusters
 from .client import VARIABLES, Client, default_client
-from .errors import WiberError
+from .errors import JobCancelled, JobLost, Reject, WiberError
 from .job import CURRENT, Job
 from .message import JOB_NAME, TYPE, Message, decoded, encoded, new_id, type_of
+from .step_requests import Find, ReadChildren, Report, StepRequest, Write
+from .step_values import document_of, dump_by_class, value_of
 from .tasks import Task
 
 
@@ -83,6 +85,9 @@ class Captured(list[Enqueued]):
         """Returns the arguments of each job of this task, by name, as the function would get them."""
         return [task._codecs[0].load(job.data) for job in self if (job.queue, job.name) == (task.queue.name, task.name)]
 
+    def _drop(self, entry: Enqueued) -> None:
+        self[:] = [other for other in self if other is not entry]
+
     def _add(self, message: Message) -> None:
         body = _body_fields(message.body)
         data = decoded(type_of(message.headers), body["text"], body.get("data"))
@@ -93,7 +98,7 @@ class Captured(list[Enqueued]):
 class _NoCluster(clusters.Cluster):
     def __init__(self, captured: Captured, timeout: float) -> None:
         super().__init__([""], None, b"", timeout)
-        self.capture = captured._add
+        self.captured, self.capture = captured, captured._add
 
     async def retry(self, attempt: object) -> NoReturn:
         raise RuntimeError(
@@ -118,12 +123,122 @@ class MadeJob(Job):
     def __init__(self, fields: dict[str, Any]) -> None:
         super().__init__(fields)
         self.enqueued = Captured()
-        """What the handler has passed to `job.enqueue` and `job.publish`."""
+        """What the handler has passed to `job.enqueue` and `job.publish`, what its steps have enqueued, and its children."""
+        self.steps: dict[str, Any] = {}
+        """The values of the stored steps. A run adds its own, as JSON."""
+        self.signals: dict[str, Any] = {}
+        """What each wait returns: its data, or `None` for a timeout. Any other wait raises `Sleeping`."""
+        self.children: dict[str, Sequence[Any]] = {}
+        """For each join, the result or the exception of each child. Any other join raises `Sleeping`."""
+        self.reported: list[Report] = []
+        """The fraction and the text of each call of `progress`."""
+        self._link = self._serve
+        self._listed: dict[str, list[Message]] = {}
+        #: The joins whose lists have ended, and those that a run has got past.
+        self._sealed, self._complete = set[str](), set[str]()
+        #: Where the messages of this run's finish are listed. A sleep drops them.
+        self._of_finish: list[tuple[Captured, Enqueued]] = []
 
-    def _add(self, message: Message) -> None:
-        self.enqueued._add(message)
-        if clients.stand_in and (add := default_client()._cluster.capture):
-            add(message)
+    def _begin_run(self) -> None:
+        vars(self).pop("_passage", None)
+        vars(self).pop("_finish", None)
+        self._of_finish = []
+
+    def _list(self, message: Message) -> list[tuple[Captured, Enqueued]]:
+        cluster = default_client()._cluster if clients.stand_in else None
+        lists = [self.enqueued, *([cluster.captured] if isinstance(cluster, _NoCluster) else [])]
+        for captured in lists:
+            captured._add(message)
+        return [(captured, captured[-1]) for captured in lists]
+
+    def _add_to_finish(self, message: Message) -> None:
+        super()._add_to_finish(message)
+        self._of_finish += self._list(message)
+
+    def _report(self, fraction: float, text: str | None) -> None:
+        self.reported.append((fraction, text))
+
+    async def _serve(self, request: StepRequest) -> Any:
+        match request:
+            case Find("step", name) if name in self.steps:
+                return document_of(dump_by_class(f"the step {name}", self.steps[name]))
+            case Find("wait", name) if name in self.signals:
+                state = "timed_out" if self.signals[name] is None else "done"
+                return {"state": state, **document_of(dump_by_class(f"the signal {name}", self.signals[name]))}
+            case Find("join", name) if name in self._complete:
+                states = [child["state"] for child in self._children_of(name)]
+                ended = {state: states.count(state) for state in ("done", "dead", "cancelled", "lost")}
+                return {"children": {"total": len(states), "open": states.count("waiting"), **ended}}
+            case ReadChildren(name):
+                return {"children": self._children_of(name), "next": None}
+            case Write():
+                if self._store(request):
+                    return "stored"
+                for captured, entry in self._of_finish:
+                    captured._drop(entry)
+                return "sleeping"
+        return None
+
+    def _store(self, write: Write) -> bool:
+        """Returns whether the handler goes on."""
+        if write.kind == "join":
+            return self._store_piece(write)
+        if write.value:
+            self.steps[write.name] = value_of(document_of(write.value))
+        for message in write.messages:
+            self._list(message)
+        return write.kind == "step"
+
+    def _store_piece(self, write: Write) -> bool:
+        listed, position = self._listed.setdefault(write.name, []), cast(int, write.options["from"])
+        other = Reject(f"other_children the join {write.name!r} lists other children than in an earlier run")
+        for at, child in enumerate(write.messages, position):
+            if at == len(listed) and write.name not in self._sealed:
+                listed.append(child)
+                self._list(child)
+            elif at >= len(listed) or _essence(child) != _essence(listed[at]):
+                raise other
+        if write.options["more"]:
+            return True
+        if position + len(write.messages) < len(listed):
+            raise other
+        self._sealed.add(write.name)
+        if write.name in self.children or not (listed and write.may_sleep):
+            self._complete.add(write.name)
+        return write.name in self._complete
+
+    def _children_of(self, join: str) -> list[dict[str, Any]]:
+        listed, ends = self._listed[join], self.children.get(join)
+        if ends is not None and len(ends) != len(listed):
+            raise ValueError(f"the join {join!r} has {len(listed)} children, but the test gives {len(ends)} results")
+        return [
+            {
+                "position": at,
+                "queue": child.topic,
+                "id": child.id or f"{join}-{at}",
+                "name": child.headers.get(JOB_NAME),
+            }
+            | (_end_fields(ends[at]) if ends else {"state": "waiting"})
+            for at, child in enumerate(listed)
+        ]
+
+
+def _essence(child: Message) -> object:
+    return child.topic, child.headers.get(JOB_NAME), child._given.get("key"), child.body
+
+
+def _end_fields(end: Any) -> dict[str, Any]:
+    if isinstance(end, JobCancelled | JobLost):
+        return {"state": "lost" if isinstance(end, JobLost) else "cancelled"}
+    if isinstance(end, BaseException):
+        return {"state": "dead", "error": f"{type(end).__name__}: {end}", "error_kind": type(end).__name__}
+    sent = document_of(dump_by_class("the result of a child", end))
+    return {
+        "state": "done",
+        "result_type": sent["content_type"],
+        "result": sent.get("text"),
+        "result_base64": sent.get("base64"),
+    }
 
 
 def _body_fields(body: bytes) -> dict[str, str]:
@@ -143,6 +258,9 @@ def make_job(
     is_last_attempt: bool = False,
     stopping: bool = False,
     stopped: WiberError | None = None,
+    steps: Mapping[str, Any] | None = None,
+    signals: Mapping[str, Any] | None = None,
+    children: Mapping[str, Sequence[Any]] | None = None,
 ) -> MadeJob:
     """Returns a job with these attributes, for a handler, a hook or `running`. Its data passes through JSON."""
     kind, body = encoded(data, f"the data for {queue}")
@@ -151,6 +269,7 @@ def make_job(
     own = {"id": id or new_id(), "key": key, "headers": headers, "delivery": attempt, "last": is_last_attempt}
     job = MadeJob({**place, **own, **_body_fields(body)})
     job.stopping = stopping
+    job.steps, job.signals, job.children = dict(steps or {}), dict(signals or {}), dict(children or {})
     if stopped:
         job._stop(stopped)
     return job
@@ -158,8 +277,9 @@ def make_job(
 
 @contextmanager
 def running(job: MadeJob | None = None) -> Iterator[MadeJob]:
-    """Meanwhile `wiber.current_job()` returns this job, or else a first attempt."""
+    """Meanwhile `wiber.current_job()` returns this job, or else a first attempt. Each use is a new run of it."""
     token = CURRENT.set(job := job or make_job())
+    job._begin_run()
     try:
         yield job
     finally:

@@ -7,7 +7,7 @@ import importlib.util
 from contextlib import AbstractContextManager, nullcontext
 from typing import TYPE_CHECKING, Any
 
-from .errors import Defer
+from .errors import Defer, Sleeping
 
 if TYPE_CHECKING:
     from .job import Job
@@ -70,6 +70,7 @@ class _Span:
         from opentelemetry import context, trace
 
         try:
+            error = None if isinstance(error, Sleeping) else error
             error = self._job._verdict(error) if self._job and error is not None else error
             if error is not None and not isinstance(error, Defer):
                 self._span.set_attribute("error.type", type(error).__qualname__)

@@ -167,7 +167,9 @@ def _collection(kind: type, build: type, item: Codec) -> Codec:
     def dump(items: Any) -> list[Any]:
         # These are iterable, but would arrive in pieces.
         expected = build if isinstance(items, str | bytes | Mapping) else kind
-        return [_at(at, item.dump, value) for at, value in enumerate(_expect(items, expected))]
+        sent = [_at(at, item.dump, value) for at, value in enumerate(_expect(items, expected))]
+        # The order of a set differs between processes, but a repeated job or child must have the same bytes.
+        return sorted(sent, key=json.dumps) if isinstance(items, set | frozenset) else sent
 
     return Codec(
         dump,

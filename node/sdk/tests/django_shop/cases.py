@@ -40,6 +40,10 @@ class Connections(TestCase):
 
 
 class Results(TestCase):
+    def test_a_sleep_is_no_attempt_and_no_error(self) -> None:
+        result = ended(tasks.parent.enqueue())
+        self.assertEqual((result.errors, result.attempts, result.return_value), ([], 1, [1, 1, 1]))
+
     def test_a_task_exists_exactly_if_its_transaction_commits(self) -> None:
         with transaction.atomic():
             with transaction.atomic():

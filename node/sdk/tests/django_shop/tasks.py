@@ -9,6 +9,7 @@ from django.db import connection
 from django.dispatch import receiver
 from django.tasks import task
 from django.tasks.signals import task_finished
+from wiber.django import message
 
 queue = wiber.Queue("default")
 
@@ -57,6 +58,13 @@ async def hang() -> None:
         await asyncio.Event().wait()
     finally:
         say("stopped")
+
+
+@task
+async def parent() -> list[object]:
+    job = wiber.current_job()
+    first = await job.astep("query", sync_to_async(attempt_after_query))
+    return [first, *await (await job.ajoin("parts", [message(query, 1), message(async_query)])).aresults()]
 
 
 @task

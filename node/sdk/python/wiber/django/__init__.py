@@ -8,6 +8,6 @@ import django
 if django.VERSION < (6,):
     raise ImportError(f"wiber.django needs Django 6.0 or later, not {django.get_version()}")
 
-from .backend import Backend
+from .backend import Backend, message
 
-__all__ = ["Backend"]
+__all__ = ["Backend", "message"]

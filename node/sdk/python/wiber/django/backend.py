@@ -19,11 +19,11 @@ from django.tasks.signals import task_enqueued
 
 from ..client import Client
 from ..errors import InvalidData, UnknownTask, seconds
-from ..message import JOB_NAME, decoded, refuse_others
+from ..message import JOB_NAME, Message, decoded, refuse_others
 from ..outbox.drivers import checked, database_of
 from ..outbox.table import WAITING
 from ..queues import Queue
-from .results import AnyResult, AnyTask, data_of, find_task, result_of
+from .results import AnyResult, AnyTask, data_of, find_task, now_ms, result_of
 
 _OPTIONS = frozenset({"CLIENT", "QUEUES", "OUTBOX", "OUTBOX_KEEP"})
 #: Django promises that the id of a result has fewer than 64 characters. It is `<queue>:<24 digits>`.
@@ -34,6 +34,19 @@ NAMED_QUEUES: set[tuple[str, str]] = set()
 
 def backends() -> list[Backend]:
     return [backend for backend in task_backends.all() if isinstance(backend, Backend)]
+
+
+def _priority_of(task: AnyTask) -> int:
+    return ((task.priority > 0) - (task.priority < 0)) * (2 if abs(task.priority) >= 50 else 1)
+
+
+def message(task: AnyTask, /, *args: Any, **kwargs: Any) -> Message:
+    """Returns a call of a Django task for `job.join` or `job.enqueue`. It has no time stamp, so all runs make the same."""
+    if not isinstance(backend := task.get_backend(), Backend):
+        raise TypeError(f"the backend {task.backend!r} of {task.module_path} is not wiber.django.Backend")
+    return backend.queue(task.queue_name).message(
+        data_of(task, args, kwargs), name=task.module_path, priority=_priority_of(task), at=task.run_after
+    )
 
 
 class Backend(BaseTaskBackend):
@@ -106,11 +119,11 @@ class Backend(BaseTaskBackend):
 
     def enqueue(self, task: AnyTask, args: Iterable[Any], kwargs: dict[str, Any]) -> Any:
         self.validate_task(task)
-        data, sign = data_of(task, args, kwargs), (task.priority > 0) - (task.priority < 0)
+        data = data_of(task, args, kwargs) | {"enqueued_ms": now_ms()}
         job = self.queue(task.queue_name).enqueue(
             data,
             name=task.module_path,
-            priority=sign * (2 if abs(task.priority) >= 50 else 1),
+            priority=_priority_of(task),
             at=task.run_after,
             # An id may appear in a URL, so it must not tell the next one. Those of an outbox are random already.
             id=None if self.outbox else os.urandom(12).hex(),

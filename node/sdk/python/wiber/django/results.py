@@ -51,7 +51,6 @@ def data_of(task: AnyTask, args: Iterable[Any], kwargs: Mapping[str, Any]) -> di
         "kwargs": normalize_json(kwargs),
         "priority": task.priority,
         "run_after": task.run_after and task.run_after.isoformat(),
-        "enqueued_ms": now_ms(),
     }
 
 
@@ -104,7 +103,7 @@ def _errors_of(record: Mapping[str, Any]) -> list[TaskError]:
     errors = []
     for attempt in record.get("attempts", []):
         outcome, kind = attempt.get("outcome"), attempt.get("error_kind") or ""
-        if outcome in ("failed", "rejected"):
+        if outcome in ("failed", "rejected", "other_children"):
             errors.append((kind if "." in kind else "wiber.JobFailed", attempt["error"] or outcome))
         elif outcome in ("timed_out", "worker_lost"):
             errors.append(("wiber.JobCrashed", f"the worker {attempt['worker']} has not answered: {outcome}"))

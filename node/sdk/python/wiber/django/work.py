@@ -59,16 +59,17 @@ class DjangoWorker(Worker):
         call = functools.partial(result.task.func, *context, *result.args, **result.kwargs)
         # `async_to_sync` runs the task's queries in this thread, whose connections the middleware looks after.
         value = normalize_json(async_to_sync(_stoppable)(job, call) if inspect.iscoroutinefunction(call) else call())
-        self._finish(job, {**record, "state": "done", "result": value})
+        if not (job._passage and job._passage.exit):
+            self._finish(job, {**record, "state": "done", "result": value})
         return value
 
     def _result_of(self, job: Job, record: dict[str, Any]) -> AnyResult:
         return result_of(self._backend.alias, job.topic, find_task(job.name), record)
 
     def _record_of(self, job: Job) -> dict[str, Any]:
-        """Returns the record of a running job. A first attempt needs no request for that."""
+        """Returns the record of a running job. A first run needs no request for that."""
         try:
-            stored = self.queue.job(job.id).get() if job.attempt > 1 else None
+            stored = self.queue.job(job.id).get() if job.attempt > 1 or "steps" in job._fields else None
         except WiberError as error:
             log.info("the context of %s lacks its earlier attempts: %s", job._title, error)
             stored = None

@@ -1,0 +1,98 @@
+"""The children of a join. There can be a million, so they are read in pages."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncIterator, Callable, Coroutine, Iterator, Mapping
+from typing import TYPE_CHECKING, Any, Generic, cast
+
+from .errors import ResultMissing
+from .message import Message
+from .records import JobFields, Status, outcome_of
+from .threads import blocking, on_loop
+
+if TYPE_CHECKING:
+    from typing_extensions import TypeVar
+
+    T_co = TypeVar("T_co", covariant=True, default=Any)
+else:
+    from typing import TypeVar
+
+    T_co = TypeVar("T_co", covariant=True)
+
+#: Rebuilds the results of each task, by its queue and name. A run after a complete join does not see the messages.
+RESULT_LOADERS: dict[tuple[str | None, str | None], Callable[[Any], Any]] = {}
+
+if TYPE_CHECKING:
+
+    class TaskMessage(Message, Generic[T_co]):
+        """Tells a type checker the result of a task's job."""
+
+
+class Child(Generic[T_co]):
+    """One child. If it was purged, or the user may not read it, only its position and its state are known."""
+
+    def __init__(self, fields: JobFields) -> None:
+        self._fields = fields
+        self.position: int = fields["position"]
+        """Its place in the parent's list, from 0."""
+        self.state: Status = fields["state"]
+        self.queue: str | None = fields.get("queue")
+        self.id: str | None = fields.get("id")
+        self.name: str | None = fields.get("name")
+        self.result_missing: str | None = fields.get("result_missing")
+        """Why a done child lacks its result."""
+        self.error: str | None = fields.get("error")
+        self.error_kind: str | None = fields.get("error_kind")
+
+    @property
+    def result(self) -> T_co | None:
+        """The value that its handler has returned, or `None` if it has none."""
+        return self._outcome() if self.state == "done" and not self.result_missing else None
+
+    def _outcome(self) -> T_co:
+        title = f"the child {self.position}" + (f" ({self.id} of {self.queue})" if self.id else "")
+        if self.state not in ("done", "dead", "cancelled", "lost"):
+            raise ResultMissing(f"{title} has not ended: it is {self.state}")
+        value, rebuild = outcome_of(title, self._fields), RESULT_LOADERS.get((self.queue, self.name))
+        return cast(T_co, rebuild(value) if rebuild else value)
+
+    def __repr__(self) -> str:
+        return f"<Child {self.position} {self.state} id={self.id!r}>"
+
+
+class Children(Generic[T_co]):
+    """Counts the children of a join by their ends. `for` and `async for` give each `Child`, in the parent's order."""
+
+    def __init__(self, counts: Mapping[str, int], read: Callable[[int], Coroutine[Any, Any, Any]]) -> None:
+        self.total, self.open, self.done = counts["total"], counts["open"], counts["done"]
+        self.dead, self.cancelled, self.lost = counts["dead"], counts["cancelled"], counts["lost"]
+        self._read = read
+
+    def results(self) -> list[T_co]:
+        """Returns all results. Raises `JobFailed`, `JobCancelled`, `JobLost` or `ResultMissing` if a child has none."""
+        return [child._outcome() for child in self]
+
+    async def aresults(self) -> list[T_co]:
+        """The `async` form of `results`."""
+        return [child._outcome() async for child in self]
+
+    def __len__(self) -> int:
+        return self.total
+
+    def __iter__(self) -> Iterator[Child[T_co]]:
+        position = 0
+        while position is not None:
+            page = blocking(self._read)(position)
+            yield from map(Child, page["children"])
+            position = page["next"]
+
+    async def __aiter__(self) -> AsyncIterator[Child[T_co]]:
+        position = 0
+        while position is not None:
+            page = await on_loop(self._read)(position)
+            for fields in page["children"]:
+                yield Child(fields)
+            position = page["next"]
+
+    def __repr__(self) -> str:
+        return f"<Children {self.done} of {self.total} done>"

@@ -1,0 +1,151 @@
+"""Reads and writes the steps of one delivery, under its lease's newest receipt."""
+
+from __future__ import annotations
+
+import asyncio
+from collections.abc import Callable
+from typing import TYPE_CHECKING, Any
+
+from .cluster import Cluster, log, needs_upgrade, no_older_form
+from .errors import JobCancelled, JobLost, Refused, Reject, Sleeping, Unavailable, WiberError, WorkerStopped
+from .message import GROUP, escaped, joined, line, needs_of
+from .notices import warn_once
+from .step_requests import Find, ReadChildren, Report, StepRequest, Write, WriteProgress
+
+if TYPE_CHECKING:
+    from .lease import Lease
+
+_MAX_STEPS = 1_000
+_PAUSE_SECONDS = 0.5
+
+
+def _progress_options(report: Report | None) -> dict[str, object]:
+    return {"progress": f"{report[0]:.6f}", "text": escaped(report[1], "a text")} if report else {}
+
+
+class Journal:
+    def __init__(self, lease: Lease, cluster: Cluster) -> None:
+        self._lease, self._cluster, self._job = lease, cluster, lease.job
+        #: The documents of the job's steps. That of a step that this run has written is `None` until it is read.
+        self._steps: dict[Find, dict[str, Any] | None] = {}
+        self._reading = asyncio.Lock()
+
+    async def serve(self, request: StepRequest) -> Any:
+        if isinstance(request, Find):
+            return await self._find(request)
+        if isinstance(request, Write):
+            return await self._write(request)
+        if isinstance(request, ReadChildren):
+            return await self._read("CHILDREN", request.position, join=escaped(request.join, "a name"))
+        return await self._write_progress(request)
+
+    async def _find(self, wanted: Find) -> dict[str, Any] | None:
+        if self._cluster.is_older and not await self._cluster.has_records(asks_again=True):
+            raise needs_upgrade(f"job.{wanted.kind}")
+        async with self._reading:
+            # If the job has come back during this run, another worker may have stored further steps.
+            while receipt := self._lease.unread_steps:
+                await self._load()
+                if self._lease.unread_steps == receipt:
+                    self._lease.unread_steps = None
+        if wanted not in self._steps:
+            if len(self._steps) < _MAX_STEPS:
+                return None
+            advice = "make them larger, or give the work to children"
+            raise Refused(f"step_refused a job has at most {_MAX_STEPS} steps: {advice}")
+        if not self._steps[wanted]:
+            await self._load(wanted.name)
+        return step if (step := self._steps[wanted]) and step["state"] != "open" else None
+
+    async def _load(self, name: str | None = None) -> None:
+        position = 0
+        while position is not None:
+            page = await self._read("STEPS", position, name=escaped(name, "a name"))
+            self._steps |= {Find(of["kind"], of["name"]): of for of in page["steps"] if of["state"] != "early"}
+            position = page["next"]
+
+    async def _read(self, verb: str, position: int, **options: object) -> Any:
+        options["from"] = position
+        if page := await self._ask(lambda receipt: line(verb, self._job.topic, receipt=receipt, **options)):
+            return page
+        raise self._end(JobLost("the job was deleted while it ran"))
+
+    async def _write(self, write: Write) -> str:
+        lease, (content_type, body) = self._lease, write.value or (None, b"")
+        options = {"name" if write.kind == "step" else write.kind: escaped(write.name, "a name"), **write.options}
+        options |= {"type": content_type, **_progress_options(write.progress), "with": len(write.messages) or None}
+        rest = joined(body + b"\n", [message.encode(message.id) for message in write.messages])
+        if write.may_sleep:
+            # The job can wake and come back before the answer does. That delivery needs a run of its own.
+            lease.takes_receipts = False
+        try:
+            answer: str = await self._ask(
+                lambda receipt: line("STEP", self._job.topic, len(body), receipt=receipt, **options) + rest, write
+            )
+            if answer == "sleeping":
+                lease.exit = Sleeping()
+            self._steps[Find(write.kind, write.name)] = None
+            return answer
+        except Refused as error:
+            if error.code != "other_children":
+                raise
+            lease.exit = Reject(str(error))
+            raise lease.exit from None
+        finally:
+            if write.may_sleep or lease.exit:
+                lease.takes_receipts = not (lease.exit or self._job.stopped or self._job._has_ended)
+
+    async def _ask(self, command: Callable[[str], bytes], write: Write | None = None) -> Any:
+        """Waits through an outage, because a step whose value is given up runs again."""
+        job, needs, has_waited = self._job, needs_of(write.messages if write else ()), False
+        while not self._lease.task.done():
+            receipt = self._lease.receipt
+            try:
+                asking = self._cluster.ask(
+                    command(receipt), needs=needs, stores=bool(needs), reads=not write, older=no_older_form
+                )
+                return (await asking).document
+            except Unavailable as error:
+                if job.stopped or job.stopping:
+                    raise self._end(WorkerStopped(f"the worker stops, and cannot reach the steps: {error}")) from None
+                if not has_waited:
+                    log.warning("a step of %s waits: %s", job._title, error)
+                has_waited = True
+                await asyncio.sleep(_PAUSE_SECONDS)
+            except Refused as error:
+                if error.code == "cancelled":
+                    raise self._end(JobCancelled("the job was cancelled")) from None
+                if error.code != "receipt_expired":
+                    raise
+                if write and write.may_sleep and await self._has_slept(receipt):
+                    return "sleeping"
+                if receipt == self._lease.receipt:
+                    break
+        raise self._end(JobLost("the job is no longer this worker's, and may run elsewhere"))
+
+    async def _has_slept(self, receipt: str) -> bool:
+        """Returns whether the receipt has expired by a copy of the request, whose answer was lost."""
+        try:
+            answer = await self._cluster.ask(line("RECEIPT", self._job.topic, GROUP, receipt=receipt), reads=True)
+        except WiberError as error:
+            log.debug("cannot find out whether %s sleeps: %s", self._job._title, error)
+            return False
+        return bool(answer.document == "deferred")
+
+    def _end(self, reason: WiberError) -> WiberError:
+        """Stops the run, so that no further step begins. Returns the first reason for that."""
+        self._lease.takes_receipts = False
+        self._job._stop(reason)
+        return self._job.stopped or reason
+
+    async def _write_progress(self, request: WriteProgress) -> bool:
+        """A report that fails must not fail its job."""
+        job, options = self._job, _progress_options(request.progress)
+        command = line("STEP", job.topic, 0, receipt=self._lease.receipt, **options, last=request.is_last) + b"\n"
+        try:
+            return bool((await self._cluster.ask(command, older=no_older_form)).document != "too_soon")
+        except WiberError as error:
+            log.debug("cannot store the progress of %s: %s", job._title, error)
+            if isinstance(error, Refused) and error.code not in ("receipt_expired", "cancelled"):
+                warn_once(f"the progress of the jobs of {job.topic} is not stored: {error}")
+            return isinstance(error, Refused)

@@ -1,0 +1,176 @@
+"""One passage of a handler through its steps, from its top to its end or its sleep.
+
+Steps can run side by side, in threads or tasks. A sleep and the end of the attempt both end the delivery, after which no
+value can be stored. So both wait for the running steps, and no step begins while a sleep is being decided.
+The coroutines here run on the library's loop, and the plain methods in the handler's threads.
+"""
+
+from __future__ import annotations
+
+import asyncio
+import logging
+import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
+
+from . import threads
+from .errors import Reject, Sleeping
+from .message import label
+from .step_requests import Find, Report, StepRequest, Write, WriteProgress
+
+if TYPE_CHECKING:
+    from .job import Job
+
+_PROGRESS_SECONDS = 1
+CURRENT: ContextVar[Job] = ContextVar("wiber.job")
+#: The passage whose sleep was raised in this thread or task.
+_LEFT: ContextVar[Passage] = ContextVar("wiber.left")
+
+
+def _is_sleep(error: BaseException | None) -> bool:
+    """Also looks into the exception of a `TaskGroup`."""
+    if type(error).__name__ == "BaseExceptionGroup":
+        return all(map(_is_sleep, getattr(error, "exceptions", ())))
+    return isinstance(error, Sleeping)
+
+
+class Passage:
+    def __init__(self, job: Job) -> None:
+        self.job = job
+        #: How the cluster has ended the delivery. Nothing that the handler does changes it.
+        self.exit: Sleeping | Reject | None = None
+        #: The steps that have begun, and are neither stored nor failed.
+        self.running: set[object] = set()
+        #: The error of the last step that has failed.
+        self.failure: BaseException | None = None
+        self._names: dict[str, object] = {}
+        self._step_ended, self._sleep_turn = asyncio.Event(), asyncio.Lock()
+        self._reported: Report | None = None
+        self._stored: Report | None = None
+        self._reporter: asyncio.Task[None] | None = None
+        self._has_complained = self._is_closed = False
+
+    def check(self, is_in_step: bool = False) -> None:
+        """Raises if no further step may begin."""
+        self.job.check()
+        if self.job._has_ended and not is_in_step:
+            raise RuntimeError(f"{self.job._title} has ended, so it takes no steps; await each step in the handler")
+
+    @contextmanager
+    def claim(self, name: str, is_in_step: bool = False) -> Iterator[None]:
+        """Surrounds a step, a wait or a join. One that fails frees its name."""
+        if not isinstance(name, str):
+            raise TypeError(f"the name of a step is a str, not {name!r}")
+        label(name, "the name of a step")
+        if _LEFT.get(None) is self and not _is_sleep(sys.exc_info()[1]):
+            self._complain(None)
+        self.check(is_in_step)
+        if self._names.setdefault(name, own := object()) is not own:
+            raise ValueError(f"the name {name!r} is used twice in one run; in a loop, add a number or an id to it")
+        try:
+            yield
+        except BaseException as error:
+            del self._names[name]
+            if isinstance(error, Sleeping) and CURRENT.get(None) is self.job:
+                _LEFT.set(self)
+            raise
+
+    def release(self, step: object) -> None:
+        self.running.discard(step)
+        threads.loop().call_soon_threadsafe(self._step_ended.set)
+
+    def outcome(self, error: BaseException | None) -> BaseException | None:
+        """Returns what the handler's error, or its return, counts as."""
+        if isinstance(self.exit, Sleeping) and not (_is_sleep(error) or self.job.stopped):
+            self._complain(error)
+        return self.exit or error
+
+    def _complain(self, error: BaseException | None) -> None:
+        if not self._has_complained:
+            self._has_complained = True
+            text = "%s sleeps (%s), but its code has swallowed wiber.Sleeping and gone on; let that exception pass"
+            logging.getLogger("wiber").error(text, self.job._title, self.exit, exc_info=error)
+
+    async def ask(self, request: StepRequest) -> Any:
+        if self.exit:
+            raise self.exit
+        if self._is_closed or not self.job._link:
+            raise RuntimeError(f"{self.job._title} has ended; read its steps and children through its handle")
+        return await self.job._link(request)
+
+    async def find(self, wanted: Find) -> Any:
+        async with self._sleep_turn:
+            return await self.ask(wanted)
+
+    async def write(self, write: Write) -> Any:
+        """Returns the step's document, unless the caller has the value or lists further children."""
+        progress = None if self._reported == self._stored else self._reported
+        try:
+            answer = await self.ask(write._replace(progress=progress))
+        except Reject as death:
+            self.exit = death
+            raise
+        if answer == "sleeping":
+            self.exit = Sleeping(f"in the {write.kind} {write.name!r}")
+            raise self.exit
+        if answer == "stored":
+            self._stored = progress or self._stored
+            if write.kind == "step" or write.options.get("more"):
+                return None
+        return await self.ask(Find(write.kind, write.name))
+
+    async def write_alone(self, write: Write, earlier_failure: BaseException | None) -> Any:
+        """Like `write`, for a wait or a piece of a join."""
+        await self._take_turn()
+
+        async def decide() -> Any:
+            try:
+                self.check()
+                # A sleep would hide the error, and might wait for what that step should have started.
+                if self.failure and self.failure is not earlier_failure:
+                    raise RuntimeError(f"a step beside the {write.kind} {write.name!r} has failed") from self.failure
+                return await self.write(write)
+            finally:
+                self._sleep_turn.release()
+
+        return await asyncio.shield(threads.shared(decide()))
+
+    async def _take_turn(self) -> None:
+        """Returns with the turn, when no step runs."""
+        while True:
+            await self._sleep_turn.acquire()
+            if not self.running:
+                return
+            self._sleep_turn.release()
+            self._step_ended.clear()
+            await self._step_ended.wait()
+
+    def report(self, progress: Report) -> None:
+        is_first, self._reported = self._reported is None, progress
+        if is_first:
+            threads.loop().call_soon_threadsafe(self._start_reporter)
+
+    def _start_reporter(self) -> None:
+        self._reporter = self._reporter or threads.spawn(self._keep_reporting())
+
+    async def _keep_reporting(self) -> None:
+        while not (self.exit or self.job._has_ended):
+            # A write that is cancelled would not notice that its connection is lost.
+            await asyncio.shield(threads.shared(self._store_progress(is_last=False)))
+            await asyncio.sleep(_PROGRESS_SECONDS)
+
+    async def _store_progress(self, is_last: bool) -> None:
+        progress, link = self._reported, None if self.exit else self.job._link
+        if link and progress and progress != self._stored and await link(WriteProgress(progress, is_last)):
+            self._stored = progress
+
+    async def close(self) -> None:
+        """Follows the handler's end. Waits for the steps that it has left running, and stores the last progress."""
+        await self._take_turn()
+        self._is_closed = True
+        self._sleep_turn.release()
+        if self._reporter:
+            self._reporter.cancel()
+        await self._store_progress(is_last=True)

@@ -1,0 +1,56 @@
+"""What a handler's steps ask of the cluster.
+
+The requests are values, so that a worker's journal, the parent of a process and a unit test can each serve them.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Coroutine, Sequence
+from typing import Any, Literal, NamedTuple
+
+from .message import Encoded, Message
+
+Kind = Literal["step", "wait", "join"]
+#: A fraction and its text.
+Report = tuple[float, str | None]
+
+
+class Find(NamedTuple):
+    """Gets the step's document if its outcome is stored, and else `None`. It is refused if the step cannot begin."""
+
+    kind: Kind
+    name: str
+
+
+class Write(NamedTuple):
+    """A `STEP`. It gets "stored", "known" or "sleeping"."""
+
+    kind: Kind
+    name: str
+    options: dict[str, object]
+    value: Encoded | None = None
+    messages: Sequence[Message] = ()
+    progress: Report | None = None
+
+    @property
+    def may_sleep(self) -> bool:
+        return self.kind != "step" and not (self.options.get("more") or self.options.get("no_wait"))
+
+
+class WriteProgress(NamedTuple):
+    """Gets whether the report needs no repeat."""
+
+    progress: Report
+    is_last: bool
+
+
+class ReadChildren(NamedTuple):
+    """Gets a page of `CHILDREN`."""
+
+    join: str
+    position: int
+
+
+StepRequest = Find | Write | WriteProgress | ReadChildren
+#: Serves a request, on the library's loop.
+Link = Callable[[StepRequest], Coroutine[Any, Any, Any]]

@@ -1,0 +1,93 @@
+"""The values of steps and signals. A handler only gets what was read back from the stored form, so all runs agree."""
+
+from __future__ import annotations
+
+import base64
+import functools
+import inspect
+import types
+import typing
+from collections import abc
+from collections.abc import Callable, Mapping
+from typing import Any
+
+from .errors import InvalidData
+from .message import Encoded, decoded, encoded
+from .values import Codec, Compiler, Misfit
+
+_AS_IS = Codec(lambda value: value, lambda value: value)
+_PLAIN = (str, bytes, bytearray, memoryview, int, float, bool, type(None))
+
+
+def _return_type(function: Callable[..., object]) -> Any:
+    while isinstance(function, functools.partial):
+        function = function.func
+    if isinstance(function, type):
+        return function
+    function = inspect.unwrap(function)
+    if (hint := getattr(function, "__annotations__", {}).get("return")) is None:
+        return None
+    # The types of the parameters need not exist at run time.
+    only = types.SimpleNamespace(__annotations__={"return": hint})
+    hint = typing.get_type_hints(only, getattr(function, "__globals__", {}), include_extras=True)["return"]
+    return typing.get_args(hint)[-1] if typing.get_origin(hint) in (abc.Awaitable, abc.Coroutine) else hint
+
+
+@functools.lru_cache(maxsize=1024)
+def _compiled(hint: Any) -> Codec:
+    return Compiler().codec(hint)
+
+
+def codec_for(what: str, hint: Any, function: Callable[..., object] | None = None) -> Codec:
+    """Returns the codec of `hint`, or else of the function's annotation."""
+    try:
+        hint = _return_type(function) if hint is None and function else hint
+        return _AS_IS if hint in (None, Any, bytes) else _compiled(hint)
+    except NameError as error:
+        raise TypeError(f"{what} needs its annotations, but the {error}; pass the type as returns=") from None
+    except TypeError as error:
+        raise TypeError(f"{what}: {error}") from None
+
+
+def dump(what: str, codec: Codec, value: Any) -> Encoded:
+    try:
+        return encoded(codec.dump(value), "the value of a step")
+    except (Misfit, TypeError, ValueError, RecursionError) as error:
+        advice = "return JSON, such as an id, or name the type by the function's annotation or by returns="
+        raise InvalidData(f"{what} has run, but its value cannot be stored: {error}; {advice}") from None
+
+
+def dump_by_class(what: str, value: Any) -> Encoded:
+    """For a value whose reader names its type."""
+
+    def plain(part: Any) -> Any:
+        if isinstance(part, dict):
+            return {key: plain(item) for key, item in part.items()}
+        if type(part) in (list, tuple):
+            return list(map(plain, part))
+        return part if isinstance(part, _PLAIN) else codec_for(what, type(part)).dump(part)
+
+    try:
+        return encoded(plain(value), what)
+    except Misfit as misfit:
+        raise TypeError(f"{what} does not fit its class: {misfit}") from None
+
+
+def document_of(value: Encoded) -> dict[str, Any]:
+    """Returns the fields in which a node gives this value back."""
+    try:
+        return {"content_type": value[0], "text": value[1].decode()}
+    except UnicodeDecodeError:
+        return {"content_type": value[0], "base64": base64.b64encode(value[1]).decode()}
+
+
+def value_of(step: Mapping[str, Any]) -> Any:
+    return decoded(step.get("content_type"), step.get("text"), step.get("base64"))
+
+
+def load(what: str, codec: Codec, step: Mapping[str, Any], empty: object = None) -> Any:
+    """`empty` takes the place of a value that is absent or null."""
+    try:
+        return codec.load(empty if (value := value_of(step)) is None else value)
+    except (Misfit, ValueError, RecursionError) as error:
+        raise InvalidData(f"the stored value of {what} does not fit its type: {error}") from None

@@ -1,0 +1,218 @@
+"""Steps, waits and joins, each in a plain and an `async` form. The user's code runs in the caller's thread or task."""
+
+from __future__ import annotations
+
+import asyncio
+import inspect
+from collections.abc import AsyncIterable, Callable, Iterable, Iterator
+from concurrent.futures import Future
+from contextlib import contextmanager
+from contextvars import ContextVar
+from typing import TYPE_CHECKING, Any
+
+from . import step_values, threads
+from .batch import Batch
+from .children import Children
+from .errors import Seconds
+from .message import MAX_BATCH, Message, ms
+from .passage import CURRENT, Passage
+from .step_requests import Find, Kind, ReadChildren, Write
+from .store import PIECE_BYTES
+from .threads import blocking, on_loop
+
+if TYPE_CHECKING:
+    from .job import Job
+
+_MAX_WAIT_MS = 3_650 * 86_400_000
+#: The innermost step whose function runs here.
+STEP: ContextVar[Step] = ContextVar("wiber.step")
+
+
+def enclosing(job: Job) -> Step | None:
+    """Returns the job's step that the calling code is a part of."""
+    if (step := STEP.get(None)) and step.job is job:
+        return step
+    if job._passage and job._passage.running and CURRENT.get(None) is not job:
+        advice = "start the thread's function with contextvars.copy_context().run, or with asyncio.to_thread"
+        raise RuntimeError(f"a step of {job._title} runs, and this thread may or may not be a part of it; {advice}")
+    return None
+
+
+class Step:
+    def __init__(self, passage: Passage, name: str, function: Callable[[], Any], returns: Any) -> None:
+        self.job, self._passage, self._name, self._function = passage.job, passage, name, function
+        self.title = f"the step {name!r}"
+        if not callable(function):
+            raise TypeError(f"{self.title} takes a function, and not its value; write `lambda: …`")
+        self._codec = step_values.codec_for(self.title, returns, function)
+        self._batch = Batch(self.job._limits, self.title)
+        #: Whether its function runs.
+        self.is_open = False
+        self._storing: Future[Any] | None = None
+
+    def add(self, *messages: Message) -> None:
+        if not self.is_open:
+            raise RuntimeError(f"{self.title} has ended, so this message is not stored; await its work in the step")
+        self._batch.add(*messages)
+
+    def check_stored(self) -> None:
+        if not (self._storing and self._storing.done() and not self._storing.exception()):
+            advice = "use its handle after the step, or wait for it with job.join"
+            raise RuntimeError(f"this job exists only when {self.title} is stored; {advice}")
+
+    def run(self) -> Any:
+        with self._begun():
+            if not (stored := blocking(self._passage.find)(Find("step", self._name))):
+                with self._opened():
+                    value = self._function()
+                if inspect.iscoroutine(value):
+                    value.close()
+                    raise TypeError(f"the function of {self.title} is async; write `await job.astep(…)`")
+                stored = self._store(value).result()
+            return step_values.load(self.title, self._codec, stored)
+
+    async def arun(self) -> Any:
+        with self._begun():
+            if not (stored := await on_loop(self._passage.find)(Find("step", self._name))):
+                with self._opened():
+                    value = self._function()
+                    value = await value if inspect.isawaitable(value) else value
+                # The function has run, so a cancellation must not lose its value.
+                stored = await asyncio.shield(asyncio.wrap_future(self._store(value)))
+            return step_values.load(self.title, self._codec, stored)
+
+    @contextmanager
+    def _begun(self) -> Iterator[None]:
+        passage, is_nested = self._passage, STEP.get(None) in self._passage.running
+        with passage.claim(self._name, is_nested):
+            passage.running.add(self)
+            try:
+                yield
+            except Exception as error:
+                if not is_nested:
+                    passage.failure = error
+                raise
+            finally:
+                if self._storing:
+                    self._storing.add_done_callback(lambda _: passage.release(self))
+                else:
+                    passage.release(self)
+
+    @contextmanager
+    def _opened(self) -> Iterator[None]:
+        self.job.check()
+        self.is_open, self._began = True, threads.now()
+        own, current = STEP.set(self), CURRENT.set(self.job)
+        try:
+            yield
+        finally:
+            self.is_open = False
+            STEP.reset(own)
+            CURRENT.reset(current)
+
+    def _store(self, value: Any) -> Future[Any]:
+        """Gives the stored document. If another worker has stored the step meanwhile, that one's value counts."""
+        sent = step_values.dump(self.title, self._codec, value)
+        self.job._limits.check(sent[1], f"the value of {self.title}")
+        self._batch.reserve(len(sent[1]))
+        write = Write("step", self._name, {"ran": ms(threads.now() - self._began)}, sent, self._batch.messages)
+
+        async def store() -> Any:
+            return await self._passage.write(write) or step_values.document_of(sent)
+
+        self._storing = threads.submit(store())
+        return self._storing
+
+
+class _Sleeper:
+    """What a wait and a join have in common."""
+
+    def __init__(self, passage: Passage, kind: Kind, name: str) -> None:
+        self._passage, self._name, self._wanted, self._failure = passage, name, Find(kind, name), passage.failure
+        self._title = f"the {kind} {name!r}"
+        if step := enclosing(passage.job):
+            raise RuntimeError(f"{self._title} cannot be inside of {step.title}; put it before or after that")
+
+    def _find(self) -> Any:
+        if self._passage.running and asyncio._get_running_loop():
+            raise RuntimeError(f"{self._title} would block the running steps; use job.await_signal or job.ajoin")
+        return blocking(self._passage.find)(self._wanted)
+
+    async def _afind(self) -> Any:
+        # The steps of the same `gather` begin first.
+        await asyncio.sleep(0)
+        return await on_loop(self._passage.find)(self._wanted)
+
+    @on_loop
+    async def _awrite(self, write: Write) -> Any:
+        return await self._passage.write_alone(write, self._failure)
+
+    _write = blocking(_awrite)
+
+
+class Wait(_Sleeper):
+    def __init__(self, passage: Passage, name: str, timeout: Seconds | None, returns: Any) -> None:
+        super().__init__(passage, "wait", name)
+        if (ms(timeout) or 0) > _MAX_WAIT_MS:
+            raise ValueError("the timeout of a wait is at most 3650 days, in seconds; leave it out to wait for ever")
+        self._request = Write("wait", name, {"timeout": ms(timeout)})
+        self._codec = step_values.codec_for(self._title, returns)
+
+    def run(self) -> Any:
+        with self._passage.claim(self._name):
+            return self._data(self._find() or self._write(self._request))
+
+    async def arun(self) -> Any:
+        with self._passage.claim(self._name):
+            return self._data(await self._afind() or await self._awrite(self._request))
+
+    def _data(self, stored: dict[str, Any]) -> Any:
+        return None if stored["state"] == "timed_out" else step_values.load(self._title, self._codec, stored, True)
+
+
+class Join(_Sleeper):
+    """Sends the children in pieces, so that only one piece is in memory."""
+
+    def __init__(self, passage: Passage, name: str, waits: bool) -> None:
+        super().__init__(passage, "join", name)
+        self._waits, self._position, self._piece, self._bytes = waits, 0, list[Message](), 0
+
+    def run(self, children: Iterable[Message]) -> Children:
+        with self._passage.claim(self._name):
+            if not (stored := self._find()):
+                for child in children:
+                    if (piece := self._add(child)) and (stored := self._write(piece)):
+                        break
+            return self._children(stored or self._write(self._cut(has_more=False)))
+
+    async def arun(self, children: Iterable[Message] | AsyncIterable[Message]) -> Children:
+        async def each(plain: Iterable[Message]) -> AsyncIterable[Message]:
+            for child in plain:
+                yield child
+
+        with self._passage.claim(self._name):
+            if not (stored := await self._afind()):
+                async for child in children if isinstance(children, AsyncIterable) else each(children):
+                    if (piece := self._add(child)) and (stored := await self._awrite(piece)):
+                        break
+            return self._children(stored or await self._awrite(self._cut(has_more=False)))
+
+    def _add(self, child: Message) -> Write | None:
+        """Returns the previous piece if this child begins a new one."""
+        if not (isinstance(child, Message) and child.declaration):
+            raise TypeError(f"a child comes from task.message(…) or queue.message(…), not {type(child).__name__}")
+        self._passage.job._limits.check(child.body, "a child")
+        is_full = len(self._piece) == MAX_BATCH or (self._piece and self._bytes + child.size > PIECE_BYTES)
+        piece = self._cut(has_more=True) if is_full else None
+        self._piece.append(child)
+        self._bytes += child.size
+        return piece
+
+    def _cut(self, has_more: bool) -> Write:
+        options: dict[str, object] = {"from": self._position, "more": has_more, "no_wait": not self._waits}
+        piece, self._piece, self._bytes = self._piece, [], 0
+        self._position += len(piece)
+        return Write("join", self._name, options, messages=piece)
+
+    def _children(self, stored: dict[str, Any]) -> Children:
+        return Children(stored["children"], lambda position: self._passage.ask(ReadChildren(self._name, position)))
