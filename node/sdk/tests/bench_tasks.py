@@ -1,6 +1,7 @@
-"""For `./dev bench-tasks`: compares two processes with one, and tasks with plain handlers, on a private node.
+"""For `./dev bench-tasks`: compares two processes with one, tasks with plain handlers, and children with plain jobs.
 
-A worker gets a paused backlog, and is timed from the resumption to the last job's end. The rivals take turns.
+On a private node, a worker gets a paused backlog, and is timed from the resumption to the last job's end.
+The rivals take turns.
 """
 
 import os
@@ -9,7 +10,8 @@ import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Callable
+from collections.abc import Callable, Iterator
+from contextlib import contextmanager
 from pathlib import Path
 
 import wiber
@@ -30,25 +32,55 @@ def send(to: str, count: int) -> int:
     return len(to) + sum(range(count))
 
 
-def rate(rival: Rival, count: int) -> float:
-    queue, option, make = rival
+@typed.task
+def parent(count: int) -> int:
+    return wiber.current_job().join("all", (send.message(str(at), 1) for at in range(count))).done
+
+
+@typed.task
+def producer(count: int) -> str:
+    return typed.enqueue_many(send.message(str(at), 1) for at in range(count))[-1].id
+
+
+@contextmanager
+def working(queue: wiber.Queue, option: str) -> Iterator[None]:
     command = [sys.executable, "-m", "wiber", "work", __file__, "--queues", queue.name, option]
     with subprocess.Popen(command, stderr=subprocess.DEVNULL) as worker:
         try:
-            queue.enqueue_many([make()] * 4)[-1].result(60)
-            queue.pause()
-            jobs = queue.enqueue_many([make()] * count)
-            began = time.monotonic()
-            queue.resume()
-            for job in jobs[-2:]:
-                job.result(600)
-            return count / (time.monotonic() - began)
+            yield
         finally:
             worker.terminate()
 
 
+def rate(rival: Rival, count: int) -> float:
+    queue, option, make = rival
+    with working(queue, option):
+        queue.enqueue_many([make()] * 4)[-1].result(60)
+        queue.pause()
+        jobs = queue.enqueue_many([make()] * count)
+        began = time.monotonic()
+        queue.resume()
+        for job in jobs[-2:]:
+            job.result(600)
+        return count / (time.monotonic() - began)
+
+
+def family_rates(count: int) -> list[float]:
+    """In both, the worker also enqueues the jobs. The parent's time includes its second run, which lists them again."""
+    with working(typed, "--concurrency=64"):
+        parent.enqueue(4).result(60)
+        began = time.monotonic()
+        assert parent.enqueue(count).result(3_600) == count
+        between = time.monotonic()
+        typed.job(producer.enqueue(count).result(3_600)).result(3_600)
+        return [count / (between - began), count / (time.monotonic() - between)]
+
+
 def compare(title: str, rounds: int, count: int, *rivals: Rival) -> None:
-    rates = [[rate(rival, count) for rival in rivals] for _ in range(rounds)]
+    show(title, [[rate(rival, count) for rival in rivals] for _ in range(rounds)])
+
+
+def show(title: str, rates: list[list[float]]) -> None:
     first, second = map(statistics.median, zip(*rates, strict=True))
     ratios = [one / other for one, other in rates]
     spread = f"{statistics.median(ratios):.2f} times ({min(ratios):.2f} to {max(ratios):.2f})"
@@ -63,6 +95,8 @@ def main(rows: list[str]) -> None:
         of_task = typed, "--concurrency=64", lambda: send.message("ada", 1)
         of_handler = plain, "--concurrency=64", lambda: plain.message({"to": "ada", "count": 1})
         compare("a task against a plain handler", 7, 5_000, of_task, of_handler)
+    for count in [int(row.partition("=")[2] or 100_000) for row in rows if row.startswith("children")]:
+        show(f"one parent with {count:,} children against plain jobs", [family_rates(count) for _ in range(3)])
 
 
 if __name__ == "__main__":
@@ -71,6 +105,6 @@ if __name__ == "__main__":
         try:
             node.start()
             os.environ["WIBER_ADDR"] = node.addresses
-            main(sys.argv[1:] or ["processes", "tasks"])
+            main(sys.argv[1:] or ["processes", "tasks", "children"])
         finally:
             node.end()
