@@ -73,6 +73,7 @@ nav:
       - Run jobs:
           - work.md
           - jobs.md
+          - steps.md
           - schedules.md
           - outbox.md
       - Keep messages:

@@ -30,6 +30,8 @@ PAGES = {
     "docs/tutorial.md ts": "",
     "docs/work.md python": PREPARATIONS["python"] + "\nwiber up &",
     "docs/work.md ts": PREPARATIONS["npm"] + "\nnpx wiber up &",
+    "docs/steps.md python": PREPARATIONS["python"] + "\nwiber up &",
+    "docs/steps.md ts": PREPARATIONS["npm"] + "\nnpx wiber up &",
     "docs/celery.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/bullmq.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
     "docs/jobs.md": PREPARATIONS["python"] + "\nwiber up &",
