@@ -219,7 +219,7 @@ def test_a_job_that_wakes_before_the_answer_to_its_sleep_runs(
         return answer
 
     monkeypatch.setattr(Connection, "ask", answer_late)
-    result_of(queue, lambda job: job.wait("pause", 0.01) or woken.set())
+    result_of(queue, lambda job: None if job.wait("pause", 0.01) else woken.set())
     assert woken.is_set()
 
 
