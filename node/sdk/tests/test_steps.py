@@ -320,6 +320,20 @@ def test_a_stopped_run_begins_no_step(queue: wiber.Queue, cause: type, monkeypat
     assert len(job.steps()) == (cause is not wiber.JobCancelled)
 
 
+def test_a_run_whose_job_comes_back_sees_the_steps_of_others(queue: wiber.Queue, shared_node: Nodes) -> None:
+    def lose_job() -> str:
+        assert worker._shift
+        [lease] = worker._shift.running
+        shared_node.ask(f"STEP {queue.name} 6 --receipt {(old := lease.receipt)} --name first\ntheirs")
+        shared_node.ask(f"STEP {queue.name} 6 --receipt {old} --name second\ntheirs")
+        shared_node.ask(f"NACK {queue.name} workers --receipt {old} --delay 0")
+        wait_for("the next delivery", lambda: lease.receipt != old)
+        return "own"
+
+    with (worker := wiber.Worker(queue, lambda job: [job.step("first", lose_job), job.step("second", lambda: 1 / 0)])):
+        assert queue.enqueue().result(PATIENCE) == ["theirs", "theirs"]
+
+
 def fill(job: wiber.Job, queue: wiber.Queue, sizes: list[int]) -> int:
     """Adds jobs of each size until the call raises."""
     count = 0
