@@ -16,7 +16,8 @@ from pathlib import Path
 HERE = Path(__file__).resolve().parent
 ROOT = HERE.parents[1]
 PYTHON, TYPESCRIPT = ROOT / "node/sdk/python", ROOT / "node/sdk/typescript"
-PYTHON_MODULES = ["wiber", "wiber.testing", "wiber.outbox"]
+#: The public modules, each with the name of its guide.
+PYTHON_MODULES = {"wiber": "python", "wiber.testing": "python", "wiber.outbox": "outbox", "wiber.django": "django"}
 COLUMNS = 100
 #: The programs get no other variables, because `--help` prints their values and the gateway obeys them.
 VARIABLES = {"PATH": os.environ["PATH"], "NO_COLOR": "1", "COLUMNS": str(COLUMNS)}
@@ -26,9 +27,9 @@ GATEWAY_TIMEOUT_S = 120
 def write_python(out: Path) -> None:
     """Writes a page for each public module, which mkdocstrings fills."""
     out.mkdir()
-    for module in PYTHON_MODULES:
+    for module, guide in PYTHON_MODULES.items():
         head = f"# Python: {module}\n\nThis page is generated from the library."
-        (out / f"{module}.md").write_text(f"{head} Begin with [the guide](../../python.md).\n\n::: {module}")
+        (out / f"{module}.md").write_text(f"{head} Begin with [the guide](../../{guide}.md).\n\n::: {module}")
 
 
 def write_typescript(out: Path) -> None:

@@ -113,6 +113,7 @@ nav:
           - reference/python/wiber.md
           - reference/python/wiber.testing.md
           - reference/python/wiber.outbox.md
+          - reference/python/wiber.django.md
           - reference/typescript/index.md
           - reference/typescript/testing.md
           - reference/typescript/outbox.md
