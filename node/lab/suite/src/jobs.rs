@@ -55,15 +55,6 @@ impl Round<'_> {
     /// Runs a load of `count` jobs, which returns the time that they took.
     fn measure(
         &mut self,
-        name: &str,
-        count: u64,
-        load: impl FnOnce() -> anyhow::Result<Duration>,
-    ) -> anyhow::Result<()> {
-        self.measure_as(Reading::Rate, name, count, load)
-    }
-
-    fn measure_as(
-        &mut self,
         reading: Reading,
         name: &str,
         count: u64,

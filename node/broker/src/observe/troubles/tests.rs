@@ -89,7 +89,7 @@ fn the_longest_trouble_stays_named_among_many_worse_ones() {
 fn sleepers_are_no_trouble_and_hide_none() {
     let queue = |name, members, waiting: u64, slept| {
         let mut of = sample(name, |line| {
-            (line.lag, line.members) = (4 * HIGH_LAG + waiting, Some(members))
+            (line.lag, line.members) = (4 * HIGH_LAG + waiting, Some(members));
         });
         (of.facts.sleeping, of.facts.behind_sleepers) = (2 * HIGH_LAG, 2 * HIGH_LAG);
         of.facts.signs.attempts.slept = slept;

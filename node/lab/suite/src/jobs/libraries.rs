@@ -119,7 +119,7 @@ impl Library {
 
     pub(super) fn run(&self, system: &str, address: &str, round: &mut Round<'_>) -> anyhow::Result<()> {
         for (task, name, jobs, reading) in self.tasks() {
-            round.measure_as(reading, &name, jobs, || {
+            round.measure(reading, &name, jobs, || {
                 let output = Command::new(self.program[0])
                     .args([self.program[1], system, address, task, &jobs.to_string()])
                     .arg(self.settings)

@@ -153,7 +153,7 @@ pub(super) fn run(leader: &NodeSpec, plan: &Plan, round: &mut Round<'_>) -> anyh
             only_produces: roles.iter().all(|role| matches!(role, Role::Producer)),
         };
         let sockets = runtime.block_on(load.connect(roles))?;
-        round.measure_as(reading, name, count, || runtime.block_on(load.run(sockets)))?;
+        round.measure(reading, name, count, || runtime.block_on(load.run(sockets)))?;
     }
     Ok(has_queues)
 }
@@ -199,7 +199,7 @@ impl Load<'_> {
             Role::Producer => self.publish(&mut out)?,
             Role::Member(_) if has_joined => {}
             Role::Member(in_flight) | Role::Finisher(in_flight) => {
-                out.extend(self.join(in_flight).as_bytes())
+                out.extend(self.join(in_flight).as_bytes());
             }
             Role::Stepper => write!(out, "WORKER bench --steps\n{}", self.join(1))?,
             Role::Puller => writeln!(out, "PULL {queue} workers --wait 20000")?,
