@@ -83,6 +83,7 @@ def every_moment_is_restored(lab: Lab, seconds: float) -> None:
             time.sleep(random.uniform(0, 1.5))
             process.start()
             cleaning.kill()
+    until("enough batches", lambda: len(writer.times) > max(first, 500))
     writer.stops.set()
     writer.join()
     cluster.ok("clean", "--timeout", "2m")

@@ -45,6 +45,20 @@ def a_locked_file_holds_up_nothing(lab: Lab, _: float) -> None:
     assert "cannot delete" in follower.log.read_text()
     s3.rule = lambda _: None
     until("the deletion of the unlocked files", lambda: not {leftover, parts} & set(s3.files), 180)
+
+    def lose_an_answer(request: Request) -> Refusal:
+        if request.method != "PUT" or "/log/" not in request.key or lost:
+            return None
+        s3.files[request.key] = b"stored in spite of the error"
+        lost.append(request.key)
+        return DENIED
+
+    lost: list[str] = []
+    s3.rule = lose_an_answer
+    until("the deletion of a failed upload", lambda: cluster.ok("pub", "journal", "x") and set(lost) - set(s3.files))
+    # With the usual --keep, no file expires during the restore.
+    follower.kill()
+    follow(cluster, PLACE)
     await_restorable(cluster, PLACE)
 
 

@@ -224,7 +224,8 @@ impl Follower<'_> {
         });
         if let Some(listed) = listed {
             self.store
-                .put(&Catalog::piece_key(self.cluster_id, listed), &bytes)?;
+                .put(&Catalog::piece_key(self.cluster_id, listed), &bytes)
+                .inspect_err(|_| self.progress.lock().note_failed(listed))?;
         }
         let mut progress = self.progress.lock();
         progress.catalog.pieces.extend(listed);

@@ -5,7 +5,7 @@ use std::time::Duration;
 use wiber_protocol::entry::Entry;
 
 use super::{
-    catalog::{Catalog, Moment},
+    catalog::{Catalog, Listed, Moment},
     read,
     store::Store,
 };
@@ -15,6 +15,8 @@ use crate::output::warn;
 /// both the base and [`FEW_BYTES`].
 const BASE_PERIOD: Duration = Duration::from_hours(24);
 const FEW_BYTES: u64 = 256 << 20;
+/// Further pieces whose upload has failed are found at the next start, if they exist.
+const MAX_DOUBTFUL: usize = 10_000;
 
 pub(super) fn micros(time: Duration) -> i64 {
     time.as_micros().try_into().unwrap_or(i64::MAX)
@@ -30,6 +32,8 @@ pub(super) struct Progress {
     pub mending: Option<Vec<String>>,
     /// Set while the place cannot be checked: the time that the backup had reached by then.
     unchecked_from_us: Option<i64>,
+    /// Pieces whose upload has failed. The place may have them anyway, so they are deleted with the others of their time.
+    doubtful: Vec<Listed>,
 }
 
 impl Progress {
@@ -72,6 +76,7 @@ impl Progress {
             catalog,
             mending,
             unchecked_from_us: None,
+            doubtful: Vec::new(),
         }
     }
 
@@ -93,6 +98,12 @@ impl Progress {
                 .or_else(|| Some(self.catalog.reach(self.catalog.newest_base()?)))
         };
         self.unchecked_from_us.or_else(|| Some(newest()?.time_us))
+    }
+
+    pub(super) fn note_failed(&mut self, piece: Listed) {
+        if self.doubtful.len() < MAX_DOUBTFUL {
+            self.doubtful.push(piece);
+        }
     }
 
     pub(super) fn note_check(&mut self, has_passed: bool) {
@@ -132,7 +143,9 @@ impl Progress {
             keys.extend(catalog.remove_base(base));
             catalog.extent.kept_from = catalog.bases.keys().next().map_or(0, |base| base.index);
         }
-        for piece in pieces {
+        let kept_from = catalog.extent.kept_from;
+        let doubtful = self.doubtful.extract_if(.., |piece| piece.end.index <= kept_from);
+        for piece in doubtful.chain(pieces) {
             catalog.pieces.remove(&piece);
             keys.push(Catalog::piece_key(catalog.cluster_id, piece));
         }

@@ -37,6 +37,7 @@ pub(super) const WRITE_PAUSE: Duration = Duration::from_secs(1);
 const PATIENCE: Duration = Duration::from_mins(2);
 /// For a caller that tries again by itself, and for a server that has never answered.
 pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(3);
+const DOUBLED_SLASH: &str = "the place has a doubled slash, which some servers drop or refuse; fill in what is missing there, or write one slash";
 
 pub(crate) struct Bucket {
     /// As the user wrote it.
@@ -150,11 +151,15 @@ impl Bucket {
         self.request(&Method::DELETE, None, &sign).map(drop)
     }
 
+    fn has_doubled_slash(&self) -> bool {
+        self.prefix.starts_with('/') || self.prefix.contains("//")
+    }
+
     pub(super) fn list(&self) -> anyhow::Result<Vec<(String, u64)>> {
         let (files, _) = self.pages(None)?;
         // Some servers keep a doubled slash, and a backup that is there already must stay usable.
-        if files.is_empty() && format!("/{}", self.prefix).contains("//") {
-            bail!(Lasting("it has a doubled slash, which some servers drop; fill in what is missing there, or write one slash".to_owned()));
+        if files.is_empty() && self.has_doubled_slash() {
+            bail!(Lasting(DOUBLED_SLASH.to_owned()));
         }
         Ok(files)
     }
@@ -231,6 +236,9 @@ impl Bucket {
                             if method != Method::DELETE && !has_replaced && self.keys.replace(&keys) =>
                         {
                             has_replaced = true;
+                        }
+                        Cause::Lasting if !has_worked && self.has_doubled_slash() => {
+                            bail!(Lasting(format!("{reason} ({DOUBLED_SLASH})")));
                         }
                         _ => bail!(Lasting(reason)),
                     }
