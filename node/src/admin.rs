@@ -18,6 +18,7 @@
 //! /backup   a backup of the cluster, as `wiber backup` stores it
 //! /backup/entries  the log entries that continue a backup; POST /backup/news says how far one has come
 //! /import   POST: a step of `wiber import --from`
+//! /restore  POST: a step of `wiber restore --topic`
 //! /switch-format POST: switches the cluster to a newer log format
 //! /reload   POST: reads the configuration and the certificates again
 //! /clean    how far deleted records have left the disk; POST: makes them leave, until POST /clean/cancel
@@ -43,6 +44,7 @@ mod members;
 mod metrics;
 mod post;
 mod prometheus;
+mod restore;
 mod switch_format;
 #[cfg(test)]
 mod tests;
@@ -155,6 +157,7 @@ fn router(admin: Admin, upkeep: Router, host_names: Vec<String>) -> Router {
         .route("/backup/entries", get(backup::entries))
         .route("/backup/news", post(backup::news))
         .route("/import", post(import::post))
+        .route("/restore", post(restore::post))
         .route("/faults/clock", post(faults::clock))
         .route("/faults/set", post(faults::set))
         .route("/faults/heal", post(faults::heal))

@@ -16,6 +16,7 @@ mod listing;
 mod reading;
 mod records;
 mod report;
+mod restoring;
 mod revoking;
 mod schedules;
 mod steps;
@@ -38,6 +39,7 @@ pub use self::{
     reading::{ReadEnd, ReadError, Reading},
     records::JobWaits,
     report::Report,
+    restoring::RestoreError,
     revoking::RevokeError,
     schedules::ScheduleError,
     writing::{Finish, JobResult, Message, Named, Request, StepWrite, Submitted, WriteError, Writer},

@@ -90,7 +90,7 @@ pub fn weight(record: &Record) -> usize {
             ..
         }) if offsets.iter().any(|range| range.start() < range.end()) => 16,
         Command::Revoke(revocation) => 16 + revocation.names.len(),
-        Command::Release | Command::Signal(_) => 4,
+        Command::Release | Command::Signal(_) | Command::Restore(_) => 4,
         Command::Step(op) => 4 + op.known.len() / 16,
         Command::Steer(_, serials) => 8 * serials.len().max(1),
         _ if matched_bytes > 0 => matched_bytes.max(32),

@@ -88,7 +88,7 @@ pub(crate) enum Command {
     Reply(ReplyOptions),
     /// Store a backup of the running cluster, once or continuously; list or verify one
     Backup(BackupOptions),
-    /// Make a new cluster of a backup
+    /// Make a new cluster of a backup, or bring a topic or a queue back
     Restore(RestoreOptions),
     /// Switch the cluster to the newest log format, after an upgrade
     SwitchFormat(SwitchFormatOptions),

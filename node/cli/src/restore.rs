@@ -1,4 +1,9 @@
-//! `wiber restore`: makes a new cluster of a backup.
+//! `wiber restore`: makes a new cluster of a backup. `restore/topics.rs` brings single topics back.
+
+mod gap;
+mod spool;
+mod target;
+mod topics;
 
 use std::{
     fmt::Write as _,
@@ -8,15 +13,20 @@ use std::{
 
 use anyhow::Context as _;
 use clap::Args;
-use wiber_folder::restore::{self, Existing};
-use wiber_protocol::config::{ClusterConfig, NodeSpec};
+use wiber_folder::restore::{self, Backup, Existing};
+use wiber_protocol::{
+    config::{ClusterConfig, NodeSpec},
+    restore::RESTORE_FORMAT,
+};
 
+use self::gap::Gap;
 use crate::{
-    backup::{self, Until},
+    backup::{self, AnyBackup, Until},
     exit::usage,
-    exit_codes, nodes,
+    exit_codes,
+    nodes::{self, NodesOptions},
     output::print,
-    when,
+    topic, units, when,
 };
 
 /// The data root of the Debian package and of the container.
@@ -24,9 +34,11 @@ const SYSTEM_DATA_ROOT: &str = "/var/lib/wiber";
 
 #[derive(Clone, Debug, Args)]
 #[command(after_help = concat!(
-    "Run it on the machine of the node that gets the data. No node of the configuration may run with data.\n\n\
-     Examples:\n  wiber restore s3://backups/wiber --at '2026-11-27 14:38'\n  wiber restore monday.wiber --replace\n  zstd -dc monday.wiber.zst | wiber restore -\n\n",
-    exit_codes!("if the node is ready to start", "if not")
+    "With --topic, the cluster keeps running. The topic arrives with its groups paused.\n\
+     Without it, run the command on the machine of the node that gets the data. No node of the configuration may run with data.\n\n\
+     Examples:\n  wiber restore s3://backups/wiber --at '2026-11-27 14:38'\n  wiber restore monday.wiber --replace\n  zstd -dc monday.wiber.zst | wiber restore -\n  \
+     wiber restore s3://backups/wiber --at 10m --topic mails\n\n",
+    exit_codes!("if the node is ready to start, or the topics are back", "if not")
 ))]
 pub(crate) struct RestoreOptions {
     /// A file that `wiber backup` wrote, `-` for stdin, or the folder or `s3://bucket/prefix` of `wiber backup --follow`
@@ -38,23 +50,43 @@ pub(crate) struct RestoreOptions {
     /// Restore the log up to the entry before this one
     #[arg(long, value_name = "N")]
     before_entry: Option<u64>,
-    /// The new cluster's configuration file [default: `WIBER_CONFIG`, config/cluster.yaml, cluster.yaml or /etc/wiber/cluster.yaml]
-    #[arg(long, value_name = "FILE")]
-    config: Option<PathBuf>,
+    /// Bring only this topic or queue back, into the running cluster; may be repeated
+    #[arg(long = "topic", visible_alias = "queue", value_name = "NAME", value_parser = topic::topic_name, conflicts_with = "id")]
+    topics: Vec<String>,
+    /// The name that the topic gets; one for each --topic [default: its old name]
+    #[arg(long = "as", value_name = "NAME", value_parser = topic::topic_name, requires = "topics")]
+    names: Vec<String>,
     /// Folder that contains the nodes' data folders [default: ./.data, or /var/lib/wiber with /etc/wiber/cluster.yaml]
     #[arg(long, env = "NODE_DATA_ROOT", value_name = "FOLDER")]
     data_root: Option<PathBuf>,
     /// The node that gets the data; the others copy it [default: the first node of the configuration]
     #[arg(long)]
     id: Option<String>,
-    /// Set the nodes' data on this machine aside, once the backup has proved to be whole; nothing is deleted
+    /// Set the nodes' data on this machine aside, once the backup has proved to be whole; nothing is deleted. With --topic,
+    /// delete the topic that has the name now, with its dead letters
     #[arg(long)]
     replace: bool,
+    #[command(flatten)]
+    nodes: NodesOptions,
 }
 
 impl RestoreOptions {
+    fn until(&self) -> Until {
+        (self.at.map(Until::Time))
+            .or(self.before_entry.map(Until::BeforeEntry))
+            .unwrap_or(Until::End)
+    }
+
+    fn place_name(&self) -> String {
+        if backup::is_standard(&self.file) {
+            "stdin".to_owned()
+        } else {
+            self.file.display().to_string()
+        }
+    }
+
     fn config(&self) -> PathBuf {
-        let named = self.config.clone().or_else(nodes::config_from_environment);
+        let named = self.nodes.config.clone().or_else(nodes::config_from_environment);
         let of_package = || Some(PathBuf::from(nodes::SYSTEM_CONFIG)).filter(|path| path.exists());
         named
             .or_else(nodes::config_in_current_folder)
@@ -73,6 +105,13 @@ impl RestoreOptions {
 }
 
 pub(crate) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
+    if !options.topics.is_empty() {
+        return topics::run(options);
+    }
+    anyhow::ensure!(
+        options.nodes.addr.is_empty(),
+        usage("--addr needs --topic; a new cluster needs its configuration file")
+    );
     let (config, own) = read_config(options).map_err(usage)?;
     restore_to(options, &config, &own)
 }
@@ -90,6 +129,54 @@ fn read_config(options: &RestoreOptions) -> anyhow::Result<(ClusterConfig, NodeS
     Ok((config, own))
 }
 
+/// Calls `restore` with a backup whose log ends with the entry that counts the gap.
+fn with_gap<T>(
+    backup: AnyBackup<'_>,
+    restore: impl FnOnce(AnyBackup<'_>) -> anyhow::Result<T>,
+) -> anyhow::Result<(T, Gap)> {
+    let (mut gap, mut rest) = (Gap::of(&backup)?, Some(backup.entries));
+    let entries = &mut std::iter::from_fn(|| match rest.as_mut()?.next() {
+        Some(entry) => Some(entry.and_then(|entry| gap.follow(&entry).map(|()| entry))),
+        None => rest.take().and(gap.entry()).map(Ok),
+    });
+    let Backup {
+        snapshot,
+        log_format,
+        cut,
+        kind,
+        ..
+    } = backup;
+    Ok((
+        restore(Backup {
+            snapshot,
+            log_format,
+            cut,
+            kind,
+            entries,
+        })?,
+        gap,
+    ))
+}
+
+fn moment(time_us: Option<i64>, gap: &Gap) -> String {
+    time_us.map_or_else(
+        || format!("up to log entry {}", gap.last.map_or(0, |last| last.index)),
+        |us| format!("of {}", backup::time_text(us)),
+    )
+}
+
+fn gap_line(gap: &Gap) -> String {
+    let span = units::whole_span(gap.until_now_ms());
+    match (gap.format, span.trim_end()) {
+        // The first format has neither.
+        (..=1, _) => String::new(),
+        (RESTORE_FORMAT.., span) => format!("the {span} since then count against times to live and delays\n"),
+        (format, span) => {
+            format!("times to live and delays run {span} late, because the backup has log format {format}\n")
+        }
+    }
+}
+
 fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) -> anyhow::Result<()> {
     let now = SystemTime::now().duration_since(UNIX_EPOCH)?;
     let now_us = i64::try_from(now.as_micros())?;
@@ -98,26 +185,21 @@ fn restore_to(options: &RestoreOptions, config: &ClusterConfig, own: &NodeSpec) 
     } else {
         Existing::Refuse
     };
-    let until = (options.at.map(Until::Time)).or(options.before_entry.map(Until::BeforeEntry));
-    let read = backup::read(&options.file, until.unwrap_or(Until::End), |backup| {
-        restore::restore(backup, own, config, &options.data_root(), existing, now_us)
+    let read = backup::read(&options.file, options.until(), |backup| {
+        with_gap(backup, |backup| {
+            restore::restore(backup, own, config, &options.data_root(), existing, now_us)
+        })
     });
-    let name = if backup::is_standard(&options.file) {
-        "stdin".into()
-    } else {
-        options.file.to_string_lossy()
-    };
-    let (restored, time_us) = read.with_context(|| format!("cannot restore {name}"))?;
+    let ((restored, gap), time_us) =
+        read.with_context(|| format!("cannot restore {}", options.place_name()))?;
     let start = |node: &NodeSpec| nodes::node_command(&node.id, &options.config(), &options.data_root());
     let mut text = format!(
         "restored the backup {} to {}, as the new cluster {}\n",
-        time_us.map_or_else(
-            || format!("up to log entry {}", restored.last_index),
-            |us| format!("of {}", backup::time_text(us))
-        ),
+        moment(time_us, &gap),
         restored.folder.display(),
         restored.cluster_id,
     );
+    text += &gap_line(&gap);
     for (id, place) in &restored.set_aside {
         writeln!(text, "the old data of {id} is in {}", place.display())?;
     }

@@ -24,6 +24,8 @@ use crate::{
 /// Maximum length of a consumer group's name, in bytes. Like a topic name, the name has no white space or control
 /// characters.
 pub const MAX_GROUP_BYTES: usize = 64;
+/// The header of a dead letter that names the topic of its original.
+pub const HEADER_DEAD_TOPIC: &str = "dead-topic";
 /// Maximum number of offset ranges in one action.
 pub const MAX_OP_RANGES: usize = 1_024;
 

@@ -33,6 +33,7 @@ pub mod progress;
 pub mod quantity;
 pub mod record;
 pub mod reorder;
+pub mod restore;
 pub mod revocation;
 pub mod rpc;
 pub mod schedule;

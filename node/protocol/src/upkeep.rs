@@ -8,6 +8,7 @@
 //!          later format    format: u8 · limits
 //!          policy          max_age_ms: option · max_bytes: option · max_message_bytes: varint
 //!          max ended jobs  count: varint
+//!          gap             gap_ms: varint
 //!          expire, cut     last_index: varint
 //!          erase, seal, cancel erase
 //!                          nothing
@@ -39,6 +40,7 @@ const SEAL: u8 = 16;
 const CANCEL_ERASE: u8 = 17;
 const FREE_DONE: u8 = 18;
 const MAX_ENDED_JOBS: u8 = 19;
+const GAP: u8 = 20;
 
 /// The default of `limits.max_ended_jobs`.
 pub const DEFAULT_MAX_ENDED_JOBS: u64 = 5_000_000;
@@ -97,6 +99,8 @@ pub enum Upkeep {
     Policy(Policy),
     /// Sets `limits.max_ended_jobs`. Needs format 5.
     MaxEndedJobs(u64),
+    /// Shortens times to live and delays by these milliseconds. A restore appends it to the log of its backup. Needs format 5.
+    Gap(u64),
     /// Deletes the records of topics without settings that were first written up to this log entry, which is the end of
     /// an index segment.
     Expire {
@@ -180,6 +184,7 @@ impl Upkeep {
             Self::Policy(policy) => put!(&mut out, POLICY, policy),
             Self::Expire { last_index } => put!(&mut out, EXPIRE, last_index),
             Self::MaxEndedJobs(count) => put!(&mut out, MAX_ENDED_JOBS, count),
+            Self::Gap(ms) => put!(&mut out, GAP, ms),
             Self::Erase => out.put_u8(ERASE),
             Self::CancelErase => out.put_u8(CANCEL_ERASE),
             Self::FreeDone => out.put_u8(FREE_DONE),
@@ -208,6 +213,7 @@ impl Upkeep {
             ERASE => Self::Erase,
             CANCEL_ERASE => Self::CancelErase,
             SEAL => Self::Seal,
+            GAP => Self::Gap(reader.varint("gap")?),
             FREE_DONE => Self::FreeDone,
             CUT => Self::Cut {
                 last_index: reader.varint("cut index")?,
@@ -222,7 +228,7 @@ impl Upkeep {
     pub fn log_format(payload: &[u8]) -> u32 {
         match payload {
             [LATER_FORMAT, format, ..] => NEWEST_LOG_FORMAT.min((*format).into()),
-            [MAX_ENDED_JOBS, ..] => 5,
+            [MAX_ENDED_JOBS | GAP, ..] => 5,
             [POLICY | SEAL | CANCEL_ERASE, ..] => 4,
             [FORMAT_3 | ERASE, ..] => 3,
             _ => 2,

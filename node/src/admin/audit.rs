@@ -21,7 +21,7 @@ fn action(method: &Method, path: &str) -> Option<&'static str> {
         "/backup" => "back up",
         _ if method.is_safe() => return None,
         // The session logs the changes that these make.
-        "/nats/tail" | "/nats/request" | "/backup/news" | "/import" => return None,
+        "/nats/tail" | "/nats/request" | "/backup/news" | "/import" | "/restore" => return None,
         "/members" => "change members",
         "/switch-format" => "switch log format",
         "/reload" => "reload",

@@ -25,7 +25,7 @@ const TOO_MANY_CANCELLED: &str = "the group would have more than 65536 cancelled
 const NOT_OWNER: &str = "forbidden: the job with this unique name is another user's: replacing it needs the right manage for the queue";
 const PRIORITY_IN_ORDER: &str = "bad_priority the queue has the order key, which a priority would break: leave out the priority, or use another queue";
 const TOO_MANY_PENDING: &str = "the queue has 65536 retried or cancelled jobs that its workers have not reached: let them catch up, and repeat the request";
-const TOPIC_BUSY: &str = "the topic is being deleted: try again";
+const TOPIC_BUSY: &str = "the topic is being deleted or restored: try again";
 
 pub(super) fn line(reply: Reply<'_>) -> Vec<u8> {
     written(|out| reply.write(out))

@@ -6,8 +6,10 @@
 mod admission;
 mod done;
 mod finish;
+mod gap;
 mod import;
 mod jobs;
+mod restore;
 mod schedules;
 mod stream_changes;
 mod stream_messages;
@@ -243,9 +245,15 @@ impl State {
         deliveries: &mut Vec<Delivery>,
     ) -> PublishOutcome {
         match Command::of(record) {
+            _ if self.disturbs_restore(record) => PublishOutcome::TopicBusy,
+            Command::Restore(restored) => self.apply_restored(origin, record, restored),
             Command::Stream(op) => self.change_stream(origin.log_index, record, op, deliveries),
             Command::Topic(op) => self.change_topic(origin.log_index, record, op),
-            Command::Work(op) => self.change_work(origin, record, op),
+            Command::Work(op) => {
+                let outcome = self.change_work(origin, record, op);
+                self.follow_resume(&record.topic, op);
+                outcome
+            }
             Command::Schedule(op) => self.apply_schedule(origin.log_index, record, op),
             Command::Steer(steering, serials) => self.steer_jobs(origin, &record.topic, steering, serials),
             Command::Signal(op) => self.apply_signal(op, record),

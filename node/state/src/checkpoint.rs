@@ -4,7 +4,7 @@
 use std::sync::Arc;
 
 use super::{
-    Consumer, Forgotten, Key, Revocations, extent::TopicEnd, journal::Changes, old_groups::Groups,
+    Consumer, Forgotten, Key, Restores, Revocations, extent::TopicEnd, journal::Changes, old_groups::Groups,
     streams::Streams, sweeps::Sweeps,
 };
 use bytes::{BufMut, Bytes, BytesMut};
@@ -23,7 +23,7 @@ const VERSION_WITH_STREAMS: u8 = 6;
 /// The version in log format 3. It ends with the streams and the sweeps.
 const VERSION_WITH_SWEEPS: u8 = 7;
 /// The version in later log formats. It ends like that of format 3, and then has the number of the format and the policy.
-/// From format 5 on, the limit of ended jobs and the revocations follow.
+/// From format 5 on, the limit of ended jobs, the revocations and the restores follow.
 const VERSION_WITH_FORMAT: u8 = 8;
 /// The version of the first release, which lists the end of every topic.
 const VERSION_WITH_ENDS: u8 = 3;
@@ -53,6 +53,7 @@ pub struct Checkpoint {
     pub producers: Forgotten,
     /// Empty before log format 5.
     pub revocations: Revocations,
+    pub restores: Restores,
     pub streams: Streams,
     /// The NATS consumers in log format 2. In format 3, the deltas have all consumers.
     pub consumers: Changes<Key, Arc<Consumer>>,
@@ -65,6 +66,11 @@ wiber_protocol::wire! { Compact: struct TopicEnd { name, high_watermark, last_lo
 impl Checkpoint {
     pub fn log_format(&self) -> u32 {
         self.format.map_or(1, |(number, _)| number)
+    }
+
+    /// Returns the date minus the replicated clock. It is unknown before log format 3.
+    pub fn lead_ms(&self) -> Option<i64> {
+        Some(self.streams.time.date_ms(self.applied?.term, 0).cast_signed()).filter(|ms| *ms > 0)
     }
 
     pub fn encode(&self) -> Bytes {
@@ -109,6 +115,7 @@ impl Checkpoint {
         if self.log_format() >= REVOCATIONS_FORMAT {
             put_option(out, self.max_ended_jobs);
             self.revocations.put(out);
+            put!(out, self.restores);
         }
     }
 
@@ -169,6 +176,7 @@ impl Checkpoint {
         if number >= REVOCATIONS_FORMAT {
             checkpoint.max_ended_jobs = reader.option("limit of ended jobs")?;
             checkpoint.revocations = Revocations::read(reader)?;
+            checkpoint.restores = reader.get("restores")?;
         }
         checkpoint.format = limits.map(|limits| (number, limits));
         Ok((checkpoint, ends))

@@ -7,6 +7,7 @@ use wiber_protocol::{
     job::Steering,
     job_op::{JobOp, SignalOp, StepOp},
     record::Record,
+    restore::Restored,
     revocation::Revocation,
     schedule::ScheduleOp,
     stream_op::StreamOp,
@@ -45,6 +46,8 @@ pub enum Command<'a> {
     /// A request of a handler. Like a signal, it gets an offset if it has a value to keep.
     Step(&'a StepOp),
     Signal(&'a SignalOp),
+    /// A part of a topic that comes back from a backup. It may get an offset.
+    Restore(&'a Restored),
 }
 
 impl<'a> Command<'a> {
@@ -65,6 +68,7 @@ impl<'a> Command<'a> {
             _ if let Some(op) = &extras.work_op => Self::Work(op),
             _ if let Some(op) = extras.schedule_op.as_deref().filter(|op| !op.is_run()) => Self::Schedule(op),
             _ if let Some(revocation) = &extras.revocation => Self::Revoke(revocation),
+            _ if let Some(restored) = &extras.restored => Self::Restore(restored),
             _ if extras.releases.is_some() => Self::Release,
             _ => match extras.job_op.as_deref() {
                 Some(JobOp::Note { queue, .. }) => Self::Note { queue },

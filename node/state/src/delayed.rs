@@ -4,7 +4,7 @@
 use std::{collections::BTreeMap, ops::Bound, sync::Arc};
 
 use super::{journal::Journaled, topic::Work, weight::weight};
-use crate::{Invariant, invariant::Checked, mutant, sorted::recount};
+use crate::{Invariant, invariant::Checked, mutant, shift::Shift, sorted::recount};
 use wiber_protocol::record::{Delay, Origin};
 
 /// The topic and the message id of a delayed record.
@@ -22,6 +22,13 @@ pub enum Due {
 impl Due {
     /// The time of a job that waits for its unique name.
     pub const NEVER: Self = Self::ClockMs(u64::MAX);
+
+    pub(crate) fn shifted(self, shift: Shift) -> Self {
+        match self {
+            Self::ClockMs(ms) => Self::ClockMs(shift.of(ms)),
+            date @ Self::ClusterUs(_) => date,
+        }
+    }
 
     pub(crate) fn of(delay: Delay, clock_ms: u64) -> Self {
         match delay {
@@ -111,6 +118,25 @@ impl Delayed {
         self.remove(&name);
         self.insert(name, Waiting { due, ..waiting });
         true
+    }
+
+    /// Makes the records that wait for the replicated clock due `gap_ms` earlier. Those that are due then keep their order.
+    pub(super) fn bring_forward(&mut self, gap_ms: u64, clock_ms: u64) {
+        let by_clock = self
+            .by_name
+            .iter()
+            .filter_map(|(name, waiting)| match waiting.due {
+                Due::ClockMs(ms) if waiting.due != Due::NEVER => Some((ms, name.clone())),
+                _ => None,
+            });
+        let mut all: Vec<_> = by_clock.collect();
+        all.sort_unstable();
+        for (rank, same) in (0..).zip(all.chunk_by(|a, b| a.0 == b.0)) {
+            for (ms, (topic, id)) in same {
+                let later = ms.checked_sub(gap_ms).filter(|ms| *ms > clock_ms);
+                self.set_due(topic, id, Due::ClockMs(later.unwrap_or(clock_ms.min(rank))));
+            }
+        }
     }
 
     fn index(&mut self, name: &Name, waiting: Waiting) {

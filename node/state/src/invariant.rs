@@ -41,6 +41,8 @@ pub enum Invariant {
     ScheduleList,
     #[error("the topics that are being deleted differ from the sweeps")]
     Sweeps,
+    #[error("a topic that is being restored is in use, or hidden cards belong to no restore")]
+    Restores,
     #[error("the chunks overlap, or differ from how far the log is cleaned and cut")]
     Chunks,
     #[error("the index segments have a gap, or differ from the jobs that save them")]

@@ -11,6 +11,7 @@ mod cards;
 mod finder;
 mod joins;
 mod labels;
+mod packed;
 mod page;
 mod register;
 mod step;
@@ -34,6 +35,7 @@ pub(crate) use self::{
     cards::{Cards, PageKey},
     joins::{Child, Chore, Join, Joins, Phase},
     labels::Labels,
+    packed::{NotePlace, Packed},
     page::{Page, Times},
     register::Register,
     step::{Advance, Link, Stage, Step},
@@ -206,10 +208,11 @@ impl Jobs {
         &self.registers[&number]
     }
 
-    pub(crate) fn open(&mut self, register: Register) {
+    pub(crate) fn open(&mut self, register: Register) -> u64 {
         let number = self.registers.last_key_value().map_or(0, |(last, _)| last + 1);
         self.list(number, &register);
         self.registers.insert(number, register);
+        number
     }
 
     /// Hides the cards of a deleted queue at once. Later entries remove them.
@@ -232,7 +235,7 @@ impl Jobs {
     }
 
     fn list(&mut self, number: u64, register: &Register) {
-        if !register.is_closed {
+        if !register.is_closed && !register.is_arriving {
             self.by_queue.insert(register.queue.clone(), number);
             self.by_dead_topic.insert(register.dead_topic.clone(), number);
         }

@@ -4,8 +4,8 @@
 //! The records stay in the log. The state has only an index of them (`index.rs`).
 //!
 //! [`State`] is made of parts. A part owns its fields, and its methods take what they need of other parts as parameters.
-//! Only three modules see the whole: `apply.rs` changes it, `read.rs` answers questions that span several parts, and
-//! `saving.rs` saves and restores it.
+//! Only four modules see the whole: `apply.rs` changes it, `read.rs` answers questions that span several parts,
+//! `saving.rs` saves and restores it, and `export.rs` takes topics out of it.
 
 mod ages;
 mod apply;
@@ -17,6 +17,7 @@ mod compat;
 mod consumers;
 mod delayed;
 mod delta;
+mod export;
 mod extent;
 mod filter;
 mod ids;
@@ -30,10 +31,12 @@ mod old_groups;
 mod overlaps;
 mod paged;
 mod read;
+mod restores;
 mod revocations;
 mod saved;
 mod saving;
 mod schedules;
+mod shift;
 mod snapshot;
 mod sorted;
 mod streams;
@@ -72,6 +75,7 @@ pub use consumers::{
 };
 pub use delayed::{Delayed, Due, Waiting};
 pub use delta::{Delta, Purpose};
+pub use export::{Address, Carrier, Export, ExportError, Exported, Relatives};
 pub use extent::{RunRange, SegmentMeta};
 pub use filter::Filter;
 pub use ids::{DedupWindow, Forgotten, Ids, Remembered, WindowLimits};
@@ -89,6 +93,7 @@ pub use read::{
     selection::{Query, Selection, Start, selection_steps},
     survey::{Survey, Usage},
 };
+pub use restores::Restores;
 pub use revocations::Revocations;
 pub use saved::{Packer, SavedState, SegmentChanges};
 pub use schedules::{PastRun, ScheduleOwner, Scheduled, Schedules};
@@ -169,6 +174,7 @@ pub struct State {
     pub streams: Streams,
     pub schedules: Schedules,
     sweeps: Sweeps,
+    pub restores: Restores,
     pub upkeep: UpkeepState,
     pub index: Index,
 }
@@ -224,6 +230,7 @@ impl State {
                 self.topics.notes_causes = self.format.at_least(4);
                 self.consumers.enter_era(self.now().with(&self.topics));
             }
+            Change::Upkeep(Upkeep::Gap(ms)) => self.count_gap(*ms, &mut applied.trimmed),
             Change::Upkeep(step) => {
                 self.upkeep
                     .apply(step, log_id.index, entry_bytes, &mut self.topics, &mut self.index);
@@ -303,6 +310,7 @@ impl State {
         self.check_cards()?;
         self.schedules.check()?;
         self.sweeps.check()?;
+        self.check_restores()?;
         // A restored state knows its cut before it applies the entry that decided the cut.
         let is_applied = self.upkeep.cut_entry.is_some() && self.has_all_records();
         self.upkeep.chunks.check(self.upkeep.cut.filter(|_| is_applied))?;

@@ -123,6 +123,10 @@ pub enum Mutant {
     ImportNotFenced,
     /// An imported consumer takes its unacknowledged messages for acknowledged.
     ImportDropsPending,
+    /// A repeated record of a restore is applied again.
+    RestoreNotFenced,
+    /// A restored job lacks its result, its errors and the values of its steps.
+    RestoreDropsNotes,
     /// A paused group goes on delivering.
     PauseIgnored,
     /// A deferred job loses an attempt.

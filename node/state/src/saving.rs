@@ -88,6 +88,7 @@ impl State {
             schedules: Schedules::new(sum.schedules),
             ids: Ids::new(window, sum.long_ids),
             revocations: checkpoint.revocations,
+            restores: checkpoint.restores,
             consumers,
             groups: checkpoint.groups,
             jobs: Jobs::new(sum.jobs),
@@ -214,6 +215,7 @@ impl State {
                 self.revocations.clone()
             },
             groups: self.groups.clone(),
+            restores: self.restores.clone(),
             streams: self.streams.without_tasks(),
             consumers: if self.format.at_least(3) {
                 Vec::new()

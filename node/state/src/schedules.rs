@@ -16,8 +16,8 @@ use std::{
 use wiber_protocol::{
     job::{JOBS_FORMAT, JobStatus},
     schedule::{
-        KEPT_RUNS, MAX_SCHEDULES, MAX_SCHEDULES_BYTES, Plan, ScheduleAction, ScheduleOp, ScheduleOutcome,
-        qualified_names,
+        KEPT_RUNS, MAX_NAME_BYTES, MAX_SCHEDULES, MAX_SCHEDULES_BYTES, Plan, ScheduleAction, ScheduleOp,
+        ScheduleOutcome, qualified_names,
     },
 };
 
@@ -174,7 +174,7 @@ impl Schedules {
             (ScheduleAction::Delete, Some(key)) => drop(self.remove(&key)),
             (ScheduleAction::Pause, Some(key)) => {
                 self.by_name.edit(&key, |known| {
-                    (known.revision, known.is_paused) = (log_index, true);
+                    (known.revision, known.is_paused, known.awaits_group) = (log_index, true, false);
                 });
             }
             (
@@ -184,11 +184,51 @@ impl Schedules {
                 self.by_name.edit(&key, |known| {
                     (known.revision, known.plan) = (log_index, *plan);
                     known.is_paused &= matches!(op.action, ScheduleAction::Move { .. });
+                    known.awaits_group &= known.is_paused;
                 });
             }
             _ => return ScheduleOutcome::Outdated,
         }
         ScheduleOutcome::Changed
+    }
+
+    /// Adds a schedule from a backup, and pauses it. If another topic has its name, the name gets a number.
+    pub(crate) fn restore(
+        &mut self,
+        log_index: u64,
+        name: &str,
+        mut known: Scheduled,
+    ) -> Result<(), ScheduleOutcome> {
+        let (topic, mut free, mut number) = (&known.schedule.topic, name.to_owned(), 1);
+        while self.key(topic, &free).is_some() || (!known.belongs_to_queue() && self.get(&free).is_some()) {
+            number += 1;
+            free = format!(
+                "{}-{number}",
+                &name[..name.floor_char_boundary(MAX_NAME_BYTES - "-10000".len())]
+            );
+        }
+        let key = if known.belongs_to_queue() {
+            key_in_queue(topic, &free)
+        } else {
+            free.into()
+        };
+        known.awaits_group |= !known.is_paused;
+        (known.revision, known.is_paused) = (log_index, true);
+        match self.set(None, key, known) {
+            ScheduleOutcome::Changed => Ok(()),
+            refusal => Err(refusal),
+        }
+    }
+
+    /// Ends the pauses that a restore of `topic` has begun. As after an outage, each schedule makes up for one missed run.
+    pub(crate) fn resume_restored(&mut self, log_index: u64, topic: &str) {
+        for key in self.by_topic.get(topic).into_iter().flat_map(|of| &of.keys) {
+            if self.by_name[key].awaits_group {
+                self.by_name.edit(key, |known| {
+                    (known.revision, known.is_paused, known.awaits_group) = (log_index, false, false);
+                });
+            }
+        }
     }
 
     fn set(&mut self, old_key: Option<&Arc<str>>, key: Arc<str>, mut new: Scheduled) -> ScheduleOutcome {

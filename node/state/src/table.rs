@@ -203,6 +203,23 @@ impl Table {
 
     /// See [`crate::Topic::redate`].
     pub(super) fn redate(&mut self, first_index: u64, correct: impl Fn(u64, u64) -> u64) {
+        self.change_times(first_index, |row| {
+            (correct(row.log_index, row.clock_ms), row.ttl_ms)
+        });
+    }
+
+    /// Shortens each time to live, at most to a millisecond.
+    pub(super) fn shorten_lives(&mut self, by_ms: u64) {
+        self.change_times(0, |row| {
+            (
+                row.clock_ms,
+                row.ttl_ms.saturating_sub(by_ms).max(row.ttl_ms.min(1)),
+            )
+        });
+    }
+
+    /// Gives the rows from the entry `first_index` on the time and the time to live that `change` returns.
+    fn change_times(&mut self, first_index: u64, change: impl Fn(Row<'_>) -> (u64, u64)) {
         let mut unsaved = self.saved_offset + 1;
         let newest = self
             .rows
@@ -211,7 +228,7 @@ impl Table {
             .map(|numbers| self.row(numbers));
         let changed = newest
             .take_while(|row| row.log_index >= first_index)
-            .filter(|row| correct(row.log_index, row.clock_ms) != row.clock_ms);
+            .filter(|row| change(*row) != (row.clock_ms, row.ttl_ms));
         let Some(first) = changed.last() else { return };
         let newest: Vec<_> = self.rows.within(first.offset..u64::MAX).rev().collect();
         for [offset, ..] in &newest {
@@ -219,12 +236,12 @@ impl Table {
         }
         for numbers in newest.into_iter().rev() {
             let mut row = Row::of(numbers, &self.keys);
-            let clock_ms = correct(row.log_index, row.clock_ms);
-            if clock_ms != row.clock_ms {
+            let times = change(row);
+            if times != (row.clock_ms, row.ttl_ms) {
                 if let Some(expiry) = row.expiry() {
                     self.expiries.remove(&expiry);
                 }
-                (row.clock_ms, unsaved) = (clock_ms, unsaved.min(row.offset));
+                ((row.clock_ms, row.ttl_ms), unsaved) = (times, unsaved.min(row.offset));
                 self.expiries.extend(row.expiry());
             }
             self.rows.push(row.numbers(key_id(numbers)));

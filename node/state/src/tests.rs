@@ -6,6 +6,7 @@ mod liveness;
 mod priorities;
 mod random_log;
 mod released;
+mod restores;
 mod saved;
 mod schedules;
 mod settings;

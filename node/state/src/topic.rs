@@ -24,7 +24,7 @@ use self::lookup::CopiedRun;
 pub use self::lookup::SegmentRange;
 pub(super) use self::{
     change::Arrival,
-    ends::Cause,
+    ends::{Cause, Ends},
     form::Since,
     purge::{Keys, Purge, Work},
 };
@@ -80,7 +80,7 @@ struct Rare {
     /// `None` for the default.
     settings: Option<Box<TopicPolicy>>,
     table: Option<Box<Table>>,
-    ends: Option<Box<ends::Ends>>,
+    ends: Option<Box<Ends>>,
     /// Where cleaning has put the records of the spans, oldest first.
     copied: Vec<CopiedRun>,
     generation: u64,

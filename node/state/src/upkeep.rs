@@ -74,8 +74,8 @@ impl UpkeepState {
                 self.add_chunk(log_index, chunk, topics);
             }
             Upkeep::Cut { last_index } => self.cut_log(*last_index, Some(log_index), index),
-            // These steps change the log's format, so `State::begin` applies them.
-            Upkeep::Limits(_) | Upkeep::Format(..) => {}
+            // These steps concern other parts of the state, so `State::begin` applies them.
+            Upkeep::Limits(_) | Upkeep::Format(..) | Upkeep::Gap(_) => {}
         }
     }
 

@@ -78,7 +78,9 @@ impl Watermarks {
                     Command::Stream(StreamOp::Consumer(name, _)) => consumers.touch(name, log_index),
                     Command::Work(op) => touch_group(&op.group),
                     Command::Group(op) => touch_group(&op.group),
-                    Command::Stream(_) | Command::Topic(_) => consumers.touch_all(log_index),
+                    Command::Stream(_) | Command::Topic(_) | Command::Restore(_) => {
+                        consumers.touch_all(log_index);
+                    }
                     Command::Steer(..) => touch_group(QUEUE_GROUP),
                     Command::Schedule(_) | Command::Revoke(_) => {}
                     Command::Publish

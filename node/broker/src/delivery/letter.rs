@@ -3,7 +3,7 @@
 use bytes::{BufMut as _, Bytes, BytesMut};
 use wiber_protocol::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
-    group_op::{GroupAction, GroupOp},
+    group_op::{GroupAction, GroupOp, HEADER_DEAD_TOPIC as TOPIC},
     ids::LogId,
     job_op::{JobOp, Terms},
     record::{Batch, Extras, Record},
@@ -13,7 +13,6 @@ use wiber_state::{Committed, DeliveryTerms, DueLetter, Failure, Key};
 
 use crate::write::Stamper;
 
-const TOPIC: &str = "dead-topic";
 const GROUP: &str = "dead-group";
 const OFFSET: &str = "dead-offset";
 const ID: &str = "dead-id";
@@ -169,7 +168,10 @@ pub(crate) fn restored(letter: Committed, key: &Key) -> Result<Option<Committed>
         return Ok(None);
     };
     if let Some(original) = letter.record.extras().original.clone() {
-        return read_original(original, letter.record, offset).map(Some);
+        let mut original = read_original(original, letter.record, offset)?;
+        // The topic may have been restored under another name.
+        original.record.topic = key.topic.clone();
+        return Ok(Some(original));
     }
     let record = Record {
         topic: key.topic.clone(),

@@ -32,6 +32,7 @@ pub(crate) fn copies(reader: &LiveReader, due: &[Origin]) -> io::Result<Vec<Reco
             let extras = Extras {
                 delay: None,
                 with_next: false,
+                restored: None,
                 releases: Some(origin),
                 ..record.extras().clone()
             };

@@ -87,6 +87,7 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
                     Command::Schedule(op) => Some(format!("changes the schedule {}", op.name)),
                     Command::Steer(..) => Some("retries or cancels jobs".to_owned()),
                     Command::Note { .. } => None,
+                    Command::Restore(_) => Some("restores a topic from a backup".to_owned()),
                     Command::Step(_) => Some("stores a step of a job".to_owned()),
                     Command::Signal(_) => Some("sends a signal to a job".to_owned()),
                     Command::Revoke(_) => {
@@ -125,6 +126,10 @@ fn summary(entry: &Entry) -> Result<EntrySummary, DecodeError> {
             Upkeep::Expire { last_index } => (
                 "expire",
                 Some(format!("retention deletes records up to entry {last_index}")),
+            ),
+            Upkeep::Gap(_) => (
+                "expire",
+                Some("counts the time since the restored backup".to_owned()),
             ),
             Upkeep::Chunk(chunk) => {
                 summary.records = chunk.records.len() as u64;

@@ -119,7 +119,9 @@ impl Session {
             [PublishOutcome::Schedule(ScheduleOutcome::TooMany)] => ScheduleError::TooMany,
             [PublishOutcome::NeedsFormat(format)] => ScheduleError::NeedsUpgrade(self.format_refusal(format)),
             [PublishOutcome::SenderRevoked] => ScheduleError::Unavailable(REVOKED_REASON),
-            [PublishOutcome::TopicBusy] => ScheduleError::Unavailable("the topic is being deleted"),
+            [PublishOutcome::TopicBusy] => {
+                ScheduleError::Unavailable("the topic is being deleted or restored")
+            }
             [PublishOutcome::Schedule(ScheduleOutcome::Outdated)] => {
                 ScheduleError::Unavailable("another request has just changed the schedule: try again")
             }

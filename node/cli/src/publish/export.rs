@@ -5,10 +5,11 @@ use std::{collections::BTreeMap, io::IsTerminal as _};
 use anyhow::ensure;
 use clap::Args;
 use serde::{Deserialize, Serialize};
-use wiber_client::{Client, Consistency, Read, ReadError, ReadFrom, RecordDetails, TopicDetails};
+use wiber_client::{Client, Consistency, Queue, Read, ReadError, ReadFrom, RecordDetails, TopicDetails};
 use wiber_protocol::{
     config::NodeSpec,
     line::{check_headers, check_key},
+    settings::Retention,
 };
 
 use crate::{
@@ -55,12 +56,16 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
     // A follower's list can lack the newest topics.
     let client = topic::client(topic::leader_first(nodes.to_vec()).await);
     let (mut is_whole, mut records) = (true, 0);
+    let mut queues = Vec::new();
     let (mut pages, mut is_found) = (client.topic_pages(Some(pattern)), false);
     while let Some(page) = pages.next().await? {
         for topic in page.iter().filter(|topic| topic.topic != super::import::MARKS) {
             if !std::mem::replace(&mut is_found, true) {
                 print_lines(&[Edge::Start])?;
+                // An older node lists no queues. The warning then lacks a number.
+                queues = client.queues().await.unwrap_or_default();
             }
+            warn_of_jobs(topic, &queues);
             let mut progress = if std::io::stdout().is_terminal() {
                 Progress::none()
             } else {
@@ -82,6 +87,34 @@ async fn export(pattern: &str, nodes: &[NodeSpec]) -> anyhow::Result<()> {
     print_lines(&[Edge::End { records }])
 }
 
+/// Says what an import would run again: each record becomes a new job.
+fn warn_of_jobs(topic: &TopicDetails, queues: &[Queue]) {
+    let ended = match queues
+        .iter()
+        .find(|queue| queue.name == topic.topic)
+        .map(|queue| queue.counts)
+    {
+        _ if topic.records == 0 => return,
+        Some(jobs) => topic
+            .records
+            .saturating_sub(jobs.waiting + jobs.running + jobs.retrying)
+            .to_string(),
+        None if topic
+            .policy
+            .as_ref()
+            .is_some_and(|of| of.retention == Retention::Done) =>
+        {
+            "those".to_owned()
+        }
+        None => return,
+    };
+    warn(&format!(
+        "{}: an import runs all {} jobs from their start, including {ended} that are done, dead or cancelled. States, steps, \
+         results, options and schedules are left out; `wiber backup` and `wiber restore --topic` keep them",
+        topic.topic, topic.records
+    ));
+}
+
 /// Adds the number of printed records to `total`. Returns whether an import will give the same records.
 async fn export_topic(
     client: &Client,
@@ -93,13 +126,6 @@ async fn export_topic(
         warn(&format!("{}: left out {count} delayed messages", topic.topic));
     }
     if let Some(settings) = &topic.policy {
-        if settings.retention == wiber_protocol::settings::Retention::Done && topic.records > 0 {
-            warn(&format!(
-                "{}: left out the states, results and options of the jobs, so ended jobs run again after an import; \
-                 `wiber backup` keeps them",
-                topic.topic
-            ));
-        }
         print_lines(&[serde_json::json!({"topic": topic.topic, "settings": settings})])?;
     }
     let (name, mut problems) = (&topic.topic, BTreeMap::new());

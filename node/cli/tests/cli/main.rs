@@ -22,6 +22,7 @@ mod messages;
 mod money;
 mod outside;
 mod queues;
+mod restore;
 mod results;
 mod retention;
 mod schedules;

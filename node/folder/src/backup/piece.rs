@@ -85,10 +85,7 @@ impl Piece {
 /// commit follows within milliseconds. `None` for an entry without such a record.
 pub fn time_of(entry: &Entry) -> Option<i64> {
     let batch = (entry.kind == EntryKind::Records).then(|| Batch::decode(entry.payload()).ok())??;
-    let own = batch
-        .records
-        .iter()
-        .filter(|record| record.extras().imported().is_none());
+    let own = batch.records.iter().filter(|record| !record.extras().is_copy());
     let (_, time_us) = own
         .map(|record| (record.synchronised, record.corrected_us))
         .max()?;

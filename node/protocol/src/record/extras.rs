@@ -4,6 +4,7 @@
 //! extras = flags: varint · [key: bytes] · [expect_key: varint] · [ttl_ms: varint] · [delay_ms: varint]
 //!        · [at_us: zigzag varint] · [log_index: varint · ordinal: varint] · [topic_op]
 //!        · [stream_message] · [stream_op] · [work_op] · [schedule_op] · [original: bytes] · [revocation] · [job_op]
+//!        · [restored]
 //! ```
 
 use std::sync::Arc;
@@ -14,6 +15,7 @@ use crate::{
     codec::{Compact, DecodeError, Reader, Wire, put_bytes, put_varint, unzigzag, zigzag},
     job::{JOBS_FORMAT, WorkerInfo},
     job_op::{JobOp, Terms},
+    restore::{RESTORE_FORMAT, Restored},
     revocation::{REVOCATIONS_FORMAT, Revocation},
     schedule::ScheduleOp,
     stream_op::{StreamMessage, StreamOp, Timing, import::Imported},
@@ -40,6 +42,7 @@ const ORIGINAL: u64 = 1 << 12;
 const SCHEDULE_OP: u64 = 1 << 13;
 const REVOCATION: u64 = 1 << 14;
 const JOB_OP: u64 = 1 << 15;
+const RESTORED: u64 = 1 << 16;
 
 /// When a delayed record is added to its topic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,6 +93,8 @@ pub struct Extras {
     pub revocation: Option<Box<Revocation>>,
     /// What the record says about single jobs. It needs log format 5.
     pub job_op: Option<Box<JobOp>>,
+    /// Set if the record belongs to the restore of a topic. It needs log format 5.
+    pub restored: Option<Box<Restored>>,
 }
 
 crate::wire! { Compact: struct Origin { log_index, ordinal } }
@@ -112,6 +117,7 @@ impl Extras {
         original: None,
         revocation: None,
         job_op: None,
+        restored: None,
     };
 
     /// Returns the value for [`super::Record::extras`]: `None` if no field is set.
@@ -162,6 +168,11 @@ impl Extras {
         self.stream_message.as_ref()?.imported
     }
 
+    /// Returns whether the record comes from another server or from a backup, so that its time is not that of its entry.
+    pub fn is_copy(&self) -> bool {
+        self.imported().is_some() || self.restored.is_some()
+    }
+
     /// Returns whether the record changes a topic, a stream, a group or a schedule, or revokes connections.
     pub fn is_change(&self) -> bool {
         self.topic_op.is_some()
@@ -183,6 +194,7 @@ impl Extras {
             .map_or(0, |message| message.header_block.as_ref().map_or(0, Bytes::len));
         self.key.as_ref().map_or(0, String::len)
             + of_stream
+            + self.restored.as_ref().map_or(0, |of| of.part.len())
             + self.original.as_ref().map_or(0, Bytes::len)
             + self
                 .terms()
@@ -207,6 +219,7 @@ impl Extras {
             .max(self.schedule_op.as_deref().map_or(0, ScheduleOp::log_format))
             .max(self.revocation.as_ref().map_or(0, |_| REVOCATIONS_FORMAT))
             .max(self.job_op.as_ref().map_or(0, |_| JOBS_FORMAT))
+            .max(self.restored.as_ref().map_or(0, |_| RESTORE_FORMAT))
     }
 
     /// Encodes the fields in their oldest log format, so the bytes are the same before and after a switch.
@@ -234,6 +247,7 @@ impl Extras {
             (ORIGINAL, self.original.is_some()),
             (REVOCATION, self.revocation.is_some()),
             (JOB_OP, self.job_op.is_some()),
+            (RESTORED, self.restored.is_some()),
         ];
 
         put_varint(
@@ -277,12 +291,15 @@ impl Extras {
         if let Some(op) = &self.job_op {
             op.put(out);
         }
+        if let Some(restored) = &self.restored {
+            restored.put(out);
+        }
     }
 
     pub(super) fn read(reader: &mut Reader) -> Result<Self, DecodeError> {
         let flags = reader.varint("record extras")?;
         let has = |flag| flags & flag != 0;
-        if flags >= JOB_OP << 1 || (has(DELAY) && has(AT)) {
+        if flags >= RESTORED << 1 || (has(DELAY) && has(AT)) {
             return Err(DecodeError::unknown("record extras", flags));
         }
         let key = has(KEY).then(|| reader.string("record key")).transpose()?;
@@ -318,6 +335,9 @@ impl Extras {
                 .transpose()?,
             job_op: has(JOB_OP)
                 .then(|| reader.get("job action").map(Box::new))
+                .transpose()?,
+            restored: has(RESTORED)
+                .then(|| reader.get("restored").map(Box::new))
                 .transpose()?,
         })
     }

@@ -19,8 +19,7 @@ use wiber_protocol::{
 use super::{Disconnected, Head, Queued, Responder};
 use crate::line::refusals;
 
-const TOPIC_BUSY: &str =
-    "the topic is being deleted or has just had its last message, or too many purges are running: try again";
+const TOPIC_BUSY: &str = "the topic is being deleted or restored, or has just had its last message, or too many purges are running: try again";
 
 impl Responder<'_> {
     /// Waits for the result of commands that were submitted together, and then answers them. In the meantime, the

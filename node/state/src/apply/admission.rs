@@ -108,7 +108,7 @@ impl State {
         if let Some(refusal) = format_refusal(record, self.format.number) {
             return Some(refusal);
         }
-        if self.sweeps.is_deleting(&record.topic)
+        if (self.sweeps.is_deleting(&record.topic) || self.restores.has(&record.topic))
             && matches!(Command::of(record), Command::Publish | Command::Note { .. })
         {
             return Some(PublishOutcome::TopicBusy);

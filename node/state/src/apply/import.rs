@@ -20,7 +20,7 @@ use crate::{
 };
 
 /// Within one index segment, a topic's offsets may be this far apart.
-const MAX_SEGMENT_OFFSETS: u64 = 1 << 31;
+pub(super) const MAX_SEGMENT_OFFSETS: u64 = 1 << 31;
 
 impl State {
     pub(super) fn import_record(&mut self, record: &Record, imported: Imported) -> PublishOutcome {

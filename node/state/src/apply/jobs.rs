@@ -8,6 +8,7 @@
 //! | `jobs/steps.rs` | steps, waits, signals and progress |
 //! | `jobs/children.rs` | joins, and what the end of a parent does to its children |
 //! | `jobs/steering.rs` | retrying and cancelling |
+//! | `jobs/restore.rs` | the notes and joins of a queue that comes back from a backup |
 //! | `jobs/upkeep.rs` | deleted records, and the removal of ended jobs |
 
 mod check;
@@ -15,6 +16,7 @@ mod children;
 mod crashes;
 mod enqueue;
 mod notes;
+mod restore;
 mod steering;
 mod steps;
 mod upkeep;

@@ -8,12 +8,30 @@ use wiber_protocol::{
     record::Record,
     rpc::PublishOutcome,
     schedule::{Overlap, ScheduleAction, ScheduleOp, ScheduleOutcome},
+    work_op::{WorkAction, WorkOp},
 };
 
 use super::admission::Claims;
 use crate::{Key, PastRun, State, format_refusal};
 
 impl State {
+    /// Starts the restored schedules of a topic, if a request has just resumed one of its groups.
+    pub(super) fn follow_resume(&mut self, topic: &str, op: &WorkOp) {
+        let changes = match &op.action {
+            WorkAction::Define { changes, .. } => changes,
+            WorkAction::Declare(of) | WorkAction::DeclareBy(_, of) => &of.group,
+            _ => return,
+        };
+        if changes.paused == Some(false)
+            && self
+                .consumers
+                .get(&Key::listed(topic, &op.group))
+                .is_some_and(|group| !group.definition.settings.paused)
+        {
+            self.schedules.resume_restored(self.now().log_index, topic);
+        }
+    }
+
     pub(super) fn apply_schedule(
         &mut self,
         log_index: u64,

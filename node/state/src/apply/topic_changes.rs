@@ -86,7 +86,9 @@ impl State {
                 return Ok(self.purge(name, Purge::new(keys, before.unwrap_or(u64::MAX), 0), false));
             }
             TopicAction::Delete => {
-                if self.topics.existing(name).is_some() {
+                if let Some(token) = self.restores.of_topic(name) {
+                    self.abort_restore(token);
+                } else if self.topics.existing(name).is_some() {
                     self.check_purge(name)?;
                 }
                 return Ok(self.start_task(name, Task::Deletion));

@@ -11,6 +11,7 @@ mod letters;
 mod losses;
 mod needs;
 mod requests;
+mod restore;
 mod steps;
 mod summary;
 mod work;

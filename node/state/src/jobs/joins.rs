@@ -93,6 +93,11 @@ fn place_in_page(position: u64) -> usize {
     (position % PAGE_CHILDREN).to_le_bytes()[0].into()
 }
 
+impl Child {
+    /// Matches every child. A print includes the name of the queue, so a restore under another name leaves it unknown.
+    pub(crate) const ANY_PRINT: u32 = 0;
+}
+
 impl Join {
     /// Returns whether all children have ended, and no dead one is about to be retried.
     pub(crate) fn has_all_ends(&self) -> bool {

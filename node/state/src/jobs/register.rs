@@ -26,6 +26,8 @@ pub(crate) struct Register {
     /// When a job was last removed early, by the replicated clock, and how long it had been kept.
     pub early: Option<(u64, u64)>,
     pub is_closed: bool,
+    /// Whether the cards are still arriving from a backup. Until then, nothing finds or visits them.
+    pub is_arriving: bool,
     /// The value that the code of a program has last declared for each setting.
     pub code: Arc<QueueChanges>,
 
@@ -39,7 +41,7 @@ pub(crate) struct Register {
 
 wire! { Compact:
     struct Register {
-        queue, dead_topic, first_offset, next_delayed, start, purged, early, is_closed, code, unreviewed, adopts_after, has_lost_letters,
+        queue, dead_topic, first_offset, next_delayed, start, purged, early, is_closed, is_arriving, code, unreviewed, adopts_after, has_lost_letters,
     }
 }
 
@@ -65,7 +67,8 @@ impl Register {
         self.unreviewed = Some((first.min(earlier.0), end.max(earlier.1)));
     }
 
-    pub(super) fn close(&mut self) {
+    pub(crate) fn close(&mut self) {
+        self.is_arriving = false;
         (self.is_closed, self.adopts_after, self.has_lost_letters) = (true, None, false);
         self.unreviewed = Some((Slot::Offset(0), Slot::Delayed(u64::MAX)));
     }

@@ -1,7 +1,7 @@
 //! One schedule with its runs, and its form in checkpoints.
 //!
 //! ```text
-//! scheduled = [0 · owner · is_paused · runs] · schedule · revision · plan · last_run · last_offset · counts
+//! scheduled = [0 · owner · is_paused · awaits_group · runs] · schedule · revision · plan · last_run · last_offset · counts
 //! ```
 //!
 //! The part in brackets needs log format 5. Its first byte stands where the length of the topic's name would be.
@@ -34,6 +34,8 @@ pub struct Scheduled {
     pub counts: [u64; 3],
     pub owner: ScheduleOwner,
     pub is_paused: bool,
+    /// Whether a restore has paused the schedule. The pause then ends with that of a group of its topic.
+    pub awaits_group: bool,
     /// The last runs in the current topic, oldest first. Empty before log format 5.
     pub runs: Vec<PastRun>,
 }
@@ -100,6 +102,7 @@ impl Scheduled {
             counts: [0; 3],
             owner,
             is_paused: false,
+            awaits_group: false,
             runs: Vec::new(),
         }
     }
@@ -117,6 +120,7 @@ impl Scheduled {
         (self.last_run, self.counts) = (old.last_run, old.counts);
         if old.schedule.topic == self.schedule.topic {
             (self.last_offset, self.is_paused) = (old.last_offset, old.is_paused);
+            self.awaits_group = old.awaits_group;
             self.runs.clone_from(&old.runs);
         }
         if old.schedule.times == self.schedule.times {
@@ -130,14 +134,21 @@ impl Scheduled {
 impl Wire for Scheduled {
     fn put(&self, out: &mut BytesMut) {
         if self.belongs_to_queue() || self.is_paused || !self.runs.is_empty() {
-            put!(out, WITH_RUNS, self.owner, self.is_paused, self.runs);
+            put!(
+                out,
+                WITH_RUNS,
+                self.owner,
+                self.is_paused,
+                self.awaits_group,
+                self.runs
+            );
         }
         put!(out, self.schedule, self.revision, self.plan);
         put!(out, self.last_run, self.last_offset, self.counts);
     }
 
     fn read(reader: &mut Reader, what: &'static str) -> Result<Self, DecodeError> {
-        let (owner, is_paused, runs) = if reader.clone().u8(what)? == WITH_RUNS {
+        let (owner, (is_paused, awaits_group), runs) = if reader.clone().u8(what)? == WITH_RUNS {
             reader.u8(what)?;
             (reader.get(what)?, reader.get(what)?, reader.get(what)?)
         } else {
@@ -152,6 +163,7 @@ impl Wire for Scheduled {
             counts: reader.get(what)?,
             owner,
             is_paused,
+            awaits_group,
             runs,
         })
     }

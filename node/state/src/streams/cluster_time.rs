@@ -59,6 +59,13 @@ impl ClusterTime {
         clock_ms.saturating_add_signed(guessed.or(self.lead_ms).unwrap_or(0))
     }
 
+    /// Counts the time between a backup and its restore as downtime.
+    pub(crate) fn count_gap(&mut self, gap_ms: u64) {
+        self.downtime_ms += gap_ms;
+        self.lead_ms = self.lead_ms.map(|ms| ms.saturating_add_unsigned(gap_ms));
+        self.guessed_lead_ms = self.guessed_lead_ms.saturating_add_unsigned(gap_ms);
+    }
+
     /// Follows a cluster time that was set back. Only the leader's `tick` shows that, because other records may have waited.
     pub(crate) fn tick(&mut self, tick: &Record, clock_ms: u64) {
         let [_, most_ms] = leads_of(tick, clock_ms);
@@ -69,8 +76,7 @@ impl ClusterTime {
 
     /// Returns the downtime before `record`. Just after a start, only the record's own unsynchronised clock knows of it.
     pub(crate) fn downtime_before(&self, record: &Record, now: Now) -> u64 {
-        let known_ms =
-            (self.lead_ms).filter(|_| self.term != now.term && record.extras().imported().is_none());
+        let known_ms = (self.lead_ms).filter(|_| self.term != now.term && !record.extras().is_copy());
         let unknown_ms = known_ms.map(|ms| leads_of(record, now.clock_ms)[0].max(ms).abs_diff(ms));
         self.downtime_ms + unknown_ms.unwrap_or(0)
     }
@@ -106,7 +112,7 @@ impl Streams {
     pub(crate) fn observe_time(&mut self, records: &[Record], topics: &mut Topics, now: Now) {
         let latest = records
             .iter()
-            .filter(|record| record.extras().imported().is_none())
+            .filter(|record| !record.extras().is_copy())
             .map(|record| (record.synchronised, leads_of(record, now.clock_ms)[0]))
             .max();
         let Some((is_synchronised, mut lead_ms)) = latest else {

@@ -35,6 +35,7 @@ struct Case {
     clock_ms: u64,
     /// The enqueued records, from which the leader copies the delayed ones.
     sent: Vec<Record>,
+    stored: super::restores::Records,
 }
 
 fn key() -> Key {
@@ -122,6 +123,7 @@ impl Case {
             )
             .outcomes;
         assert_eq!(state.check(), Ok(()));
+        self.stored.note(state.next_index() - 1, change, &outcomes);
         *state = State::restore(
             state.limits,
             Snapshot::decode(&state.snapshot().encode().unwrap()).unwrap(),

@@ -65,7 +65,7 @@ impl Topic {
     }
 
     /// Gives the next offset to a record of this log entry. Returns whether it is the topic's first one there.
-    fn take_offset(&mut self, log_index: u64) -> bool {
+    pub(crate) fn take_offset(&mut self, log_index: u64) -> bool {
         self.high_watermark += 1;
         self.last_log_index = log_index;
         let is_first = self.runs.last().is_none_or(|run| run.log_index != log_index);

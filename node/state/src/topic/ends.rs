@@ -8,7 +8,7 @@ use std::ops::Range;
 use wiber_protocol::{codec::Compact, jobs::JobState, settings::Retention, wire};
 
 use super::Topic;
-use crate::paged::Paged;
+use crate::{paged::Paged, shift::Shift};
 
 /// Done records are deleted at multiples of this time, so that they share log entries.
 const ROUNDING_MS: u64 = 1_000;
@@ -24,7 +24,7 @@ pub(crate) enum Cause {
 }
 
 #[derive(Clone, Debug, Default)]
-pub(super) struct Ends {
+pub(crate) struct Ends {
     /// The numbers of records that were purged or replaced under their key, and that were consumed.
     cancelled: u64,
     consumed: u64,
@@ -55,6 +55,21 @@ impl Ends {
 impl Topic {
     pub(super) fn ends(&self) -> Option<&Ends> {
         self.rare.as_ref()?.ends.as_deref()
+    }
+
+    /// Returns the value for [`Self::restore_ends`] in a state with another clock.
+    pub(crate) fn shifted_ends(&self, shift: Shift) -> Option<Ends> {
+        let ends = self.ends()?.clone();
+        Some(Ends {
+            next_ms: ends.next_ms.map(|ms| shift.of(ms)),
+            ..ends
+        })
+    }
+
+    pub(crate) fn restore_ends(&mut self, ends: Option<Ends>) {
+        if let Some(ends) = ends {
+            *self.ends_mut() = ends;
+        }
     }
 
     fn ends_mut(&mut self) -> &mut Ends {
@@ -176,7 +191,7 @@ impl Topic {
     }
 
     /// Returns when a stored record was stored. `lead_ms` is how far the topic's clock is ahead of the replicated one.
-    fn stored_ms(&self, offset: u64, lead_ms: u64) -> u64 {
+    pub(crate) fn stored_ms(&self, offset: u64, lead_ms: u64) -> u64 {
         let row = self.table().and_then(|table| table.get(offset));
         let span = || self.spans_from(offset).next().map(|span| span.clock_ms);
         row.map(|row| row.clock_ms)

@@ -52,7 +52,7 @@ impl State {
         );
         let differs = prints
             .zip(joins.children(id, piece.from))
-            .any(|(print, (_, child))| print != child.print)
+            .any(|(print, (_, child))| ![print, Child::ANY_PRINT].contains(&child.print))
             || (join.is_listed && end > total)
             || (!piece.has_more && end < total)
             || join.is_detached != piece.is_detached;

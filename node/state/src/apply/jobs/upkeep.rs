@@ -316,6 +316,9 @@ impl State {
     /// Updates or removes one card. Returns the card's times, or `None` if the job is open or the card was removed.
     fn visit_card(&mut self, number: u64, slot: Slot, mut card: Card, visit: Visit) -> Option<Times> {
         let register = self.jobs.register(number);
+        if register.is_arriving {
+            return None;
+        }
         if register.is_closed || register.has_purged(slot, &card) {
             if card.is_held() {
                 self.stop_holding(number, slot);

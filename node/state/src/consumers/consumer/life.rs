@@ -27,6 +27,7 @@ use crate::{
         },
         transition::Transition,
     },
+    shift::Shift,
 };
 
 /// A counted delivery of one message.
@@ -433,6 +434,17 @@ impl Consumer {
         if self.pending.has_copies() {
             self.relist_from(0, |job| job.copy = None);
         }
+    }
+
+    /// Moves the ends of backoffs, deferrals and sleeps. The deadlines of running jobs stay.
+    pub(crate) fn shift_delays(&mut self, shift: Shift) {
+        self.relist_from(0, |job| {
+            if !job.is_at_worker() {
+                job.due_ms = shift.of_any(job.due_ms);
+            }
+        });
+        self.pace.deferred_until_ms = shift.of_any(self.pace.deferred_until_ms);
+        self.backlog.shift_deferrals(shift);
     }
 
     /// Makes the lanes follow the definition.

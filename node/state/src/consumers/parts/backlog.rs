@@ -43,6 +43,7 @@ pub(crate) use self::{listing::Standing, picking::Pick};
 use crate::{
     consumers::{compat::Era, context::Source, key::Kind, selector::Selector},
     mutant::{self, Mutant},
+    shift::Shift,
     table::rank_of,
 };
 
@@ -186,6 +187,21 @@ impl Backlog {
         (self.next, self.locks, self.out_of_turn) = (next, Locks::default(), BTreeSet::new());
         if let Some(lanes) = &mut self.lanes {
             lanes.restart(source.topic, !self.definition.filters.is_empty());
+        }
+    }
+
+    pub(crate) fn shift_deferrals(&mut self, shift: Shift) {
+        if let Some(lanes) = &mut self.lanes {
+            lanes.edit_all(|lane| lane.deferred_until_ms = shift.of_any(lane.deferred_until_ms));
+        }
+    }
+
+    /// Prepares the lanes for another clock: past deliveries no longer count, and a review is due.
+    pub(crate) fn forget_rates(&mut self) {
+        if let Some(lanes) = &mut self.lanes {
+            lanes.edit_all(|lane| (lane.window, lane.opens_ms) = Default::default());
+            lanes.window.keep_for(None);
+            lanes.sorting.review = Some((0, 0));
         }
     }
 

@@ -45,6 +45,11 @@ impl Marks {
         self.scope == dead.created_index
     }
 
+    /// Follows the dead letters into a restored topic, which has the same offsets.
+    pub(crate) fn move_to(&mut self, scope: u64) {
+        self.scope = scope;
+    }
+
     pub(crate) fn count(&self) -> u64 {
         self.count
     }

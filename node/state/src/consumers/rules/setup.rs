@@ -32,7 +32,7 @@ fn most_reworked() -> usize {
 }
 
 /// Returns the id of a group that the record at `origin` creates.
-fn group_id(origin: Origin) -> u64 {
+pub(crate) fn group_id(origin: Origin) -> u64 {
     origin.log_index << 20 | u64::from(origin.ordinal)
 }
 

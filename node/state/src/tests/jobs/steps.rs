@@ -1,5 +1,7 @@
 //! Tests steps, signals and children.
 
+mod restored;
+
 use std::sync::Arc;
 
 use wiber_protocol::{

@@ -102,7 +102,11 @@ impl Inner {
                     });
                     self.log.copied = self.log.copied.max(Some(chunk.last_index));
                 }
-                Upkeep::Seal | Upkeep::CancelErase | Upkeep::FreeDone | Upkeep::MaxEndedJobs(_) => {}
+                Upkeep::Seal
+                | Upkeep::CancelErase
+                | Upkeep::FreeDone
+                | Upkeep::MaxEndedJobs(_)
+                | Upkeep::Gap(_) => {}
                 Upkeep::Erase => world.count(Count::Erase),
                 Upkeep::Cut { last_index } => {
                     world.count(Count::Cleaned);

@@ -1,0 +1,100 @@
+//! Measures the *gap*: the time from the last reading of a backup's replicated clock until now.
+//!
+//! The clock moves only with log entries, so the gap can begin long before the backup's moment. The newest record that has a date
+//! says which date belongs to which reading.
+
+use chrono::Utc;
+use wiber_protocol::{
+    entry::{Entry, EntryKind},
+    ids::{GroupId, LogId},
+    record::Batch,
+    restore::RESTORE_FORMAT,
+    upkeep::Upkeep,
+};
+use wiber_state::Snapshot;
+
+use crate::backup::AnyBackup;
+
+#[derive(Default)]
+pub(super) struct Gap {
+    /// The backup's last entry so far, and its log format there.
+    pub last: Option<LogId>,
+    pub format: u32,
+    clock_ms: u64,
+    /// The date minus the replicated clock.
+    lead_ms: Option<i64>,
+    /// The last term with a date from a synchronised node. Within it, other nodes' dates are ignored.
+    sure_term: Option<u64>,
+}
+
+impl Gap {
+    pub(super) fn of(backup: &AnyBackup<'_>) -> anyhow::Result<Self> {
+        let checkpoint = backup
+            .cut
+            .map(|_| Snapshot::checkpoint_of(&backup.snapshot))
+            .transpose()?
+            .unwrap_or_default();
+        Ok(Self {
+            last: backup.cut,
+            format: checkpoint.log_format(),
+            clock_ms: checkpoint.clock_ms,
+            lead_ms: checkpoint.lead_ms(),
+            sure_term: None,
+        })
+    }
+
+    pub(super) fn follow(&mut self, entry: &Entry) -> anyhow::Result<()> {
+        let (payload, term) = (entry.payload(), Some(entry.log_id.term));
+        self.last = Some(entry.log_id);
+        if entry.kind == EntryKind::Records {
+            let batch = Batch::decode_some(payload, |ordinal| ordinal == 0)?;
+            self.clock_ms = self.clock_ms.max(batch.clock_ms);
+            if let Some(record) = batch
+                .records
+                .first()
+                .filter(|of| !of.extras().is_copy() && of.corrected_us > 0)
+                && (record.synchronised || self.sure_term != term)
+            {
+                self.lead_ms = Some((record.corrected_us / 1_000).saturating_sub_unsigned(self.clock_ms));
+                self.sure_term = term.filter(|_| record.synchronised);
+            }
+        } else if entry.kind == EntryKind::Upkeep && !Upkeep::is_chunk(&payload) {
+            self.format = self.format.max(Upkeep::log_format(&payload));
+            // An earlier restore has counted this time already.
+            if let Upkeep::Gap(ms) = Upkeep::decode(payload)? {
+                self.lead_ms = self.lead_ms.map(|lead_ms| lead_ms.saturating_add_unsigned(ms));
+            }
+        }
+        Ok(())
+    }
+
+    pub(super) fn until_now_ms(&self) -> u64 {
+        let date_ms = self.lead_ms.map(|ms| ms.saturating_add_unsigned(self.clock_ms));
+        date_ms.map_or(0, |ms| {
+            Utc::now()
+                .timestamp_millis()
+                .saturating_sub(ms)
+                .max(0)
+                .cast_unsigned()
+        })
+    }
+
+    /// Returns the entry that counts the gap, if the log's format has one.
+    pub(super) fn entry(&self) -> Option<Entry> {
+        let last = self.last.filter(|_| self.format >= RESTORE_FORMAT)?;
+        let (log_id, payload) = (
+            LogId {
+                index: last.index + 1,
+                ..last
+            },
+            Upkeep::Gap(self.until_now_ms()).encode(),
+        );
+        Some(Entry::encode(
+            GroupId(0),
+            log_id,
+            EntryKind::Upkeep,
+            (0, false),
+            &payload,
+        ))
+    }
+}

@@ -1,0 +1,237 @@
+//! `wiber restore --topic`: brings topics and queues from a backup into a running cluster.
+//!
+//! The command applies the backup's log to a state of its own, as a node would. [`Export`] then makes the records of the restore.
+
+use std::{fmt::Write as _, sync::Arc};
+
+use anyhow::{Context as _, ensure};
+use wiber_protocol::{
+    job_op::NOTES_TOPIC,
+    jobs::{QUEUE_GROUP, RESULTS_PREFIX},
+    record::{Origin, Record},
+    rpc::PublishOutcome,
+    upkeep::{Copied, Upkeep},
+};
+use wiber_state::{Address, Carrier, Change, Command, Export, Snapshot, State, StateLimits};
+
+use super::{RestoreOptions, gap::Gap, spool::Spool, target::Target};
+use crate::{
+    backup::{self, AnyBackup},
+    exit::usage,
+    nodes::quoted,
+    output::{print, warn},
+    progress::Progress,
+};
+
+struct Transfer<'a> {
+    state: &'a State,
+    spool: Spool,
+    target: Target,
+    progress: Progress,
+    records: u64,
+}
+
+impl Carrier for Transfer<'_> {
+    type Error = anyhow::Error;
+
+    fn load(&mut self, topic: &str, address: Address) -> anyhow::Result<Record> {
+        self.records += u64::from(topic != NOTES_TOPIC);
+        self.spool.load(topic, address, self.state)
+    }
+
+    fn send(&mut self, batch: Vec<Record>) -> anyhow::Result<()> {
+        self.progress.show(self.records, self.records);
+        self.target.add(batch)
+    }
+}
+
+pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
+    let (olds, news) = (
+        &options.topics,
+        if options.names.is_empty() {
+            &options.topics
+        } else {
+            &options.names
+        },
+    );
+    ensure!(
+        olds.len() == news.len(),
+        usage("give one --as for each --topic, in the same order")
+    );
+    let names = olds
+        .iter()
+        .zip(news)
+        .map(|(old, new)| (Arc::from(&**old), Arc::from(&**new)))
+        .collect();
+    let target = Target::open(options.nodes.resolve()?)?;
+
+    let cannot = || format!("cannot restore from {}", options.place_name());
+    let ((state, mut spool, gap), time_us) =
+        backup::read(&options.file, options.until(), |backup| replay(backup, olds)).with_context(cannot)?;
+    let moment = super::moment(time_us, &gap);
+    let export = Export::new(state, names, gap.until_now_ms()).with_context(cannot)?;
+    spool.build_index(export.state())?;
+
+    let total = export.topics().map(|topic| topic.records + topic.delayed).sum();
+    let progress = Progress::new(Some(total)).with_verb("restored");
+    let mut transfer = Transfer {
+        state: export.state(),
+        spool,
+        target,
+        progress,
+        records: 0,
+    };
+    let token = rand::random();
+    let begun = transfer
+        .target
+        .commit(export.begin(token, options.replace))?
+        .context("the topic was deleted meanwhile")?;
+    transfer.target.catch_signals()?;
+    let sent = export
+        .send(token, begun, &mut transfer)
+        .and_then(|()| transfer.target.flush());
+    transfer.progress.clear();
+    if sent.is_err()
+        && let Err(error) = transfer
+            .target
+            .catch_signals()
+            .and_then(|()| transfer.target.commit(export.abort(token)))
+    {
+        warn(&format!(
+            "{} may be half restored and refuse writes, until you repeat this command or delete it: {error:#}",
+            news[0]
+        ));
+    }
+    sent?;
+    print(&format!(
+        "restored from the backup {moment}\n{}",
+        report(&export)?
+    ))?;
+    warn_of_losses(&export);
+    Ok(())
+}
+
+fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Spool, Gap)> {
+    let (mut gap, mut spool) = (Gap::of(&backup)?, Spool::new()?);
+    let snapshot = backup
+        .cut
+        .map(|_| Snapshot::decode(&backup.snapshot))
+        .transpose()?;
+    let mut state = State::restore(StateLimits::default(), snapshot.unwrap_or_default(), [])?;
+    for entry in backup.entries {
+        let entry = entry?;
+        gap.follow(&entry)?;
+        let (change, log_index) = (Change::decode(&entry)?, entry.log_id.index);
+        let outcomes = state
+            .replay(entry.log_id, entry.bytes().len() as u64, &change)
+            .outcomes;
+        let copy = |(ordinal, (record, outcome))| Copied {
+            origin: Origin { log_index, ordinal },
+            term: entry.log_id.term,
+            offset: if let PublishOutcome::Published { offset, .. } = outcome {
+                offset
+            } else {
+                0
+            },
+            record,
+        };
+        let mut records = match change {
+            Change::Records(batch) => (0..)
+                .zip(batch.records.into_iter().zip(outcomes))
+                .map(copy)
+                .collect(),
+            Change::Upkeep(Upkeep::Chunk(chunk)) => chunk.records,
+            _ => continue,
+        };
+        records.retain(|copied| may_be_needed(&copied.record, topics) && state.is_live(copied));
+        spool.add(log_index, records)?;
+    }
+    Ok((state, spool, gap))
+}
+
+/// Which dead letters and results belong to the `topics` is known only at the end of the backup.
+fn may_be_needed(record: &Record, topics: &[String]) -> bool {
+    let owner = match Command::of(record) {
+        _ if *record.topic != *NOTES_TOPIC => &record.topic,
+        Command::Note { queue } => queue,
+        Command::Step(op) => &op.queue,
+        Command::Signal(op) => &op.queue,
+        _ => return true,
+    };
+    topics.iter().any(|topic| topic == owner)
+        || owner.starts_with("dead.")
+        || owner.starts_with(RESULTS_PREFIX)
+}
+
+fn report(export: &Export) -> anyhow::Result<String> {
+    let (mut text, mut commands) = (String::new(), String::new());
+    for topic in export.topics() {
+        writeln!(
+            text,
+            "{} (records: {}, delayed: {}, schedules: {})",
+            topic.name, topic.records, topic.delayed, topic.schedules
+        )?;
+        for &(group, mut counts, sleeping, was_paused) in &topic.groups {
+            counts.retrying -= sleeping;
+            let counts = counts
+                .by_state()
+                .map(|(state, count)| (state.word(), count))
+                .chain([("sleeping", sleeping)]);
+            let mut parts: Vec<_> = counts
+                .filter(|(_, count)| *count > 0)
+                .map(|(state, count)| format!("{count} {state}"))
+                .collect();
+            parts.push(
+                if was_paused {
+                    "paused, as in the backup"
+                } else {
+                    "paused"
+                }
+                .to_owned(),
+            );
+            writeln!(text, "  {group}: {}", parts.join(", "))?;
+            let group = if group == QUEUE_GROUP {
+                String::new()
+            } else {
+                format!(" {}", quoted(group))
+            };
+            writeln!(commands, "  wiber groups resume {}{group}", quoted(topic.name))?;
+        }
+        if topic.groups.is_empty() && topic.schedules > 0 {
+            writeln!(
+                commands,
+                "  wiber schedules resume NAME   # for each schedule of {}",
+                topic.name
+            )?;
+        }
+    }
+    if !commands.is_empty() {
+        write!(text, "no job and no schedule runs until you resume:\n{commands}")?;
+    }
+    Ok(text)
+}
+
+fn warn_of_losses(export: &Export) {
+    for topic in export.topics().filter(|topic| topic.was_stream) {
+        warn(&format!(
+            "{} was a NATS stream, and is now a plain topic without NATS consumers",
+            topic.name
+        ));
+    }
+    for (queue, of) in export.relatives() {
+        let losses = [
+            (of.open_children, "open children count as lost"),
+            (of.ended_children, "ended children have no results"),
+            (of.orphans, "jobs run without their parents"),
+        ];
+        let losses: Vec<_> = losses
+            .iter()
+            .filter(|(count, _)| *count > 0)
+            .map(|(count, loss)| format!("{loss} ({count})"))
+            .collect();
+        warn(&format!(
+            "the queue {queue} is not restored, so {}; to keep them, restore both together with a further --topic",
+            losses.join(", and ")
+        ));
+    }
+}

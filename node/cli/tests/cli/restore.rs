@@ -1,0 +1,153 @@
+//! `wiber restore --topic` beside running traffic, and the gap after a backup.
+
+use std::{
+    fs,
+    sync::atomic::{AtomicBool, Ordering},
+    thread,
+};
+
+use serde_json::Value;
+
+use crate::{
+    backup::restore,
+    cluster::{Cluster, Process, TIMEOUT, wait_for},
+};
+
+fn job(cluster: &Cluster, queue: &str, id: &str) -> Value {
+    serde_json::from_str(&cluster.ok(&format!("jobs show {queue} {id} --json"))).expect("JSON")
+}
+
+fn await_state(cluster: &Cluster, queue: &str, id: &str, state: &str) {
+    wait_for(id, TIMEOUT, || {
+        (job(cluster, queue, id)["state"] == state).then_some(())
+    });
+}
+
+fn worker(cluster: &Cluster, queue: &str, script: &str) -> Process {
+    let mut command = cluster.command(&["work", queue]);
+    Process::spawn(
+        command
+            .args(["--", "sh", "-c", script])
+            .current_dir(cluster.path("")),
+    )
+}
+
+/// Makes the queue `mails`, in which each job has its state as its id. Returns the worker of the running job.
+fn fill(cluster: &Cluster) -> Process {
+    cluster.ok("queues set mails --backoff 1h --ack-timeout 1h --lanes 1");
+    let worker = worker(
+        cluster,
+        "mails",
+        "case $WIBER_ID in done) echo sent;; running) sleep 600;; *) echo refused >&2; exit 1;; esac",
+    );
+    for (id, options) in [
+        ("done", "--key a"),
+        ("dead", "--max-deliveries 1"),
+        ("retrying", "--name send"),
+        ("running", "--key b"),
+        ("waiting", "--unique u --priority 1"),
+        ("delayed", "--delay 1h"),
+    ] {
+        cluster.ok(&format!("jobs add mails {id} --id {id} {options}"));
+        await_state(cluster, "mails", id, id);
+    }
+    cluster.ok("jobs add mails cancelled --id cancelled");
+    cluster.ok("jobs cancel mails cancelled");
+    cluster.ok("schedules set digest --queue mails --every 1d");
+    worker
+}
+
+#[test]
+fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
+    let cluster = Cluster::start(3);
+    let first = fill(&cluster);
+    let warning = cluster.run(&["export", "mails"]).2;
+    assert!(
+        warning.contains("all 6 jobs") && warning.contains("3 that are done, dead or cancelled"),
+        "{warning}"
+    );
+    let file = cluster.path("backup").display().to_string();
+    cluster.stdout_of(&["backup", &file]);
+    let ended = |queue| ["done", "dead", "cancelled", "waiting"].map(|id| job(&cluster, queue, id));
+    let (before, restore) = (ended("mails"), ["restore", &file, "--topic", "mails"]);
+    let (code, _, refusal) = cluster.run(&restore);
+    assert!(
+        code == Some(1) && refusal.contains("the cluster has `mails`"),
+        "{refusal}"
+    );
+    cluster.ok("topics delete mails --yes");
+    drop(first);
+    cluster.ok("queues set mails");
+
+    let is_over = AtomicBool::new(false);
+    let (code, said, errors) = thread::scope(|scope| {
+        scope.spawn(|| {
+            while !is_over.load(Ordering::Relaxed) {
+                cluster.ok("jobs add other traffic");
+            }
+        });
+        let output = cluster.run(&restore);
+        is_over.store(true, Ordering::Relaxed);
+        output
+    });
+    assert_eq!(code, Some(0), "{errors}");
+    assert!(
+        said.contains("2 waiting, 1 retrying, 1 dead, 1 done, 1 cancelled, paused"),
+        "{said}"
+    );
+    assert_eq!(ended("mails"), before);
+    cluster.stdout_of(&[&restore[..], &["--as", "copy"]].concat());
+
+    for queue in ["mails", "copy"] {
+        let is_paused = || {
+            cluster
+                .ok(&format!("schedules --queue {queue} --json"))
+                .contains(r#""paused":true"#)
+        };
+        assert!(is_paused());
+        assert!(
+            cluster
+                .ok(&format!("jobs add {queue} twice --unique u"))
+                .contains("waiting")
+        );
+        let _worker = worker(&cluster, queue, "echo $(cat) >> ran-$WIBER_TOPIC");
+        cluster.ok(&format!("groups resume {queue}"));
+        assert!(!is_paused());
+        for id in ["waiting", "running", "retrying", "delayed"] {
+            if matches!(id, "retrying" | "delayed") {
+                assert_eq!(job(&cluster, queue, id)["state"], id);
+                cluster.ok(&format!("jobs retry {queue} {id}"));
+            }
+            await_state(&cluster, queue, id, "done");
+        }
+        let ran = fs::read_to_string(cluster.path(&format!("ran-{queue}"))).expect("the worker's list");
+        let mut ran: Vec<_> = ran.lines().collect();
+        ran.sort_unstable();
+        assert_eq!(ran, ["delayed", "retrying", "running", "waiting"]);
+        cluster.ok(&format!("groups redrive {queue} workers --all"));
+        await_state(&cluster, queue, "dead", "done");
+    }
+}
+
+/// A token that had expired was readable again after a restore.
+#[test]
+fn a_token_that_has_expired_since_the_backup_stays_expired() {
+    let cluster = Cluster::start(1);
+    let file = cluster.path("backup");
+    cluster.ok("pub tokens lasting --key a --ttl 1h");
+    cluster.ok("pub tokens expired --key b --ttl 3s");
+    cluster.ok(&format!("backup {}", file.display()));
+    wait_for("the expiry", TIMEOUT, || {
+        (cluster.ok("history tokens -f %s") == "lasting").then_some(())
+    });
+    // The gap is exact only to the time of a commit.
+    thread::sleep(std::time::Duration::from_millis(500));
+
+    cluster.ok(&format!("restore {} --topic tokens --as copy", file.display()));
+    assert_eq!(cluster.ok("history copy -f %s"), "lasting");
+    let mut restored = Cluster::of(1);
+    assert_eq!(restore(&restored, &file).0, Some(0));
+    restored.start_node(0);
+    restored.wait_for_leader();
+    assert_eq!(restored.ok("history tokens -f %s"), "lasting");
+}

@@ -1,0 +1,51 @@
+//! Bringing topics back from a backup: what `wiber restore --topic` sends to `POST /restore`.
+//!
+//! A restore is a series of numbered records. The state takes each number once and in order, so any request can be repeated on any
+//! node. Only `wiber_state` knows what the records mean.
+
+use bytes::Bytes;
+use serde::{Deserialize, Serialize};
+
+use crate::{
+    codec::{Compact, Fixed},
+    wire,
+};
+
+/// The log format that restored topics and [`crate::upkeep::Upkeep::Gap`] need.
+pub const RESTORE_FORMAT: u32 = 5;
+
+/// Marks a record as a part of a restore.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Restored {
+    /// A random number that names the restore.
+    pub token: u64,
+    /// The record's position in the restore, from 0, or [`Self::ABORT`].
+    pub number: u64,
+    pub part: Bytes,
+}
+
+impl Restored {
+    /// The number of the record that deletes what an unfinished restore has stored.
+    pub const ABORT: u64 = u64::MAX;
+}
+
+/// The body of a request. It has at most [`crate::import::MAX_REQUEST_BYTES`]. One without batches only asks whether this user can
+/// restore topics into this cluster.
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Request {
+    /// Encoded batches. Each is committed after the one before.
+    pub batches: Vec<Bytes>,
+}
+
+/// The log entry that began a restore, and the replicated clock there. The answer has it while the restore is unfinished.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Begun {
+    pub log_index: u64,
+    pub clock_ms: u64,
+}
+
+wire! { Compact:
+    struct Restored { token, number, part as Fixed }
+    struct Request { batches as Fixed }
+    struct Begun { log_index, clock_ms }
+}

@@ -1,0 +1,53 @@
+//! Counts the *gap*: the time between the moment of a backup and its restore.
+//!
+//! Moving the replicated clock would be simpler. But then retention would delete what an old backup was restored for. So the clock
+//! stays, and times to live and delays become shorter. All happens in one entry, which the restored node applies before it serves.
+
+use std::sync::Arc;
+
+use crate::{State, jobs::Slot, shift::Shift};
+
+impl State {
+    pub(crate) fn count_gap(&mut self, gap_ms: u64, trimmed: &mut Vec<Arc<str>>) {
+        let shift = Shift {
+            from_ms: gap_ms,
+            to_ms: 0,
+        };
+        // The shortest time to live is a millisecond, and must be over.
+        self.advance_clock(self.clock_ms + 1);
+        self.streams.time.count_gap(gap_ms);
+        self.delayed.bring_forward(gap_ms, self.clock_ms);
+        self.consumers.shift_delays(shift, self.now().with(&self.topics));
+        self.retire_ended();
+
+        let mut next = (0, Slot::Offset(0));
+        while let Some(key @ (number, first)) = self.jobs.cards.page_from(next) {
+            for (slot, card) in self.jobs.cards.of_page(key) {
+                if card.claim.is_some() || !card.steps.is_empty() {
+                    self.jobs
+                        .cards
+                        .edit(number, slot, |card| card.shift_deadlines(shift));
+                }
+            }
+            next = (number, first.next_page());
+        }
+
+        let expiring = self.topics.iter().filter(|(_, topic)| {
+            !topic.ages_by_cluster_time() && topic.table().is_some_and(|table| table.next_expiry().is_some())
+        });
+        for name in expiring.map(|(name, _)| name.into()).collect::<Vec<_>>() {
+            self.topics.edit(&name, 0, |topic| {
+                topic.table_mut().map(|table| table.shorten_lives(gap_ms))
+            });
+        }
+        loop {
+            let before = trimmed.len();
+            self.expire_records(trimmed);
+            if trimmed.len() == before {
+                return;
+            }
+            trimmed.sort_unstable();
+            trimmed.dedup();
+        }
+    }
+}

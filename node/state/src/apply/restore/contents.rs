@@ -1,0 +1,233 @@
+//! Fills the topics of a restore with their records, and then gives them their groups.
+
+use std::{borrow::Cow, collections::BTreeMap, sync::Arc};
+
+use wiber_protocol::{
+    codec::Reader,
+    import::MAX_SEQUENCE,
+    job::{MAX_OPEN_CHILDREN, MAX_OPEN_STEPS, MAX_SLEEPERS},
+    job_op::{JobOutcome, StepRefusal},
+    record::{Origin, Record},
+    rpc::PublishOutcome,
+    settings::TopicPolicy,
+    topic_op::TopicAction,
+};
+
+use super::{Decided, UNFIT, require};
+use crate::{
+    Consumer, Key, Kind, MAX_CONSUMERS, State, Topic,
+    apply::import::MAX_SEGMENT_OFFSETS,
+    index::RecentRun,
+    jobs::{Phase, Register},
+    next_lamport,
+    restores::{Message, Opening, Restore},
+    topic::Arrival,
+};
+
+impl State {
+    pub(super) fn restore_topic(
+        &mut self,
+        token: u64,
+        name: &Arc<str>,
+        (settings, start): (Option<TopicPolicy>, u64),
+        register: Option<Register>,
+    ) -> Decided {
+        require(!self.sweeps.is_deleting(name), PublishOutcome::TopicBusy)?;
+        require(
+            self.topics.existing(name).is_none() && start <= MAX_SEQUENCE,
+            UNFIT,
+        )?;
+        let has_settings = settings.is_some();
+        self.try_change(
+            self.now().log_index,
+            name,
+            &TopicAction::Create {
+                settings: settings.unwrap_or_default(),
+                from_one: true,
+            },
+        )?;
+        self.topics.edit(name, 0, |topic| {
+            topic.begin_at(start);
+            if !has_settings {
+                topic.follow_retention(None);
+            }
+        });
+        let number = register.map(
+            |Register {
+                 first_offset,
+                 next_delayed,
+                 code,
+                 ..
+             }| {
+                let (queue, dead_topic) = (name.clone(), Key::queue(name.clone()).dead_topic().into());
+                self.jobs.open(Register {
+                    queue,
+                    dead_topic,
+                    first_offset,
+                    next_delayed,
+                    start,
+                    code,
+                    is_arriving: true,
+                    ..Register::default()
+                })
+            },
+        );
+        self.edit_restore(token, |restore| _ = restore.topics.insert(name.clone(), number));
+        Ok(())
+    }
+
+    /// Makes `last` the newest offset of a topic. If that needs another entry or index segment, a retry succeeds.
+    fn skip_offsets(&mut self, name: &Arc<str>, last: u64) -> Decided {
+        let topic = self.topics.existing(name).ok_or(UNFIT)?;
+        require((topic.high_watermark..=MAX_SEQUENCE).contains(&last), UNFIT)?;
+        if last > topic.high_watermark {
+            let is_too_far = topic
+                .growing_runs(0)
+                .next()
+                .is_some_and(|run| last - run.base_offset > MAX_SEGMENT_OFFSETS);
+            self.index.growing.is_ended |= is_too_far;
+            require(
+                !is_too_far && topic.last_log_index < self.now().log_index,
+                PublishOutcome::TopicBusy,
+            )?;
+            self.topics.edit(name, 0, |topic| topic.high_watermark = last);
+        }
+        Ok(())
+    }
+
+    pub(super) fn restore_message(&mut self, record: &Record, message: Message) -> Decided<PublishOutcome> {
+        let extras = record.extras();
+        let has_room = self.topics.totals().limited_records < self.cluster_limits().tracked_records;
+        require(has_room || !extras.is_tracked(), PublishOutcome::TooManyTracked)?;
+        self.skip_offsets(&record.topic, message.offset.wrapping_sub(1))?;
+        let mut row = Cow::Borrowed(record);
+        if extras.ends_key || extras.ttl_ms.is_some() {
+            row.to_mut().extras.get_or_insert_default().ttl_ms = Some(message.ttl_ms);
+        }
+        let arrival = Arrival {
+            log_index: self.now().log_index,
+            segment: self.index.growing.first_index,
+            clock_ms: message.clock_ms.min(self.clock_ms),
+            downtime_ms: 0,
+            is_unsure: false,
+            is_out_of_work: false,
+            // The backup has only the records that no other has displaced.
+            sweeps_key: true,
+            is_light: message.is_light,
+            age_ms: 0,
+        };
+        self.record_count += 1;
+        self.index.growing.rows += usize::from(
+            self.topics
+                .get(&record.topic)
+                .is_some_and(|topic| topic.tracks(record, false)),
+        );
+        Ok(self.append(record, |topic| topic.add(&row, arrival)))
+    }
+
+    /// Gives a record the next offset. `add` returns whether it is the topic's first record in this entry.
+    pub(super) fn append(&mut self, record: &Record, add: impl FnOnce(&mut Topic) -> bool) -> PublishOutcome {
+        let (is_first, offset) = self
+            .topics
+            .edit(&record.topic, 0, |topic| (add(topic), topic.high_watermark));
+        if is_first {
+            let log_index = self.now().log_index;
+            self.index.growing.recent.push(RecentRun {
+                log_index,
+                base_offset: offset,
+                topic: record.topic.clone(),
+            });
+        }
+        self.lamport = next_lamport(self.lamport, record.lamport);
+        PublishOutcome::Published {
+            offset,
+            lamport: self.lamport,
+        }
+    }
+
+    pub(super) fn open_restored(&mut self, origin: Origin, token: u64) -> Decided {
+        let Restore { topics, staged, .. } = self.restores.open[&token].clone();
+        let opening: Opening = Reader::new(staged.concat().into())
+            .get("opening")
+            .map_err(|_| UNFIT)?;
+        let groups: Option<Vec<_>> = opening
+            .groups
+            .iter()
+            .map(|of| Consumer::unpack(of.bytes.clone()))
+            .collect();
+        let numbers: Option<BTreeMap<_, _>> = opening
+            .queues
+            .iter()
+            .map(|(old, name)| Some((*old, (*topics.get(name)?)?)))
+            .collect();
+        let (groups, numbers) = groups.zip(numbers).ok_or(UNFIT)?;
+        let has_group = |name: &Arc<str>| {
+            opening
+                .groups
+                .iter()
+                .any(|of| of.key.is_queue() && of.key.topic == *name)
+        };
+        let fits = opening.topics.keys().all(|name| topics.contains_key(name))
+            && opening
+                .groups
+                .iter()
+                .all(|of| of.key.kind == Kind::Group && topics.contains_key(&of.key.topic))
+            && topics
+                .iter()
+                .all(|(name, number)| number.is_none() || has_group(name))
+            && opening.joins.iter().all(|(id, (join, _))| {
+                self.jobs.joins.get(*id).is_none() && numbers.contains_key(&join.parent.0)
+            });
+        require(fits, UNFIT)?;
+        require(
+            !topics.keys().any(|name| self.sweeps.is_deleting(name)),
+            PublishOutcome::TopicBusy,
+        )?;
+        self.require_room(&groups, &opening)?;
+        for (name, (last, _)) in &opening.topics {
+            self.skip_offsets(name, *last)?;
+        }
+
+        for (name, (_, ends)) in opening.topics {
+            self.topics.edit(&name, 0, |topic| topic.restore_ends(ends));
+            self.consumers.touch(&name);
+            self.streams.reviews.insert(name, 0);
+        }
+        for number in topics.values().flatten() {
+            self.jobs.arrive(*number);
+        }
+        for (of, group) in opening.groups.into_iter().zip(groups) {
+            self.consumers
+                .admit(origin, of.key, group, of.has_letters, &mut self.topics);
+        }
+        for (id, (join, children)) in opening.joins {
+            self.restore_join(id, join, children, &numbers);
+        }
+        self.edit_restore(token, |restore| {
+            (restore.staged, restore.has_groups) = (Vec::new(), true);
+        });
+        Ok(())
+    }
+
+    fn require_room(&self, groups: &[Consumer], opening: &Opening) -> Decided {
+        let refusal = |cause| PublishOutcome::Job(JobOutcome::StepRefused(cause));
+        let [sleepers, steps, children] = self.step_usage();
+        let open = opening
+            .joins
+            .values()
+            .filter(|(join, _)| join.phase == Phase::Open);
+        require(
+            self.consumers.len() + groups.len() <= MAX_CONSUMERS,
+            PublishOutcome::TooManyGroups,
+        )?;
+        require(
+            sleepers + groups.iter().map(Consumer::sleeping).sum::<u64>() <= MAX_SLEEPERS,
+            refusal(StepRefusal::TooManySleepers),
+        )?;
+        require(steps <= MAX_OPEN_STEPS, refusal(StepRefusal::TooManyOpenSteps))?;
+        require(
+            children + open.map(|(_, own)| own.len() as u64).sum::<u64>() <= MAX_OPEN_CHILDREN,
+            refusal(StepRefusal::TooManyOpenChildren),
+        )
+    }
+}

@@ -1,0 +1,112 @@
+//! Takes a group out of the state of a backup, and puts it into another state.
+//!
+//! A restored topic keeps its offsets. So the group travels whole, with its locks, lanes and counts, and only its times change.
+
+use bytes::Bytes;
+use wiber_protocol::{
+    codec::Reader, record::Origin, restore::RESTORE_FORMAT, work::GroupChanges, work_op::Parting,
+};
+
+use super::Consumers;
+use crate::{
+    Topics,
+    consumers::{
+        compat::Era,
+        consumer::{Consumer, Pace},
+        context::Env,
+        key::{Key, Kind},
+        parts::observers::Observers,
+        rules::setup::group_id,
+        transition::Transition,
+    },
+    shift::Shift,
+};
+
+impl Consumers {
+    /// Moves the backoffs, deferrals and sleeps of all consumers.
+    pub(crate) fn shift_delays(&mut self, shift: Shift, env: Env<'_>) {
+        for key in self.all.keys().cloned().collect::<Vec<_>>() {
+            self.edit_and_dispatch(&key, env, |consumer, _| consumer.shift_delays(shift));
+        }
+    }
+
+    /// Pauses a group and removes its workers. The running jobs get their attempts back.
+    pub(crate) fn bring_to_rest(&mut self, key: &Key, env: Env<'_>) {
+        let mut changes = GroupChanges::default();
+        changes.paused = Some(true);
+        self.define_group(Origin::default(), key.clone(), None, &changes, env);
+        self.edit_and_dispatch(key, env, |group, context| {
+            for number in group.holders.iter().map(|(number, _)| number).collect::<Vec<_>>() {
+                group.leave(number, Parting::Left { sent: 0 }, context);
+            }
+            let orphans = group.pending().iter().filter(|(_, job)| job.is_at_worker());
+            for offset in orphans.map(|(offset, _)| *offset).collect::<Vec<_>>() {
+                group.pass(offset, Transition::Unsent, context);
+            }
+        });
+    }
+
+    /// Adds a restored group. Its new id makes all older receipts expire.
+    pub(crate) fn admit(
+        &mut self,
+        origin: Origin,
+        key: Key,
+        mut group: Consumer,
+        has_letters: bool,
+        topics: &mut Topics,
+    ) {
+        (group.id, group.revision) = (group_id(origin), origin.log_index);
+        let dead = topics.get(&key.dead_topic()).filter(|_| has_letters);
+        group
+            .marks
+            .move_to(dead.map_or(u64::MAX, |dead| dead.created_index));
+        if let Some((parts, end)) = group.lane_index() {
+            topics.index_lanes(&key.topic, parts, end);
+        }
+        self.remove(&key);
+        self.insert(key, group);
+    }
+}
+
+impl Consumer {
+    /// See [`Topics::index_lanes`].
+    pub(crate) fn lane_index(&self) -> Option<(u64, u64)> {
+        self.backlog.lane_index()
+    }
+
+    /// Returns whether the group's offsets of dead letters belong to the present dead-letter topic.
+    pub(crate) fn has_letters_in(&self, key: &Key, topics: &Topics) -> bool {
+        topics
+            .existing(&key.dead_topic())
+            .is_some_and(|dead| self.marks.belong_to(dead))
+    }
+
+    /// Encodes a group after [`Consumers::bring_to_rest`].
+    pub(crate) fn pack(&self, shift: Shift) -> Bytes {
+        let mut group = self.clone();
+        group.shift_delays(shift);
+        group.backlog.forget_rates();
+        group.backlog.flush_lanes();
+        group.pace = Pace {
+            deferred_until_ms: group.pace.deferred_until_ms,
+            ..Pace::default()
+        };
+        group.observers = Observers {
+            dismissal: group.observers.dismissal,
+            ..Observers::default()
+        };
+        group.active_ms = 0;
+        group.encode(RESTORE_FORMAT)
+    }
+
+    /// The inverse of [`Self::pack`]. Returns `None` unless the group is consistent and at rest.
+    pub(crate) fn unpack(bytes: Bytes) -> Option<Self> {
+        let group = Self::read(Kind::Group, &mut Reader::new(bytes)).ok()?;
+        let is_valid = group.era == Era::Format5 && group.is_at_rest() && group.check_parts(&[]).is_ok();
+        is_valid.then(|| std::sync::Arc::unwrap_or_clone(group))
+    }
+
+    pub(crate) fn is_at_rest(&self) -> bool {
+        self.definition.settings.paused && self.holders.iter().len() == 0
+    }
+}

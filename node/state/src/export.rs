@@ -1,0 +1,244 @@
+//! Takes topics out of the state of a backup, as the records of a restore (`restores.rs`). This runs in the `wiber` command.
+//!
+//! The state is a private copy. So its own rules do most of the work: they upgrade an old log format, count the gap, take the jobs
+//! from their workers, and finish the sweeps. What is left to translate are names, times and the ids of joins.
+
+mod records;
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use wiber_protocol::{
+    ids::LogId,
+    jobs::{JobCounts, RESULTS_PREFIX},
+    record::Batch,
+    restore::RESTORE_FORMAT,
+    upkeep::{ClusterLimits, Upkeep},
+};
+
+pub use self::records::{Address, Carrier};
+use crate::{Change, Consumer, Key, State, dead_letter_topic, jobs::Phase};
+
+/// Some topics of a backup, with their dead letters and released results.
+pub struct Export {
+    state: State,
+    /// The name of each topic in the backup, and its new name. The first `asked` ones were asked for; the others may not exist.
+    names: Vec<(Arc<str>, Arc<str>)>,
+    asked: usize,
+    were_paused: BTreeSet<Key>,
+}
+
+#[derive(Debug, PartialEq, Eq, thiserror::Error)]
+pub enum ExportError {
+    #[error(
+        "it has no topic `{0}` at that moment; if the topic was deleted, name an earlier moment with --at"
+    )]
+    NoSuchTopic(Arc<str>),
+    #[error("the name `{0}` would be used twice; a queue brings its dead letters and results along")]
+    NameUsedTwice(Arc<str>),
+}
+
+/// What a restore brings back of one topic.
+pub struct Exported<'a> {
+    pub name: &'a str,
+    pub records: u64,
+    pub delayed: u64,
+    /// The schedules that were not paused.
+    pub schedules: usize,
+    pub was_stream: bool,
+    /// Each group's name, its jobs, how many of the retrying ones sleep, and whether it was paused already.
+    pub groups: Vec<(&'a str, JobCounts, u64, bool)>,
+}
+
+/// The jobs of a queue that is not restored, and with which restored jobs are joined.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Relatives {
+    /// Open children count as lost, and ended ones have no results.
+    pub open_children: u64,
+    pub ended_children: u64,
+    /// The restored open jobs whose parents are in that queue. They run without a parent.
+    pub orphans: u64,
+}
+
+impl State {
+    /// Applies an entry to a state that belongs to no node, so that nobody saves its index.
+    pub fn replay(&mut self, log_id: LogId, entry_bytes: u64, change: &Change) -> crate::Applied {
+        let applied = self.apply(log_id, entry_bytes, change);
+        while let Some(job) = self.index.jobs().1.cloned() {
+            self.index.job_done(&job);
+        }
+        self.topics.take_garbage();
+        applied
+    }
+
+    fn add_entry(&mut self, change: &Change) {
+        self.replay(
+            LogId {
+                term: self.now().term,
+                index: self.next_index(),
+            },
+            0,
+            change,
+        );
+    }
+
+    /// Does the work that a leader would do without letting time pass.
+    fn catch_up(&mut self) {
+        loop {
+            let clock_ms = self.clock_ms;
+            self.streams.reviews.values_mut().for_each(|due_ms| *due_ms = 0);
+            self.add_entry(&Change::Records(Batch {
+                clock_ms,
+                records: Vec::new(),
+            }));
+            if self.streams.reviews.is_empty() && self.due_ms().is_none_or(|ms| ms > clock_ms) {
+                return;
+            }
+        }
+    }
+}
+
+impl Export {
+    /// `names` has each wanted topic with its new name, and at least one. `gap_ms` is the time since the state's replicated clock.
+    pub fn new(mut state: State, names: Vec<(Arc<str>, Arc<str>)>, gap_ms: u64) -> Result<Self, ExportError> {
+        if state.log_format() < RESTORE_FORMAT {
+            let limits = if state.is_format_2() {
+                state.cluster_limits()
+            } else {
+                ClusterLimits::default()
+            };
+            state.add_entry(&Change::Upkeep(Upkeep::Format(RESTORE_FORMAT, limits)));
+        }
+        let is_missing = |name| {
+            state.topics.existing(name).is_none()
+                || state.sweeps.is_deleting(name)
+                || state.restores.has(name)
+        };
+        if let Some((name, _)) = names.iter().find(|(name, _)| is_missing(name)) {
+            return Err(ExportError::NoSuchTopic(name.clone()));
+        }
+        let mut export = Self {
+            state,
+            asked: names.len(),
+            names,
+            were_paused: BTreeSet::new(),
+        };
+        let (mut olds, mut news) = (BTreeSet::new(), BTreeSet::new());
+        while let Some((old, new)) = export.names.get(olds.len()).cloned() {
+            if !olds.insert(old.clone()) {
+                return Err(ExportError::NameUsedTwice(old));
+            }
+            if !news.insert(new.clone()) {
+                return Err(ExportError::NameUsedTwice(new));
+            }
+            export.add_groups(&old, &new);
+        }
+        export.state.catch_up();
+        export.state.add_entry(&Change::Upkeep(Upkeep::Gap(gap_ms)));
+        export.state.catch_up();
+        Ok(export)
+    }
+
+    /// Brings the groups of a topic to rest, and adds the topics that they write to.
+    fn add_groups(&mut self, old: &Arc<str>, new: &Arc<str>) {
+        let groups = self
+            .groups(old)
+            .map(|(key, group)| (key.clone(), group.definition.settings.paused));
+        for (key, is_paused) in groups.collect::<Vec<_>>() {
+            let state = &mut self.state;
+            // A group may wait for the first dead letter of another group.
+            state.topics.open(old, state.now(), |_| ());
+            state
+                .consumers
+                .bring_to_rest(&key, state.now().with(&state.topics));
+            state.retire_ended();
+            self.names.push(
+                [old, new]
+                    .map(|name| dead_letter_topic(name, &key.name).into())
+                    .into(),
+            );
+            let results = [old, new].map(|name| Arc::<str>::from([RESULTS_PREFIX, name].concat()));
+            if key.is_queue() && state.topics.existing(&results[0]).is_some() {
+                self.names.push(results.into());
+            }
+            self.were_paused.extend(is_paused.then_some(key));
+        }
+    }
+
+    pub fn state(&self) -> &State {
+        &self.state
+    }
+
+    fn groups(&self, topic: &Arc<str>) -> impl Iterator<Item = (&Key, &Consumer)> {
+        self.state.consumers.of_topic(Key::group(topic.clone(), ""))
+    }
+
+    /// Returns the new names of the queues, by the numbers of their registers.
+    fn queues(&self) -> BTreeMap<u64, Arc<str>> {
+        let existing = self
+            .names
+            .iter()
+            .filter(|(old, _)| self.state.topics.existing(old).is_some());
+        existing
+            .filter_map(|(old, new)| Some((self.state.jobs.number_of(old)?, new.clone())))
+            .collect()
+    }
+
+    pub fn topics(&self) -> impl Iterator<Item = Exported<'_>> {
+        let state = &self.state;
+        self.names.iter().filter_map(move |(old, new)| {
+            let groups = self.groups(old).map(|(key, group)| {
+                let counts = group.counts(key, &state.topics, state.clock_ms, None);
+                (
+                    &*key.name,
+                    counts,
+                    group.sleeping(),
+                    self.were_paused.contains(key),
+                )
+            });
+            Some(Exported {
+                name: new,
+                records: state.topics.existing(old)?.records(),
+                delayed: state.delayed.count_in(old),
+                schedules: state
+                    .schedules
+                    .of_topic(old)
+                    .filter(|(_, known)| !known.is_paused || known.awaits_group)
+                    .count(),
+                was_stream: state.streams.get(old).is_some(),
+                groups: groups.collect(),
+            })
+        })
+    }
+
+    /// Returns the other queues that have children or parents of restored jobs, as far as a parent still needs them.
+    pub fn relatives(&self) -> BTreeMap<&str, Relatives> {
+        let (jobs, queues, mut all) = (&self.state.jobs, self.queues(), BTreeMap::<_, Relatives>::new());
+        for (id, join) in jobs
+            .joins
+            .iter()
+            .filter(|(_, join)| join.phase == Phase::Open && !join.is_detached)
+        {
+            let has_parent = queues.contains_key(&join.parent.0);
+            for (position, child) in jobs.joins.children(id, 0) {
+                if queues.contains_key(&child.number) == has_parent
+                    || jobs.card_of_child(id, (position, child)).is_none()
+                {
+                    continue;
+                }
+                let other = &*jobs
+                    .register(if has_parent { child.number } else { join.parent.0 })
+                    .queue;
+                match (has_parent, child.end) {
+                    (true, None) => all.entry(other).or_default().open_children += 1,
+                    (true, Some(_)) => all.entry(other).or_default().ended_children += 1,
+                    (false, None) => all.entry(other).or_default().orphans += 1,
+                    (false, Some(_)) => {}
+                }
+            }
+        }
+        all
+    }
+}

@@ -1,0 +1,425 @@
+//! Makes the numbered records of a restore, batch by batch.
+
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    sync::Arc,
+};
+
+use bytes::{Bytes, BytesMut};
+use wiber_protocol::{
+    codec::Wire,
+    group_op::HEADER_DEAD_TOPIC,
+    job_op::{JobOp, NOTES_TOPIC},
+    jobs::JobState,
+    record::{Origin, Record},
+    restore::{Begun, Restored},
+};
+
+use super::Export;
+use crate::{
+    Due, Key, Topic,
+    jobs::{Card, Child, Link, Packed, Phase, Slot, Stage},
+    mutant::{self, Mutant},
+    restores::{Group, Message, Opening, Part, stamp_of},
+    shift::Shift,
+};
+
+/// A batch ends at this size or this number of records, so that other clients wait only briefly behind it.
+const BATCH_BYTES: usize = 256 << 10;
+const BATCH_RECORDS: usize = if cfg!(test) { 7 } else { 1_024 };
+/// More deleted records than this in a row cost a commit instead of fillers.
+const MOST_FILLERS: u64 = if cfg!(test) { 2 } else { 64 };
+
+/// Names a record within its topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Address {
+    Offset(u64),
+    Delayed(Origin),
+}
+
+/// Reads from the backup, and writes to the cluster.
+pub trait Carrier {
+    type Error;
+
+    fn load(&mut self, topic: &str, address: Address) -> Result<Record, Self::Error>;
+    /// Each batch needs a log entry after that of the batch before.
+    fn send(&mut self, batch: Vec<Record>) -> Result<(), Self::Error>;
+}
+
+struct Writer<'a, C> {
+    export: &'a Export,
+    carrier: &'a mut C,
+    token: u64,
+    next: u64,
+    shift: Shift,
+    /// The new id of each join.
+    joins: BTreeMap<u64, u64>,
+    batch: Vec<Record>,
+    batch_bytes: usize,
+}
+
+fn encoded(value: &impl Wire) -> Bytes {
+    let mut out = BytesMut::new();
+    value.put(&mut out);
+    out.freeze()
+}
+
+fn marked(mut record: Record, topic: &Arc<str>, (token, number): (u64, u64), part: &Part) -> Record {
+    record.topic = topic.clone();
+    record.extras.get_or_insert_default().restored = Some(
+        Restored {
+            token,
+            number,
+            part: encoded(part),
+        }
+        .into(),
+    );
+    record
+}
+
+impl Export {
+    /// Returns the first record of a restore.
+    pub fn begin(&self, token: u64, replaces: bool) -> Record {
+        // Deleting a queue leaves its dead letters and results. They may be replaced if the backup has them all.
+        let topics = self.names.iter().enumerate().map(|(at, (old, new))| {
+            (
+                new.clone(),
+                self.state
+                    .topics
+                    .existing(old)
+                    .filter(|_| at >= self.asked)
+                    .map(stamp_of),
+            )
+        });
+        marked(
+            Record::default(),
+            &self.names[0].1,
+            (token, 0),
+            &Part::Begin {
+                topics: topics.collect(),
+                replaces,
+            },
+        )
+    }
+
+    /// Returns the record that gives a restore up.
+    pub fn abort(&self, token: u64) -> Record {
+        marked(
+            Record::default(),
+            &self.names[0].1,
+            (token, Restored::ABORT),
+            &Part::End,
+        )
+    }
+
+    /// Sends all records after the first one.
+    pub fn send<C: Carrier>(&self, token: u64, begun: Begun, carrier: &mut C) -> Result<(), C::Error> {
+        let (state, queues) = (&self.state, self.queues());
+        let joins = state
+            .jobs
+            .joins
+            .iter()
+            .filter(|(_, join)| join.phase != Phase::Removed && queues.contains_key(&join.parent.0));
+        // The ids of other joins are places in the log, and lack the highest bit.
+        let first_id = 1 << 63 | begun.log_index << 24;
+        let mut writer = Writer {
+            export: self,
+            carrier,
+            token,
+            next: 1,
+            shift: Shift {
+                from_ms: state.clock_ms,
+                to_ms: begun.clock_ms,
+            },
+            joins: joins.map(|(id, _)| id).zip(first_id..).collect(),
+            batch: Vec::new(),
+            batch_bytes: 0,
+        };
+        let topics = || {
+            self.names
+                .iter()
+                .filter_map(|(old, new)| Some((old, new, state.topics.existing(old)?)))
+        };
+        for (old, new, topic) in topics() {
+            let register = state
+                .jobs
+                .number_of(old)
+                .map(|number| state.jobs.register(number).clone());
+            writer.add(
+                new,
+                &Part::Topic {
+                    settings: topic.settings().cloned(),
+                    start: topic.log_start_offset,
+                    register,
+                },
+            )?;
+        }
+        writer.flush()?;
+        for (old, new, topic) in topics() {
+            writer.add_messages(old, new, topic)?;
+        }
+        for (number, new) in &queues {
+            writer.add_cards(*number, new)?;
+        }
+        let (opening, first) = (encoded(&writer.opening(queues)), &self.names[0].1);
+        for piece in opening.chunks(BATCH_BYTES) {
+            writer.add(first, &Part::Stage(opening.slice_ref(piece)))?;
+        }
+        writer.flush()?;
+        writer.add(first, &Part::Open)?;
+        for (old, new, _) in topics() {
+            writer.add_delayed(old, new)?;
+            for (name, known) in state.schedules.of_topic(old) {
+                let mut known = known.clone();
+                Arc::make_mut(&mut known.schedule).topic = new.to_string();
+                writer.add(
+                    new,
+                    &Part::Schedule {
+                        name: name.into(),
+                        known,
+                    },
+                )?;
+            }
+        }
+        writer.add(first, &Part::End)?;
+        writer.flush()
+    }
+}
+
+impl<C: Carrier> Writer<'_, C> {
+    fn add(&mut self, topic: &Arc<str>, part: &Part) -> Result<(), C::Error> {
+        self.add_with(Record::default(), topic, part)
+    }
+
+    fn add_with(&mut self, record: Record, topic: &Arc<str>, part: &Part) -> Result<(), C::Error> {
+        let record = marked(record, topic, (self.token, self.next), part);
+        (self.next, self.batch_bytes) = (self.next + 1, self.batch_bytes + record.size_bytes());
+        self.batch.push(record);
+        if self.batch.len() >= BATCH_RECORDS || self.batch_bytes >= BATCH_BYTES {
+            self.flush()
+        } else {
+            Ok(())
+        }
+    }
+
+    fn flush(&mut self) -> Result<(), C::Error> {
+        self.batch_bytes = 0;
+        if self.batch.is_empty() {
+            Ok(())
+        } else {
+            self.carrier.send(std::mem::take(&mut self.batch))
+        }
+    }
+
+    /// Reads a record, and leaves out what it once asked of the state.
+    fn load(&mut self, topic: &str, address: Address) -> Result<Record, C::Error> {
+        let mut record = self.carrier.load(topic, address)?;
+        (record.expect, record.group_op, record.sender) = (None, None, None);
+        if let Some(extras) = &mut record.extras {
+            (extras.expect_key, extras.schedule_op, extras.with_next) = (None, None, false);
+            extras.job_op.take_if(|op| !matches!(**op, JobOp::Enqueue(_)));
+        }
+        for (_, value) in record
+            .headers
+            .iter_mut()
+            .filter(|(name, _)| name == HEADER_DEAD_TOPIC)
+        {
+            if let Some((_, new)) = self.export.names.iter().find(|(old, _)| **old == **value) {
+                *value = new.to_string();
+            }
+        }
+        Ok(record)
+    }
+
+    fn add_messages(&mut self, old: &Arc<str>, new: &Arc<str>, topic: &Topic) -> Result<(), C::Error> {
+        let from_ms = self.shift.from_ms + topic.lead_ms(self.export.state.streams.time.downtime_ms);
+        let shift = Shift {
+            from_ms,
+            ..self.shift
+        };
+        let lanes: BTreeSet<_> = self
+            .export
+            .groups(old)
+            .filter_map(|(_, group)| group.lane_index())
+            .collect();
+        let mut next = topic.log_start_offset;
+        for (count, (offset, row)) in (1_usize..).zip(topic.records_from(0)) {
+            if offset - next > MOST_FILLERS {
+                self.flush()?;
+            } else {
+                (next..offset).try_for_each(|_| self.add(new, &Part::Filler))?;
+            }
+            let clock_ms = shift.of(topic.stored_ms(offset, 0)).min(shift.to_ms);
+            let expiry_ms = row
+                .filter(|row| row.ttl_ms > 0)
+                .map(|row| shift.of(row.clock_ms.saturating_add(row.ttl_ms)));
+            let message = Message {
+                offset,
+                clock_ms,
+                ttl_ms: expiry_ms.map_or(0, |ms| (ms - clock_ms).max(1)),
+                is_light: row.map_or(topic.deletes_done(), |row| row.is_light),
+            };
+            let record = self.load(old, Address::Offset(offset))?;
+            self.add_with(record, new, &Part::Message(message))?;
+            next = offset + 1;
+            for &(parts, end) in lanes.iter().filter(|_| count.is_multiple_of(BATCH_RECORDS)) {
+                self.add(
+                    new,
+                    &Part::Lanes {
+                        parts,
+                        end: end.min(next),
+                    },
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds all cards but those of the delayed jobs.
+    fn add_cards(&mut self, number: u64, new: &Arc<str>) -> Result<(), C::Error> {
+        for (slot, card) in self
+            .export
+            .state
+            .jobs
+            .cards
+            .within(number, Slot::Offset(0)..Slot::Delayed(u64::MAX))
+        {
+            if slot.offset().is_some() || card.end.is_some() {
+                self.add_card(new, (number, slot), card, |card| {
+                    (Record::default(), Part::Card(card))
+                })?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Adds the record that `carrying` makes of a card, and then the card's notes.
+    fn add_card(
+        &mut self,
+        queue: &Arc<str>,
+        place: (u64, Slot),
+        mut card: Card,
+        carrying: impl FnOnce(Packed) -> (Record, Part),
+    ) -> Result<(), C::Error> {
+        card.parent = card.parent.and_then(|link| {
+            Some(Link {
+                join: *self.joins.get(&link.join)?,
+                ..link
+            })
+        });
+        for step in &mut card.steps {
+            if let Stage::Join { id } = &mut step.stage {
+                *id = self.joins[id];
+            }
+        }
+        let serial = card.serial(place.1);
+        let (card, notes) = self.export.state.jobs.pack(place, card, self.shift);
+        let (record, part) = carrying(card);
+        self.add_with(record, queue, &part)?;
+        for (place, offset) in notes
+            .into_iter()
+            .filter(|_| !mutant::is_broken(Mutant::RestoreDropsNotes))
+        {
+            let note = self.load(NOTES_TOPIC, Address::Offset(offset))?;
+            self.add_with(
+                note,
+                &NOTES_TOPIC.into(),
+                &Part::Note {
+                    queue: queue.clone(),
+                    serial,
+                    place,
+                },
+            )?;
+        }
+        Ok(())
+    }
+
+    fn add_delayed(&mut self, old: &Arc<str>, new: &Arc<str>) -> Result<(), C::Error> {
+        let state = &self.export.state;
+        let mut all: Vec<_> = state.delayed.of_topic(old, "").collect();
+        // Overdue messages are delivered as they arrive, and the successor of a unique job must find its predecessor.
+        all.sort_unstable_by_key(|(_, of)| (of.due == Due::NEVER, of.due, of.origin));
+        for (id, waiting) in all {
+            let record = self.load(old, Address::Delayed(waiting.origin))?;
+            let (due, content) = (waiting.due.shifted(self.shift), waiting.content);
+            let card_in = |number| {
+                state
+                    .jobs
+                    .with_id(number, id)
+                    .find(|(slot, card)| slot.offset().is_none() && card.end.is_none())
+            };
+            match state
+                .jobs
+                .number_of(old)
+                .and_then(|number| Some((number, card_in(number)?)))
+            {
+                Some((number, (slot, card))) => self.add_card(new, (number, slot), card, |card| {
+                    (
+                        record,
+                        Part::Delayed {
+                            due,
+                            content,
+                            card: Some(card),
+                        },
+                    )
+                })?,
+                None => self.add_with(
+                    record,
+                    new,
+                    &Part::Delayed {
+                        due,
+                        content,
+                        card: None,
+                    },
+                )?,
+            }
+        }
+        Ok(())
+    }
+
+    fn opening(&self, queues: BTreeMap<u64, Arc<str>>) -> Opening {
+        let (state, mut opening) = (&self.export.state, Opening::default());
+        for (old, new) in &self.export.names {
+            let Some(topic) = state.topics.existing(old) else {
+                continue;
+            };
+            opening.topics.insert(
+                new.clone(),
+                (topic.high_watermark, topic.shifted_ends(self.shift)),
+            );
+            opening
+                .groups
+                .extend(self.export.groups(old).map(|(key, group)| Group {
+                    key: Key::group(new.clone(), key.name.clone()),
+                    has_letters: group.has_letters_in(key, &state.topics),
+                    bytes: group.pack(self.shift),
+                }));
+        }
+        for (id, join) in state
+            .jobs
+            .joins
+            .iter()
+            .filter(|(id, _)| self.joins.contains_key(id))
+        {
+            let children =
+                state
+                    .jobs
+                    .joins
+                    .children(id, 0)
+                    .map(|(_, child)| match queues.get(&child.number) {
+                        Some(new) if *new == state.jobs.register(child.number).queue => child,
+                        Some(_) => Child {
+                            print: Child::ANY_PRINT,
+                            ..child
+                        },
+                        // Nothing would ever tell the parent of this child's end.
+                        None => Child {
+                            end: child.end.or(Some(JobState::Lost)),
+                            ..child
+                        },
+                    });
+            opening.joins.insert(self.joins[&id], (join, children.collect()));
+        }
+        Opening { queues, ..opening }
+    }
+}

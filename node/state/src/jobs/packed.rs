@@ -1,0 +1,188 @@
+//! A card on its way from a backup into another state, which numbers its labels, notes and registers differently.
+
+use wiber_protocol::{
+    codec::Compact,
+    job::{MAX_EARLY_SIGNALS, MAX_STEPS},
+    record::MAX_ID_BYTES,
+    wire,
+};
+
+use super::{Card, Jobs, Slot, Stage, StoredResult, labels::Label};
+use crate::shift::Shift;
+
+#[derive(Debug)]
+pub(crate) struct Packed {
+    pub slot: Slot,
+    /// Without its notes, and with the digests of the register 0.
+    pub card: Card,
+    /// The text of each label.
+    texts: Vec<Option<String>>,
+}
+
+/// Where a card has a note. The numbers are positions among its attempts and its steps.
+#[derive(Clone, Copy, Debug)]
+pub(crate) enum NotePlace {
+    Result,
+    Error(u32),
+    Step(u32),
+}
+
+wire! { Compact:
+    struct Packed { slot, card, texts }
+    enum NotePlace { 0 => Result, 1 => Error(at), 2 => Step(at) }
+}
+
+impl Card {
+    /// Moves the times for which the job waits.
+    pub(crate) fn shift_deadlines(&mut self, shift: Shift) {
+        if let Some(claim) = &mut self.claim {
+            claim.series_ms = shift.of(claim.series_ms);
+            claim.deadline_ms = claim.deadline_ms.map(|ms| shift.of(ms));
+            claim.held = claim.held.map(|due| due.shifted(shift));
+        }
+        for step in &mut self.steps {
+            if let Stage::Waiting {
+                deadline_ms: Some(ms),
+            } = &mut step.stage
+            {
+                *ms = shift.of(*ms);
+            }
+        }
+    }
+
+    /// Puts a note of this offset and size at a free place. Returns `None` if the card has no such place.
+    pub(crate) fn attach(&mut self, place: NotePlace, (offset, bytes): (u64, u64)) -> Option<()> {
+        match place {
+            NotePlace::Result => {
+                self.end.as_mut().filter(|end| end.note().is_none())?.result = StoredResult::Note(offset);
+            }
+            NotePlace::Error(at) => {
+                self.runs
+                    .get_mut(at as usize)
+                    .filter(|run| run.error.is_none())?
+                    .error = Some(offset);
+            }
+            NotePlace::Step(at) => {
+                self.steps
+                    .get_mut(at as usize)
+                    .filter(|step| step.note.is_none())?
+                    .note = Some((offset, bytes));
+            }
+        }
+        Some(())
+    }
+
+    fn take_notes(&mut self) -> Vec<(NotePlace, u64)> {
+        let errors = (0..)
+            .zip(&mut self.runs)
+            .filter_map(|(at, run)| Some((NotePlace::Error(at), run.error.take()?)));
+        let values = (0..)
+            .zip(&mut self.steps)
+            .filter_map(|(at, step)| Some((NotePlace::Step(at), step.note.take()?.0)));
+        let mut notes: Vec<_> = errors.chain(values).collect();
+        if let Some(end) = &mut self.end
+            && let Some(offset) = end.note()
+        {
+            notes.push((NotePlace::Result, offset));
+            end.result = StoredResult::None;
+        }
+        notes
+    }
+
+    fn labels_mut(&mut self) -> impl Iterator<Item = &mut Label> {
+        let workers = self
+            .runs
+            .iter_mut()
+            .flat_map(|run| [&mut run.worker, &mut run.version]);
+        workers
+            .chain([&mut self.name, &mut self.user])
+            .chain(self.steps.iter_mut().map(|step| &mut step.name))
+            .chain(self.progress.as_mut().map(|progress| &mut progress.text))
+    }
+
+    /// Converts the digests between the registers 0 and `number`, in either direction. See [`super::digest`].
+    fn convert_digests(&mut self, number: u64) {
+        let name = self.claim.as_mut().map(|claim| &mut claim.name.0);
+        for digest in name
+            .into_iter()
+            .chain(self.end.as_mut().and_then(|end| end.key.as_mut()))
+        {
+            *digest ^= number;
+        }
+    }
+}
+
+impl Jobs {
+    /// Also returns the offsets of the card's notes.
+    pub(crate) fn pack(
+        &self,
+        (number, slot): (u64, Slot),
+        mut card: Card,
+        shift: Shift,
+    ) -> (Packed, Vec<(NotePlace, u64)>) {
+        let texts = card
+            .labels_mut()
+            .map(|label| self.labels.text(std::mem::take(label)).map(str::to_owned))
+            .collect();
+        card.convert_digests(number);
+        card.shift_deadlines(shift);
+        if let Some(progress) = &mut card.progress {
+            progress.clock_ms = shift.of(progress.clock_ms);
+        }
+        if let Some(end) = &mut card.end {
+            end.clock_ms = shift.of(end.clock_ms);
+            if let Some(crash) = &mut end.crash {
+                crash.due_ms = shift.of(crash.due_ms);
+            }
+        }
+        let notes = card.take_notes();
+        (Packed { slot, card, texts }, notes)
+    }
+
+    /// Adds a card to a register. Returns false, and changes nothing, if the slot is taken or no job can have such a card.
+    pub(crate) fn unpack(
+        &mut self,
+        number: u64,
+        Packed {
+            slot,
+            mut card,
+            texts,
+        }: Packed,
+        clock_ms: u64,
+    ) -> bool {
+        let is_valid = self.cards.get(number, slot).is_none()
+            && card.notes().next().is_none()
+            && card.labels().count() == texts.len()
+            && card.id.len() <= MAX_ID_BYTES
+            && card.runs.len() <= Card::KEPT_RUNS + 1
+            && card.steps.len() <= MAX_STEPS + MAX_EARLY_SIGNALS
+            && card.end.as_ref().is_none_or(|end| {
+                end.clock_ms <= clock_ms && end.successor.as_ref().is_none_or(|id| id.len() <= MAX_ID_BYTES)
+            });
+        if is_valid {
+            for (label, text) in card.labels_mut().zip(&texts) {
+                *label = self.labels.acquire(text.as_deref());
+            }
+            card.convert_digests(number);
+            self.cards.insert(number, slot, &card);
+        }
+        is_valid
+    }
+
+    /// Makes the cards of a restored queue visible. A review gives them their timers.
+    pub(crate) fn arrive(&mut self, number: u64) {
+        self.edit(number, |register| {
+            (register.is_arriving, register.unreviewed) =
+                (false, Some((Slot::Offset(0), Slot::Delayed(u64::MAX))));
+        });
+        self.list(number, &self.register(number).clone());
+        self.news.concerns_all = true;
+    }
+
+    pub(crate) fn arriving(&self) -> impl Iterator<Item = u64> {
+        self.registers
+            .iter()
+            .filter(|(_, register)| register.is_arriving)
+            .map(|(number, _)| *number)
+    }
+}

@@ -1,0 +1,89 @@
+//! The topics that are being brought back from a backup. `export.rs` makes the records for that, and `apply/restore.rs` applies them.
+//!
+//! A restore takes many entries. Its topics refuse all other writes meanwhile, and deleting one of them deletes them all.
+
+mod part;
+
+use std::{
+    collections::{BTreeMap, VecDeque},
+    sync::Arc,
+};
+
+use bytes::Bytes;
+use wiber_protocol::{
+    codec::{Compact, Fixed},
+    restore::Begun,
+    wire,
+};
+
+pub(crate) use self::part::{Group, Message, Opening, Part, Stamp, stamp_of};
+
+/// The number of unfinished restores at which a further one is refused. As many ended ones are remembered.
+pub(crate) const MAX_RESTORES: usize = 16;
+/// A restore whose [`Opening`] is larger than this is refused.
+pub(crate) const MAX_STAGED_BYTES: usize = 256 << 20;
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub struct Restores {
+    /// The unfinished restores by their tokens.
+    pub(crate) open: BTreeMap<u64, Restore>,
+    /// The tokens of the last restores that have ended, and whether each was complete. So a late copy of a record changes nothing.
+    ended: VecDeque<(u64, bool)>,
+}
+
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
+pub(crate) struct Restore {
+    /// The first topic that the user has asked for.
+    pub name: Arc<str>,
+    pub begun: Begun,
+    /// The number of the next record.
+    pub next: u64,
+    /// All its topics. A queue has the number of its register.
+    pub topics: BTreeMap<Arc<str>, Option<u64>>,
+    /// The pieces of the [`Opening`] so far.
+    pub staged: Vec<Bytes>,
+    pub has_groups: bool,
+}
+
+wire! { Compact:
+    struct Restores { open, ended }
+    struct Restore { name, begun, next, topics, staged as Fixed, has_groups }
+}
+
+impl Restores {
+    /// Returns a topic of each unfinished restore.
+    pub fn unfinished(&self) -> impl Iterator<Item = &str> {
+        self.open.values().map(|restore| &*restore.name)
+    }
+
+    pub fn begun(&self, token: u64) -> Option<Begun> {
+        Some(self.open.get(&token)?.begun)
+    }
+
+    /// Returns the token of the unfinished restore that has this topic.
+    pub(crate) fn of_topic(&self, topic: &str) -> Option<u64> {
+        self.open
+            .iter()
+            .find(|(_, restore)| restore.topics.contains_key(topic))
+            .map(|(token, _)| *token)
+    }
+
+    #[inline]
+    pub(crate) fn has(&self, topic: &str) -> bool {
+        !self.open.is_empty() && self.of_topic(topic).is_some()
+    }
+
+    /// Returns `None` unless the restore has ended.
+    pub(crate) fn was_complete(&self, token: u64) -> Option<bool> {
+        self.ended
+            .iter()
+            .find(|(known, _)| *known == token)
+            .map(|(_, is_complete)| *is_complete)
+    }
+
+    pub(crate) fn end(&mut self, token: u64, is_complete: bool) -> Option<Restore> {
+        self.ended.truncate(MAX_RESTORES - 1);
+        self.ended.push_front((token, is_complete));
+        self.open.remove(&token)
+    }
+}

@@ -1,0 +1,117 @@
+//! What each record of a restore means. All names and times are those of the receiving cluster.
+
+use std::{collections::BTreeMap, sync::Arc};
+
+use bytes::Bytes;
+use wiber_protocol::{
+    codec::{Compact, Fixed},
+    settings::TopicPolicy,
+    wire,
+};
+
+use crate::{
+    consumers::Key,
+    delayed::Due,
+    jobs::{Child, Join, NotePlace, Packed, Register},
+    schedules::Scheduled,
+    topic::{Ends, Topic},
+};
+
+/// A topic with the stamp that it has in a backup has got no record since.
+pub(crate) type Stamp = [u64; 3];
+
+pub(crate) fn stamp_of(topic: &Topic) -> Stamp {
+    [topic.created_index, topic.last_log_index, topic.high_watermark]
+}
+
+/// The parts, in their order. Most concern the topic of their record.
+#[derive(Debug)]
+pub(crate) enum Part {
+    /// Deletes the topics, and reserves their names. Unless it `replaces`, each must be empty or have its stamp.
+    Begin {
+        topics: BTreeMap<Arc<str>, Option<Stamp>>,
+        replaces: bool,
+    },
+    Topic {
+        settings: Option<TopicPolicy>,
+        start: u64,
+        register: Option<Register>,
+    },
+    Message(Message),
+    /// Takes the offset of a deleted record, because a topic's records in one entry have consecutive offsets.
+    Filler,
+    /// Extends an index of lanes, so that `Open` need not build it at once.
+    Lanes {
+        parts: u64,
+        end: u64,
+    },
+    Card(Packed),
+    Note {
+        queue: Arc<str>,
+        serial: u64,
+        place: NotePlace,
+    },
+    /// A piece of the encoded [`Opening`], which can be larger than an entry.
+    Stage(Bytes),
+    Open,
+    /// Delayed messages come after `Open`, because they may be due at once.
+    Delayed {
+        due: Due,
+        content: u64,
+        card: Option<Packed>,
+    },
+    Schedule {
+        name: Arc<str>,
+        known: Scheduled,
+    },
+    End,
+}
+
+/// See [`crate::Row`].
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Message {
+    pub offset: u64,
+    pub clock_ms: u64,
+    pub ttl_ms: u64,
+    pub is_light: bool,
+}
+
+/// All that acts on records and cards. It takes effect in one step, when these are complete.
+#[derive(Debug, Default)]
+pub(crate) struct Opening {
+    /// The last offset of each topic, and what became of its records.
+    pub topics: BTreeMap<Arc<str>, (u64, Option<Ends>)>,
+    pub groups: Vec<Group>,
+    /// The queues by the numbers that they have in `joins`.
+    pub queues: BTreeMap<u64, Arc<str>>,
+    pub joins: BTreeMap<u64, (Join, Vec<Child>)>,
+}
+
+#[derive(Debug)]
+pub(crate) struct Group {
+    pub key: Key,
+    /// Whether its offsets of dead letters are those of the restored dead-letter topic.
+    pub has_letters: bool,
+    /// The consumer, as in a snapshot.
+    pub bytes: Bytes,
+}
+
+wire! { Compact:
+    enum Part {
+        0 => Begin { topics, replaces },
+        1 => Topic { settings, start, register },
+        2 => Message(message),
+        3 => Filler,
+        4 => Lanes { parts, end },
+        5 => Card(card),
+        6 => Note { queue, serial, place },
+        7 => Stage(bytes as Fixed),
+        8 => Open,
+        9 => Delayed { due, content, card },
+        10 => Schedule { name, known },
+        11 => End,
+    }
+    struct Message { offset, clock_ms, ttl_ms, is_light }
+    struct Opening { topics, groups, queues, joins }
+    struct Group { key, has_letters, bytes as Fixed }
+}

@@ -1,0 +1,131 @@
+//! Tests the steps, sleeps and children of jobs that come back from a backup.
+
+use wiber_protocol::work::GroupChanges;
+
+use super::*;
+use crate::{Address, Export, Relatives, tests::restores::Post};
+
+impl Case {
+    fn backup(&self, queues: &[&str], gap_ms: u64) -> Export {
+        Export::new(
+            self.state.clone(),
+            queues
+                .iter()
+                .map(|name| ((*name).into(), (*name).into()))
+                .collect(),
+            gap_ms,
+        )
+        .unwrap()
+    }
+
+    /// Restores into another cluster, and resumes the queue there.
+    fn restored(&self, export: &Export) -> Self {
+        let mut target = Self::new();
+        target.wait(777_000);
+        target.send(export.begin(1, false));
+        let begun = target.state.restores.begun(1).unwrap();
+        let send = |batch| {
+            let others = vec![
+                job_with("x", None, None),
+                work(&key(), WorkAction::Declare(QueueChanges::default())),
+                knowing(member(1)),
+            ];
+            assert_eq!(target.apply(others), [PublishOutcome::TopicBusy; 3]);
+            target.apply(batch);
+            Ok(())
+        };
+        export.send(1, begun, &mut Post(&self.stored, send)).unwrap();
+        assert_eq!(target.send(export.begin(2, false)), PublishOutcome::TopicExists);
+        let mut changes = GroupChanges::default();
+        changes.paused = Some(false);
+        target.send(work(&key(), WorkAction::Define { start: None, changes }));
+        target
+    }
+}
+
+#[test]
+fn a_restored_job_keeps_its_steps_and_signals_and_its_wait_counts_the_gap() {
+    let (mut case, old) = Case::with_parent();
+    let wait = StepAction::Wait {
+        timeout_ms: Some(60_000),
+    };
+    assert_eq!(
+        [
+            case.step(old, "charge", VALUE, ""),
+            case.signal("early", "data"),
+            case.step(old, "w", wait, "")
+        ],
+        [STORED, STORED, SLEEPING]
+    );
+    let mut case = case.restored(&case.backup(&["q"], 50_000));
+    let notes = case
+        .state
+        .steps("q", case.serial())
+        .into_iter()
+        .filter_map(|(_, note)| note);
+    assert!(
+        notes
+            .map(|(offset, _)| case.stored.get(NOTES_TOPIC, Address::Offset(offset)).body.clone())
+            .eq(["value", "data"])
+    );
+    case.wait(9_990);
+    assert_eq!(case.states("p"), "sleeping");
+    case.wait(10);
+    let receipt = case.take();
+    assert_eq!(
+        [
+            case.step(receipt, "charge", VALUE, ""),
+            case.step(receipt, "w", wait, ""),
+            case.step(receipt, "early", FOR_EVER, "")
+        ],
+        [Ok(Stepped::Known), STORED, STORED]
+    );
+    case.answer(receipt, Verdict::Ack);
+    case.assert_all_goes();
+}
+
+#[test]
+fn a_restored_parent_waits_only_for_restored_children() {
+    let (mut case, parent) = Case::with_parent();
+    case.send(work(
+        &Key::queue("far"),
+        WorkAction::Declare(QueueChanges::default()),
+    ));
+    let mut all = children("a b c");
+    all[2].topic = "far".into();
+    case.apply(step(parent, "j", piece(0, false), all.clone()));
+    case.run(Verdict::Ack);
+    case.take();
+    assert_eq!(case.joined(), "done running waiting");
+
+    let mut both = case.restored(&case.backup(&["q", "far"], 0));
+    both.run(Verdict::Ack);
+    assert_eq!(
+        (&*both.joined(), &*both.states("p")),
+        ("done done waiting", "sleeping")
+    );
+    both.change_topic("far", TopicAction::Delete);
+    assert_eq!(both.states("p"), "waiting");
+
+    let export = case.backup(&["q"], 0);
+    assert_eq!(
+        export.relatives()["far"],
+        Relatives {
+            open_children: 1,
+            ..Relatives::default()
+        }
+    );
+    assert_eq!(case.backup(&["far"], 0).relatives()["q"].orphans, 1);
+    let mut alone = case.restored(&export);
+    alone.run(Verdict::Ack);
+    let parent = alone.take();
+    assert_eq!(
+        (
+            answer(alone.apply(step(parent, "j", piece(0, false), all))[0]),
+            &*alone.joined()
+        ),
+        (STORED, "done done lost")
+    );
+    alone.answer(parent, Verdict::Ack);
+    alone.assert_all_goes();
+}
