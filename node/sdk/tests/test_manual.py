@@ -30,8 +30,6 @@ PAGES = {
     "docs/tutorial.md ts": "",
     "docs/work.md python": PREPARATIONS["python"] + "\nwiber up &",
     "docs/work.md ts": PREPARATIONS["npm"] + "\nnpx wiber up &",
-    "docs/steps.md python": PREPARATIONS["python"] + "\nwiber up &",
-    "docs/steps.md ts": PREPARATIONS["npm"] + "\nnpx wiber up &",
     "docs/celery.md": PREPARATIONS["python"] + "\nwiber up &",
     "docs/bullmq.md": PREPARATIONS["npm"] + "\nnpx wiber up &",
     "docs/jobs.md": PREPARATIONS["python"] + "\nwiber up &",
@@ -83,9 +81,16 @@ def blocks_of(page: str) -> list[tuple[str, str]]:
 
 
 def follow(page: str) -> None:
-    programs = {"python": "", "ts": ""}
     for command in PAGES[page].splitlines():
         run(command, ["Wiber: http"] if command.endswith("wiber up &") else [])
+    run_blocks(page)
+    if page.startswith("docs/work.md"):
+        # Sharing the installation and the cluster saves most of this page's time.
+        run_blocks(page.replace("work.md", "steps.md"))
+
+
+def run_blocks(page: str) -> None:
+    programs = {"python": "", "ts": ""}
     for language, text in blocks_of(page):
         if file := re.match(r"(#|//) (\S+\.\w+)\n", text):
             Path(file[2]).write_text(text)
