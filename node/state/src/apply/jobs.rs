@@ -23,7 +23,10 @@ mod upkeep;
 
 use std::sync::Arc;
 
-use wiber_protocol::{job::AttemptOutcome, jobs::JobState};
+use wiber_protocol::{
+    job::{AttemptOutcome, MAX_OPEN_STEPS},
+    jobs::JobState,
+};
 
 pub(super) use self::notes::Answered;
 pub use self::steps::fingerprint;
@@ -251,6 +254,11 @@ impl State {
             self.pass_name_on(number, name);
         }
         self.jobs.tell_joins(&card);
+        // A parent needs only the results of its children. Their steps must not use up the limit for those of open jobs.
+        let is_kept = state != JobState::Dead && card.parent.is_some_and(|link| link.is_kept);
+        if is_kept && self.jobs.cards.open_steps() > MAX_OPEN_STEPS / 2 {
+            self.jobs.discard_steps(number, slot);
+        }
         self.job_has_ended(&queue, slot, &card);
     }
 
