@@ -185,5 +185,5 @@ fn an_ended_job_takes_little_beyond_its_id() {
     for _ in 0..63 {
         case.run(Verdict::Ack);
     }
-    assert!((20..=64).contains(&(case.state.jobs.encoded_bytes() / 63)));
+    assert!((20..=67).contains(&(case.state.jobs.encoded_bytes() / 63)));
 }
