@@ -231,6 +231,33 @@ counts! {
     TaskRecord "tasks: record agrees with the log and the workers",
     TaskAwaited "tasks: wait ends with its job",
     NotesHidden "tasks: record of a pattern is no note",
+    StepStored "steps: step stored once, with its messages",
+    StepRepeated "steps: repeated step stores nothing",
+    StepSkipped "steps: later run skips a stored step",
+    StaleStep "steps: stale worker refused",
+    StepOnFullDisk "steps: request answered while the leader's disk is full",
+    StepsRedriven "steps: dead job with steps retried",
+    SetAside "steps: job waits for a worker that knows steps",
+    EarlySignal "steps: wait takes a signal that came before it",
+    DelayedSignalled "steps: delayed job takes a signal",
+    WokenBySignal "steps: sleeper woken by its signal",
+    WokenByTime "steps: sleeper woken by its timeout",
+    WaitTimedOut "steps: wait ends without a signal",
+    ListResumed "steps: piece of a join has known and new children",
+    OtherChildren "steps: run that lists other children refused",
+    ParentWoken "steps: parent woken by the end of its last child",
+    JoinComplete "steps: join complete",
+    NestedJoin "steps: join of a child complete",
+    JoinedDone "steps: parent reads a done child and its result",
+    JoinedDead "steps: parent reads a dead child",
+    JoinedCancelled "steps: parent reads a cancelled child",
+    JoinedLost "steps: parent reads a lost child",
+    ChildPurged "steps: child of an open join purged, or deleted with its queue",
+    ChildRetried "steps: dead child retried with its parent",
+    OrphanCancelled "steps: child cancelled by the end of its parent",
+    OrphanAwaitsSweep "steps: child of an ended parent stays open for some entries",
+    FlowsDeleted "steps: queue deleted under load",
+    StepsRemoved "steps: values removed with their job",
     LibraryPublished "library: publish result matches the log",
     LibraryAcked "library: acknowledged in a group",
     LibraryOrdered "library: subscription by time of origin",
@@ -272,9 +299,11 @@ impl Counters {
         }
     }
 
-    /// Returns the names of all counters that are zero.
-    pub fn zeros(&self) -> Vec<&'static str> {
+    /// Returns the names of the counters that are zero: those that only `--steps` reaches, or else all others.
+    pub fn zeros(&self, of_steps: bool) -> Vec<&'static str> {
         let zero = Count::ALL.iter().filter(|count| self.get(**count) == 0);
-        zero.map(|count| count.text()).collect()
+        zero.map(|count| count.text())
+            .filter(|text| text.starts_with("steps:") == of_steps)
+            .collect()
     }
 }

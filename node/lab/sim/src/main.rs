@@ -20,6 +20,7 @@ const RUNS_THAT_MUST_SHOW_ALL: u64 = 150;
 
 /// Simulate clusters with faults and check their guarantees. Without options, run until stopped or until a check fails
 #[derive(Parser)]
+#[expect(clippy::struct_excessive_bools, reason = "they are flags")]
 struct Args {
     /// Run only this seed and print its trace
     #[arg(long, conflicts_with_all = ["seeds", "from"])]
@@ -39,6 +40,9 @@ struct Args {
     /// Fill the disks with the jobs of a queue and work it off, instead of all other faults
     #[arg(long, conflicts_with_all = ["restored", "filling"])]
     full_queue: bool,
+    /// Run jobs with steps, signals and children, instead of the other workloads
+    #[arg(long, conflicts_with_all = ["restored", "filling", "full_queue"])]
+    steps: bool,
     /// Break this guarantee on purpose, to see that a check fails
     #[arg(long, value_enum)]
     broken: Option<Broken>,
@@ -60,12 +64,13 @@ fn main() -> ExitCode {
 }
 
 impl Args {
-    /// Returns the option of the scenario that replaces the usual clients and faults, if there is one.
+    /// Returns the option of the scenario that replaces the usual clients, if there is one.
     fn scenario(&self) -> &'static str {
         match (self.restored, self.filling, self.full_queue) {
             (true, ..) => " --restored",
             (_, true, _) => " --filling",
             (.., true) => " --full-queue",
+            _ if self.steps => " --steps",
             _ => "",
         }
     }
@@ -78,6 +83,8 @@ fn simulate(plan: Plan, args: &Args) -> Outcome {
         run::filling(plan)
     } else if args.full_queue {
         run::full_queue(plan)
+    } else if args.steps {
+        run::steps(plan)
     } else {
         run::run(plan)
     }
@@ -160,8 +167,8 @@ fn many(args: &Args) -> ExitCode {
         println!("FAILED: seed {seed}: {failure}\nreplay: ./dev sim{scenario} --seed {seed}");
         return ExitCode::FAILURE;
     }
-    let zeros = shared.counters.zeros();
-    if args.scenario().is_empty() && done >= RUNS_THAT_MUST_SHOW_ALL && !zeros.is_empty() {
+    let zeros = shared.counters.zeros(args.steps);
+    if (args.steps || args.scenario().is_empty()) && done >= RUNS_THAT_MUST_SHOW_ALL && !zeros.is_empty() {
         println!(
             "FAILED: these faults or checks never occurred, so the run does not cover them: {}",
             zeros.join("; ")

@@ -8,7 +8,7 @@ use wiber_state::{
     mutant::{self, Mutant},
 };
 
-use crate::settings::{Cause, Fault, Nats, Settings, Tasks};
+use crate::settings::{Cause, Fault, Nats, Settings, Sweeps, Tasks};
 
 /// A guarantee that is broken on purpose.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
@@ -170,6 +170,22 @@ pub enum Broken {
     StartUndoesOperator,
     /// A job that has died in a crash is offered to the next worker at once.
     CrashClaimedTwice,
+    /// The delivery of a job does not say that it has steps, so they run again.
+    StepsNotAnnounced,
+    /// A step is stored although its receipt has expired.
+    StepNotFenced,
+    /// A job with steps goes to a worker that does not know steps.
+    StepsToAnyWorker,
+    /// A signal that comes before its wait is confirmed and forgotten.
+    EarlySignalLost,
+    /// A parent wakes while one child is still open.
+    ParentWakesEarly,
+    /// A join does not count a child whose queue is deleted.
+    DeletedChildNotCounted,
+    /// The open children of a parent that has ended go on.
+    ChildrenOutliveParent,
+    /// The values of steps stay when their job is removed.
+    StepsOutliveJob,
     /// Only a job that is done ends its waits.
     WaitMissesEnd,
     /// The readers of a pattern get the results and errors of jobs.
@@ -225,6 +241,14 @@ impl Broken {
             | Self::WaitMissesEnd
             | Self::NotesMatchPatterns
             | Self::CardsMiscounted
+            | Self::StepsNotAnnounced
+            | Self::StepNotFenced
+            | Self::StepsToAnyWorker
+            | Self::EarlySignalLost
+            | Self::ParentWakesEarly
+            | Self::DeletedChildNotCounted
+            | Self::ChildrenOutliveParent
+            | Self::StepsOutliveJob
             | Self::NoRoomToConsume => (&[Fault::Reset], 1_500),
             Self::AcksNotInCheckpoint
             | Self::ForgottenNotInCheckpoint
@@ -295,6 +319,7 @@ impl Broken {
             has_lanes: false,
             has_priorities: false,
             tasks: None,
+            steps: None,
             max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: 3,
             has_latecomer: false,
@@ -322,6 +347,17 @@ impl Broken {
             | Self::WaitMissesEnd
             | Self::NotesMatchPatterns
             | Self::CardsMiscounted => settings.use_tasks(Tasks::Plain),
+            Self::StepsNotAnnounced
+            | Self::StepNotFenced
+            | Self::StepsToAnyWorker
+            | Self::EarlySignalLost
+            | Self::ParentWakesEarly
+            | Self::DeletedChildNotCounted
+            | Self::ChildrenOutliveParent
+            | Self::StepsOutliveJob => {
+                settings.use_steps(Sweeps::Usual);
+                settings.max_ended_jobs = 20;
+            }
             Self::SnapshotAtLastApplied => settings.retention.max_bytes = Some(60_000),
             Self::AgeByWallClock => settings.retention.max_age_ms = Some(6_000),
             Self::BehindNodePulls | Self::GrantToLaterPull => {
@@ -470,6 +506,14 @@ pub fn switch(broken: Option<Broken>) {
         Some(Broken::SuccessorNeverDue) => Some(Mutant::SuccessorNeverDue),
         Some(Broken::StartUndoesOperator) => Some(Mutant::StartUndoesOperator),
         Some(Broken::CrashClaimedTwice) => Some(Mutant::CrashClaimedTwice),
+        Some(Broken::StepsNotAnnounced) => Some(Mutant::StepsNotAnnounced),
+        Some(Broken::StepNotFenced) => Some(Mutant::StepNotFenced),
+        Some(Broken::StepsToAnyWorker) => Some(Mutant::StepsToAnyWorker),
+        Some(Broken::EarlySignalLost) => Some(Mutant::EarlySignalLost),
+        Some(Broken::ParentWakesEarly) => Some(Mutant::ParentWakesEarly),
+        Some(Broken::DeletedChildNotCounted) => Some(Mutant::DeletedChildNotCounted),
+        Some(Broken::ChildrenOutliveParent) => Some(Mutant::ChildrenOutliveParent),
+        Some(Broken::StepsOutliveJob) => Some(Mutant::StepsOutliveJob),
         Some(Broken::WaitMissesEnd) => Some(Mutant::WaitMissesEnd),
         Some(Broken::NotesMatchPatterns) => Some(Mutant::NotesMatchPatterns),
         Some(Broken::CardsMiscounted) => Some(Mutant::Breaks(Invariant::Cards)),

@@ -12,7 +12,7 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 use wiber_protocol::config::{NetworkKind, Retention};
-use wiber_state::WindowLimits;
+use wiber_state::{WindowLimits, mutant};
 
 use crate::{
     cleaning,
@@ -25,7 +25,7 @@ use crate::{
     mutants::{self, Broken},
     network::Noise,
     process, restored, say,
-    settings::Nats,
+    settings::{Nats, Settings, Sweeps},
     settle,
     steady::progress,
     stuck_follower,
@@ -83,6 +83,19 @@ pub fn catch_panics() {
 /// Simulates a cluster with clients and faults, and checks its guarantees.
 pub fn run(plan: Plan) -> Outcome {
     run_in(plan, async |world| whole(world).await)
+}
+
+/// Like [`run`], with clients that use steps, signals and children.
+pub fn steps(plan: Plan) -> Outcome {
+    // A thread keeps tiny sweeps for good, so each simulation gets its own.
+    let simulate = move || {
+        run_with(Settings::with_steps(plan.seed), plan, async |world| {
+            whole(world).await;
+        })
+    };
+    std::thread::spawn(simulate)
+        .join()
+        .unwrap_or_else(|panic| std::panic::resume_unwind(panic))
 }
 
 /// Sends the sessions in `corpus`, and `sessions` random mutations of them, to a healthy cluster.
@@ -194,6 +207,10 @@ fn run_healthy(seed: u64, make: impl FnOnce(&World) -> Cluster, what: impl Async
 
 /// Calls `what` in a new simulation. The simulation ends when `what` returns or a check fails.
 fn run_in(plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
+    run_with(Settings::of(plan.seed), plan, what)
+}
+
+fn run_with(settings: Settings, plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
     mutants::switch(plan.broken);
     PANIC.with_borrow_mut(Option::take);
     IS_RUNNING.set(true);
@@ -205,8 +222,11 @@ fn run_in(plan: Plan, what: impl AsyncFnOnce(&World)) -> Outcome {
         .expect("a runtime without I/O needs no system resources");
     let world = {
         let _inside = runtime.enter();
-        World::new(plan.seed, plan.broken, plan.is_kept)
+        World::new(settings, plan.seed, plan.broken, plan.is_kept)
     };
+    if world.settings().steps == Some(Sweeps::Tiny) {
+        mutant::use_tiny_steps();
+    }
     let _printed = plan.is_kept.then(|| crate::printed::install(&world));
     let simulated = runtime.block_on(async {
         let start = Instant::now();
@@ -277,6 +297,7 @@ async fn whole(world: &World) {
         _ if let Some(delay) = world.settings().workers_after => Clients::start_workers(&cluster, delay),
         _ if let Some(delay) = world.settings().queues_after => Clients::start_queues(&cluster, delay),
         _ if world.settings().tasks.is_some() => Clients::start_tasks(&cluster),
+        _ if world.settings().steps.is_some() => Clients::start_steps(&cluster),
         Some(_) => Clients::start(&cluster, dice.between(1, 3), 1),
         None => Clients::start(&cluster, dice.between(2, 6), 2),
     };
@@ -356,7 +377,11 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     if dice.permille(250) {
         firewall::run(cluster, clients).await;
     }
-    if dice.permille(250) {
+    if dice.permille(if world.settings().steps.is_some() {
+        500
+    } else {
+        250
+    }) {
         full_disk::run(cluster, clients, dice).await;
     }
     let hanging = Dice::new(world.seed(), "hung disk", 0);

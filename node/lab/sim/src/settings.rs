@@ -36,6 +36,14 @@ pub(crate) enum Tasks {
     WithDeletions,
 }
 
+/// How much of a long task one entry does, in a simulation with steps and children.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Sweeps {
+    Usual,
+    /// Cancelling a few children or deleting a small queue takes several entries, as it does for thousands of jobs.
+    Tiny,
+}
+
 #[expect(clippy::struct_excessive_bools, reason = "each is drawn by itself")]
 pub(crate) struct Settings {
     /// `None` if the nodes have no NATS port.
@@ -69,6 +77,8 @@ pub(crate) struct Settings {
     pub has_priorities: bool,
     /// `None` if there are no such clients. They replace most others.
     pub tasks: Option<Tasks>,
+    /// `None` unless the users of steps and children replace most other clients.
+    pub steps: Option<Sweeps>,
     pub max_ended_jobs: u64,
     /// Whether leaders crash at the steps of cleaning.
     pub interrupts_cleaning: bool,
@@ -114,6 +124,21 @@ impl Settings {
         let dice = Dice::new(seed, "stale file", 0);
         settings.stale_node = dice.permille(300).then(|| dice.pick(&[0, 1, 2]));
         settings
+    }
+
+    /// Returns the settings of a simulation with `--steps`.
+    pub(crate) fn with_steps(seed: u64) -> Self {
+        let (mut settings, dice) = (Self::without_nats(seed), Dice::new(seed, "steps", 0));
+        settings.use_steps(dice.pick(&[Sweeps::Usual, Sweeps::Tiny]));
+        settings.max_ended_jobs = dice.pick(&[1, 20, settings.max_ended_jobs]);
+        // A parent needs many commits, so the cluster must be available for a good part of the time.
+        settings.fault_pause_ms = settings.fault_pause_ms.max(600);
+        settings
+    }
+
+    pub(crate) fn use_steps(&mut self, sweeps: Sweeps) {
+        (self.steps, self.format_2_after, self.window) = (Some(sweeps), None, WindowLimits::DEFAULT);
+        (self.first_log_format, self.retention) = (NEWEST_LOG_FORMAT, Retention::default());
     }
 
     /// The first stream switches the log to format 2, without the clients of that format.
@@ -187,6 +212,7 @@ impl Settings {
             has_lanes: false,
             has_priorities: false,
             tasks: None,
+            steps: None,
             max_ended_jobs: LimitsEntry::default().max_ended_jobs,
             nodes: dice.pick(&[3, 3, 3, 5]),
             has_latecomer: dice.permille(100),

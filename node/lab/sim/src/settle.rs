@@ -27,7 +27,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
     );
     let has_queues = world.settings().queues_after.is_some();
     let has_tasks = world.settings().tasks.is_some();
-    let has_jobs = has_queues || has_tasks || world.settings().workers_after.is_some();
+    let has_steps = world.settings().steps.is_some();
+    let has_jobs = has_queues || has_steps || has_tasks || world.settings().workers_after.is_some();
     if world.oracle().is_format_2() != (has_topics || has_nats || has_jobs) {
         return world.fail("the log has another format than the simulation chose".to_owned());
     }
@@ -56,10 +57,14 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
         }
         world.count(Count::QueuesDrained);
     }
-    if has_tasks {
+    if has_tasks || has_steps {
         let debt = || {
             cluster.look();
-            world.oracle().task_debt()
+            if has_tasks {
+                world.oracle().task_debt()
+            } else {
+                world.oracle().step_debt()
+            }
         };
         if timeout(2 * CONVERGENCE, until(|| debt().is_none()))
             .await
@@ -67,6 +72,8 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, was_ahead: bool) {
         {
             return world.fail(debt().unwrap_or_default());
         }
+    }
+    if has_tasks {
         clients.read_tasks().await;
     }
     if has_topics && let Err(reason) = settle_format_2(cluster, clients).await {

@@ -27,6 +27,8 @@ pub(crate) const NEVER_MS: u64 = 3_600_000;
 pub(crate) const QUEUES: [&str; 2] = ["queue.new", "queue.old"];
 /// The queue whose jobs clients name by their ids.
 pub(crate) const TASKS: &str = "tasks";
+/// The queues whose jobs have steps and children. The producer uses the first.
+pub(crate) const FLOWS: [&str; 2] = ["flows", "parts"];
 /// The key of the jobs that no worker does.
 pub(crate) const STUCK: &str = "stuck";
 /// The jobs of the workers, whose group has order by key.

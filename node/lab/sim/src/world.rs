@@ -45,12 +45,11 @@ struct Trace {
 
 impl World {
     /// Creates the state of a simulation. Must be called inside the simulation's Tokio runtime.
-    pub fn new(seed: u64, broken: Option<Broken>, is_kept: bool) -> Self {
+    pub(crate) fn new(mut settings: Settings, seed: u64, broken: Option<Broken>, is_kept: bool) -> Self {
         let trace = Trace {
             text: is_kept.then(String::new),
             ..Trace::default()
         };
-        let mut settings = Settings::of(seed);
         if let Some(broken) = broken {
             broken.expose(&mut settings);
         }

@@ -15,6 +15,7 @@ mod queues;
 mod reader;
 mod request;
 mod schedules;
+mod steps;
 mod subscriber;
 mod tasks;
 mod workers;
@@ -82,6 +83,7 @@ impl Clients {
         let settings = self.cluster.world.settings();
         settings.nats.is_none()
             && settings.tasks.is_none()
+            && settings.steps.is_none()
             && settings.workers_after.or(settings.queues_after).is_none()
             && self.dice("servers", 0).permille(400)
     }

@@ -14,6 +14,7 @@ mod schedules;
 pub(crate) mod shop;
 mod short;
 mod shown;
+mod steps;
 mod tasks;
 mod topics;
 mod window;
@@ -44,6 +45,7 @@ pub use self::{
 };
 pub(crate) use self::{
     nats::{Delivered, StreamMessage},
+    steps::{Need, Report},
     tasks::{Asked, Seen},
 };
 use crate::{count::Count, world::World};
@@ -135,6 +137,7 @@ struct Inner {
     schedules: schedules::Schedules,
     revocations: revocations::Revocations,
     tasks: tasks::Tasks,
+    steps: steps::Steps,
     window: Window,
     /// Expired ids that the oracle still has to confirm: the client that was told about them, the topic and the id.
     open_expired: Vec<(String, String, String)>,
@@ -335,6 +338,7 @@ impl Oracle {
             inner.judge_open_steps(world);
             inner.requests.judge(world);
             inner.tasks.judge(world);
+            inner.steps.judge(world);
         }
         inner.look_at_expired(world);
         inner.look_at_hand_outs(world);

@@ -13,4 +13,5 @@ mod imports;
 mod mutants;
 mod restored;
 mod session;
+mod steps;
 mod sweeps;

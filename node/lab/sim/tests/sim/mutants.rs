@@ -13,7 +13,7 @@ fn is_detected(broken: Broken) {
 }
 
 /// Checks that the oracle whose failure has these words detects the mutant. With some seeds, another oracle is first.
-fn is_detected_as(broken: Broken, words: &str) {
+pub(crate) fn is_detected_as(broken: Broken, words: &str) {
     let only_that = |plan| {
         let mut outcome = run(plan);
         outcome.failure.take_if(|failure| !failure.contains(words));

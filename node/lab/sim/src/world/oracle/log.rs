@@ -359,6 +359,9 @@ fn check(state: &wiber_state::State) -> Result<(), wiber_state::Violation> {
         Mutant::LocksNotInCheckpoint,
         Mutant::SuccessorNotHeld,
         Mutant::SuccessorNeverDue,
+        Mutant::StepNotFenced,
+        Mutant::DeletedChildNotCounted,
+        Mutant::StepsOutliveJob,
     ];
     // The cards of ended jobs pile up. Fewer checks keep their cost for each entry constant.
     let is_due = state

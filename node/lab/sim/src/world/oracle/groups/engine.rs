@@ -493,6 +493,7 @@ impl Inner {
     pub(super) fn compare_consumers(&self, world: &World, who: &str, state: &State) {
         world.count(Count::GroupState);
         self.book.queues.compare(world, who, state, &self.reference);
+        self.steps.compare(world, who, state, &self.reference);
         crate::world::oracle::shop::compare(world, who, state, &self.reference);
         crate::world::oracle::schedules::compare(world, who, state, &self.reference);
         crate::world::oracle::tasks::compare(world, who, state, &self.reference);

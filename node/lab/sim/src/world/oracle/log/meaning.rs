@@ -11,7 +11,7 @@ use wiber_protocol::{
 use wiber_state::Change;
 use wiber_storage::StoredEntry;
 
-use super::super::{Ids, Inner, Known, groups::queues::queue_of, key_of, tasks};
+use super::super::{Ids, Inner, Known, groups::queues::queue_of, key_of, steps, tasks};
 use crate::{count::Count, world::World};
 
 impl Inner {
@@ -76,6 +76,10 @@ impl Inner {
             .follow_queues(world, &change, &applied.outcomes, &self.reference);
         if world.settings().tasks.is_some() {
             self.tasks
+                .follow(world, &change, &applied.outcomes, &self.reference);
+        }
+        if world.settings().steps.is_some() {
+            self.steps
                 .follow(world, &change, &applied.outcomes, &self.reference);
         }
         match change {
@@ -143,6 +147,7 @@ impl Inner {
             // Queues have accounts of their own, and no reader may see a note. But their records take Lamport times.
             if queue_of(&records[0]).is_some()
                 || tasks::concerns(&records[0])
+                || steps::concerns(&records[0])
                 || records[0].extras().note().is_some()
             {
                 for (record, outcome) in records.iter().zip(own) {

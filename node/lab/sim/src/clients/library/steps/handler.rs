@@ -1,0 +1,316 @@
+//! One run of a handler, built from the Rust library's primitives as `docs/protocol.md` describes it.
+//!
+//! A job's data determines its steps and children, so each run repeats them. Before each write, the worker may stall until its
+//! receipt is stale, fail or crash.
+
+use std::time::Duration;
+
+use tokio::time::sleep;
+use wiber_client::{
+    ChildQuery, DeferScope, Group, JobFailure, JobProgress, JobStep, JobValue, NewJob, Piece, Publish,
+    QUEUE_GROUP, RecordDetails, Step, StepState, Stepped, WorkError,
+};
+
+use crate::{clients::library::Program, count::Count, say, topic_names::FLOWS, world::oracle::Report};
+
+pub(super) const ACK_TIMEOUT_MS: u64 = 400;
+/// The name of a job's only wait.
+pub(super) const SIGNAL: &str = "go";
+
+enum Action {
+    /// A step, with the job that it enqueues.
+    Value(Vec<Publish>),
+    Wait(Option<Duration>),
+    Join {
+        children: Vec<Publish>,
+        is_detached: bool,
+    },
+}
+
+/// Why a run ends before its job is done.
+enum Exit {
+    /// The job sleeps, or the worker has given up a request.
+    Leave,
+    Fail,
+    Reject,
+    Defer,
+    Crash,
+}
+
+pub(super) struct Run<'a> {
+    program: &'a Program,
+    group: Group,
+    record: &'a RecordDetails,
+    /// The queue and the offset.
+    job: (&'static str, u64),
+    receipt: &'a str,
+}
+
+impl<'a> Run<'a> {
+    pub(super) fn new(program: &'a Program, queue: &'static str, record: &'a RecordDetails) -> Self {
+        Self {
+            program,
+            group: program.client.group(queue, QUEUE_GROUP),
+            record,
+            job: (queue, record.offset),
+            receipt: record.receipt.as_deref().unwrap_or_default(),
+        }
+    }
+
+    /// Runs the handler and answers. Returns false if the worker crashes.
+    pub(super) async fn work(self, knows_steps: bool) -> bool {
+        let Self {
+            program,
+            ref group,
+            receipt,
+            record,
+            job,
+        } = self;
+        say!(
+            program.world(),
+            program.name,
+            "runs {} {job:?} with {receipt}",
+            record.text
+        );
+        let (actions, failure) = (self.actions(), JobFailure::new("a whim"));
+        let ended = if knows_steps {
+            Box::pin(self.handle(actions)).await
+        } else if actions.is_empty() || program.dice.permille(100) {
+            self.stumble().await
+        } else {
+            Err(Exit::Defer)
+        };
+        program.endure(match ended {
+            Ok(()) => Box::pin(group.done(receipt, &JobValue::new(record.text.clone()), &[], None))
+                .await
+                .map(drop),
+            Err(Exit::Leave) => Ok(()),
+            Err(Exit::Fail) => group.fail(receipt, &failure).await,
+            Err(Exit::Reject) => group.fail(receipt, &failure.reject()).await,
+            Err(Exit::Defer) => {
+                group
+                    .defer(receipt, Duration::from_millis(100), DeferScope::Job)
+                    .await
+            }
+            Err(Exit::Crash) => return false,
+        });
+        true
+    }
+
+    /// Returns the handler's steps by their names. The data of a child is that of its parent, a slash, and its place.
+    fn actions(&self) -> Vec<(String, Action)> {
+        let path = &self.record.text;
+        let (dice, level) = (self.program.clients.dice(path, 0), path.matches('/').count());
+        let count: u64 = dice.pick(match level {
+            0 => &[2, 3, 4],
+            1 => &[0, 0, 1, 2],
+            _ => &[0, 0, 0, 1],
+        });
+        let job = |number: u64, position: u64| {
+            let job = NewJob::new(format!("{path}/{number}.{position}"));
+            let job = if dice.permille(200) {
+                job.max_deliveries(1)
+            } else {
+                job
+            };
+            let job = job.to(dice.pick(&[FLOWS[0], FLOWS[1], FLOWS[1]]));
+            if dice.permille(100) {
+                job.ttl(dice.pause(1, 200))
+            } else {
+                job
+            }
+        };
+        let waits_at = dice.between(0, 5);
+        let action = |number| {
+            if number == waits_at {
+                return (
+                    SIGNAL.to_owned(),
+                    Action::Wait(dice.permille(600).then(|| dice.pause(1, 700))),
+                );
+            }
+            let action = if level < 3 && dice.permille(450) {
+                let size = dice.pick(if level == 0 { &[0, 2, 3, 4, 7] } else { &[1, 2, 3] });
+                Action::Join {
+                    children: (0..size).map(|position| job(number, position)).collect(),
+                    is_detached: dice.permille(150),
+                }
+            } else {
+                Action::Value(Vec::from_iter(dice.permille(200).then(|| job(number, 0))))
+            };
+            (format!("s{number}"), action)
+        };
+        (0..count).map(action).collect()
+    }
+
+    async fn handle(&self, actions: Vec<(String, Action)>) -> Result<(), Exit> {
+        let stored = if self.record.steps {
+            self.read(None).await?
+        } else {
+            Vec::new()
+        };
+        for (name, action) in actions {
+            let old = stored.iter().find(|step| step.name == name);
+            let ended = old.filter(|step| matches!(step.state, StepState::Done | StepState::TimedOut));
+            let value = match (action, ended) {
+                (
+                    Action::Join {
+                        children,
+                        is_detached,
+                    },
+                    _,
+                ) => {
+                    if ended.is_none() {
+                        self.list(&name, children, is_detached, old.is_some()).await?;
+                    }
+                    if !is_detached {
+                        self.read_children(name).await?;
+                    }
+                    continue;
+                }
+                (_, Some(step)) => {
+                    self.program.world().count(Count::StepSkipped);
+                    step.text.clone()
+                }
+                (Action::Value(messages), None) => self.run_step(&name, messages).await?,
+                (Action::Wait(timeout), None) => {
+                    self.write(&Step::wait(&name, timeout)).await?;
+                    self.read_value(&name).await?
+                }
+            };
+            self.program.oracle().report_step(Report::Value {
+                job: self.job,
+                name,
+                value,
+            });
+        }
+        self.stumble().await
+    }
+
+    async fn stumble(&self) -> Result<(), Exit> {
+        let dice = &self.program.dice;
+        match self.program.whim() {
+            0..88 => sleep(dice.pause(0, 20)).await,
+            88..91 => sleep(dice.pause(ACK_TIMEOUT_MS, 2 * ACK_TIMEOUT_MS)).await,
+            91..94 => return Err(Exit::Fail),
+            94..98 => return Err(Exit::Reject),
+            _ => return Err(Exit::Crash),
+        }
+        Ok(())
+    }
+
+    /// Sends a request, and sometimes again as if its answer was lost.
+    async fn write(&self, step: &Step) -> Result<Stepped, Exit> {
+        let (program, world) = (self.program, self.program.world());
+        self.stumble().await?;
+        let answer = loop {
+            let answer = Box::pin(self.group.step(self.receipt, step)).await;
+            say!(world, program.name, "writes with {}: {answer:?}", self.receipt);
+            if !matches!(answer, Err(WorkError::Unknown(_))) && program.whim() < 93 {
+                break program.endure(answer).ok_or(Exit::Leave)?;
+            }
+        };
+        let mut hosts = program.clients.cluster.hosts.iter();
+        if hosts.any(|host| host.leads() && host.log_has_disk_space() == Some(false)) {
+            world.count(Count::StepOnFullDisk);
+        }
+        if answer == Stepped::Sleeping {
+            Err(Exit::Leave)
+        } else {
+            Ok(answer)
+        }
+    }
+
+    /// Each run computes another value, so the oracle can tell which one a later run reads.
+    async fn run_step(&self, name: &str, messages: Vec<Publish>) -> Result<Option<String>, Exit> {
+        let (dice, number) = (&self.program.dice, self.receipt.rsplit('-').next());
+        let delivery = number
+            .and_then(|number| u64::from_str_radix(number, 16).ok())
+            .expect("a receipt ends with its delivery");
+        self.program.oracle().report_step(Report::Ran {
+            job: self.job,
+            name: name.to_owned(),
+            delivery,
+        });
+        let value = format!("{name} by {delivery}{}", ".".repeat(dice.pick(&[0, 0, 0, 1_500])));
+        let (mut step, progress) = (
+            Step::value(name, value.clone()).messages(messages),
+            JobProgress {
+                fraction: 0.5,
+                text: Some(name.to_owned()),
+            },
+        );
+        match dice.between(0, 8) {
+            0 => step = step.with_progress(progress),
+            1 => _ = self.write(&Step::progress(progress, false)).await?,
+            _ => {}
+        }
+        match self.write(&step).await? {
+            Stepped::Stored => Ok(Some(value)),
+            _ => self.read_value(name).await,
+        }
+    }
+
+    /// Lists the children in pieces whose sizes differ from run to run. A rerun sometimes lists a wrong child.
+    async fn list(
+        &self,
+        name: &str,
+        mut children: Vec<Publish>,
+        is_detached: bool,
+        is_rerun: bool,
+    ) -> Result<(), Exit> {
+        if let Some(first) = children
+            .first_mut()
+            .filter(|_| is_rerun && self.program.whim() >= 92)
+        {
+            *first = NewJob::new("another child").to(FLOWS[1]);
+        }
+        let mut from = 0;
+        loop {
+            let end = children.len().min(from + 1 + self.program.dice.index(5));
+            let piece = Piece {
+                from: from as u64,
+                has_more: end < children.len(),
+                is_detached,
+            };
+            let answer = self
+                .write(&Step::join(name, piece, children[from..end].to_vec()))
+                .await?;
+            if answer == Stepped::Known || !piece.has_more {
+                return Ok(());
+            }
+            from = end;
+        }
+    }
+
+    /// The values are so small that they fit into one page.
+    async fn read(&self, name: Option<&str>) -> Result<Vec<JobStep>, Exit> {
+        let page = self.group.steps(self.receipt, name, 0).await;
+        Ok(self.program.endure(page).ok_or(Exit::Leave)?.steps)
+    }
+
+    async fn read_value(&self, name: &str) -> Result<Option<String>, Exit> {
+        Ok(self.read(Some(name)).await?.pop().and_then(|step| step.text))
+    }
+
+    async fn read_children(&self, name: String) -> Result<(), Exit> {
+        let (mut children, mut next) = (Vec::new(), Some(0));
+        while let Some(from) = next {
+            let query = ChildQuery {
+                join: name.clone(),
+                state: None,
+                from,
+                limit: Some(4),
+            };
+            let page = self.group.children(self.receipt, &query).await;
+            let page = self.program.endure(page).ok_or(Exit::Leave)?.unwrap_or_default();
+            children.extend(page.children);
+            next = page.next;
+        }
+        self.program.oracle().report_step(Report::Children {
+            job: self.job,
+            name,
+            children,
+        });
+        Ok(())
+    }
+}

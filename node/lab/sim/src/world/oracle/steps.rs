@@ -1,0 +1,316 @@
+//! Keeps an account of jobs with steps, signals and children.
+//!
+//! | file | what it checks |
+//! |---|---|
+//! | `steps/requests.rs` | the outcome of each step, wait, piece of a join and signal in the log |
+//! | `steps/audit.rs` | after each entry: which jobs start, sleep, wake and end, and what is left of them |
+//! | `steps/reports.rs` | what handlers have run and read |
+//!
+//! The account follows from the log's requests, and from the jobs that the reference has in its groups. It never takes a step
+//! or the end of a child from the cards and joins, which are what it checks.
+
+mod audit;
+mod reports;
+mod requests;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use wiber_protocol::{
+    group_op::{GroupAction, GroupOp},
+    job::{JobStatus, Steering},
+    job_op::{JobOp, JobOutcome, NOTES_TOPIC, serial_at},
+    record::Record,
+    rpc::PublishOutcome,
+    work_op::{Verdict, WorkAction, WorkOutcome},
+};
+use wiber_state::{Change, State};
+
+pub(crate) use self::reports::{Need, Report};
+use crate::{count::Count, topic_names::FLOWS, world::World};
+
+#[derive(Default)]
+pub(super) struct Steps {
+    /// In the order of the log, so a parent comes before its children.
+    jobs: Vec<Job>,
+    joins: Vec<Join>,
+    /// The place in `jobs` by queue and serial. A delayed job also gets the serial of its offset.
+    places: BTreeMap<(&'static str, u64), usize>,
+    /// The ids of the purges and deletions that were made.
+    changes: BTreeSet<String>,
+    /// The tokens of the current entry's pulls.
+    pulls: Vec<u64>,
+    /// The number of entries with records. Only these do the work that earlier ones have left.
+    batches: u64,
+    clock_ms: u64,
+    /// The reports that the known part of the log does not decide yet.
+    reports: Vec<Report>,
+}
+
+#[derive(Debug, Default)]
+struct Job {
+    queue: &'static str,
+    id: String,
+    body: String,
+    offset: Option<u64>,
+    life: Life,
+    /// The batches in which `life` last changed, and in which a dead job was last retried.
+    changed_at: u64,
+    retried_at: u64,
+    /// Whether a purge or the deletion of its queue has selected it.
+    is_purged: bool,
+    has_ttl: bool,
+    /// Its last delivery, and whether the receipt of that is still valid.
+    delivery: u64,
+    has_receipt: bool,
+    /// The value of each step, with the delivery that stored it.
+    values: BTreeMap<String, (String, u64)>,
+    waits: BTreeMap<String, Wait>,
+    signals: BTreeMap<String, String>,
+    /// The places in [`Steps::joins`] of its own joins, and of the join that has it as a child.
+    joins: BTreeMap<String, usize>,
+    child_of: Option<usize>,
+    /// The name of the wait or join in which it sleeps.
+    sleeps_in: Option<String>,
+    /// The offsets of its values and signals in the hidden topic.
+    notes: Vec<u64>,
+    /// The batches since which it should wake, should follow the end of its parent, and has no record.
+    wakes_since: Option<u64>,
+    orphan_since: Option<u64>,
+    removed_since: Option<u64>,
+}
+
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+enum Life {
+    #[default]
+    Open,
+    Dead,
+    Done,
+    /// A request has cancelled this very job.
+    Cancelled,
+    /// It has left its group by a purge, a deletion, its time to live, or the end of a job above it.
+    Gone {
+        was_dead: bool,
+    },
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+enum Wait {
+    /// `u64::MAX` stands for no timeout.
+    Until(u64),
+    Signalled,
+    TimedOut,
+}
+
+#[derive(Debug, Default)]
+struct Join {
+    parent: usize,
+    children: Vec<usize>,
+    is_detached: bool,
+    /// What had become of each child when the handler got past the join.
+    ends: Option<Vec<Life>>,
+}
+
+impl Job {
+    /// Returns whether the job can never run again.
+    fn is_over(&self) -> bool {
+        !matches!(self.life, Life::Open | Life::Dead)
+    }
+
+    fn has_steps(&self) -> bool {
+        !(self.values.is_empty() && self.waits.is_empty() && self.joins.is_empty())
+    }
+
+    fn pass(&mut self, life: Life, batch: u64) {
+        (self.life, self.changed_at) = (life, batch);
+        (self.has_receipt, self.sleeps_in) = (false, None);
+        if life == Life::Open {
+            self.retried_at = batch;
+        }
+    }
+
+    /// Returns whether a join may show `status` for the end `life` of this job.
+    fn may_show(&self, life: Life, status: JobStatus) -> bool {
+        match (life, status) {
+            (Life::Done, JobStatus::Done)
+            | (Life::Dead | Life::Gone { was_dead: true }, JobStatus::Dead)
+            | (Life::Cancelled | Life::Gone { .. }, JobStatus::Cancelled) => true,
+            (Life::Dead, JobStatus::Cancelled) => self.is_purged,
+            (Life::Gone { .. }, JobStatus::Lost) => self.has_ttl,
+            _ => false,
+        }
+    }
+}
+
+/// Returns the queue to which a topic belongs, also as the topic of its dead letters.
+fn queue_of(topic: &str) -> Option<&'static str> {
+    FLOWS
+        .into_iter()
+        .find(|queue| topic.split('.').any(|part| part == *queue))
+}
+
+pub(super) fn concerns(record: &Record) -> bool {
+    *record.topic == *NOTES_TOPIC || queue_of(&record.topic).is_some()
+}
+
+fn text_of(record: &Record) -> String {
+    String::from_utf8_lossy(&record.body).into_owned()
+}
+
+fn require(holds: bool, fault: &str, job: &Job) -> Result<(), String> {
+    if holds {
+        Ok(())
+    } else {
+        Err(format!("{fault}: {job:?}"))
+    }
+}
+
+impl Steps {
+    /// Notes what an entry does to the jobs, and checks the reference `state` after it.
+    pub(super) fn follow(
+        &mut self,
+        world: &World,
+        change: &Change,
+        mut outcomes: &[PublishOutcome],
+        state: &State,
+    ) {
+        let Change::Records(batch) = change else { return };
+        (self.batches, self.clock_ms) = (self.batches + 1, state.clock_ms);
+        let mut requests = batch.records.split_inclusive(|record| !record.extras().with_next);
+        let checked = requests.try_for_each(|records| {
+            let outcomes = outcomes.split_off(..records.len()).unwrap_or_default();
+            match records[0].extras().job_op.as_deref() {
+                Some(JobOp::Step(op)) => return self.step(world, op, records, outcomes),
+                Some(JobOp::Signal(op)) => return self.signal(world, op, &records[0], outcomes[0]),
+                _ => {}
+            }
+            for (record, outcome) in records.iter().zip(outcomes) {
+                self.apply(world, record, *outcome);
+            }
+            Ok(())
+        });
+        if let Err(fault) = checked.and_then(|()| self.audit(world, state)) {
+            world.fail(format!("in entry {}, {fault}", state.next_index() - 1));
+        }
+    }
+
+    fn find(&self, queue: &str, serial: u64) -> Option<usize> {
+        self.places.get(&(queue_of(queue)?, serial)).copied()
+    }
+
+    fn job_mut(&mut self, queue: &str, serial: u64) -> &mut Job {
+        let at = self
+            .find(queue, serial)
+            .expect("only stored jobs are answered and steered");
+        &mut self.jobs[at]
+    }
+
+    /// Follows a record that is neither a step nor a signal.
+    fn apply(&mut self, world: &World, record: &Record, outcome: PublishOutcome) {
+        let Some(queue) = queue_of(&record.topic) else {
+            return;
+        };
+        let (extras, batch) = (record.extras(), self.batches);
+        match outcome {
+            PublishOutcome::Published { .. } if *record.topic != *queue => {
+                if let Some(GroupOp {
+                    action: GroupAction::DeadLetter { offset, .. },
+                    ..
+                }) = record.group_op
+                {
+                    self.job_mut(queue, serial_at(offset)).pass(Life::Dead, batch);
+                }
+            }
+            PublishOutcome::Published { offset, .. } if extras.releases.is_some() => {
+                let at = self
+                    .jobs
+                    .iter()
+                    .rposition(|job| job.id == record.id)
+                    .expect("the job was delayed");
+                self.jobs[at].offset = Some(offset);
+                self.places.insert((queue, serial_at(offset)), at);
+            }
+            PublishOutcome::Published { offset, .. } => {
+                self.store(queue, record, serial_at(offset), Some(offset));
+            }
+            PublishOutcome::Job(JobOutcome::Delayed { serial }) => self.store(queue, record, serial, None),
+            PublishOutcome::Job(JobOutcome::Steered { count: 1.., .. })
+                if let Some(JobOp::Steer { steering, serials }) = extras.job_op.as_deref() =>
+            {
+                let job = self.job_mut(queue, serials[0]);
+                if *steering == Steering::Cancel {
+                    job.pass(Life::Cancelled, batch);
+                } else if job.life == Life::Dead {
+                    job.pass(Life::Open, batch);
+                    world
+                        .counters()
+                        .add_many(Count::StepsRedriven, job.has_steps().into());
+                }
+            }
+            PublishOutcome::Work(WorkOutcome::Done(_)) if let Some(op) = &extras.work_op => {
+                match &op.action {
+                    WorkAction::Pull { token, .. } => self.pulls.push(*token),
+                    WorkAction::Answer { receipt, verdict } => {
+                        let job = self.job_mut(queue, serial_at(receipt.offset));
+                        match verdict {
+                            Verdict::Ack => job.pass(Life::Done, batch),
+                            Verdict::Extend | Verdict::Nack { .. } => {}
+                            _ => job.has_receipt = false,
+                        }
+                    }
+                    _ => {}
+                }
+            }
+            PublishOutcome::TopicChanged { .. } | PublishOutcome::Sweeping { .. }
+                if self.changes.insert(record.id.clone()) =>
+            {
+                for job in self.jobs.iter_mut().filter(|job| job.queue == queue) {
+                    job.is_purged = true;
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn store(&mut self, queue: &'static str, record: &Record, serial: u64, offset: Option<u64>) {
+        self.places.insert((queue, serial), self.jobs.len());
+        self.jobs.push(Job {
+            queue,
+            id: record.id.clone(),
+            body: text_of(record),
+            offset,
+            has_ttl: record.extras().ttl_ms.is_some(),
+            ..Job::default()
+        });
+    }
+
+    /// Returns the parent whose end would cancel this job.
+    fn parent_of(&self, job: &Job) -> Option<&Job> {
+        let join = &self.joins[job.child_of?];
+        (!join.is_detached && join.ends.is_none()).then(|| &self.jobs[join.parent])
+    }
+
+    /// Returns whether the job may leave its group without a request that names it.
+    fn may_go(&self, job: &Job) -> bool {
+        let mut above = std::iter::successors(self.parent_of(job), |job| self.parent_of(job));
+        job.is_purged || job.has_ttl || above.any(Job::is_over)
+    }
+
+    /// Like [`Self::may_go`], in the middle of an entry. A job above this one may have gone since the last audit.
+    fn may_have_gone(&self, job: &Job) -> bool {
+        std::iter::successors(Some(job), |job| self.parent_of(job)).any(|job| self.may_go(job))
+    }
+
+    /// Compares the steps of a node that has applied the same entries as the reference.
+    pub(super) fn compare(&self, world: &World, who: &str, state: &State, reference: &State) {
+        let [found, expected] = [state, reference].map(|state| {
+            let jobs = self.places.iter().filter(|(_, at)| !self.jobs[**at].is_over());
+            let steps = jobs.map(|((queue, serial), _)| state.steps(queue, *serial));
+            (state.step_usage(), steps.collect::<Vec<_>>())
+        });
+        if found != expected {
+            world.fail(format!(
+                "{who} has other steps than a node that never restarted: {found:?} instead of {expected:?}"
+            ));
+        }
+    }
+}

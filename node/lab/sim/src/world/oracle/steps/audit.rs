@@ -1,0 +1,283 @@
+//! Compares the account with the reference's groups after each entry. Whatever has happened to a job needs a cause in the log,
+//! and each cause must have its effect in time.
+
+use std::collections::BTreeMap;
+
+use wiber_protocol::{
+    job_op::{NOTES_TOPIC, serial_at},
+    jobs::{JobState, ListedJob},
+};
+use wiber_state::{Key, State};
+
+use super::{Job, Life, Steps, Wait, require};
+use crate::{count::Count, settings::Sweeps, topic_names::FLOWS, world::World};
+
+/// The values of all jobs are looked up once in this many batches.
+const BATCHES_PER_SEARCH: u64 = 16;
+
+/// Returns how many batches may pass until cards and joins have followed a deletion or the end of a parent.
+fn slack(world: &World) -> u64 {
+    if world.settings().steps == Some(Sweeps::Tiny) {
+        200
+    } else {
+        2
+    }
+}
+
+/// Keeps in `since` the batch from which something is due without a break. Returns the number of batches after that one.
+fn delay(since: &mut Option<u64>, is_due: bool, batch: u64) -> u64 {
+    *since = since.or(Some(batch)).filter(|_| is_due);
+    since.map_or(0, |first| batch - first)
+}
+
+/// Returns the open and dead jobs of the groups, by queue and offset.
+fn list(state: &State) -> BTreeMap<(&'static str, u64), ListedJob> {
+    let mut all = BTreeMap::new();
+    for queue in FLOWS {
+        let (key, mut jobs) = (Key::queue(queue), Vec::new());
+        let Some(group) = state.consumers.get(&key) else {
+            continue;
+        };
+        for wanted in [
+            JobState::Dead,
+            JobState::Waiting,
+            JobState::Running,
+            JobState::Retrying,
+        ] {
+            let wanted = (Some(wanted), 1..=u64::MAX - 1, usize::MAX);
+            group.list_jobs(&key, &state.topics, state.clock_ms, wanted, &mut jobs);
+        }
+        all.extend(jobs.into_iter().map(|job| ((queue, job.offset), job)));
+    }
+    all
+}
+
+impl Steps {
+    pub(super) fn audit(&mut self, world: &World, state: &State) -> Result<(), String> {
+        let (starts, listed) = (self.check_starts(world, state)?, list(state));
+        let find = |job: &Job| listed.get(&(job.queue, job.offset?));
+        for at in 0..self.jobs.len() {
+            let job = &self.jobs[at];
+            let is_delayed = job.offset.is_none()
+                && !job.is_over()
+                && state.delayed.get(&job.queue.into(), &job.id).is_some();
+            let found = find(job).map(|listed| listed.state);
+            self.follow_life(world, at, found.or(is_delayed.then_some(JobState::Waiting)))?;
+        }
+        for (at, delivery) in starts {
+            let job = &mut self.jobs[at];
+            (job.delivery, job.has_receipt) = (delivery, job.life == Life::Open);
+        }
+        for at in 0..self.jobs.len() {
+            self.check_sleep(
+                world,
+                at,
+                find(&self.jobs[at]).is_some_and(|listed| listed.sleeping),
+            )?;
+            let (is_orphan, job) = (self.is_orphan(&self.jobs[at]), &mut self.jobs[at]);
+            let late = delay(&mut job.orphan_since, is_orphan, self.batches);
+            world
+                .counters()
+                .add_many(Count::OrphanAwaitsSweep, (late == 1).into());
+            require(
+                late <= slack(world),
+                "a child goes on after the end of its parent",
+                job,
+            )?;
+        }
+        self.check_completed_joins()?;
+        if self.batches.is_multiple_of(BATCHES_PER_SEARCH) {
+            self.check_notes(world, state)?;
+        }
+        Ok(())
+    }
+
+    /// Returns whether the job must be cancelled because a job above it is over. An operator may retry a dead child later.
+    fn is_orphan(&self, job: &Job) -> bool {
+        let dooms =
+            |parent: &Job| (parent.is_over() && job.retried_at < parent.changed_at) || self.is_orphan(parent);
+        job.life == Life::Open && self.parent_of(job).is_some_and(dooms)
+    }
+
+    /// Checks the entry's deliveries, and returns the job and the number of each.
+    fn check_starts(&mut self, world: &World, state: &State) -> Result<Vec<(usize, u64)>, String> {
+        let (pulls, mut starts) = (std::mem::take(&mut self.pulls), Vec::new());
+        for queue in FLOWS {
+            let Some(group) = state.consumers.get(&Key::queue(queue)) else {
+                continue;
+            };
+            world
+                .counters()
+                .add_many(Count::SetAside, group.has_set_aside(state.clock_ms).into());
+            for holder in group
+                .members()
+                .chain(pulls.iter().filter_map(|token| group.holder(*token)))
+            {
+                for grant in group.handouts(holder, 0) {
+                    let at = self.places[&(queue, serial_at(grant.offset))];
+                    let job = &self.jobs[at];
+                    if grant.sequence <= job.delivery {
+                        continue;
+                    }
+                    let knows_steps = holder.worker.as_ref().is_some_and(|worker| worker.knows_steps);
+                    require(
+                        knows_steps || !job.has_steps(),
+                        "a job with steps goes to a worker that does not know them",
+                        job,
+                    )?;
+                    // Members get their jobs at the end of the entry, but a pull may come before the parent's end.
+                    let is_late =
+                        self.is_orphan(job) && (holder.node.is_some() || job.orphan_since.is_some());
+                    require(!is_late, "a child starts after the end of its parent", job)?;
+                    starts.push((at, grant.sequence));
+                }
+            }
+        }
+        Ok(starts)
+    }
+
+    /// Follows the changes that no request names. `found` is the state of the job in its group.
+    fn follow_life(&mut self, world: &World, at: usize, found: Option<JobState>) -> Result<(), String> {
+        let job = &self.jobs[at];
+        let join = job
+            .child_of
+            .map(|join| &self.joins[join])
+            .filter(|join| join.ends.is_none());
+        let parent = join.map(|join| &self.jobs[join.parent]);
+        let life = match (job.life, found) {
+            (Life::Open | Life::Dead, None) => {
+                require(self.may_go(job), "a job has vanished", job)?;
+                match parent {
+                    Some(parent) if parent.is_over() => world.count(Count::OrphanCancelled),
+                    Some(_) if job.is_purged => world.count(Count::ChildPurged),
+                    _ => {}
+                }
+                Life::Gone {
+                    was_dead: job.life == Life::Dead,
+                }
+            }
+            (Life::Dead, Some(JobState::Dead)) => {
+                let is_forgotten = |parent: &Job| {
+                    parent.life == Life::Open
+                        && parent.retried_at > job.changed_at
+                        && self.batches > parent.retried_at + slack(world)
+                };
+                return require(
+                    !parent.is_some_and(is_forgotten),
+                    "a dead child is not retried with its parent",
+                    job,
+                );
+            }
+            (Life::Dead, Some(_)) => {
+                let is_retried =
+                    |parent: &Job| parent.retried_at > 0 && self.batches <= parent.retried_at + slack(world);
+                require(
+                    parent.is_some_and(is_retried),
+                    "a dead job runs again by itself",
+                    job,
+                )?;
+                world.count(Count::ChildRetried);
+                Life::Open
+            }
+            (Life::Open, Some(_)) | (_, None) => return Ok(()),
+            (_, Some(_)) => return require(false, "a job is open again after its end", job),
+        };
+        self.jobs[at].pass(life, self.batches);
+        Ok(())
+    }
+
+    /// Checks that a job wakes exactly when it has a reason. `sleeps` is what its group says.
+    fn check_sleep(&mut self, world: &World, at: usize, sleeps: bool) -> Result<(), String> {
+        let job = &self.jobs[at];
+        let Some(name) = &job.sleeps_in else {
+            self.jobs[at].wakes_since = None;
+            return require(!sleeps, "a job sleeps without a request", &self.jobs[at]);
+        };
+        let (is_due, allowed, count, [early, late]) = if let Some(join) = job.joins.get(name) {
+            let lives = || {
+                self.joins[*join]
+                    .children
+                    .iter()
+                    .map(|child| self.jobs[*child].life)
+            };
+            // Without a sweep, the parent wakes in the commit of its last child's end.
+            let has_sweep = world.settings().steps == Some(Sweeps::Tiny)
+                || lives().any(|life| matches!(life, Life::Gone { .. }));
+            (
+                lives().all(|life| life != Life::Open),
+                if has_sweep { slack(world) } else { 0 },
+                Count::ParentWoken,
+                [
+                    "a parent wakes before its children have ended",
+                    "a parent sleeps on although its children have ended",
+                ],
+            )
+        } else {
+            let (is_due, count) = match job.waits[name] {
+                Wait::Until(ms) => (ms <= self.clock_ms, Count::WokenByTime),
+                _ => (true, Count::WokenBySignal),
+            };
+            (
+                is_due,
+                0,
+                count,
+                [
+                    "a job wakes without its signal or timeout",
+                    "a job sleeps on after its signal or timeout",
+                ],
+            )
+        };
+        let job = &mut self.jobs[at];
+        let is_in_time = delay(&mut job.wakes_since, is_due && sleeps, self.batches) < allowed;
+        if sleeps {
+            return require(!is_due || is_in_time, late, job);
+        }
+        require(is_due, early, job)?;
+        world.count(count);
+        job.sleeps_in = None;
+        Ok(())
+    }
+
+    /// A child that seemed open when its join became complete must have gone earlier in the same entry.
+    fn check_completed_joins(&mut self) -> Result<(), String> {
+        for join in &mut self.joins {
+            let ends = join.ends.iter_mut().flatten().zip(&join.children);
+            for (end, child) in ends.filter(|(end, _)| **end == Life::Open) {
+                *end = self.jobs[*child].life;
+                require(
+                    matches!(end, Life::Gone { .. }),
+                    "a parent goes on before its children have ended",
+                    &self.jobs[join.parent],
+                )?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Checks that values and signals stay while their job can run, and go with its record.
+    fn check_notes(&mut self, world: &World, state: &State) -> Result<(), String> {
+        let topic = state.topics.get(NOTES_TOPIC);
+        let is_stored = |offset: &u64| topic.and_then(|topic| topic.next_stored(*offset)) == Some(*offset);
+        for job in self.jobs.iter_mut().filter(|job| !job.notes.is_empty()) {
+            if !job.is_over() {
+                require(
+                    job.notes.iter().all(is_stored),
+                    "a value has gone before its job",
+                    job,
+                )?;
+            } else if job.notes.iter().any(is_stored) {
+                let is_removed = job.offset.is_some_and(|offset| {
+                    state
+                        .job_at(job.queue, serial_at(offset), state.clock_ms)
+                        .is_none()
+                });
+                let late = delay(&mut job.removed_since, is_removed, self.batches);
+                require(late <= slack(world), "a value outlives its job", job)?;
+            } else {
+                world.count(Count::StepsRemoved);
+                job.notes.clear();
+            }
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,153 @@
+//! Compares what the clients have run and were told with the account, and tells them which jobs are left.
+
+use wiber_protocol::{
+    job::{ChildJob, JobStatus},
+    job_op::{NOTES_TOPIC, serial_at},
+};
+
+use super::{Life, Steps, Wait};
+use crate::{
+    count::Count,
+    world::{World, oracle::Oracle},
+};
+
+/// What a client has seen. `job` is a queue and an offset.
+#[derive(Debug)]
+pub(crate) enum Report {
+    /// A handler has run the function of a step.
+    Ran {
+        job: (&'static str, u64),
+        name: String,
+        delivery: u64,
+    },
+    /// A handler goes on with this value of a step or data of a signal. `None` stands for a timeout.
+    Value {
+        job: (&'static str, u64),
+        name: String,
+        value: Option<String>,
+    },
+    /// A handler has read the children of a complete join.
+    Children {
+        job: (&'static str, u64),
+        name: String,
+        children: Vec<ChildJob>,
+    },
+    /// A signal was confirmed.
+    Signalled { id: String, data: String },
+}
+
+/// What a job needs from outside in order to end.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Need {
+    Nothing,
+    Signal,
+    /// The job is dead.
+    Operator,
+}
+
+impl Steps {
+    pub(in crate::world::oracle) fn judge(&mut self, world: &World) {
+        for report in std::mem::take(&mut self.reports) {
+            match self.verdict(world, &report) {
+                None => self.reports.push(report),
+                Some(Ok(())) => {}
+                Some(Err(fault)) => world.fail(format!("{fault}: {report:?}")),
+            }
+        }
+    }
+
+    /// Returns `None` if the known part of the log does not decide the report.
+    fn verdict(&self, world: &World, report: &Report) -> Option<Result<(), String>> {
+        let find = |(queue, offset): (&str, u64)| Some(&self.jobs[self.find(queue, serial_at(offset))?]);
+        let fault = match report {
+            // A stale worker may still run a step that a later delivery has stored.
+            Report::Ran { job, name, delivery } => {
+                let job = find(*job).filter(|job| job.delivery >= *delivery || job.is_over())?;
+                let earlier = job.values.get(name).filter(|(_, stored_by)| stored_by < delivery);
+                earlier.map(|stored| format!("a stored step runs again after {stored:?}"))
+            }
+            Report::Value { job, name, value } => {
+                let job = find(*job)?;
+                let stored = match job.waits.get(name) {
+                    Some(Wait::Until(_)) => return None,
+                    Some(_) => job.signals.get(name),
+                    None => Some(&job.values.get(name)?.0),
+                };
+                (stored != value.as_ref())
+                    .then(|| format!("a handler goes on with another value than {stored:?}"))
+            }
+            Report::Children { job, name, children } => {
+                let parent = find(*job)?;
+                let join = &self.joins[*parent.joins.get(name)?];
+                let ends = join.ends.as_ref()?;
+                let mut all = (0..).zip(children).zip(ends.iter().zip(&join.children));
+                let are_right = all.all(|((position, shown), (end, child))| {
+                    let child = &self.jobs[*child];
+                    world.count(match shown.state {
+                        JobStatus::Done => Count::JoinedDone,
+                        JobStatus::Dead => Count::JoinedDead,
+                        JobStatus::Lost => Count::JoinedLost,
+                        _ => Count::JoinedCancelled,
+                    });
+                    // A child's result is its data.
+                    let has_result = shown.result.as_ref() == (*end == Life::Done).then_some(&child.body);
+                    let is_excused = shown.result_missing.is_some() && (child.is_purged || parent.is_over());
+                    shown.position == position
+                        && child.may_show(*end, shown.state)
+                        && (has_result || is_excused)
+                });
+                (!are_right || children.len() != ends.len())
+                    .then(|| format!("a join shows other ends or results than those of {ends:?}"))
+            }
+            Report::Signalled { id, data } => {
+                let mut signals = self
+                    .jobs
+                    .iter()
+                    .filter(|job| job.id == *id)
+                    .flat_map(|job| job.signals.values());
+                return signals.any(|stored| stored == data).then_some(Ok(()));
+            }
+        };
+        Some(fault.map_or(Ok(()), Err))
+    }
+}
+
+impl Oracle {
+    pub(crate) fn report_step(&self, report: Report) {
+        self.0.lock().steps.reports.push(report);
+    }
+
+    /// Returns the queue and the id of each job that is open or dead.
+    pub(crate) fn open_flows(&self) -> Vec<(&'static str, String, Need)> {
+        let inner = self.0.lock();
+        let jobs = inner.steps.jobs.iter().filter(|job| !job.is_over());
+        jobs.map(|job| {
+            let need = match job.life {
+                Life::Dead => Need::Operator,
+                _ if job.waits.values().any(|wait| *wait == Wait::Until(u64::MAX)) => Need::Signal,
+                _ => Need::Nothing,
+            };
+            (job.queue, job.id.clone(), need)
+        })
+        .collect()
+    }
+
+    /// Describes what must still happen before the simulation ends. The operator deletes the queues after their last job.
+    pub(crate) fn step_debt(&self) -> Option<String> {
+        let inner = self.0.lock();
+        let (steps, state) = (&inner.steps, &inner.reference);
+        if let Some(job) = steps.jobs.iter().rfind(|job| !job.is_over()) {
+            return Some(format!("a job does not end: {job:?}"));
+        }
+        if let Some(report) = steps.reports.first() {
+            return Some(format!("the log lacks what a client was told: {report:?}"));
+        }
+        let notes = state
+            .topics
+            .get(NOTES_TOPIC)
+            .map_or(0, wiber_state::Topic::records);
+        let left = (notes, state.ended_jobs(), state.step_usage());
+        (left != (0, 0, [0; 3]))
+            .then(|| format!("a note, card, sleeper, step or child outlives its job: {left:?}"))
+    }
+}
