@@ -79,7 +79,10 @@ pub(super) fn described(step: &JobStep) -> (&'static str, String) {
         units::whole_span(took_ms.unwrap_or(0)),
         zoned_time(step.started_ms),
     );
-    let ended = |how| format!("{how} after {}, started {started}", took.trim_end());
+    let ended = |how| match took_ms {
+        Some(1..) => format!("{how} after {}, started {started}", took.trim_end()),
+        _ => format!("{how} at {started}"),
+    };
     let state = match step.state {
         StepState::Done => ended(done),
         StepState::TimedOut => ended("timed out"),

@@ -10,7 +10,7 @@ use wiber_protocol::{
     job::{JobProgress, Stepped},
     job_op::{Piece, StepAction},
     jobs::QUEUE_GROUP,
-    line::{JobReply, JobWrite, Reply, StepCommand, WorkRefusal},
+    line::{JobReply, JobWrite, MAX_BATCH_RECORDS, Reply, StepCommand, WorkRefusal},
     record::LARGEST_BODY_BYTES,
     work::LastAnswer,
 };
@@ -140,6 +140,11 @@ impl Step {
         if self.value.len() > LARGEST_BODY_BYTES {
             let max_bytes = LARGEST_BODY_BYTES as u64;
             return Err(WorkError::Message(PublishError::TooLarge { max_bytes }.into()));
+        }
+        if self.messages.len() > MAX_BATCH_RECORDS {
+            return Err(WorkError::Rejected(format!(
+                "a step has at most {MAX_BATCH_RECORDS} jobs and messages: list more as the children of a join, in pieces of that size"
+            )));
         }
         let command = StepCommand {
             queue: queue.to_owned(),

@@ -48,7 +48,12 @@ impl Backlog {
         }
         let (mut count, free) = (blocked.values().sum::<u64>(), others.len() as u64);
         if blocked.len() >= SAMPLED / 4 {
-            count = count.max(waiting.saturating_mul(count) / (count + free).max(1));
+            // The newest records are free more often than the rest, so their share alone would count too few.
+            let newer = others
+                .first()
+                .map_or(0, |oldest| source.topic.count(*oldest..end));
+            let by_share = waiting.saturating_mul(count) / (count + free).max(1);
+            count = count.max(by_share).max(waiting.saturating_sub(newer));
         }
         (count.min(waiting.saturating_sub(free)), others.first().copied())
     }
