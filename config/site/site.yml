@@ -97,6 +97,7 @@ nav:
       - Operate a cluster:
           - operations.md
           - backup.md
+          - restore-queue.md
           - upgrade.md
           - disks.md
           - recovery.md
