@@ -44,7 +44,7 @@ impl SignalOptions {
             .await
             .map_err(|error| self.queue.explain(error))?;
         ensure!(is_known, self.queue.lacks(&self.id));
-        if let Some(step) = asleep.filter(|step| step.name != self.name) {
+        if let Some(step) = asleep.filter(|step| step.name != self.name || step.children.is_some()) {
             warn(&format!(
                 "the job keeps this signal, but still sleeps for {}",
                 super::steps::awaited(&step)

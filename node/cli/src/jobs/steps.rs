@@ -87,7 +87,7 @@ pub(super) fn described(step: &JobStep) -> (&'static str, String) {
         StepState::Done => ended(done),
         StepState::TimedOut => ended("timed out"),
         StepState::Early => format!("not reached yet, signalled {started}"),
-        _ => format!("open since {started}"),
+        _ => format!("not finished, started {started}"),
     };
     let children = step.children.map(|counts| format!("; {}", counted(counts)));
     (

@@ -197,6 +197,9 @@ impl State {
             card.claim.take_if(|_| loses_name);
         });
         if let Some(card) = card.filter(|_| end.is_some()) {
+            if end.as_ref().is_some_and(|end| end.state == JobState::Dead) {
+                self.reopen_joins(number, slot, &card);
+            }
             self.jobs.tell_joins(&card);
         }
         self.jobs.unused_notes.extend(end.as_ref().and_then(End::note));

@@ -75,7 +75,9 @@ impl State {
         let agrees = |(position, child): (u64, Child)| match self.jobs.card_of_child(id, (position, child)) {
             None => child.end.is_some() || self.jobs.first_busy().is_some(),
             Some(card) => {
-                (join.is_final() || card.state() == child.end)
+                (join.is_final()
+                    || join.chore.is_some_and(|chore| chore.next <= position)
+                    || card.state() == child.end)
                     && (join.chore.is_some()
                         || card
                             .parent

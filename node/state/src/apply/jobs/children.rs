@@ -158,6 +158,35 @@ impl State {
             });
     }
 
+    /// Opens the last join of a retried parent again if it has dead children, because the parent has probably died of them.
+    /// A join stays complete once a later step or join is stored, which may depend on its results.
+    pub(super) fn reopen_joins(&mut self, number: u64, slot: Slot, card: &Card) {
+        let mut later_join_ms = None;
+        for (at, step) in card
+            .steps
+            .iter()
+            .enumerate()
+            .rev()
+            .take_while(|(_, step)| step.stage != Stage::Value)
+        {
+            let Some(id) = step.join() else { continue };
+            // Joins that have run side by side do not depend on each other.
+            if later_join_ms < step.end_ms
+                && self
+                    .jobs
+                    .joins
+                    .get(id)
+                    .is_some_and(|join| join.is_final() && join.counts.dead > 0)
+            {
+                self.jobs.joins.edit(id, |join| join.is_complete = false);
+                self.jobs
+                    .cards
+                    .edit(number, slot, |card| card.steps[at].end_ms = None);
+            }
+            later_join_ms = later_join_ms.max(Some(step.start_ms));
+        }
+    }
+
     /// Returns whether a chore will cancel this child or one of the jobs above it. The child must not start meanwhile.
     pub(super) fn is_about_to_cancel(&self, link: Link) -> bool {
         let has_work = self.jobs.joins.first_chore().is_some() || self.jobs.first_busy().is_some();
@@ -235,6 +264,10 @@ impl State {
             let Some(card) = self.jobs.card_of_child(id, (position, child)) else {
                 continue;
             };
+            // A join that is open again has missed the retries of its children meanwhile.
+            if let Some(link) = card.parent.filter(|_| card.state() != child.end) {
+                self.jobs.joins.note_end(link, card.state());
+            }
             if card
                 .parent
                 .is_some_and(|link| link.is_kept != join.keeps_children())

@@ -124,7 +124,12 @@ impl State {
             .parent
             .and_then(|link| self.parent_of(link))
             .filter(|parent| may_read(&parent.queue));
-        let offset = record.offset.filter(|_| card.begun_steps() > 0);
+        // A job without steps can wait for the key of a sleeper.
+        let has_sleepers = self
+            .consumers
+            .get(&self.key_of(number))
+            .is_some_and(|group| group.sleeping() > 0);
+        let offset = record.offset.filter(|_| card.begun_steps() > 0 || has_sleepers);
         let found =
             offset.and_then(|offset| self.hindrance((number, offset), &card, now_ms, &mut { EXAMINED_JOBS }));
         record.held_up = found.and_then(|((of, offset), cause)| {

@@ -350,6 +350,32 @@ fn a_retried_parent_stores_only_its_missing_children_and_retries_the_dead_ones()
 }
 
 #[test]
+fn the_retry_of_a_parent_opens_its_join_again_unless_a_step_has_followed() {
+    for (has_step, expected) in [(false, "done done waiting"), (true, "done dead dead")] {
+        let (mut case, receipt) = Case::with_parent();
+        assert_eq!(case.join(receipt, "a b c"), SLEEPING);
+        for verdict in [Verdict::Ack, REJECT, REJECT] {
+            case.run(verdict);
+        }
+        let receipt = case.take();
+        assert_eq!(case.join(receipt, "a b c"), STORED);
+        if has_step {
+            assert_eq!(case.step(receipt, "s", VALUE, ""), STORED);
+        }
+        case.answer(receipt, REJECT);
+        case.steer(Steering::Retry, &["b"]);
+        case.run(Verdict::Ack);
+        case.steer(Steering::Retry, &["p"]);
+        assert_eq!(case.joined(), expected);
+        let receipt = case.take();
+        assert_eq!(
+            case.join(receipt, "a b c"),
+            if has_step { Ok(Stepped::Known) } else { SLEEPING }
+        );
+    }
+}
+
+#[test]
 fn a_run_that_lists_other_children_makes_its_job_dead() {
     for other in ["a", "b a", "a b c", ""] {
         let (mut case, receipt) = Case::with_parent();
