@@ -1,6 +1,10 @@
 //! Takes the bases of a continuous backup, in turns with the deletion of old files.
 
-use std::{collections::BTreeMap, sync::atomic::Ordering::Relaxed, time::Duration};
+use std::{
+    collections::BTreeMap,
+    sync::atomic::Ordering::Relaxed,
+    time::{Duration, Instant},
+};
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
@@ -26,6 +30,8 @@ const PART_BYTES: usize = 16 << 20;
 const LONGEST_PAUSE: Duration = Duration::from_mins(1);
 /// Without a base, nothing new can be restored.
 const LONGEST_URGENT_PAUSE: Duration = Duration::from_secs(8);
+/// A base waits this long for the pieces up to its last entry.
+const PIECES_PATIENCE: Duration = Duration::from_secs(10);
 const ATTEMPTS: u32 = 8;
 
 impl Follower<'_> {
@@ -106,6 +112,7 @@ impl Follower<'_> {
             let Some(entry) = entry else { break };
             parts.last_checksum = Some(entry.checksum());
         }
+        parts.follows_gap = parts.follows_gap || !self.await_pieces();
         // A writer that has taken over deletes the parts of an unfinished base. `watch` reports a head that cannot be read.
         if let Err(error) = claim::check(self.store)
             && (error.is::<Mixing>() || error.is::<Changed>())
@@ -142,6 +149,7 @@ impl Follower<'_> {
                 self.store
             )));
         }
+        progress.base_index = base.index;
         if progress.position.is_none() {
             if let Some(end) = progress.catalog.end().filter(|end| end.index > base.index) {
                 bail!(Mixing(format!(
@@ -152,6 +160,14 @@ impl Follower<'_> {
             (progress.position, progress.unbroken_from) = (Some((base, None)), base.index);
         }
         Ok(progress.restorable().is_none() || progress.mending.is_some())
+    }
+
+    /// Returns whether the pieces reach the new base in time. After a crash, the next writer goes on behind the base, so the
+    /// moments between the last piece and the base would be lost.
+    fn await_pieces(&self) -> bool {
+        let (began, has_reached) = (Instant::now(), || self.progress.lock().has_reached_base());
+        while !has_reached() && began.elapsed() < PIECES_PATIENCE && self.pause(PAUSE / 5) {}
+        has_reached()
     }
 
     /// Fails unless the place lists all these files.

@@ -65,7 +65,7 @@ pub(super) struct Parts {
     pub bytes: Option<u64>,
     /// The checksum of the last log entry.
     pub last_checksum: Option<u32>,
-    /// Whether the cluster had deleted entries before the backup got them, or the place had lost files.
+    /// Whether the writer knew that the pieces may not reach this base, for example because the cluster had deleted entries.
     pub follows_gap: bool,
 }
 

@@ -204,11 +204,8 @@ impl Follower<'_> {
                 bail!(Mixing(format!("{reason}; use another place than {}", self.store)))
             }
         };
-        let (base, is_full) = (
-            self.progress.lock().catalog.newest_base(),
-            bytes.len() >= FULL_PIECE_BYTES,
-        );
-        let may_wait = !with_ticks && !is_full && base.is_some_and(|base| base.index <= at.index);
+        let is_full = bytes.len() >= FULL_PIECE_BYTES;
+        let may_wait = !with_ticks && !is_full && self.progress.lock().has_reached_base();
         let last = piece
             .entries
             .last()

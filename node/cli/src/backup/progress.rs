@@ -28,6 +28,8 @@ pub(super) struct Progress {
     pub position: Option<(Moment, Option<u32>)>,
     /// The entry from which the pieces have no gap. A base that ends with it or later makes them restorable.
     pub unbroken_from: u64,
+    /// The last entry of the newest base that this writer has begun.
+    pub base_index: u64,
     /// Set while a lost file calls for a new base. It has the files of the broken bases, which are deleted after that.
     pub mending: Option<Vec<String>>,
     /// Set while the place cannot be checked: the time that the backup had reached by then.
@@ -75,6 +77,7 @@ impl Progress {
             position,
             catalog,
             mending,
+            base_index: 0,
             unchecked_from_us: None,
             doubtful: Vec::new(),
         }
@@ -84,6 +87,10 @@ impl Progress {
     pub(super) fn restorable(&self) -> Option<Moment> {
         let (base, (at, _)) = self.catalog.newest_base().zip(self.position)?;
         (base.index >= self.unbroken_from).then_some(at)
+    }
+
+    pub(super) fn has_reached_base(&self) -> bool {
+        self.position.is_some_and(|(at, _)| at.index >= self.base_index)
     }
 
     /// Notes the position for the next head.
