@@ -9,6 +9,7 @@ import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
+from datetime import timedelta
 from decimal import Decimal
 from pathlib import Path
 from typing import Any
@@ -382,3 +383,7 @@ def test_steps_work_in_the_command(new_queue: str, way: str, start: Start, tmp_p
     assert job.result(PATIENCE) == [[8, 8], None]
     assert record_of(job, "done")["progress"] and worker.said("charge") == [""]
     assert "other children" in worker.await_line("dead") and record_of(fickle, "dead")
+
+
+def test_a_timeout_can_be_the_time_until_a_date_that_has_passed(queue: wiber.Queue) -> None:
+    assert result_of(queue, lambda job: [job.wait("a", -1), job.wait("b", timedelta(days=-1))]) == [None, None]

@@ -2,6 +2,7 @@
 
 Steps can run side by side, in threads or tasks. A sleep and the end of the attempt both end the delivery, after which no
 value can be stored. So both wait for the running steps, and no step begins while a sleep is being decided.
+A sleep also waits for the joins that list their children, so that those run meanwhile.
 The coroutines here run on the library's loop, and the plain methods in the handler's threads.
 """
 
@@ -10,7 +11,7 @@ from __future__ import annotations
 import asyncio
 import logging
 import sys
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
 from contextvars import ContextVar
 from typing import TYPE_CHECKING, Any
@@ -18,12 +19,14 @@ from typing import TYPE_CHECKING, Any
 from . import threads
 from .errors import Reject, Sleeping
 from .message import label
+from .notices import warn_once
 from .step_requests import Find, Report, StepRequest, Write, WriteProgress
 
 if TYPE_CHECKING:
     from .job import Job
 
 _PROGRESS_SECONDS = 1
+_HELD_UP_SECONDS = 5
 CURRENT: ContextVar[Job] = ContextVar("wiber.job")
 #: The passage whose sleep was raised in this thread or task.
 _LEFT: ContextVar[Passage] = ContextVar("wiber.left")
@@ -43,7 +46,11 @@ class Passage:
         self.exit: Sleeping | Reject | None = None
         #: The steps that have begun, and are neither stored nor failed.
         self.running: set[object] = set()
-        #: The error of the last step that has failed.
+        #: The names of the joins that have children left to store.
+        self.listing: set[object] = set()
+        #: The calls of steps, waits and joins that have not ended.
+        self.calls: set[object] = set()
+        #: The error of the last step or join that has failed.
         self.failure: BaseException | None = None
         self._names: dict[str, object] = {}
         self._step_ended, self._sleep_turn = asyncio.Event(), asyncio.Lock()
@@ -69,6 +76,7 @@ class Passage:
         self.check(is_in_step)
         if self._names.setdefault(name, own := object()) is not own:
             raise ValueError(f"the name {name!r} is used twice in one run; in a loop, add a number or an id to it")
+        self.calls.add(own)
         try:
             yield
         except BaseException as error:
@@ -76,9 +84,17 @@ class Passage:
             if isinstance(error, Sleeping) and CURRENT.get(None) is self.job:
                 _LEFT.set(self)
             raise
+        finally:
+            self.calls.discard(own)
 
-    def release(self, step: object) -> None:
-        self.running.discard(step)
+    def holds_up(self, name: str) -> bool:
+        """Returns whether other work must end before the job can sleep in this wait or join."""
+        return bool(self.running or self.listing - {name})
+
+    def release(self, work: object) -> None:
+        """Takes a step out of `running`, or a name out of `listing`."""
+        self.running.discard(work)
+        self.listing.discard(work)
         threads.loop().call_soon_threadsafe(self._step_ended.set)
 
     def outcome(self, error: BaseException | None) -> BaseException | None:
@@ -123,7 +139,9 @@ class Passage:
 
     async def write_alone(self, write: Write, earlier_failure: BaseException | None) -> Any:
         """Like `write`, for a wait or a piece of a join."""
-        await self._take_turn()
+        if write.may_sleep:
+            await self.wait_for_others(write.name)
+        await self._take_turn(lambda: write.may_sleep and self.holds_up(write.name))
 
         async def decide() -> Any:
             try:
@@ -137,11 +155,24 @@ class Passage:
 
         return await asyncio.shield(threads.shared(decide()))
 
-    async def _take_turn(self) -> None:
-        """Returns with the turn, when no step runs."""
+    async def wait_for_others(self, name: str) -> None:
+        """Warns if that takes long, because a step that waits for this sleep looks like a slow one."""
+        text = (
+            f"a job of {self.job.topic} cannot sleep in {name!r} until the steps beside it have ended; "
+            f"if one of them waits for {name!r}, the job hangs, so wait before that step"
+        )
+        warning = threads.loop().call_later(_HELD_UP_SECONDS, warn_once, text)
+        try:
+            while self.holds_up(name):
+                self._step_ended.clear()
+                await self._step_ended.wait()
+        finally:
+            warning.cancel()
+
+    async def _take_turn(self, is_busy: Callable[[], object]) -> None:
         while True:
             await self._sleep_turn.acquire()
-            if not self.running:
+            if not is_busy():
                 return
             self._sleep_turn.release()
             self._step_ended.clear()
@@ -168,7 +199,7 @@ class Passage:
 
     async def close(self) -> None:
         """Follows the handler's end. Waits for the steps that it has left running, and stores the last progress."""
-        await self._take_turn()
+        await self._take_turn(lambda: self.running)
         self._is_closed = True
         self._sleep_turn.release()
         if self._reporter:

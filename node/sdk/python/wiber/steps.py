@@ -8,6 +8,7 @@ from collections.abc import AsyncIterable, Callable, Iterable, Iterator
 from concurrent.futures import Future
 from contextlib import contextmanager
 from contextvars import ContextVar
+from datetime import timedelta
 from typing import TYPE_CHECKING, Any
 
 from . import step_values, threads
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
 _MAX_WAIT_MS = 3_650 * 86_400_000
 #: The innermost step whose function runs here.
 STEP: ContextVar[Step] = ContextVar("wiber.step")
+#: The join whose iterable runs here.
+_JOIN: ContextVar[Join] = ContextVar("wiber.join")
 
 
 def enclosing(job: Job) -> Step | None:
@@ -132,9 +135,11 @@ class _Sleeper:
         self._title = f"the {kind} {name!r}"
         if step := enclosing(passage.job):
             raise RuntimeError(f"{self._title} cannot be inside of {step.title}; put it before or after that")
+        if (join := _JOIN.get(None)) and join._passage is passage and join._name in passage.listing:
+            raise RuntimeError(f"{self._title} cannot be inside of {join._title}; put it before that")
 
     def _find(self) -> Any:
-        if self._passage.running and asyncio._get_running_loop():
+        if self._passage.holds_up(self._name) and asyncio._get_running_loop():
             raise RuntimeError(f"{self._title} would block the running steps; use job.await_signal or job.ajoin")
         return blocking(self._passage.find)(self._wanted)
 
@@ -143,16 +148,24 @@ class _Sleeper:
         await asyncio.sleep(0)
         return await on_loop(self._passage.find)(self._wanted)
 
-    @on_loop
-    async def _awrite(self, write: Write) -> Any:
-        return await self._passage.write_alone(write, self._failure)
+    def _write(self, write: Write) -> Any:
+        return blocking(self._passage.write_alone)(write, self._failure)
 
-    _write = blocking(_awrite)
+    async def _awrite(self, write: Write) -> Any:
+        # Only the handler's own loop sees no gap between two steps of another task.
+        while write.may_sleep and self._passage.holds_up(self._name):
+            await on_loop(self._passage.wait_for_others)(self._name)
+        return await on_loop(self._passage.write_alone)(write, self._failure)
 
 
 class Wait(_Sleeper):
     def __init__(self, passage: Passage, name: str, timeout: Seconds | None, returns: Any) -> None:
         super().__init__(passage, "wait", name)
+        # The time until a date is negative in the run that wakes at that date.
+        if isinstance(timeout, timedelta):
+            timeout = timeout.total_seconds()
+        if isinstance(timeout, int | float) and timeout < 0:
+            timeout = 0
         if (ms(timeout) or 0) > _MAX_WAIT_MS:
             raise ValueError("the timeout of a wait is at most 3650 days, in seconds; leave it out to wait for ever")
         self._request = Write("wait", name, {"timeout": ms(timeout)})
@@ -178,24 +191,50 @@ class Join(_Sleeper):
         self._waits, self._position, self._piece, self._bytes = waits, 0, list[Message](), 0
 
     def run(self, children: Iterable[Message]) -> Children:
-        with self._passage.claim(self._name):
+        with self._begun():
             if not (stored := self._find()):
                 for child in children:
                     if (piece := self._add(child)) and (stored := self._write(piece)):
                         break
-            return self._children(stored or self._write(self._cut(has_more=False)))
+            for piece in self._last_pieces():
+                stored = stored or self._write(piece)
+            return self._children(stored)
 
     async def arun(self, children: Iterable[Message] | AsyncIterable[Message]) -> Children:
         async def each(plain: Iterable[Message]) -> AsyncIterable[Message]:
             for child in plain:
                 yield child
 
-        with self._passage.claim(self._name):
+        with self._begun():
             if not (stored := await self._afind()):
                 async for child in children if isinstance(children, AsyncIterable) else each(children):
                     if (piece := self._add(child)) and (stored := await self._awrite(piece)):
                         break
-            return self._children(stored or await self._awrite(self._cut(has_more=False)))
+            for piece in self._last_pieces():
+                stored = stored or await self._awrite(piece)
+            return self._children(stored)
+
+    @contextmanager
+    def _begun(self) -> Iterator[None]:
+        with self._passage.claim(self._name):
+            self._passage.listing.add(self._name)
+            own = _JOIN.set(self)
+            try:
+                yield
+            except Exception as error:
+                self._passage.failure = error
+                raise
+            finally:
+                self._passage.release(self._name)
+                _JOIN.reset(own)
+
+    def _last_pieces(self) -> Iterator[Write]:
+        # Beside another wait or join, the job may sleep there first. These children must run meanwhile.
+        if self._waits and len(self._passage.calls) > 1:
+            if self._piece:
+                yield self._cut(has_more=True)
+            self._passage.release(self._name)
+        yield self._cut(has_more=False)
 
     def _add(self, child: Message) -> Write | None:
         """Returns the previous piece if this child begins a new one."""

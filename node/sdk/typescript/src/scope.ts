@@ -28,7 +28,8 @@ export class Scope {
 
   async run<T>(work: () => T): Promise<Awaited<T>> {
     try {
-      const value = await current.run(this, work);
+      // The `then` of a returned promise must run in this scope, too.
+      const value = await current.run(this, async () => work());
       this.state = "returned";
       return value;
     } catch (error) {

@@ -16,8 +16,9 @@ import { allReady, type Encoded, encodedWhole, type Message } from "./message.js
 import { fieldsOf, type JobProgress, type JobStep, type StepFields, storedValue } from "./records.js";
 import { checkSchema, type Schema, validate } from "./schema.js";
 import { runningScope, Scope, stepFor } from "./scope.js";
-import { Latch, sleep, Watched } from "./time.js";
+import { after, Latch, sleep, Watched } from "./time.js";
 
+const HELD_UP_MS = 5_000;
 const MAX_STEPS = 1_000;
 const MAX_WAIT_MS = 3_650 * 86_400_000;
 
@@ -108,28 +109,47 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   wait(given: string, { timeoutMs, schema, ...others }: { timeoutMs?: number; schema?: Schema }): Promise<unknown> {
-    return this.#call("wait", given, async (name, stored) => {
+    const call = this.#call("wait", given, async (name, stored) => {
       refuseOthers(others, "a wait");
       checkSchema(schema);
-      if ((milliseconds(timeoutMs) ?? 0) > MAX_WAIT_MS)
+      // The time until a date is negative in the run that wakes at that date.
+      const leftMs = milliseconds(typeof timeoutMs === "number" ? Math.max(timeoutMs, 0) : timeoutMs);
+      if ((leftMs ?? 0) > MAX_WAIT_MS)
         throw new RangeError("the timeout of a wait is at most 3650 days; leave it out to wait for ever");
-      const step = stored ?? (await this.#maySleep(() => this.store.wait(name, milliseconds(timeoutMs))));
+      const step = stored ?? (await this.#maySleep(name, () => this.store.wait(name, leftMs)));
       return step.state === "timed_out" ? null : checked(schema, `the wait ${name}`, storedValue(step) ?? true);
     });
+    return this.#outsideSteps(`the wait ${given}`, call);
   }
 
   join(given: string, source: ChildSource, { wait = true, ...others }: { wait?: boolean }): Promise<Children> {
-    return this.#call("join", given, async (name, stored) => {
+    const call = this.#call("join", given, async (name, stored) => {
       refuseOthers(others, "a join");
       if (!stored) {
         const last = await this.#work(() => new Scope(this.store, name).run(() => this.#list(name, source, !wait)));
-        if (last) await this.#maySleep(() => this.store.list(name, last));
+        if (last) await this.#maySleep(name, () => this.store.list(name, last));
       }
       const read = this.store.children(name);
       const counts = stored?.children ?? (await read({ limit: 1 }))?.counts;
       if (!counts) throw new WiberError(`the cluster no longer has the join ${name}`);
       return new Children(name, counts, read);
     });
+    return wait ? this.#outsideSteps(`the join ${given}`, call) : call;
+  }
+
+  /** A sleep waits for the running steps, so a step that awaited it would hang. */
+  #outsideSteps<T>(title: string, call: Watched<T>): Promise<T> {
+    // `#call` has refused it already.
+    if (runningScope(this.store)) return call;
+    call.refusal = () => {
+      const inside = runningScope(this.store)?.name;
+      if (!inside) return undefined;
+      return new TypeError(`${title} is awaited inside ${inside}, where the job cannot sleep; await it before that`);
+    };
+    void call.onEnd(() => {
+      call.refusal = undefined;
+    });
+    return call;
   }
 
   /** Sends the children. Returns the piece at which the job may sleep, unless the join is complete. */
@@ -174,9 +194,9 @@ export class Steps<Store extends StepStore = StepStore> {
     kind: JobStep["kind"],
     given: string,
     work: (name: string, stored: StepFields | undefined, all: Map<string, StepFields>) => Promise<T>,
-  ): Promise<T> {
+  ): Watched<T> {
     // A loop that catches each error and tries again would block the process for ever.
-    if (this.store.over && ++this.lateCalls > MAX_STEPS) return new Promise(() => {});
+    if (this.store.over && ++this.lateCalls > MAX_STEPS) return new Watched(() => {});
     const run = async () => {
       this.#check();
       const [name, outer] = [stepName(given), runningScope(this.store)];
@@ -220,9 +240,13 @@ export class Steps<Store extends StepStore = StepStore> {
   }
 
   /** Sends a request that may put the job to sleep, as soon as nothing else runs. */
-  async #maySleep<T>(request: () => Promise<T>): Promise<T> {
+  async #maySleep<T>(name: string, request: () => Promise<T>): Promise<T> {
+    // A step that awaits this call through another promise looks like a slow one.
+    const advice = `if one of them awaits ${name}, the job hangs, so await it before that step`;
+    const warn = () => log.warnOnce(`a job cannot sleep in ${name} until the steps beside it have ended; ${advice}`);
     do {
-      await Promise.allSettled([...this.#working, this.#deciding]);
+      await Promise.allSettled(this.#working).then(after(HELD_UP_MS, warn, false));
+      await this.#deciding;
       // Another branch of a `Promise.all` may go on to its next step.
       await sleep(0);
       this.#check();

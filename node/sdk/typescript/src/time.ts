@@ -87,12 +87,16 @@ export class Places {
 /** A promise that tells an error that the program has caught from one that nobody has waited for. */
 export class Watched<T> extends Promise<T> {
   isAwaited = false;
+  /** Returns an error if the calling code must not wait for it. */
+  refusal: (() => Error | undefined) | undefined;
 
   // biome-ignore lint/suspicious/noThenProperty: `await` and `catch` call it
   override then<A = T, B = never>(
     onValue?: ((value: T) => A | PromiseLike<A>) | null,
     onError?: ((error: unknown) => B | PromiseLike<B>) | null,
   ): Promise<A | B> {
+    const refusal = this.refusal?.();
+    if (refusal) return Promise.reject<T>(refusal).then(onValue, onError);
     this.isAwaited = true;
     return super.then(onValue, onError);
   }
