@@ -166,8 +166,11 @@ fn moment(time_us: Option<i64>, gap: &Gap) -> String {
 }
 
 fn gap_line(gap: &Gap) -> String {
-    let span = units::whole_span(gap.until_now_ms());
-    match (gap.format, span.trim_end()) {
+    let ms = gap.until_now_ms();
+    let unit_ms = [86_400_000, 3_600_000, 60_000]
+        .into_iter()
+        .find(|unit_ms| ms >= 3 * unit_ms);
+    match (gap.format, units::exact_span(ms - ms % unit_ms.unwrap_or(1_000))) {
         // The first format has neither.
         (..=1, _) => String::new(),
         (RESTORE_FORMAT.., span) => format!("the {span} since then count against times to live and delays\n"),

@@ -35,6 +35,7 @@ use crate::{
     codec::{DecodeError, Reader, put_bytes, put_varint},
     group_op::{GroupAction, GroupOp},
     revocation::{REVOCATIONS_FORMAT, Sender},
+    stream_op::import::Imported,
 };
 
 const VERSION: u8 = 1;
@@ -123,6 +124,17 @@ impl Record {
             None => PER_BLOCK + "NATS/1.0\r\n\r\n".len() + lines.sum::<usize>(),
         };
         PER_MESSAGE + extras.key.as_ref().map_or(0, String::len) + headers + self.body.len()
+    }
+
+    /// Returns the cluster time by which the log is roughly sorted. An imported or restored message was published before that.
+    pub fn arrived_us(&self) -> i64 {
+        match (&self.extras().restored, self.extras().imported()) {
+            (Some(restored), _) => restored.arrived_us,
+            (_, Some(Imported::Message { age_ms })) => self
+                .corrected_us
+                .saturating_add_unsigned(age_ms.saturating_mul(1_000)),
+            _ => self.corrected_us,
+        }
     }
 
     /// Returns the oldest log format that can store the record.

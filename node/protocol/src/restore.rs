@@ -21,6 +21,8 @@ pub struct Restored {
     pub token: u64,
     /// The record's position in the restore, from 0, or [`Self::ABORT`].
     pub number: u64,
+    /// The cluster time at which a node received the record. A message itself keeps the times of its publish.
+    pub arrived_us: i64,
     pub part: Bytes,
 }
 
@@ -37,7 +39,17 @@ pub struct Request {
     pub batches: Vec<Bytes>,
 }
 
-/// The log entry that began a restore, and the replicated clock there. The answer has it while the restore is unfinished.
+/// The answer to a request: where its restore stands.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Standing {
+    /// The restore has not begun, or is given up.
+    Absent,
+    Unfinished(Begun),
+    Complete,
+}
+
+/// The log entry that began a restore, and the replicated clock there.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Begun {
     pub log_index: u64,
@@ -45,7 +57,7 @@ pub struct Begun {
 }
 
 wire! { Compact:
-    struct Restored { token, number, part as Fixed }
+    struct Restored { token, number, arrived_us, part as Fixed }
     struct Request { batches as Fixed }
     struct Begun { log_index, clock_ms }
 }

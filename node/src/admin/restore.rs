@@ -12,6 +12,9 @@ use wiber_protocol::{codec::Reader, import::MAX_REQUEST_BYTES};
 use super::{login::forbidden, members::refuse, post::binary_body};
 
 pub(super) async fn post(Extension(session): Extension<Session>, headers: HeaderMap, body: Body) -> Response {
+    if let Err(error) = session.check_restorer() {
+        return forbidden(error.to_string());
+    }
     let bytes = body.size_hint().upper().and_then(|bytes| bytes.try_into().ok());
     let _memory = session
         .input()
@@ -30,7 +33,7 @@ pub(super) async fn post(Extension(session): Extension<Session>, headers: Header
         Err((status, reason)) => return refuse(status, &reason),
     };
     match session.restore(request).await {
-        Ok(begun) => Json(begun).into_response(),
+        Ok(standing) => Json(standing).into_response(),
         Err(RestoreError::Forbidden(reason)) => forbidden(reason),
         Err(RestoreError::NotNow(reason)) => refuse(StatusCode::SERVICE_UNAVAILABLE, &reason),
         Err(RestoreError::Refused(reason)) => refuse(StatusCode::CONFLICT, &reason),

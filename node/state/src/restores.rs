@@ -12,11 +12,11 @@ use std::{
 use bytes::Bytes;
 use wiber_protocol::{
     codec::{Compact, Fixed},
-    restore::Begun,
+    restore::{Begun, Standing},
     wire,
 };
 
-pub(crate) use self::part::{Group, Message, Opening, Part, Stamp, stamp_of};
+pub(crate) use self::part::{Group, Message, Needs, Opening, Part, Stamp, stamp_of};
 
 /// The number of unfinished restores at which a further one is refused. As many ended ones are remembered.
 pub(crate) const MAX_RESTORES: usize = 16;
@@ -56,7 +56,15 @@ impl Restores {
         self.open.values().map(|restore| &*restore.name)
     }
 
-    pub fn begun(&self, token: u64) -> Option<Begun> {
+    pub fn standing(&self, token: u64) -> Standing {
+        match self.begun(token) {
+            Some(begun) => Standing::Unfinished(begun),
+            None if self.was_complete(token) == Some(true) => Standing::Complete,
+            None => Standing::Absent,
+        }
+    }
+
+    pub(crate) fn begun(&self, token: u64) -> Option<Begun> {
         Some(self.open.get(&token)?.begun)
     }
 

@@ -7,7 +7,7 @@ use wiber_protocol::{
     job_op::{JobOutcome, NOTES_TOPIC},
     line::check_topic,
     record::{Batch, LARGEST_BODY_BYTES, Record},
-    restore::{Begun, RESTORE_FORMAT, Request, Restored},
+    restore::{RESTORE_FORMAT, Request, Restored, Standing},
     rpc::PublishOutcome,
 };
 use wiber_telemetry::audit::{Entry, Outcome};
@@ -16,7 +16,7 @@ use super::{Session, streams::LEADER_TIMEOUT};
 use crate::{
     broker::Route,
     refusal::AccessError,
-    rights::{ClusterRight, TopicRight},
+    rights::{ClusterRight, Forbidden, TopicRight},
     write::{BATCH_BYTES, BATCH_RECORDS, PublishResult},
 };
 
@@ -44,8 +44,18 @@ impl<E: Into<AccessError>> From<E> for RestoreError {
 const UNFIT: &str = "the records do not fit the restore; use a `wiber` of the nodes' version, and restore a dead-letter topic that is in use under another name";
 
 impl Session {
-    /// Commits the batches of a request. Returns `None` unless their restore is unfinished.
-    pub async fn restore(&self, request: Request) -> Result<Option<Begun>, RestoreError> {
+    /// Fails unless the user may restore topics. A port asks before it reads a large request.
+    pub fn check_restorer(&self) -> Result<(), Forbidden> {
+        let checked = self
+            .rights
+            .check_cluster(ClusterRight::Backup)
+            .and_then(|()| self.rights.check_topic(TopicRight::Publish, ">"));
+        checked.inspect_err(|error| self.audit("restore topic", "-").end(Outcome::refused(error)))
+    }
+
+    /// Commits the batches of a request.
+    pub async fn restore(&self, request: Request) -> Result<Standing, RestoreError> {
+        self.check_restorer()?;
         let batches: Option<Vec<_>> = request
             .batches
             .into_iter()
@@ -93,12 +103,12 @@ impl Session {
         let moment = stamper.moment();
         for record in &mut records {
             let extras = record.extras();
-            let is_part = extras.restored.is_some()
-                && !(extras.is_change() || extras.with_next)
+            let is_part = !(extras.is_change() || extras.with_next)
                 && (record.group_op.is_none() && extras.schedule_op.is_none())
                 && (extras.job_op.is_none() || extras.terms().is_some())
                 && (check_topic(&record.topic).is_ok() || *record.topic == *NOTES_TOPIC);
             is_part.then_some(())?;
+            record.extras.as_mut()?.restored.as_mut()?.arrived_us = moment.corrected_us;
             record.lamport = stamper.stamped(&moment, record.topic.clone()).lamport;
         }
         (!records.is_empty()).then_some(records)
@@ -108,13 +118,13 @@ impl Session {
         &self,
         batches: Vec<Vec<Record>>,
         first: Option<Restored>,
-    ) -> Result<Option<Begun>, RestoreError> {
-        self.rights.check_cluster(ClusterRight::Backup)?;
-        self.rights.check_topic(TopicRight::Publish, ">")?;
+    ) -> Result<Standing, RestoreError> {
         if self.strong_replica().await?.log_format.current() < RESTORE_FORMAT {
             return Err(RestoreError::Refused(self.format_refusal(RESTORE_FORMAT)));
         }
-        let Some(first) = first else { return Ok(None) };
+        let Some(first) = first else {
+            return Ok(Standing::Absent);
+        };
         for records in batches {
             let _memory = self
                 .input()
@@ -139,7 +149,7 @@ impl Session {
             if outcomes.first() == Some(&PublishOutcome::TopicExists) {
                 let taken = self.strong_replica().await?.state.read().taken_topic(&first);
                 return Err(RestoreError::Refused(format!(
-                    "the cluster has `{}` with messages or jobs; restore under another name with --as, or delete them with --replace",
+                    "the cluster has `{}` with messages, jobs or schedules; restore under another name with --as, or delete them with --replace",
                     taken.as_deref().unwrap_or("that name")
                 )));
             }
@@ -151,7 +161,7 @@ impl Session {
             .state
             .read()
             .restores
-            .begun(first.token))
+            .standing(first.token))
     }
 }
 

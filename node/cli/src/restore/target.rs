@@ -13,7 +13,7 @@ use wiber_protocol::{
     config::NodeSpec,
     put,
     record::{Batch, Record},
-    restore::{Begun, Request},
+    restore::{Request, Standing},
 };
 
 use crate::{admin::ask_within, end::End, exit::Interrupted, nodes::OwnCluster, runtime};
@@ -66,7 +66,7 @@ impl Target {
     }
 
     /// Commits one record at once, in place of what is unsent.
-    pub(super) fn commit(&mut self, record: Record) -> anyhow::Result<Option<Begun>> {
+    pub(super) fn commit(&mut self, record: Record) -> anyhow::Result<Standing> {
         self.unsent.batches = vec![
             Batch {
                 clock_ms: 0,
@@ -87,7 +87,7 @@ impl Target {
         Ok(())
     }
 
-    pub(super) fn flush(&mut self) -> anyhow::Result<Option<Begun>> {
+    pub(super) fn flush(&mut self) -> anyhow::Result<Standing> {
         let mut body = BytesMut::new();
         put!(&mut body, std::mem::take(&mut self.unsent));
         let request = Box::pin(self.nodes.ask(body.freeze()));
@@ -102,7 +102,7 @@ impl Target {
 }
 
 impl Nodes {
-    async fn ask(&mut self, body: Bytes) -> anyhow::Result<Option<Begun>> {
+    async fn ask(&mut self, body: Bytes) -> anyhow::Result<Standing> {
         // The first request should not wait for a cluster that is not there.
         let until = Instant::now()
             + if self.current.is_some() {

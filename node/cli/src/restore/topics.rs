@@ -4,11 +4,12 @@
 
 use std::{fmt::Write as _, sync::Arc};
 
-use anyhow::{Context as _, ensure};
+use anyhow::{Context as _, bail, ensure};
 use wiber_protocol::{
     job_op::NOTES_TOPIC,
     jobs::{QUEUE_GROUP, RESULTS_PREFIX},
     record::{Origin, Record},
+    restore::Standing,
     rpc::PublishOutcome,
     upkeep::{Copied, Upkeep},
 };
@@ -82,33 +83,41 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
         records: 0,
     };
     let token = rand::random();
-    let begun = transfer
-        .target
-        .commit(export.begin(token, options.replace))?
-        .context("the topic was deleted meanwhile")?;
+    let Standing::Unfinished(begun) = transfer.target.commit(export.begin(token, options.replace))? else {
+        bail!("the topic was deleted meanwhile")
+    };
     transfer.target.catch_signals()?;
     let sent = export
         .send(token, begun, &mut transfer)
         .and_then(|()| transfer.target.flush());
     transfer.progress.clear();
-    if sent.is_err()
-        && let Err(error) = transfer
-            .target
-            .catch_signals()
-            .and_then(|()| transfer.target.commit(export.abort(token)))
+    if let Err(error) = sent
+        && !is_complete_after_abort(&mut transfer.target, export.abort(token), options.replace)
     {
-        warn(&format!(
-            "{} may be half restored and refuse writes, until you repeat this command or delete it: {error:#}",
-            news[0]
-        ));
+        return Err(error);
     }
-    sent?;
     print(&format!(
         "restored from the backup {moment}\n{}",
         report(&export)?
     ))?;
     warn_of_losses(&export);
     Ok(())
+}
+
+/// Gives a restore up, unless its last request has taken effect after all. Says what is left of the topic.
+fn is_complete_after_abort(target: &mut Target, abort: Record, replaces: bool) -> bool {
+    let name = abort.topic.clone();
+    match target.commit(abort) {
+        Ok(Standing::Complete) => return true,
+        Ok(_) if replaces => warn(&format!(
+            "{name} is not restored, and --replace has deleted the topic that had this name"
+        )),
+        Ok(_) => {}
+        Err(error) => warn(&format!(
+            "{name} may be half restored and refuse writes, until you repeat this command or delete it: {error:#}"
+        )),
+    }
+    false
 }
 
 fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Spool, Gap)> {

@@ -38,7 +38,7 @@ fn fill(cluster: &Cluster) -> Process {
     let worker = worker(
         cluster,
         "mails",
-        "case $WIBER_ID in done) echo sent;; running) sleep 600;; *) echo refused >&2; exit 1;; esac",
+        "case $WIBER_ID in done) echo sent;; running) while kill -0 $PPID; do sleep 1; done;; *) echo refused >&2; exit 1;; esac",
     );
     for (id, options) in [
         ("done", "--key a"),
@@ -150,4 +150,25 @@ fn a_token_that_has_expired_since_the_backup_stays_expired() {
     restored.start_node(0);
     restored.wait_for_leader();
     assert_eq!(restored.ok("history tokens -f %s"), "lasting");
+}
+
+/// The old times of restored messages made the search by time skip the messages of other topics.
+#[test]
+fn a_reader_of_a_pattern_finds_the_messages_before_a_restore_by_their_time() {
+    let cluster = Cluster::start(1);
+    let file = cluster.path("backup").display().to_string();
+    cluster.ok("pub old message");
+    cluster.stdout_of(&["backup", &file]);
+    let since = chrono::Utc::now().to_rfc3339();
+    thread::sleep(std::time::Duration::from_millis(100));
+    cluster.ok("pub news.a wanted");
+    for _ in 0..3 {
+        cluster.stdout_of(&["restore", &file, "--topic", "old", "--replace"]);
+    }
+    assert_eq!(
+        cluster.ok(&format!(
+            "sub news.* --since {since} --count 1 --timeout 1m -f %s"
+        )),
+        "wanted"
+    );
 }

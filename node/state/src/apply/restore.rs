@@ -21,7 +21,7 @@ use wiber_protocol::{
 };
 
 use crate::{
-    Command, Invariant, State, Waiting, format_refusal,
+    Command, Invariant, ScheduleOwner, State, Waiting, format_refusal,
     invariant::Checked,
     jobs::{Register, Slot},
     mutant::{self, Mutant},
@@ -109,9 +109,15 @@ impl State {
     ) -> Decided<PublishOutcome> {
         let name = &record.topic;
         let Some(restore) = self.restores.open.get(&token) else {
-            let Part::Begin { topics, replaces } = part else {
+            let Part::Begin {
+                topics,
+                replaces,
+                needs,
+            } = part
+            else {
                 return Err(UNFIT);
             };
+            self.require_limits(needs, self.needs_of(topics.keys()))?;
             return self.begin_restore(token, name, topics, replaces).map(|()| DONE);
         };
         let owner = if let Part::Note { queue, .. } = &part {
@@ -202,7 +208,8 @@ impl State {
             .map(|(name, _)| name)
     }
 
-    /// Returns whether replacing a topic would lose something. Workers declare a deleted queue again, so an empty one does not count.
+    /// Returns whether replacing a topic would lose something. Workers declare a deleted queue and their schedules again, so these
+    /// alone do not count.
     fn is_taken(&self, name: &Arc<str>, stamp: Option<Stamp>) -> bool {
         let has_cards = |number| {
             self.jobs
@@ -217,6 +224,10 @@ impl State {
                 .get(name)
                 .is_some_and(|topic| topic.records() > 0 && Some(stamp_of(topic)) != stamp)
                 || self.delayed.count_in(name) > 0
+                || self
+                    .schedules
+                    .of_topic(name)
+                    .any(|(_, known)| known.owner != ScheduleOwner::Worker)
                 || self.jobs.number_of(name).is_some_and(has_cards)
                 || self.consumers.busy(name).next().is_some()
                 || self.streams.get(name).is_some())

@@ -70,6 +70,7 @@ fn marked(mut record: Record, topic: &Arc<str>, (token, number): (u64, u64), par
         Restored {
             token,
             number,
+            arrived_us: 0,
             part: encoded(part),
         }
         .into(),
@@ -97,6 +98,7 @@ impl Export {
             (token, 0),
             &Part::Begin {
                 topics: topics.collect(),
+                needs: self.state.needs_of(self.names.iter().map(|(old, _)| old)),
                 replaces,
             },
         )

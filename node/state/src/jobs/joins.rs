@@ -187,6 +187,19 @@ impl Joins {
         }
     }
 
+    /// Adds a join with all its children, and counts them.
+    pub(crate) fn insert_whole(&mut self, id: u64, mut join: Join, children: &[Child]) {
+        join.counts = ChildCounts::default();
+        for child in children {
+            join.counts.total += 1;
+            *count_of(&mut join.counts, child.end) += 1;
+        }
+        for (number, page) in (0..).zip(children.chunks(place_in_page(PAGE_CHILDREN - 1) + 1)) {
+            self.pages.insert((id, number), page.to_vec().into());
+        }
+        self.insert(id, join);
+    }
+
     /// Appends a child to a join, and returns its position.
     pub(crate) fn push(&mut self, id: u64, child: Child) -> u64 {
         let position = self.all[&id].counts.total;

@@ -31,6 +31,7 @@ pub(crate) enum Part {
     Begin {
         topics: BTreeMap<Arc<str>, Option<Stamp>>,
         replaces: bool,
+        needs: Needs,
     },
     Topic {
         settings: Option<TopicPolicy>,
@@ -67,6 +68,16 @@ pub(crate) enum Part {
     End,
 }
 
+/// What some topics take of the cluster's limits.
+#[derive(Clone, Copy, Debug, Default)]
+pub(crate) struct Needs {
+    pub topics: u64,
+    pub tracked: u64,
+    pub delayed: u64,
+    pub groups: u64,
+    pub schedules: u64,
+}
+
 /// See [`crate::Row`].
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Message {
@@ -98,7 +109,7 @@ pub(crate) struct Group {
 
 wire! { Compact:
     enum Part {
-        0 => Begin { topics, replaces },
+        0 => Begin { topics, replaces, needs },
         1 => Topic { settings, start, register },
         2 => Message(message),
         3 => Filler,
@@ -111,6 +122,7 @@ wire! { Compact:
         10 => Schedule { name, known },
         11 => End,
     }
+    struct Needs { topics, tracked, delayed, groups, schedules }
     struct Message { offset, clock_ms, ttl_ms, is_light }
     struct Opening { topics, groups, queues, joins }
     struct Group { key, has_letters, bytes as Fixed }

@@ -83,7 +83,7 @@ impl Replica {
     /// # Errors
     /// Returns [`FetchError::OutOfRange`] with Lamport times if retention may have deleted some of these records.
     pub async fn place_since(&self, pattern: &Pattern, corrected_us: i64) -> Result<LogPlace, FetchError> {
-        let is_older = |record: &Committed| record.record.corrected_us < corrected_us;
+        let is_older = |record: &Committed| record.record.arrived_us() < corrected_us;
         let older = loop {
             let first_index = self.complete_state().await?.index.first_index();
             match self.last_in_entries(first_index, is_older).await? {

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 
 use wiber_protocol::{
-    job::ChildCounts,
     job_op::{JobOutcome, NOTES_TOPIC},
     record::Record,
     rpc::PublishOutcome,
@@ -52,22 +51,16 @@ impl State {
         &mut self,
         id: u64,
         mut join: Join,
-        children: Vec<Child>,
+        mut children: Vec<Child>,
         numbers: &BTreeMap<u64, u64>,
     ) {
         let translate = |number| numbers.get(&number).copied().unwrap_or(u64::MAX);
-        (join.parent.0, join.counts) = (translate(join.parent.0), ChildCounts::default());
+        join.parent.0 = translate(join.parent.0);
         join.chore = join.chore.map(|chore| Chore { due_ms: 0, ..chore });
-        self.jobs.joins.insert(id, join);
-        for child in children {
-            self.jobs.joins.push(
-                id,
-                Child {
-                    number: translate(child.number),
-                    ..child
-                },
-            );
+        for child in &mut children {
+            child.number = translate(child.number);
         }
+        self.jobs.joins.insert_whole(id, join, &children);
         // Its last open children may have been in a queue that is not restored.
         if join.is_listed && !join.is_complete {
             self.jobs.joins.edit(id, Join::conclude);

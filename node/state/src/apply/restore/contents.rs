@@ -9,18 +9,19 @@ use wiber_protocol::{
     job_op::{JobOutcome, StepRefusal},
     record::{Origin, Record},
     rpc::PublishOutcome,
+    schedule::{MAX_SCHEDULES, ScheduleOutcome},
     settings::TopicPolicy,
     topic_op::TopicAction,
 };
 
 use super::{Decided, UNFIT, require};
 use crate::{
-    Consumer, Key, Kind, MAX_CONSUMERS, State, Topic,
+    Consumer, Key, Kind, MAX_CONSUMERS, State, Table, Topic,
     apply::import::MAX_SEGMENT_OFFSETS,
     index::RecentRun,
     jobs::{Phase, Register},
     next_lamport,
-    restores::{Message, Opening, Restore},
+    restores::{Message, Needs, Opening, Restore},
     topic::Arrival,
 };
 
@@ -97,7 +98,8 @@ impl State {
 
     pub(super) fn restore_message(&mut self, record: &Record, message: Message) -> Decided<PublishOutcome> {
         let extras = record.extras();
-        let has_room = self.topics.totals().limited_records < self.cluster_limits().tracked_records;
+        // Other clients may have used the room since the restore began.
+        let has_room = self.topics.totals().limited_records <= self.cluster_limits().tracked_records;
         require(has_room || !extras.is_tracked(), PublishOutcome::TooManyTracked)?;
         self.skip_offsets(&record.topic, message.offset.wrapping_sub(1))?;
         let mut row = Cow::Borrowed(record);
@@ -147,6 +149,10 @@ impl State {
 
     pub(super) fn open_restored(&mut self, origin: Origin, token: u64) -> Decided {
         let Restore { topics, staged, .. } = self.restores.open[&token].clone();
+        require(
+            !topics.keys().any(|name| self.sweeps.is_deleting(name)),
+            PublishOutcome::TopicBusy,
+        )?;
         let opening: Opening = Reader::new(staged.concat().into())
             .get("opening")
             .map_err(|_| UNFIT)?;
@@ -179,10 +185,7 @@ impl State {
                 self.jobs.joins.get(*id).is_none() && numbers.contains_key(&join.parent.0)
             });
         require(fits, UNFIT)?;
-        require(
-            !topics.keys().any(|name| self.sweeps.is_deleting(name)),
-            PublishOutcome::TopicBusy,
-        )?;
+
         self.require_room(&groups, &opening)?;
         for (name, (last, _)) in &opening.topics {
             self.skip_offsets(name, *last)?;
@@ -207,6 +210,60 @@ impl State {
             (restore.staged, restore.has_groups) = (Vec::new(), true);
         });
         Ok(())
+    }
+
+    pub(crate) fn needs_of<'a>(&self, names: impl Iterator<Item = &'a Arc<str>>) -> Needs {
+        let mut sum = Needs::default();
+        for name in names {
+            sum.topics += u64::from(self.topics.existing(name).is_some());
+            sum.tracked += self.topics.table(name).map_or(0, Table::limited_rows);
+            sum.delayed += self.delayed.count_in(name);
+            sum.groups += self.consumers.on_topic(name).count() as u64;
+            sum.schedules += self.schedules.of_topic(name).count() as u64;
+        }
+        sum
+    }
+
+    /// Refuses a restore that cannot fit, before it deletes the `old` topics of its names.
+    pub(super) fn require_limits(&self, new: Needs, old: Needs) -> Decided {
+        let (limits, tracked) = (self.cluster_limits(), self.topics.totals().limited_records);
+        let fits = |needed: u64, others: u64, most: u64| needed <= most.saturating_sub(others);
+        require(
+            fits(
+                new.topics,
+                (self.topics.len() as u64).saturating_sub(old.topics),
+                limits.topics,
+            ),
+            PublishOutcome::TooManyTopics,
+        )?;
+        require(
+            fits(new.tracked, tracked - old.tracked, limits.tracked_records),
+            PublishOutcome::TooManyTracked,
+        )?;
+        require(
+            fits(
+                new.delayed,
+                self.delayed.count() - old.delayed,
+                limits.delayed_records,
+            ),
+            PublishOutcome::TooManyDelayed,
+        )?;
+        require(
+            fits(
+                new.groups,
+                self.consumers.len() as u64 - old.groups,
+                MAX_CONSUMERS as u64,
+            ),
+            PublishOutcome::TooManyGroups,
+        )?;
+        require(
+            fits(
+                new.schedules,
+                self.schedules.iter().count() as u64 - old.schedules,
+                MAX_SCHEDULES as u64,
+            ),
+            PublishOutcome::Schedule(ScheduleOutcome::TooMany),
+        )
     }
 
     fn require_room(&self, groups: &[Consumer], opening: &Opening) -> Decided {

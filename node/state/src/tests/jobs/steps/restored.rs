@@ -129,3 +129,26 @@ fn a_restored_parent_waits_only_for_restored_children() {
     alone.answer(parent, Verdict::Ack);
     alone.assert_all_goes();
 }
+
+#[test]
+fn a_restore_that_cannot_fit_replaces_nothing() {
+    let (mut case, limits) = (
+        Case::new(),
+        ClusterLimits {
+            delayed_records: 1,
+            ..ClusterLimits::default()
+        },
+    );
+    let mut target = Case::in_format(5, limits);
+    target.send(job_with("x", None, Some(9_000)));
+    case.send(job_with("a", None, Some(9_000)));
+    let fitting = case.backup(&["q"], 0);
+    case.send(job_with("b", None, Some(9_000)));
+    assert_eq!(
+        target.send(case.backup(&["q"], 0).begin(1, true)),
+        PublishOutcome::TooManyDelayed
+    );
+    assert_eq!(target.states("x"), "delayed");
+    target.send(fitting.begin(2, true));
+    assert_eq!(target.states("x"), "-");
+}
