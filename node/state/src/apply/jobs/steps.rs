@@ -249,7 +249,9 @@ impl State {
         let note = has_value.then(|| (self.topics.next_offset(NOTES_TOPIC), record.body.len() as u64));
         let (date_ms, sleeps, mut is_new) = (self.now().date_ms, plan.sleeps_until_ms.is_some(), true);
         self.edit_card(number, slot, |card| {
-            let now_ms = card.since_enqueue(date_ms);
+            // The date can go back, but `reopen_joins` tells from these times which join has followed another.
+            let ends_ms = card.steps.iter().filter_map(|step| step.end_ms);
+            let now_ms = ends_ms.fold(card.since_enqueue(date_ms), u64::max);
             let new = Step {
                 name,
                 stage,

@@ -376,6 +376,24 @@ fn the_retry_of_a_parent_opens_its_join_again_unless_a_step_has_followed() {
 }
 
 #[test]
+fn a_join_stays_complete_before_a_later_one_although_the_date_has_gone_back() {
+    let (mut case, receipt) = Case::with_parent();
+    assert_eq!(case.join(receipt, "a"), SLEEPING);
+    case.run(REJECT);
+    let receipt = case.take();
+    assert_eq!(case.join(receipt, "a"), STORED);
+    // The clocks were an hour ahead until now.
+    let (jobs, slot) = (&mut case.state.jobs, crate::jobs::Slot::Offset(receipt.offset));
+    let number = jobs.number_of("q").unwrap();
+    jobs.cards
+        .edit(number, slot, |card| card.steps[0].end_ms = Some(3_600_000));
+    assert_eq!(case.step(receipt, "later", piece(0, false), ""), STORED);
+    case.answer(receipt, REJECT);
+    case.steer(Steering::Retry, &["p"]);
+    assert_eq!(case.states("p a"), "waiting dead");
+}
+
+#[test]
 fn a_run_that_lists_other_children_makes_its_job_dead() {
     for other in ["a", "b a", "a b c", ""] {
         let (mut case, receipt) = Case::with_parent();
