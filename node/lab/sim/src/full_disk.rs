@@ -88,7 +88,6 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
             && world.settings().nats.is_none()
             && world.settings().queues_after.is_none()
             && world.settings().tasks.is_none()
-            && world.settings().steps.is_none()
         {
             world.fail(format!("no log reports a full disk on nodes {full:?}"));
         }
@@ -102,10 +101,6 @@ pub(crate) async fn run(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     } else {
         world.count(Count::FullDiskAlone);
         check_answers(cluster, clients, whose, &full).await;
-        if world.settings().steps.is_some() {
-            // Handlers go on meanwhile, with the reserve.
-            tokio::time::sleep(FULL).await;
-        }
     }
     free_disks(cluster, &full);
     say!(world, "RUN", "disks have free space again");

@@ -33,6 +33,7 @@ pub mod run;
 mod settings;
 mod settle;
 mod steady;
+mod step_faults;
 mod stuck_follower;
 mod topic_names;
 mod wait;

@@ -28,7 +28,7 @@ use crate::{
     settings::{Nats, Settings, Sweeps},
     settle,
     steady::progress,
-    stuck_follower,
+    step_faults, stuck_follower,
     wait::{PROGRESS, until},
     world::World,
 };
@@ -269,6 +269,7 @@ async fn whole(world: &World) {
             host.clock.jump(60_000_000);
         }
     }
+    step_faults::prepare(&cluster);
     cluster.start();
     if timeout(FORMING, until(|| cluster.has_formed())).await.is_err() {
         return world.fail("the cluster did not form in time".to_owned());
@@ -377,11 +378,9 @@ async fn heal(cluster: &Cluster, clients: &Clients, dice: &Dice) {
     if dice.permille(250) {
         firewall::run(cluster, clients).await;
     }
-    if dice.permille(if world.settings().steps.is_some() {
-        500
-    } else {
-        250
-    }) {
+    if world.settings().steps.is_some() {
+        Box::pin(step_faults::run(cluster, clients)).await;
+    } else if dice.permille(250) {
         full_disk::run(cluster, clients, dice).await;
     }
     let hanging = Dice::new(world.seed(), "hung disk", 0);

@@ -59,6 +59,7 @@ struct Job {
     /// Whether a purge or the deletion of its queue has selected it.
     is_purged: bool,
     has_ttl: bool,
+    deaths: u64,
     /// Its last delivery, and whether the receipt of that is still valid.
     delivery: u64,
     has_receipt: bool,
@@ -69,6 +70,8 @@ struct Job {
     /// The places in [`Steps::joins`] of its own joins, and of the join that has it as a child.
     joins: BTreeMap<String, usize>,
     child_of: Option<usize>,
+    /// Its last join, unless it has stored a value since.
+    last_join: Option<usize>,
     /// The name of the wait or join in which it sleeps.
     sleeps_in: Option<String>,
     /// The offsets of its values and signals in the hidden topic.
@@ -88,9 +91,7 @@ enum Life {
     /// A request has cancelled this very job.
     Cancelled,
     /// It has left its group by a purge, a deletion, its time to live, or the end of a job above it.
-    Gone {
-        was_dead: bool,
-    },
+    Gone,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -108,6 +109,8 @@ struct Join {
     is_detached: bool,
     /// What had become of each child when the handler got past the join.
     ends: Option<Vec<Life>>,
+    /// The `ends` that retries of the parent have undone, by its last delivery before each retry.
+    former_ends: BTreeMap<u64, Vec<Life>>,
 }
 
 impl Job {
@@ -123,6 +126,7 @@ impl Job {
     fn pass(&mut self, life: Life, batch: u64) {
         (self.life, self.changed_at) = (life, batch);
         (self.has_receipt, self.sleeps_in) = (false, None);
+        self.deaths += u64::from(life == Life::Dead);
         if life == Life::Open {
             self.retried_at = batch;
         }
@@ -132,10 +136,12 @@ impl Job {
     fn may_show(&self, life: Life, status: JobStatus) -> bool {
         match (life, status) {
             (Life::Done, JobStatus::Done)
-            | (Life::Dead | Life::Gone { was_dead: true }, JobStatus::Dead)
-            | (Life::Cancelled | Life::Gone { .. }, JobStatus::Cancelled) => true,
+            | (Life::Dead, JobStatus::Dead)
+            | (Life::Cancelled | Life::Gone, JobStatus::Cancelled) => true,
             (Life::Dead, JobStatus::Cancelled) => self.is_purged,
-            (Life::Gone { .. }, JobStatus::Lost) => self.has_ttl,
+            (Life::Gone, JobStatus::Lost) => self.has_ttl,
+            // Without the record of a child, its join keeps the last end that it has counted.
+            (_, JobStatus::Dead) => self.is_purged && self.deaths > 0,
             _ => false,
         }
     }

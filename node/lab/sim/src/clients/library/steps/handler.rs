@@ -7,8 +7,8 @@ use std::time::Duration;
 
 use tokio::time::sleep;
 use wiber_client::{
-    ChildQuery, DeferScope, Group, JobFailure, JobProgress, JobStep, JobValue, NewJob, Piece, Publish,
-    QUEUE_GROUP, RecordDetails, Step, StepState, Stepped, WorkError,
+    ChildQuery, DeferScope, Group, JobFailure, JobProgress, JobStatus, JobStep, JobValue, NewJob, Piece,
+    Publish, QUEUE_GROUP, RecordDetails, Step, StepState, Stepped, WorkError,
 };
 
 use crate::{clients::library::Program, count::Count, say, topic_names::FLOWS, world::oracle::Report};
@@ -55,6 +55,13 @@ impl<'a> Run<'a> {
             job: (queue, record.offset),
             receipt: record.receipt.as_deref().unwrap_or_default(),
         }
+    }
+
+    fn delivery(&self) -> u64 {
+        let number = self.receipt.rsplit('-').next();
+        number
+            .and_then(|number| u64::from_str_radix(number, 16).ok())
+            .expect("a receipt ends with its delivery")
     }
 
     /// Runs the handler and answers. Returns false if the worker crashes.
@@ -222,10 +229,7 @@ impl<'a> Run<'a> {
 
     /// Each run computes another value, so the oracle can tell which one a later run reads.
     async fn run_step(&self, name: &str, messages: Vec<Publish>) -> Result<Option<String>, Exit> {
-        let (dice, number) = (&self.program.dice, self.receipt.rsplit('-').next());
-        let delivery = number
-            .and_then(|number| u64::from_str_radix(number, 16).ok())
-            .expect("a receipt ends with its delivery");
+        let (dice, delivery) = (&self.program.dice, self.delivery());
         self.program.oracle().report_step(Report::Ran {
             job: self.job,
             name: name.to_owned(),
@@ -306,11 +310,13 @@ impl<'a> Run<'a> {
             children.extend(page.children);
             next = page.next;
         }
+        let fails = children.iter().any(|child| child.state == JobStatus::Dead) && self.program.whim() >= 50;
         self.program.oracle().report_step(Report::Children {
             job: self.job,
             name,
+            delivery: self.delivery(),
             children,
         });
-        Ok(())
+        if fails { Err(Exit::Reject) } else { Ok(()) }
     }
 }

@@ -4,6 +4,7 @@
 use std::collections::BTreeMap;
 
 use wiber_protocol::{
+    job::{JobStatus, StepState},
     job_op::{NOTES_TOPIC, serial_at},
     jobs::{JobState, ListedJob},
 };
@@ -63,6 +64,9 @@ impl Steps {
                 && state.delayed.get(&job.queue.into(), &job.id).is_some();
             let found = find(job).map(|listed| listed.state);
             self.follow_life(world, at, found.or(is_delayed.then_some(JobState::Waiting)))?;
+            if self.jobs[at].retried_at == self.batches {
+                self.reopen_join(world, at, state)?;
+            }
         }
         for (at, delivery) in starts {
             let job = &mut self.jobs[at];
@@ -152,9 +156,7 @@ impl Steps {
                     Some(_) if job.is_purged => world.count(Count::ChildPurged),
                     _ => {}
                 }
-                Life::Gone {
-                    was_dead: job.life == Life::Dead,
-                }
+                Life::Gone
             }
             (Life::Dead, Some(JobState::Dead)) => {
                 let is_forgotten = |parent: &Job| {
@@ -186,6 +188,31 @@ impl Steps {
         Ok(())
     }
 
+    /// Checks that the retry of a dead job opens its last join again if that has dead children, and no other join.
+    fn reopen_join(&mut self, world: &World, at: usize, state: &State) -> Result<(), String> {
+        let job = &self.jobs[at];
+        for (step, _) in state.steps(job.queue, serial_at(job.offset.unwrap_or(0))) {
+            let Some(&place) = job.joins.get(&step.name) else {
+                continue;
+            };
+            let join = &mut self.joins[place];
+            let (mut may, mut must) = (false, false);
+            for (end, child) in join.ends.iter().flatten().zip(&join.children) {
+                let (child, is_last) = (&self.jobs[*child], job.last_join == Some(place));
+                may |= is_last && child.may_show(*end, JobStatus::Dead);
+                must |= is_last && *end == Life::Dead && !child.is_purged;
+            }
+            if let Some(ends) = join.ends.take_if(|_| step.state == StepState::Open) {
+                require(may, "a retry opens a join that must stay complete", job)?;
+                world.count(Count::JoinReopened);
+                join.former_ends.insert(job.delivery, ends);
+            } else {
+                require(!must, "a retry leaves a join with dead children complete", job)?;
+            }
+        }
+        Ok(())
+    }
+
     /// Checks that a job wakes exactly when it has a reason. `sleeps` is what its group says.
     fn check_sleep(&mut self, world: &World, at: usize, sleeps: bool) -> Result<(), String> {
         let job = &self.jobs[at];
@@ -202,7 +229,7 @@ impl Steps {
             };
             // Without a sweep, the parent wakes in the commit of its last child's end.
             let has_sweep = world.settings().steps == Some(Sweeps::Tiny)
-                || lives().any(|life| matches!(life, Life::Gone { .. }));
+                || lives().any(|life| matches!(life, Life::Gone));
             (
                 lives().all(|life| life != Life::Open),
                 if has_sweep { slack(world) } else { 0 },
@@ -245,7 +272,7 @@ impl Steps {
             for (end, child) in ends.filter(|(end, _)| **end == Life::Open) {
                 *end = self.jobs[*child].life;
                 require(
-                    matches!(end, Life::Gone { .. }),
+                    matches!(end, Life::Gone),
                     "a parent goes on before its children have ended",
                     &self.jobs[join.parent],
                 )?;

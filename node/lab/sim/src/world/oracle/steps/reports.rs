@@ -30,6 +30,7 @@ pub(crate) enum Report {
     Children {
         job: (&'static str, u64),
         name: String,
+        delivery: u64,
         children: Vec<ChildJob>,
     },
     /// A signal was confirmed.
@@ -76,10 +77,16 @@ impl Steps {
                 (stored != value.as_ref())
                     .then(|| format!("a handler goes on with another value than {stored:?}"))
             }
-            Report::Children { job, name, children } => {
+            Report::Children {
+                job,
+                name,
+                delivery,
+                children,
+            } => {
                 let parent = find(*job)?;
                 let join = &self.joins[*parent.joins.get(name)?];
-                let ends = join.ends.as_ref()?;
+                let former = join.former_ends.range(*delivery..).next();
+                let ends = former.map(|(_, ends)| ends).or(join.ends.as_ref())?;
                 let mut all = (0..).zip(children).zip(ends.iter().zip(&join.children));
                 let are_right = all.all(|((position, shown), (end, child))| {
                     let child = &self.jobs[*child];
@@ -90,7 +97,8 @@ impl Steps {
                         _ => Count::JoinedCancelled,
                     });
                     // A child's result is its data.
-                    let has_result = shown.result.as_ref() == (*end == Life::Done).then_some(&child.body);
+                    let has_result =
+                        shown.result.as_ref() == (shown.state == JobStatus::Done).then_some(&child.body);
                     let is_excused = shown.result_missing.is_some() && (child.is_purged || parent.is_over());
                     shown.position == position
                         && child.may_show(*end, shown.state)

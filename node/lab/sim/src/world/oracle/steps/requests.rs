@@ -82,6 +82,7 @@ impl Steps {
             }
             StepAction::Value { .. } => {
                 world.count(Count::StepStored);
+                job.last_join = None;
                 job.values
                     .insert(op.name.clone(), (text_of(&records[0]), job.delivery));
                 (Ok(Stepped::Stored), 0)
@@ -132,6 +133,9 @@ impl Steps {
             });
             self.joins.len() - 1
         });
+        if self.joins[at].ends.is_none() {
+            self.jobs[parent].last_join = Some(at);
+        }
         let (join, job) = (&self.joins[at], &self.jobs[parent]);
         if join.ends.is_some() {
             return Ok((Ok(Stepped::Known), messages.len()));
