@@ -1,6 +1,7 @@
 //! `wiber restore`: makes a new cluster of a backup. `restore/topics.rs` brings single topics back.
 
 mod gap;
+mod safeguards;
 mod spool;
 mod target;
 mod topics;

@@ -54,10 +54,12 @@ pub enum Standing {
 pub struct Begun {
     pub log_index: u64,
     pub clock_ms: u64,
+    /// How many records the topics had that the restore has deleted.
+    pub replaced: u64,
 }
 
 wire! { Compact:
     struct Restored { token, number, arrived_us, part as Fixed }
     struct Request { batches as Fixed }
-    struct Begun { log_index, clock_ms }
+    struct Begun { log_index, clock_ms, replaced }
 }

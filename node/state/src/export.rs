@@ -19,7 +19,7 @@ use wiber_protocol::{
 };
 
 pub use self::records::{Address, Carrier};
-use crate::{Change, Consumer, Key, State, dead_letter_topic, jobs::Phase};
+use crate::{Change, Consumer, Key, State, dead_letter_topic, jobs::Phase, restores::Stamp};
 
 /// Some topics of a backup, with their dead letters and released results.
 pub struct Export {
@@ -28,6 +28,7 @@ pub struct Export {
     names: Vec<(Arc<str>, Arc<str>)>,
     asked: usize,
     were_paused: BTreeSet<Key>,
+    stamps: BTreeMap<Arc<str>, Stamp>,
 }
 
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
@@ -124,6 +125,7 @@ impl Export {
             asked: names.len(),
             names,
             were_paused: BTreeSet::new(),
+            stamps: BTreeMap::new(),
         };
         let (mut olds, mut news) = (BTreeSet::new(), BTreeSet::new());
         while let Some((old, new)) = export.names.get(olds.len()).cloned() {
@@ -165,6 +167,20 @@ impl Export {
             }
             self.were_paused.extend(is_paused.then_some(key));
         }
+    }
+
+    /// Returns the old and the new name of each topic of dead letters or results that comes along.
+    pub fn companions(&self) -> Vec<(Arc<str>, Arc<str>)> {
+        self.names[self.asked..]
+            .iter()
+            .filter(|(old, _)| self.state.topics.existing(old).is_some())
+            .cloned()
+            .collect()
+    }
+
+    /// Lets the restore replace a topic of the cluster, if that still ends at the offset `last`. `log_index` is the entry of one of its records.
+    pub fn allow_replacing(&mut self, name: Arc<str>, last: u64, log_index: u64) {
+        self.stamps.insert(name, (last, log_index));
     }
 
     pub fn state(&self) -> &State {

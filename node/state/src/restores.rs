@@ -16,7 +16,7 @@ use wiber_protocol::{
     wire,
 };
 
-pub(crate) use self::part::{Group, Message, Needs, Opening, Part, Stamp, stamp_of};
+pub(crate) use self::part::{Group, Message, Needs, Opening, Part, Stamp, has_stamp};
 
 /// The number of unfinished restores at which a further one is refused. As many ended ones are remembered.
 pub(crate) const MAX_RESTORES: usize = 16;

@@ -15,7 +15,13 @@ use wiber_protocol::{
 };
 use wiber_state::{Address, Carrier, Change, Command, Export, Snapshot, State, StateLimits};
 
-use super::{RestoreOptions, gap::Gap, spool::Spool, target::Target};
+use super::{
+    RestoreOptions,
+    gap::Gap,
+    safeguards::{Deletions, compare_leftovers},
+    spool::Spool,
+    target::Target,
+};
 use crate::{
     backup::{self, AnyBackup},
     exit::usage,
@@ -67,11 +73,17 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
     let target = Target::open(options.nodes.resolve()?)?;
 
     let cannot = || format!("cannot restore from {}", options.place_name());
-    let ((state, mut spool, gap), time_us) =
+    let ((state, mut spool, gap, deletions), time_us) =
         backup::read(&options.file, options.until(), |backup| replay(backup, olds)).with_context(cannot)?;
     let moment = super::moment(time_us, &gap);
-    let export = Export::new(state, names, gap.until_now_ms()).with_context(cannot)?;
+    for name in olds {
+        deletions.check(&state, name, options.replace)?;
+    }
+    let mut export = Export::new(state, names, gap.until_now_ms()).with_context(cannot)?;
     spool.build_index(export.state())?;
+    options
+        .nodes
+        .run(async |nodes| compare_leftovers(nodes, &mut export, &mut spool).await)?;
 
     let total = export.topics().map(|topic| topic.records + topic.delayed).sum();
     let progress = Progress::new(Some(total)).with_verb("restored");
@@ -87,6 +99,12 @@ pub(super) fn run(options: &RestoreOptions) -> anyhow::Result<()> {
         bail!("the topic was deleted meanwhile")
     };
     transfer.target.catch_signals()?;
+    if options.replace && begun.replaced > 0 {
+        print(&format!(
+            "deleted the present topics (records: {})\n",
+            begun.replaced
+        ))?;
+    }
     let sent = export
         .send(token, begun, &mut transfer)
         .and_then(|()| transfer.target.flush());
@@ -120,7 +138,8 @@ fn is_complete_after_abort(target: &mut Target, abort: Record, replaces: bool) -
     false
 }
 
-fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Spool, Gap)> {
+fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Spool, Gap, Deletions)> {
+    let mut deletions = Deletions::default();
     let (mut gap, mut spool) = (Gap::of(&backup)?, Spool::new()?);
     let snapshot = backup
         .cut
@@ -134,6 +153,7 @@ fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Sp
         let outcomes = state
             .replay(entry.log_id, entry.bytes().len() as u64, &change)
             .outcomes;
+        deletions.follow(topics, log_index, &change, &outcomes);
         let copy = |(ordinal, (record, outcome))| Copied {
             origin: Origin { log_index, ordinal },
             term: entry.log_id.term,
@@ -155,7 +175,7 @@ fn replay(backup: AnyBackup<'_>, topics: &[String]) -> anyhow::Result<(State, Sp
         records.retain(|copied| may_be_needed(&copied.record, topics) && state.is_live(copied));
         spool.add(log_index, records)?;
     }
-    Ok((state, spool, gap))
+    Ok((state, spool, gap, deletions))
 }
 
 /// Which dead letters and results belong to the `topics` is known only at the end of the backup.

@@ -78,6 +78,14 @@ fn a_deleted_queue_comes_back_as_it_was_and_only_its_undone_jobs_run() {
     cluster.ok("topics delete mails --yes");
     drop(first);
     cluster.ok("queues set mails");
+    let late = cluster.path("late").display().to_string();
+    cluster.stdout_of(&["backup", &late]);
+    let (code, _, hint) = cluster.run(&["restore", &late, "--topic", "mails"]);
+    assert!(code == Some(1) && hint.contains("--before-entry"), "{hint}");
+    // The dead letters that a restore has left do not hinder the next one.
+    cluster.stdout_of(&restore);
+    cluster.ok("topics delete mails --yes");
+    cluster.ok("queues set mails");
 
     let is_over = AtomicBool::new(false);
     let (code, said, errors) = thread::scope(|scope| {

@@ -25,7 +25,7 @@ use crate::{
     invariant::Checked,
     jobs::{Register, Slot},
     mutant::{self, Mutant},
-    restores::{MAX_RESTORES, MAX_STAGED_BYTES, Part, Restore, Stamp, stamp_of},
+    restores::{MAX_RESTORES, MAX_STAGED_BYTES, Part, Restore, Stamp, has_stamp},
     sweeps::Task,
 };
 
@@ -222,7 +222,7 @@ impl State {
             && (self
                 .topics
                 .get(name)
-                .is_some_and(|topic| topic.records() > 0 && Some(stamp_of(topic)) != stamp)
+                .is_some_and(|topic| topic.records() > 0 && !has_stamp(topic, stamp))
                 || self.delayed.count_in(name) > 0
                 || self
                     .schedules
@@ -243,10 +243,18 @@ impl State {
         let begun = Begun {
             log_index: self.now().log_index,
             clock_ms: self.clock_ms,
+            replaced: topics
+                .keys()
+                .filter(|name| !self.restores.has(name))
+                .map(|name| self.records_of(name))
+                .sum(),
         };
         // The ids of a restore's joins follow from its first entry.
         require(
-            self.restores.open.values().all(|other| other.begun != begun),
+            self.restores
+                .open
+                .values()
+                .all(|other| other.begun.log_index != begun.log_index),
             PublishOutcome::TopicBusy,
         )?;
         for (name, stamp) in &topics {

@@ -20,7 +20,7 @@ use crate::{
     Due, Key, Topic,
     jobs::{Card, Child, Link, Packed, Phase, Slot, Stage},
     mutant::{self, Mutant},
-    restores::{Group, Message, Opening, Part, stamp_of},
+    restores::{Group, Message, Opening, Part},
     shift::Shift,
 };
 
@@ -81,17 +81,10 @@ fn marked(mut record: Record, topic: &Arc<str>, (token, number): (u64, u64), par
 impl Export {
     /// Returns the first record of a restore.
     pub fn begin(&self, token: u64, replaces: bool) -> Record {
-        // Deleting a queue leaves its dead letters and results. They may be replaced if the backup has them all.
-        let topics = self.names.iter().enumerate().map(|(at, (old, new))| {
-            (
-                new.clone(),
-                self.state
-                    .topics
-                    .existing(old)
-                    .filter(|_| at >= self.asked)
-                    .map(stamp_of),
-            )
-        });
+        let topics = self
+            .names
+            .iter()
+            .map(|(_, new)| (new.clone(), self.stamps.get(new).copied()));
         marked(
             Record::default(),
             &self.names[0].1,

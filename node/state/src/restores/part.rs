@@ -17,11 +17,12 @@ use crate::{
     topic::{Ends, Topic},
 };
 
-/// A topic with the stamp that it has in a backup has got no record since.
-pub(crate) type Stamp = [u64; 3];
+/// The last offset of a topic that the backup has whole, and the log entry of its newest record.
+pub(crate) type Stamp = (u64, u64);
 
-pub(crate) fn stamp_of(topic: &Topic) -> Stamp {
-    [topic.created_index, topic.last_log_index, topic.high_watermark]
+/// Returns whether a topic has got no record since its stamp was taken.
+pub(crate) fn has_stamp(topic: &Topic, stamp: Option<Stamp>) -> bool {
+    stamp.is_some_and(|(last, log_index)| topic.high_watermark == last && topic.created_index <= log_index)
 }
 
 /// The parts, in their order. Most concern the topic of their record.
