@@ -118,6 +118,15 @@ fn restore(
     Ok(())
 }
 
+/// A restored topic at once follows the deletions and the ends of `keep_done` that its original would notice later.
+fn review(state: &mut State, name: &str) {
+    state.streams.reviews.insert(name.into(), 0);
+    if let Some(number) = state.jobs.number_of(name) {
+        state.jobs.edit(number, |register| register.review(0..u64::MAX));
+    }
+    rest(state);
+}
+
 fn groups(state: &State, name: &str) -> Vec<Key> {
     state
         .consumers
@@ -315,11 +324,12 @@ fn run(seed: u64) -> Result<usize, String> {
     restore(&export, &records, &mut target.clone(), (1, 150, u64::MAX))?;
     drop(restore(&export, &records, &mut target, (2, 0, log.below(40))));
     restore(&export, &records, &mut target, (3, 0, u64::MAX))?;
+    review(&mut source, name);
     let mut ran = Vec::new();
     // Only NATS consumers keep some done messages of a stream.
     if source.consumers.count_in(name) == 0 || !source.topics.get(name).is_some_and(Topic::deletes_done) {
         compare(&describe(&source, name), &describe(&target, "new"))?;
-        if source.streams.get(name).is_none() {
+        if !source.streams.deletes_consumed(name) {
             ran = work_off(&mut target, "new");
             compare(&work_off(&mut source, name), &ran)?;
         }
@@ -330,7 +340,7 @@ fn run(seed: u64) -> Result<usize, String> {
         &mut target,
         0,
         vec![random_log::record("new", |extras| {
-            extras.topic_op = Some(TopicAction::Delete)
+            extras.topic_op = Some(TopicAction::Delete);
         })],
     );
     rest(&mut target);
@@ -342,6 +352,7 @@ fn run(seed: u64) -> Result<usize, String> {
                 .page_from((0, crate::jobs::Slot::Offset(0)))
                 .is_none()
     );
+
     Ok(ran.len())
 }
 
@@ -383,7 +394,7 @@ fn a_gap_counts_against_times_to_live_and_delays_and_not_against_retention() {
             extras.topic_op = Some(TopicAction::Create {
                 settings,
                 from_one: false,
-            })
+            });
         })],
     );
     commit(&mut state, 0, [9_000, 8_000, 61_000].map(delayed).into());
