@@ -66,6 +66,7 @@ with ThreadPoolExecutor(3) as pool:
         pool.submit(passes, backups.a_file_restores_no_moment_before_its_cleaning),
         pool.submit(passes, backups.what_is_no_longer_kept_is_deleted),
         pool.submit(passes, fresh.a_writer_mends_its_place),
+        pool.submit(passes, fresh.a_writer_finds_changed_bytes_and_a_cut_end),
         pool.submit(passes, fresh.a_restored_cluster_misses_its_backup_and_its_nodes),
         pool.submit(passes, buckets.every_request_is_retried_at_a_virtual_host),
         pool.submit(passes, buckets.a_locked_file_holds_up_nothing),
@@ -77,5 +78,6 @@ with ThreadPoolExecutor(3) as pool:
             pool.submit(passes, trials.kept_moments_are_restored_from_a_throttled_bucket, 20),
             pool.submit(passes, trials.a_writer_takes_over_only_from_a_silent_one),
             pool.submit(passes, fresh.a_bucket_without_a_base_is_reported_and_mended),
+            pool.submit(passes, fresh.an_overwritten_piece_in_a_bucket_is_read_first),
         ]
 sys.exit(not (alone and all(run.result() for run in runs)))

@@ -1,5 +1,6 @@
 """A backup counts as fresh only while it can be restored."""
 
+import os
 import shutil
 from collections.abc import Callable
 from pathlib import Path
@@ -66,6 +67,62 @@ def a_writer_mends_its_place(lab: Lab, _: float) -> None:
     mends(cut, "*/log/*")
 
 
+def changed(file: bytes) -> bytes:
+    return file[:50] + bytes(byte ^ 1 for byte in file[50:54]) + file[54:]
+
+
+def a_writer_finds_changed_bytes_and_a_cut_end(lab: Lab, _: float) -> None:
+    cluster, place = with_journal(lab), lab.folder / "backup"
+    follower = follow(cluster, place)
+    until("the first base", lambda: bases(follower))
+
+    def piece_with(text: str) -> Path:
+        cluster.ok("pub", "journal", text)
+        until(text, lambda: any(text.encode() in path.read_bytes() for path in pieces(place)))
+        return pieces(place)[-1]
+
+    def rot(path: Path) -> None:
+        """Changes neither the size nor the time."""
+        about, copy = path.stat(), lab.folder / "copy"
+        copy.write_bytes(changed(path.read_bytes()))
+        os.utime(copy, ns=(about.st_atime_ns, about.st_mtime_ns))
+        copy.replace(path)
+
+    def await_base(number: int) -> None:
+        until(f"base {number}", lambda: bases(follower) >= number)
+        until("a whole backup", lambda: lab.run("backup", "--verify", place)[0] == 0)
+
+    rot(max(place.glob("*/base/*/000001")))
+    await_base(2)
+
+    middle = piece_with("the middle")
+    piece_with("behind it")
+    rot(middle)
+    await_base(3)
+
+    piece_with("the end")
+    follower.kill()
+    os.truncate(last := pieces(place)[-1], 50)
+    said = lab.ok("backup", "--list", place)
+    assert f" to {int(last.name.split('-')[0]) - 1}\n" in said and f"{last.name} is damaged" in said, said
+    code, said = lab.run("backup", "--verify", place)
+    assert code == 1 and "delete the damaged files" in said, said
+    follower.start()
+    await_base(4)
+    await_restorable(cluster, place)
+
+
+def an_overwritten_piece_in_a_bucket_is_read_first(lab: Lab, _: float) -> None:
+    cluster, s3 = with_journal(lab), S3(lab)
+    follower = follow(cluster, PLACE)
+    until("many pieces", lambda: cluster.ok("pub", "journal", "x") and len(s3.keys("/log/")) > 6)
+    key = s3.keys("/log/")[2]
+    s3.rule = lambda request: DENIED if request.method == "DELETE" else None
+    s3.put(key, changed(s3.files[key]))
+    until("a new base", lambda: bases(follower) == 2, 230)
+    assert restored(lab, PLACE)[0] == cluster.records("journal")
+
+
 def a_restored_cluster_misses_its_backup_and_its_nodes(lab: Lab, _: float) -> None:
     old, new, place = with_journal(lab), Cluster(lab, 2), lab.folder / "backup"
     follow(old, place).kill()
@@ -73,8 +130,8 @@ def a_restored_cluster_misses_its_backup_and_its_nodes(lab: Lab, _: float) -> No
     assert "wiber status --wait" in said and "wiber backup --follow" in said, said
     new.start_node(0)
     until("the first node", lambda: new.run("status")[0] == 0)
-    code, said = new.run("status", "--wait", "1s")
-    assert code == 1 and "n1 has not joined" in said, said
+    until("the missing node", lambda: "n1 has not joined" in new.run("status", "--wait", "1s")[1])
+    assert new.run("status", "--wait", "1s")[0] == 1
     new.start_node(1)
     assert "newest backup: none" in new.ok("status", "--wait", "1m")
     assert [member["voter"] for member in new.status(0)["members"]] == [True, True]

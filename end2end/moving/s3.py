@@ -38,6 +38,7 @@ class S3(ThreadingHTTPServer):
         super().__init__((HOST, 0), Handler)
         self.rule: Callable[[Request], Refusal] = lambda _: None
         self.files: dict[str, bytes] = {}
+        self.times: dict[str, str] = {}
         self.seen: list[Request] = []
         self.page, self.minio = page, ""
         lab.variables |= {"AWS_ACCESS_KEY_ID": "made-up", "AWS_SECRET_ACCESS_KEY": "made-up"}
@@ -47,6 +48,10 @@ class S3(ThreadingHTTPServer):
         lab.variables["AWS_ENDPOINT_URL"] = f"http://{HOST}:{self.server_port}"
         threading.Thread(target=self.serve_forever, daemon=True).start()
         lab.ends.callback(self.shutdown)
+
+    def put(self, key: str, body: bytes) -> None:
+        self.times[key] = time.strftime("<LastModified>%Y-%m-%dT%H:%M:%S.000Z</LastModified>", time.gmtime())
+        self.files[key] = body
 
     def keys(self, part: str) -> list[str]:
         return [key for key in sorted(self.files) if part in key]
@@ -60,7 +65,7 @@ class S3(ThreadingHTTPServer):
 
     def answer(self, request: Request, body: bytes) -> tuple[int, bytes]:
         if request.method == "PUT":
-            self.files[request.key] = body
+            self.put(request.key, body)
         elif request.method == "DELETE":
             self.files.pop(request.key, None)
         elif request.key:
@@ -74,7 +79,10 @@ class S3(ThreadingHTTPServer):
         files, after = self.files.copy(), query.get("continuation-token", query.get("start-after", ""))
         keys = [key for key in sorted(files) if key > after and key.startswith(query.get("prefix", ""))]
         page = keys[: self.page]
-        items = [f"<Contents><Key>{key}</Key><Size>{len(files[key])}</Size></Contents>" for key in page]
+        items = [
+            f"<Contents><Key>{key}</Key><Size>{len(files[key])}</Size>{self.times.get(key, '')}</Contents>"
+            for key in page
+        ]
         if page != keys:
             items.append(f"<NextContinuationToken>{page[-1]}</NextContinuationToken>")
         return f'<ListBucketResult xmlns="http://s3.amazonaws.com/doc/2006-03-01/">{"".join(items)}</ListBucketResult>'

@@ -10,6 +10,7 @@ mod progress;
 mod prune;
 mod read;
 mod s3;
+mod scrub;
 mod store;
 mod troubles;
 mod watch;

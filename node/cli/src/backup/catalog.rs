@@ -213,6 +213,11 @@ impl Catalog {
             .collect()
     }
 
+    pub(super) fn remove_piece(&mut self, key: &str) -> Option<Listed> {
+        let has_key = |piece: &Listed| Self::piece_key(self.cluster_id, *piece) == key;
+        self.pieces.extract_if(.., has_key).next()
+    }
+
     /// Compares the listed files of a base with its [`PARTS`], and returns what is wrong.
     pub(super) fn fault_of(&self, store: &Store, base: Moment) -> anyhow::Result<Option<String>> {
         let (key, files) = (

@@ -43,8 +43,8 @@ pub(super) enum Changed {
     /// The place was emptied, or another writer has come and gone.
     #[error("{0} has changed; looking at it again")]
     Head(String),
-    #[error("{0}; taking a new base")]
-    Lost(String),
+    #[error("{fault}; taking a new base")]
+    Lost { key: String, fault: String },
 }
 
 pub(super) struct Claim {

@@ -1,5 +1,5 @@
 //! `wiber backup --follow`: one thread stores the new log entries every two seconds. Others take bases and delete old files
-//! (`bases.rs`), check the place (`watch.rs`) and report to the nodes. Everything that a restart needs is in the place.
+//! (`bases.rs`), check the place (`watch.rs`, `scrub.rs`) and report to the nodes. Everything that a restart needs is in the place.
 
 use std::{
     sync::{
@@ -23,6 +23,7 @@ use super::{
     claim::{Changed, Claim, Mixing},
     nodes::{self, Fetched},
     progress::Progress,
+    scrub::Scrub,
     store::Store,
     troubles::{Lasting, Troubles},
 };
@@ -47,6 +48,7 @@ pub(super) struct Follower<'a> {
     pub cluster_id: ClusterId,
     pub keep: Duration,
     pub progress: Mutex<Progress>,
+    pub scrub: Mutex<Scrub>,
     pub has_ended: AtomicBool,
     reporting: Mutex<()>,
 }
@@ -85,11 +87,11 @@ fn follow(
     runtime: &Handle,
     stops: &AtomicBool,
 ) -> anyhow::Result<()> {
-    let (mut troubles, mut has_begun, mut has_lost_files) = (Troubles::default(), false, false);
+    let (mut troubles, mut has_begun, mut lost) = (Troubles::default(), false, None);
     while !stops.load(Relaxed) {
         let begun = runtime.block_on(nodes::cluster_id(nodes)).and_then(|cluster_id| {
             let (claim, catalog) = Claim::take(store, cluster_id)?;
-            Ok((claim, Progress::resume(store, catalog, has_lost_files)))
+            Ok((claim, Progress::resume(store, catalog, lost.take())))
         });
         let (claim, progress) = match begun {
             Ok(begun) => begun,
@@ -107,6 +109,7 @@ fn follow(
             cluster_id: progress.catalog.cluster_id,
             keep,
             progress: Mutex::new(progress),
+            scrub: Mutex::default(),
             has_ended: AtomicBool::new(false),
             reporting: Mutex::new(()),
         };
@@ -119,7 +122,10 @@ fn follow(
         };
         let changed = error.downcast::<Changed>()?;
         warn(&changed.to_string());
-        (has_begun, has_lost_files) = (true, matches!(changed, Changed::Lost(_)));
+        has_begun = true;
+        if let Changed::Lost { key, .. } = changed {
+            lost = Some(key);
+        }
         // The head may have been written just now.
         thread::sleep(ROUND / 2);
     }
@@ -142,6 +148,7 @@ impl Follower<'_> {
             let bases = scope.spawn(|| end(self.keep_bases(has_begun)));
             let watch = scope.spawn(move || end(self.watch(&mut claim)).map(|()| claim));
             scope.spawn(|| self.keep_reporting());
+            scope.spawn(|| self.keep_scrubbing());
             let stored = end(self.store_pieces(|| stops.load(Relaxed)));
             let claim = watch.join().expect("watching does not panic")?;
             let extent = self.progress.lock().catalog.extent;

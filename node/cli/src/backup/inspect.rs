@@ -11,6 +11,7 @@ use super::{
     catalog::{Catalog, HEAD, Head, Moment},
     open_file,
     read::{self, Until},
+    scrub,
     store::Store,
     time_text,
 };
@@ -18,7 +19,7 @@ use crate::output::{print, warn};
 
 pub(super) fn list(place: &Path) -> anyhow::Result<()> {
     let text = if Store::is_named_by(place) {
-        describe(&without_broken_bases(&Store::open(place)?)?)
+        describe(&without_broken_ends(&Store::open(place)?)?)
     } else {
         let file = open_file(place).with_context(|| format!("cannot read {}", place.display()))?;
         describe_file(&file.header)
@@ -26,13 +27,16 @@ pub(super) fn list(place: &Path) -> anyhow::Result<()> {
     print(&text).map(drop)
 }
 
-/// Reads the catalog, and makes sure that each range begins with a base that has all its parts.
-fn without_broken_bases(store: &Store) -> anyhow::Result<Catalog> {
+/// Reads the catalog, and makes sure that each range begins with a base that has all its parts, and ends with a whole piece.
+fn without_broken_ends(store: &Store) -> anyhow::Result<Catalog> {
     let (mut catalog, mut checked) = (Catalog::existing(store)?, 0);
     while let Some(range) = catalog.ranges().get(checked) {
         if let Some(fault) = catalog.fault_of(store, range.first)? {
             warn(&fault);
             catalog.bases.remove(&range.first);
+        } else if let Some(key) = scrub::damaged_piece(store, &catalog, range.last.index)? {
+            warn(&format!("{store}/{key} is damaged"));
+            catalog.remove_piece(&key);
         } else {
             checked += 1;
         }
@@ -121,7 +125,7 @@ pub(super) fn verify(place: &Path) -> anyhow::Result<()> {
     }
     ensure!(
         faults.is_empty() && !catalog.bases.is_empty(),
-        "the backup in {store} is not whole"
+        "the backup in {store} is not whole. If the cluster still runs, delete the damaged files and keep `wiber backup --follow` running: it takes a new base if the newest moment needs one"
     );
     print("the backup is whole\n").map(drop)
 }

@@ -6,7 +6,7 @@ use wiber_protocol::entry::Entry;
 
 use super::{
     catalog::{Catalog, Listed, Moment},
-    read,
+    read, scrub,
     store::Store,
 };
 use crate::output::warn;
@@ -34,14 +34,43 @@ pub(super) struct Progress {
     pub mending: Option<Vec<String>>,
     /// Set while the place cannot be checked: the time that the backup had reached by then.
     unchecked_from_us: Option<i64>,
-    /// Pieces whose upload has failed. The place may have them anyway, so they are deleted with the others of their time.
+    /// Pieces whose upload or deletion has failed. The place may have them anyway, so they are deleted with the others of their time.
     doubtful: Vec<Listed>,
 }
 
+/// Deletes the piece `bad_key` and the damaged pieces at the end, so that their entries are fetched again if the cluster still has
+/// them. Returns those that cannot be deleted.
+fn delete_damaged(store: &Store, catalog: &mut Catalog, mut bad_key: Option<String>) -> Vec<Listed> {
+    let damaged_end = |catalog: &Catalog| {
+        let found = scrub::damaged_piece(store, catalog, catalog.ranges().pop()?.last.index);
+        let key = found.inspect_err(|error| warn(&format!("{error:#}"))).ok()??;
+        warn(&format!("{store}/{key} is damaged; taking a new base"));
+        Some(key)
+    };
+    let mut undeleted = Vec::new();
+    while let Some(key) = bad_key.take().or_else(|| damaged_end(catalog)) {
+        if let Some(piece) = catalog.remove_piece(&key)
+            && let Err(error) = store.delete(&key)
+        {
+            warn(&format!("{error:#}"));
+            undeleted.push(piece);
+        }
+    }
+    undeleted
+}
+
 impl Progress {
-    /// Finds the entry behind which the backup goes on. If a file is bad, the backup begins with a new base.
-    pub(super) fn resume(store: &Store, mut catalog: Catalog, has_lost_files: bool) -> Self {
-        let mut mending = has_lost_files.then(Vec::new);
+    /// Finds the entry behind which the backup goes on. If a file is bad, the backup begins with a new base. `bad_key` is
+    /// the key of a file that is known to be missing or damaged.
+    pub(super) fn resume(store: &Store, mut catalog: Catalog, bad_key: Option<String>) -> Self {
+        let has_lost_files = bad_key.is_some();
+        let mut mending = bad_key.as_ref().map(|key| {
+            let broken = catalog
+                .bases
+                .iter()
+                .find_map(|(base, files)| files.contains_key(key).then_some(*base));
+            broken.map(|base| catalog.remove_base(base)).unwrap_or_default()
+        });
         while let Some(base) = catalog.newest_base()
             && let Some(fault) = catalog.fault_of(store, base).transpose()
         {
@@ -57,11 +86,17 @@ impl Progress {
             }
             broken.extend(catalog.remove_base(base));
         }
+        let pieces = catalog.pieces.len();
+        let undeleted = delete_damaged(store, &mut catalog, bad_key);
+        if catalog.pieces.len() < pieces {
+            mending.get_or_insert_default();
+        }
         let (id, range) = (catalog.cluster_id, catalog.ranges().pop());
         if mending.is_none() && range.is_none() && catalog.extent.newest.is_some() {
             warn(&format!("{store} has lost its bases; taking a new base"));
         }
-        let position = range.and_then(|range| {
+        // A restore stumbles over a damaged piece that stays, so only a new base leads past it.
+        let position = range.filter(|_| undeleted.is_empty()).and_then(|range| {
             let last = range.last;
             let checksum = match catalog.pieces.iter().rfind(|piece| piece.end.index == last.index) {
                 Some(piece) => {
@@ -79,7 +114,7 @@ impl Progress {
             mending,
             base_index: 0,
             unchecked_from_us: None,
-            doubtful: Vec::new(),
+            doubtful: undeleted,
         }
     }
 

@@ -16,6 +16,7 @@ use std::{
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use bytes::Bytes;
+use chrono::DateTime;
 use hyper::Method;
 use rusty_s3::{Credentials, S3Action as _, UrlStyle, actions::ListObjectsV2};
 use url::Url;
@@ -38,6 +39,14 @@ const PATIENCE: Duration = Duration::from_mins(2);
 /// For a caller that tries again by itself, and for a server that has never answered.
 pub(super) const SHORT_PATIENCE: Duration = Duration::from_secs(3);
 const DOUBLED_SLASH: &str = "the place has a doubled slash, which some servers drop or refuse; fill in what is missing there, or write one slash";
+
+/// What a listing says about a file.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct About {
+    pub bytes: u64,
+    /// By the clock of the place, or 0 if it names no time.
+    pub written_us: i64,
+}
 
 pub(crate) struct Bucket {
     /// As the user wrote it.
@@ -161,11 +170,11 @@ impl Bucket {
         if files.is_empty() && self.has_doubled_slash() {
             bail!(Lasting(DOUBLED_SLASH.to_owned()));
         }
-        Ok(files)
+        Ok(files.into_iter().map(|(key, about)| (key, about.bytes)).collect())
     }
 
     /// See [`super::store::Store::sizes`].
-    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<u64>>> {
+    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<About>>> {
         let (mut files, is_complete) = self.pages(keys.first().copied())?;
         files.sort_unstable();
         let is_covered =
@@ -175,8 +184,8 @@ impl Bucket {
     }
 
     /// Lists all files, or only the page that begins at the key `from`. Also returns whether no page follows.
-    fn pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, u64)>, bool)> {
-        let (mut files, mut token) = (Vec::<(String, u64)>::new(), None::<String>);
+    fn pages(&self, from: Option<&str>) -> anyhow::Result<(Vec<(String, About)>, bool)> {
+        let (mut files, mut token) = (Vec::<(String, About)>::new(), None::<String>);
         loop {
             let body = self.request(&Method::GET, None, &|keys| {
                 let mut listing = self.urls.list_objects_v2(Some(keys));
@@ -192,7 +201,12 @@ impl Bucket {
                 ListObjectsV2::parse_response(str::from_utf8(&body.context("the server answers 404")?)?)?;
             for object in page.contents {
                 let key = object.key.strip_prefix(&self.prefix).map(str::to_owned);
-                files.extend(key.map(|key| (key, object.size.unwrap_or(0))));
+                let written = DateTime::parse_from_rfc3339(&object.last_modified.unwrap_or_default());
+                let about = About {
+                    bytes: object.size.unwrap_or(0),
+                    written_us: written.map_or(0, |time| time.timestamp_micros()),
+                };
+                files.extend(key.map(|key| (key, about)));
             }
             token = page.next_continuation_token;
             if token.is_none()

@@ -4,7 +4,7 @@ use std::{
     fmt,
     fs::{self, DirBuilder, File},
     io::{self, ErrorKind, Write as _},
-    os::unix::fs::{DirBuilderExt as _, OpenOptionsExt as _},
+    os::unix::fs::{DirBuilderExt as _, MetadataExt as _, OpenOptionsExt as _},
     path::{Path, PathBuf},
     thread,
 };
@@ -15,7 +15,7 @@ use wiber_folder::atomic_file::sync_folder;
 use wiber_protocol::ids::ClusterId;
 
 use super::{
-    s3::{Bucket, SHORT_PATIENCE},
+    s3::{About, Bucket, SHORT_PATIENCE},
     troubles::Lasting,
 };
 use crate::exit::usage;
@@ -106,13 +106,20 @@ impl Store {
         listed.with_context(|| format!("cannot list {self}"))
     }
 
-    /// Returns the size of each of the sorted `keys`, or `None` for a missing file. A bucket answers only for the first keys: as many
+    /// Returns the size and time of each of the sorted `keys`, or `None` for a missing file. A bucket answers only for the first keys: as many
     /// as one page of its listing covers.
-    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<u64>>> {
+    pub(super) fn sizes(&self, keys: &[&str]) -> anyhow::Result<Vec<Option<About>>> {
         let sizes = match self {
             _ if keys.is_empty() => Ok(Vec::new()),
             Self::Folder(root) => {
-                let size = |key| unless_missing(fs::metadata(root.join(key)).map(|about| about.len()));
+                let about = |file: fs::Metadata| About {
+                    bytes: file.len(),
+                    written_us: file
+                        .mtime()
+                        .saturating_mul(1_000_000)
+                        .saturating_add(file.mtime_nsec() / 1_000),
+                };
+                let size = |key| unless_missing(fs::metadata(root.join(key)).map(about));
                 keys.iter().map(size).collect()
             }
             Self::Bucket(bucket) => bucket.sizes(keys),

@@ -44,6 +44,9 @@ impl Follower<'_> {
         let period = claim::beat_period(self.store);
         let mut due = Instant::now() + period;
         while self.pause(PAUSE) {
+            if let Some(damage) = self.scrub.lock().found.take() {
+                bail!(damage);
+            }
             let extent = self.progress.lock().catalog.extent;
             let is_first = extent.newest.is_some() && claim.extent().newest.is_none() && !troubles.has_any();
             if Instant::now() < due && !is_first {
@@ -89,10 +92,15 @@ impl Follower<'_> {
             .collect();
         let sizes = self.store.sizes(&keys)?;
         cursor.advance(sizes.len(), sizes.len() < needed.len());
+        for (key, found) in keys.iter().zip(&sizes) {
+            if let Some(found) = found {
+                self.scrub.lock().note(base, key, found.written_us);
+            }
+        }
         let lost = needed
             .iter()
             .zip(sizes)
-            .find(|((_, bytes), found)| Some(*bytes) != *found);
+            .find(|((_, bytes), found)| Some(*bytes) != found.map(|found| found.bytes));
         // After a newer base, this writer may have deleted the file itself.
         let Some(((key, bytes), listed)) = lost.filter(|_| newest_base() == Some(base)) else {
             return Ok(());
@@ -109,7 +117,10 @@ impl Follower<'_> {
                 Err(error) => format!("has {found} bytes instead of {bytes} ({error:#})"),
             },
         };
-        bail!(Changed::Lost(format!("{store}/{key} {fault}")))
+        bail!(Changed::Lost {
+            key: key.clone(),
+            fault: format!("{store}/{key} {fault}")
+        })
     }
 }
 

@@ -1,0 +1,146 @@
+//! Finds changed bytes in the files that the newest moment needs, by reading them again at a bounded pace.
+//!
+//! A busy cluster writes more files than that pace covers, so the times in the listing choose the next one. A file that
+//! something has overwritten has a new time, which is also unusually long after the time in its name.
+
+use std::{
+    cmp::Reverse,
+    collections::BTreeMap,
+    time::{Duration, Instant},
+};
+
+use bytes::Bytes;
+
+use super::{
+    catalog::{Catalog, Moment, Parts},
+    claim::Changed,
+    follow::Follower,
+    store::Store,
+    troubles::Troubles,
+};
+
+/// The time between two reads, and the bytes a second. A bucket gets 720 requests a day, for about 1 GB.
+const BUCKET_PACE: (Duration, u64) = (Duration::from_mins(2), 12_000);
+const FOLDER_PACE: (Duration, u64) = (TURN, 120_000);
+const TURN: Duration = Duration::from_secs(1);
+
+/// The greatest is read next.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Urgency {
+    Read(Reverse<Instant>),
+    /// The file was written this long after the time in its name.
+    Unread {
+        late_us: i64,
+    },
+    /// Its time in the listing has changed.
+    Rewritten,
+}
+
+/// The listed files of one base and of the pieces behind it.
+#[derive(Default)]
+pub(super) struct Scrub {
+    base: Moment,
+    /// The listed time of each key. The next base empties this, so it has at most a day's files.
+    files: BTreeMap<String, (i64, Urgency)>,
+    pub found: Option<Changed>,
+}
+
+impl Scrub {
+    pub(super) fn note(&mut self, base: Moment, key: &str, written_us: i64) {
+        if std::mem::replace(&mut self.base, base) != base {
+            self.files.clear();
+        }
+        let urgency = match self.files.get(key) {
+            Some((known_us, _)) if *known_us == written_us => return,
+            Some(_) => Urgency::Rewritten,
+            None => {
+                let piece_us = key.rsplit('-').next().and_then(|time| time.parse().ok());
+                let late_us = written_us.saturating_sub(piece_us.unwrap_or(base.time_us));
+                Urgency::Unread { late_us }
+            }
+        };
+        self.files.insert(key.to_owned(), (written_us, urgency));
+    }
+
+    fn take_next(&mut self, only_rewritten: bool) -> Option<String> {
+        let (key, (_, urgency)) = self.files.iter_mut().max_by_key(|(_, (_, urgency))| *urgency)?;
+        (!only_rewritten || *urgency == Urgency::Rewritten).then(|| {
+            *urgency = Urgency::Read(Reverse(Instant::now()));
+            key.clone()
+        })
+    }
+}
+
+/// Looks only at the checksum, because a piece that this version cannot decode may be whole.
+fn is_whole_piece(file: &[u8]) -> bool {
+    file.split_last_chunk()
+        .is_some_and(|(content, checksum)| crc32c::crc32c(content) == u32::from_le_bytes(*checksum))
+}
+
+/// A damaged file will be deleted, so one bad transfer must not decide this. A missing file is not damaged.
+fn is_damaged(store: &Store, key: &str, mut is_whole: impl FnMut(Bytes) -> bool) -> anyhow::Result<bool> {
+    for _ in 0..2 {
+        if store.get(key)?.is_none_or(&mut is_whole) {
+            return Ok(false);
+        }
+    }
+    Ok(true)
+}
+
+/// Returns the key of the piece that ends with this entry, if it is damaged.
+pub(super) fn damaged_piece(store: &Store, catalog: &Catalog, index: u64) -> anyhow::Result<Option<String>> {
+    let Some(piece) = catalog.pieces.iter().rfind(|piece| piece.end.index == index) else {
+        return Ok(None);
+    };
+    let key = Catalog::piece_key(catalog.cluster_id, *piece);
+    Ok(is_damaged(store, &key, |file| is_whole_piece(&file))?.then_some(key))
+}
+
+impl Follower<'_> {
+    /// Runs until the claim ends. It has its own thread, because a slow download must delay neither a beat nor a piece.
+    pub(super) fn keep_scrubbing(&self) {
+        let store = self.store;
+        let (period, bytes_per_s) = if store.is_metered() {
+            BUCKET_PACE
+        } else {
+            FOLDER_PACE
+        };
+        let is_newest = |base| self.progress.lock().catalog.newest_base() == Some(base);
+        let (mut troubles, mut pause, mut due) = (Troubles::default(), TURN, Instant::now());
+        let mut checksums = None::<(Moment, Vec<u32>)>;
+        while self.pause(std::mem::replace(&mut pause, TURN)) {
+            let mut scrub = self.scrub.lock();
+            let (base, list) = (scrub.base, Catalog::base_key(self.cluster_id, scrub.base, None));
+            checksums = checksums.filter(|(of, _)| *of == base);
+            let next = match checksums {
+                Some(_) => scrub.take_next(Instant::now() < due),
+                None => Some(list.clone()),
+            };
+            drop(scrub);
+            let Some(key) = next.filter(|_| is_newest(base)) else {
+                continue;
+            };
+            let part = key.rsplit('/').next().and_then(|name| name.parse::<usize>().ok());
+            let checked = is_damaged(store, &key, |file| {
+                due = due.max(Instant::now()) + Duration::from_secs(file.len() as u64 / bytes_per_s);
+                if key == list {
+                    serde_json::from_slice::<Parts>(&file).is_ok_and(|parts| {
+                        checksums.get_or_insert_with(|| (base, parts.checksums.clone())).1 == parts.checksums
+                    })
+                } else if key.contains("/log/") {
+                    is_whole_piece(&file)
+                } else {
+                    let expected = part.and_then(|part| checksums.as_ref()?.1.get(part.checked_sub(1)?));
+                    expected.is_none_or(|expected| *expected == crc32c::crc32c(&file))
+                }
+            });
+            if matches!(checked, Ok(true)) && is_newest(base) {
+                let fault = format!("{store}/{key} is damaged");
+                self.scrub.lock().found = Some(Changed::Lost { key, fault });
+                return;
+            }
+            troubles.note(&checked.map(drop), "files are read again");
+            pause = period;
+        }
+    }
+}
