@@ -203,7 +203,7 @@ pub enum WorkOutcome {
 pub enum Expiry {
     #[error("the record is done or is a dead letter, or its group was moved")]
     Done,
-    #[error("the record was delivered again")]
+    #[error("the record was delivered again, or was deferred or put to sleep")]
     Redelivered,
     #[error("the group was deleted or made anew")]
     Remade,

@@ -250,9 +250,11 @@ impl StatusBoard {
         status
             .warnings
             .extend(replica.misread_schedules(&self.checked_expressions));
-        status.warnings.extend(replica.state.read().restores.unfinished().map(|topic| {
-format!("the topic {topic} refuses writes while it is restored; if `wiber restore` has ended, repeat it or delete the topic")
-}));
+        for topic in replica.state.read().restores.unfinished() {
+            status.warnings.push(format!(
+                "the topic {topic} refuses writes while it is restored; if `wiber restore` has ended, repeat it or delete the topic"
+            ));
+        }
     }
 
     fn with_topics(status: &mut NodeStatus, replica: &Replica, state: &State) {
