@@ -59,7 +59,7 @@ def the_largest_messages_go_every_way_without_an_election(lab: Lab, _: float) ->
     restored.ok("restore", lab.folder / "backup", "--data-root", restored.root)
     exported = restored.start().ok("export", "jobs").split("\n")
     [warning] = [line for line in exported if line.startswith("wiber: ")]
-    assert "left out the states" in warning
+    assert "an import runs" in warning
     exported.remove(warning)
     imported.ok("import", text="\n".join(exported).encode())
     assert list(map(body_of, imported.records("jobs"))) == bodies
