@@ -53,7 +53,7 @@ def passes(test: Test, size: float = 0) -> bool:
 
 
 # The others would starve the leader's heartbeats.
-alone = passes(large.the_largest_messages_go_every_way_without_an_election)
+alone = passes(large.the_largest_messages_go_every_way_without_an_election, options.trials)
 if options.gigabytes:
     alone &= passes(trials.a_large_backup_needs_little_memory, options.gigabytes)
 with ThreadPoolExecutor(3) as pool:

@@ -32,8 +32,10 @@ async def flood(cluster: Cluster) -> None:
         await client.close()
 
 
-def the_largest_messages_go_every_way_without_an_election(lab: Lab, _: float) -> None:
-    cluster = Cluster(lab, 3, "limits: { max_message: 8MiB }\n").start()
+def the_largest_messages_go_every_way_without_an_election(lab: Lab, is_strict: float) -> None:
+    # A shared machine can stall for longer than the timeouts of `lan`, so only the trials use those.
+    network = "lan" if is_strict else "wan"
+    cluster = Cluster(lab, 3, f"network: {network}\nlimits: {{ max_message: 8MiB }}\n").start()
     term = cluster.status(0)["term"]
     asyncio.run(flood(cluster))
     bodies = [os.urandom(SIZE), bytes(SIZE), b'"' * SIZE]
