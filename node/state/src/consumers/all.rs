@@ -51,7 +51,7 @@ pub const MAX_CONSUMERS: usize = 100_000;
 /// All consumers, sorted by topic.
 #[derive(Clone, Debug, Default)]
 pub struct Consumers {
-    /// The consumers are shared with sealed segments, and copied on write.
+    /// The consumers by their keys. Sealed index segments share these values, so a change copies the consumer first.
     all: Journaled<Key, Arc<Consumer>>,
     summary: Summary,
     /// The number of NATS consumers of each stream.
@@ -60,7 +60,7 @@ pub struct Consumers {
     filters: [Filters; 2],
     /// The groups that wait for a matching record, and are otherwise idle.
     idle: ByFilter,
-    /// The consumers whose ledgers wait for a matching record.
+    /// The consumers whose ledgers are *quiet*: they have nothing to count until a new record matches their filter.
     quiet: ByFilter,
     /// The offsets that consumers have ended in the current entry, and whose records may now be deleted.
     ended: Vec<(Key, Ended, Vec<u64>)>,
@@ -68,18 +68,18 @@ pub struct Consumers {
     pub(crate) reports: Vec<(Arc<str>, Report)>,
     /// The erasure that the current entry has yet to finish. See [`crate::State::begin`].
     erasing: Option<Erasing>,
-    /// The tokens of the members for which the current entry has news.
+    /// The tokens of the members to wake after the current entry, for example because they have received jobs.
     woken: Vec<u64>,
     /// The topics whose consumers the current entry has changed.
     touched: Vec<Arc<str>>,
 }
 
-/// How far the walk of `erasing.rs` has come.
+/// The position of a running erasure, which visits the consumers in order (`all/erasing.rs`).
 #[derive(Clone, Debug)]
 struct Erasing {
     with_keys: bool,
     next: Bound<Key>,
-    /// The first pending record to look at in that consumer.
+    /// The offset at which to continue among the pending records of the next consumer.
     offset: u64,
 }
 
@@ -125,7 +125,7 @@ impl Consumers {
         later.map(|(key, consumer)| (key, &**consumer))
     }
 
-    /// Returns the groups of a topic, or its NATS consumers, from the name `first` on.
+    /// Returns the consumers with the same topic and kind as `first`, sorted by name and starting at `first`.
     pub fn of_topic(&self, first: Key) -> impl Iterator<Item = (&Key, &Consumer)> {
         self.starting_at(Bound::Included(&first))
             .take_while(move |(key, _)| key.kind == first.kind && key.topic == first.topic)
@@ -165,7 +165,7 @@ impl Consumers {
         firsts.map(|(wake_ms, _)| *wake_ms).min()
     }
 
-    /// Returns the group and the token of each holder that has a deadline up to this time.
+    /// Returns `(group, token)` for each holder that has a deadline at or before `until_ms`.
     pub fn holders_due_by(&self, until_ms: u64) -> impl Iterator<Item = (&Key, u64)> {
         let waking = self
             .summary
@@ -176,8 +176,8 @@ impl Consumers {
         groups.flat_map(move |(key, group)| group.holders.due_by(until_ms).map(move |token| (key, token)))
     }
 
-    /// Returns an early time after `clock_ms` at which a consumer can deliver a record again, if there is any such time. `apply`
-    /// does nothing then.
+    /// Returns a time after `clock_ms` at which some consumer can redeliver a record. It may not be the earliest,
+    /// because only each consumer's first and last retry are indexed. `apply` itself has no work at that time.
     pub fn retry_ms(&self, clock_ms: u64) -> Option<u64> {
         let first_later = |retries: &BTreeSet<(u64, Key)>| {
             // Return early, so that most calls do not allocate a key for the search.
@@ -205,7 +205,7 @@ impl Consumers {
         self.summary.bytes
     }
 
-    /// Returns the number of consumers that changed in the growing segment.
+    /// Returns how many consumers have changed since the last index segment was sealed.
     pub(crate) fn changed(&self) -> usize {
         self.all.changed()
     }
@@ -224,7 +224,8 @@ impl Consumers {
         }
     }
 
-    /// Ends an entry. Adds the touched topics to `topics`, and returns the tokens of the members that have news.
+    /// Ends an entry. Appends the topics whose consumers changed to `topics`, and returns the tokens of the members to
+    /// wake.
     pub(crate) fn end_entry(&mut self, topics: &mut Vec<Arc<str>>) -> Vec<u64> {
         topics.append(&mut self.touched);
         std::mem::take(&mut self.woken)
@@ -245,7 +246,7 @@ impl Consumers {
         }
     }
 
-    /// Returns whether the consumer existed.
+    /// Deletes a consumer and wakes its members. Returns whether the consumer existed.
     pub(crate) fn remove(&mut self, key: &Key) -> bool {
         let Some(consumer) = self.all.remove(key) else {
             return false;
@@ -262,8 +263,8 @@ impl Consumers {
         true
     }
 
-    /// Deletes the groups and the NATS consumers of a topic: a few, and more as far as `work` allows. Returns whether none
-    /// is left.
+    /// Deletes a topic's consumers until the budget `work` runs out. The first 16 are deleted even without budget.
+    /// Returns true if the topic has no consumer left.
     pub(crate) fn remove_some(&mut self, topic: &Arc<str>, work: &mut Work) -> bool {
         const FEW: usize = 16;
         let (first, mut removed) = (Key::group(topic.clone(), ""), 0);
@@ -353,7 +354,8 @@ impl Consumers {
         Invariant::Consumers.require(own == other, &[])
     }
 
-    /// Every change goes through this function, which keeps the summary up to date. `change` may add tokens to wake.
+    /// Applies `change` to a consumer and updates the indexes. Every change goes through this function. The second
+    /// argument of `change` collects the tokens of the members to wake.
     fn update<T>(&mut self, key: &Key, change: impl FnOnce(&mut Consumer, &mut Vec<u64>) -> T) -> Option<T> {
         let count = self.all.len();
         self.all.edit(key, |consumer| {

@@ -1,8 +1,8 @@
 //! What consumers did differently in older log formats.
 //!
-//! An entry keeps the rules of its format for good, because a node applies it again after a restart, and older releases apply
-//! it in the same cluster. The rest of the engine is written for the newest format, and asks a consumer's [`Era`] for each
-//! difference by name.
+//! An entry must always be applied by the rules of its own log format: a node applies it again after a restart, and
+//! nodes of older releases must get the same result. The rest of the engine is written for the newest format. Each
+//! difference is one method of [`Era`].
 
 use super::job::Pending;
 use crate::{
@@ -13,7 +13,8 @@ use crate::{
 /// The log format whose rules a consumer follows. A switch of the format moves all consumers to the next era.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Era {
-    /// Only NATS consumers. A consumer that lives on one node, outside the log, stays in this era.
+    /// In log format 2, this engine runs only NATS consumers. A consumer that is not replicated always stays in this
+    /// era.
     #[default]
     Format2,
     Format3,
@@ -31,8 +32,8 @@ impl Era {
         }
     }
 
-    /// Whether deliveries have numbers, failures have causes, and steps are remembered. NATS consumers then also follow
-    /// `nats-server` more closely, in their delays, expiry and changes of filters.
+    /// Whether a consumer stores delivery numbers, causes of failures and the history of each job. If so, NATS
+    /// consumers also match `nats-server` more closely in their delays, expiry and changes of filters.
     pub(crate) fn has_receipts(self) -> bool {
         self >= Self::Format3
     }
@@ -44,7 +45,8 @@ impl Era {
         }
     }
 
-    /// Whether jobs are counted by their states. That also brings lanes, and makes groups follow the deletion of records.
+    /// Whether a consumer counts its jobs by state. The same format adds lanes, and ends a group's pending jobs when
+    /// their records are deleted.
     pub(crate) fn counts_jobs(self) -> bool {
         self >= Self::Format4
     }
@@ -54,7 +56,7 @@ impl Era {
         self >= Self::Format4
     }
 
-    /// Whether a member that drains takes no further job even if it gives one back.
+    /// Whether a draining member gets no further job, even after one of its jobs was returned unsent.
     pub(crate) fn drains_for_good(self) -> bool {
         self >= Self::Format4
     }
@@ -75,53 +77,53 @@ impl Era {
         self >= Self::Format4
     }
 
-    /// Whether the attempt of an isolated job without a holder ends at its deadline. Before log format 5, such a job kept its place
-    /// of `max_running` for ever if another isolated job was due earlier.
+    /// Whether an isolated job that has lost its holder stops running at its deadline. Before log format 5, the job
+    /// could count against `max_running` for ever if another isolated job was due earlier.
     pub(crate) fn watches_orphans(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrphanKeepsPlace)
     }
 
-    /// Whether the jobs of a key that run when the order is turned on stay with their workers, and a job that waits for its key
-    /// keeps its delay.
+    /// Whether turning on `order: key` leaves running jobs with their workers. If so, a job also keeps its retry delay
+    /// while it waits for its key.
     pub(crate) fn order_keeps_running_jobs(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::OrderTakesRunningJob)
     }
 
-    /// Whether a holder keeps its other jobs when one times out or is cancelled.
+    /// Whether a holder keeps its other jobs when one of its jobs times out or is cancelled.
     pub(crate) fn spares_neighbours(self) -> bool {
         self >= Self::Format5 && !mutant::is_broken(Mutant::TimeoutTakesNeighbours)
     }
 
-    /// Whether a lane's settings also apply to the lanes with longer names that remain from an earlier value of `lanes`.
-    /// Before log format 5, those lanes got the settings only when a node restarted.
+    /// Whether the settings of the lane `a` also apply to a lane such as `a.b`, which is left over from a higher value
+    /// of `lanes`. Before log format 5, `a.b` got the settings only when a node restarted.
     pub(crate) fn updates_former_lanes(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a consumer with limits but no lanes goes on to later jobs when its next jobs are deleted. Before log format 5,
-    /// the later jobs waited for another change of the topic.
+    /// Whether a consumer continues with later jobs at once when its next jobs are deleted. This concerns consumers
+    /// with limits but without the setting `lanes`. Before log format 5, they waited for the topic's next change.
     pub(crate) fn sorts_after_review(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether the jobs of a queue have records.
+    /// Whether each job of a queue has a card.
     pub(crate) fn records_jobs(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a member that joins again under its token takes jobs again after a drain.
+    /// Whether a drained member gets jobs again if it rejoins with the same token.
     pub(crate) fn resumes_members(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Whether a NATS consumer with dead letters always waits for them. Before log format 5, it gave up the messages whose letters
-    /// were due whenever it woke for another deadline.
+    /// Whether a NATS consumer that stores dead letters keeps an exhausted message pending until its dead letter is
+    /// stored. Before log format 5, an unrelated deadline could make the consumer give up the message first.
     pub(crate) fn awaits_all_letters(self) -> bool {
         self >= Self::Format5
     }
 
-    /// Returns how long a worker has to extend its jobs through another node after its own node is lost. A worker needs up to
-    /// four seconds to notice that its node is frozen.
+    /// Returns the grace period after a worker's node is lost. Within that time, the worker can extend its jobs through
+    /// another node. A worker needs up to four seconds to notice that its node is frozen.
     pub(crate) fn grace_ms(self) -> u64 {
         if self >= Self::Format4 { 6_000 } else { 3_000 }
     }

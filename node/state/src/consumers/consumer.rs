@@ -42,7 +42,7 @@ pub struct Consumer {
     pub revision: u64,
     pub definition: Arc<ConsumerDefinition>,
     pub(super) era: Era,
-    /// When a NATS consumer was last used, and when a group was last pulled.
+    /// The time of a NATS consumer's last use, or of a group's last pull, by the replicated clock.
     pub active_ms: u64,
     pub(super) pace: Pace,
 
@@ -52,13 +52,13 @@ pub struct Consumer {
     pending: PendingJobs,
     /// The members and pulls that have jobs or want some.
     pub(super) holders: Holders,
-    /// The jobs that have ended. `None` in an era that does not count them.
+    /// The counts of ended jobs. `None` before log format 4.
     pub(super) ledger: Option<Box<Ledger>>,
     pub(super) marks: Marks,
     pub progress: Progress,
     pub nats: NatsState,
     pub(super) observers: Observers,
-    /// What the current change has done to the jobs of a queue. It is empty between two changes.
+    /// The job events of the current change, which are later applied to the queue's cards. Empty between two changes.
     pub(super) reports: Vec<Report>,
 }
 
@@ -69,12 +69,12 @@ pub(super) struct Pace {
     pub wake_ms: Option<u64>,
     /// Whether the last dispatch left a member with room. If so, a new record triggers another dispatch.
     pub has_capacity: bool,
-    /// A worker has deferred the whole consumer, which delivers nothing before this time.
+    /// The consumer delivers nothing before this time, because a worker has deferred the whole consumer.
     pub deferred_until_ms: u64,
 }
 
 impl Consumer {
-    /// Creates a NATS consumer that lives outside the log.
+    /// Creates a NATS consumer with the rules of log format 2, as used by a consumer that is not replicated.
     pub fn new(id: u64, created_us: i64, definition: Arc<ConsumerDefinition>, start: ConsumerStart) -> Self {
         let mut consumer = Self::of_kind(Kind::Nats, Era::Format2, id, definition, start);
         consumer.nats.created_us = created_us;
@@ -115,7 +115,8 @@ impl Consumer {
         &self.pending
     }
 
-    /// Returns the records that the consumer `key` can deliver.
+    /// Returns the topic that this consumer reads, and its dead-letter topic if needed. `key` is the consumer's own
+    /// key.
     pub(crate) fn source<'a>(&self, key: &'a Key, topics: &'a Topics) -> Source<'a> {
         static UNKNOWN: LazyLock<Topic> = LazyLock::new(|| Topic::new(0));
         let dead = self.pending.has_copies().then(|| topics.get(&key.dead_topic()));
@@ -131,7 +132,7 @@ impl Consumer {
         self.backlog.selector(stream)
     }
 
-    /// Returns the offset at which the search for new records stood after the consumer's last change.
+    /// Returns the offset at which the search for new records continues, as of the consumer's last change.
     pub fn next_offset(&self) -> u64 {
         self.backlog.next()
     }
@@ -150,12 +151,13 @@ impl Consumer {
         self.pending.get(&offset).map_or(0, |pending| pending.attempts)
     }
 
-    /// Returns the limit of attempts of the pending job at `offset`: its own, or else the consumer's.
+    /// Returns the maximum number of attempts for the pending job at `offset`. A job's own limit overrides the
+    /// consumer's.
     pub fn max_attempts(&self, offset: u64) -> Option<u64> {
         self.pending.max_attempts_of(self.pending.get(&offset)?)
     }
 
-    /// Returns the offset of the dead letter that stands for a redriven record.
+    /// Returns the offset of the dead letter that holds a copy of the redriven or parked job at `offset`.
     pub fn copy_of(&self, offset: u64) -> Option<u64> {
         self.pending.copy_of(offset)
     }

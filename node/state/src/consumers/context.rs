@@ -7,7 +7,7 @@ use wiber_protocol::jobs::JobState;
 use super::{job::Fate, room::Room};
 use crate::{DeliveryTerms, Topic, Topics, now::Now};
 
-/// What the consumers need of the rest of the state.
+/// The parts of the state that consumers read: the topics, and the time and format of the current entry.
 #[derive(Clone, Copy)]
 pub(crate) struct Env<'a> {
     pub topics: &'a Topics,
@@ -20,7 +20,7 @@ impl Now {
     }
 }
 
-/// The surroundings of one change of one consumer.
+/// The inputs for one change of one consumer, and the list of members that the change wakes.
 pub(crate) struct Context<'a> {
     pub source: Source<'a>,
     /// The replicated clock, by which all deadlines are set. It pauses while the cluster is down.
@@ -29,9 +29,9 @@ pub(crate) struct Context<'a> {
     pub date_ms: u64,
     pub log_index: u64,
     pub room: Room,
-    /// Whether the consumer is the group of a queue whose jobs have records.
+    /// Whether the consumer is a queue's group and its jobs have cards.
     pub has_records: bool,
-    /// The tokens of the members that have news.
+    /// The tokens of the members to wake after the entry, for example because they have received jobs.
     pub woken: &'a mut Vec<u64>,
 }
 
@@ -42,12 +42,12 @@ pub(crate) struct Source<'a> {
     pub topic: &'a Topic,
     /// The dead-letter topic, if pending records have copies there.
     pub dead: Option<&'a Topic>,
-    /// Whether the consumer follows the terms of single jobs.
+    /// Whether the consumer is a queue's group. Only such a group respects a job's own priority and limit of attempts.
     pub is_queue: bool,
 }
 
 impl<'a> Source<'a> {
-    /// Returns the size of a record, or `None` if neither the record nor its copy is stored.
+    /// Returns the size of the record at `offset`, or else of its dead letter at `copy`. `None` if neither is stored.
     pub(crate) fn size_of(self, offset: u64, copy: Option<u64>) -> Option<u64> {
         self.topic.size_of(offset).or_else(|| self.dead?.size_of(copy?))
     }

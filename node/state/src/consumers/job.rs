@@ -1,7 +1,7 @@
 //! A *pending* job: one that a consumer has delivered or must deliver again, and that has not ended.
 //!
-//! The other jobs need no memory of their own. Those before their first delivery are the records of the backlog, and those
-//! that have ended are only counted. `transition.rs` has the ways in which a pending job changes.
+//! Only pending jobs have their own entry in a consumer. An undelivered job is just a record in the topic, and an ended
+//! job is only counted. `transition.rs` lists the ways in which a pending job can change.
 
 use std::{
     ops::{Deref, DerefMut},
@@ -15,7 +15,7 @@ use crate::DeliveryTerms;
 /// A job is isolated after this many members were lost while they held it.
 pub(crate) const LOSSES_TO_ISOLATE: u8 = 2;
 
-/// The number of a lane. A new lane gets the lowest free one. The lane of the jobs without a key has 0, and always exists.
+/// The id of a lane. A new lane gets the lowest unused id. Lane 0 always exists, and has the jobs without a key.
 pub(crate) type LaneId = u32;
 
 /// Why a delivery failed.
@@ -32,7 +32,7 @@ pub enum Failure {
 }
 
 impl Failure {
-    /// Returns the header `dead-reason`. The cause is unknown if the node of the last member was lost.
+    /// Returns the value of the header `dead-reason`. `failure` is `None` if the job's last worker lost its node.
     pub fn reason(failure: Option<Self>) -> &'static str {
         match failure {
             Some(Self::Timeout) => "ack_timeout",
@@ -44,7 +44,7 @@ impl Failure {
     }
 }
 
-/// Why a job that a worker has will not be delivered again.
+/// The reason why a running job will end after its current attempt, instead of being delivered again.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Fate {
     /// A request has cancelled the job. The worker's answer cannot change that.
@@ -64,27 +64,28 @@ impl Fate {
     }
 }
 
-/// Whether a job has stored steps. A worker that does not know steps would run them again.
+/// Whether a job has stored steps. Such a job needs a worker that supports steps, because another worker would repeat
+/// them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Steps {
     #[default]
     None,
     Stored,
-    /// The job's turn came while no worker that knows steps had room, so it waits apart from the other jobs.
+    /// The job has steps and was due, but no worker that supports steps had room. It now waits in a separate schedule.
     SetAside,
 }
 
 /// Where a pending record is.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Place {
-    /// In one of the schedules. A NATS consumer has no holders, so its delivered messages wait, too.
+    /// The job waits for its `due_ms`. This includes the running messages of a NATS consumer, which has no holders.
     #[default]
     Waiting,
-    /// With a holder, which has its deadline.
+    /// A holder has the job, and stores the job's deadline.
     Held,
-    /// Behind another pending record of its key.
+    /// The job waits for the lock of its key, behind another pending job.
     Queued,
-    /// It has become a dead letter, and keeps its key locked.
+    /// The job is dead, and keeps its key locked until it is redriven or dropped.
     Parked,
     /// Due for redelivery, and waiting for its lane's turn.
     Due,
@@ -96,24 +97,24 @@ pub(crate) enum Place {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Pending {
     pub attempts: u64,
-    /// The number of the delivery of the first attempt.
+    /// The delivery number of the job's first attempt. A consumer numbers all its deliveries from 1.
     pub sequence: u64,
     /// When a waiting record is delivered again or becomes a dead letter.
     pub due_ms: u64,
     pub place: Place,
-    /// The number of the delivery whose receipt is current, or 0.
+    /// The delivery number that a receipt must carry to be accepted, or 0 if no receipt is valid.
     pub delivery: u64,
     /// The number of the last holder. It is 0 before the first delivery, and always in a NATS consumer.
     pub holder: u64,
     /// Why the last delivery failed.
     pub failure: Option<Failure>,
-    /// The number of members that were lost with the record.
+    /// How many members have crashed or disconnected while they held the job. See `LOSSES_TO_ISOLATE`.
     pub losses: u8,
     pub fate: Option<Fate>,
     pub steps: Steps,
-    /// 0 in a consumer without lanes.
+    /// The job's lane, or 0 in a consumer without lanes.
     pub lane: LaneId,
-    /// See [`Rare`]. It is `None` while a pending record has none of these fields.
+    /// The optional fields, see [`Rare`]. `None` while none of them is set.
     pub rare: Option<Box<Rare>>,
 }
 
@@ -121,7 +122,7 @@ pub(crate) struct Pending {
 /// when one is set. A [`Pending`] dereferences to this struct.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Rare {
-    /// The key, if the record has its lock or waits for it.
+    /// The job's key. Set only while the job holds the key's lock or waits for that lock.
     pub key: Option<Arc<str>>,
     /// The last error that a worker has reported.
     pub error: Option<Arc<str>>,
@@ -162,26 +163,26 @@ impl Pending {
         self.rare.take_if(|rare| **rare == *NONE);
     }
 
-    /// Returns whether a worker may be processing the record, also after the loss of its node.
+    /// Returns whether a worker may be processing the job. This includes a worker whose node was lost.
     pub(crate) fn is_at_worker(&self) -> bool {
         matches!(self.place, Place::Held | Place::Watched)
             || (self.place == Place::Waiting && self.delivery > 0 && self.failure.is_none())
     }
 
-    /// Returns whether a worker can answer for the record. A late acknowledgement by offset must not undo a rejection, free
-    /// a parked key or cancel a redrive.
+    /// Returns whether the job accepts a worker's answer. It does not if it is rejected, parked, or redriven and not
+    /// yet delivered: a late acknowledgement by offset would undo these decisions.
     pub(crate) fn is_open(&self) -> bool {
         let is_unseen = self.copy.is_some() && self.attempts == 0;
         self.place != Place::Parked && self.failure != Some(Failure::Rejected) && !is_unseen
     }
 
-    /// Returns whether the job has crashed so many workers that it must go alone.
+    /// Returns whether the job has crashed so many workers that it may go only to a holder without other jobs.
     pub(crate) fn is_isolated(&self) -> bool {
         self.losses >= LOSSES_TO_ISOLATE
     }
 
-    /// Returns whether deleting the job's record would affect the job. That is not so if the job has a copy or already has a
-    /// fate.
+    /// Returns whether deleting the job's record would affect the job. False if a dead letter holds a copy, or if the
+    /// job is already marked as cancelled, purged or lost.
     pub(crate) fn minds_deletion(&self) -> bool {
         self.copy.is_none() && self.fate.is_none()
     }

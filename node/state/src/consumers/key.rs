@@ -65,7 +65,7 @@ impl Key {
         }
     }
 
-    /// Returns the group of a queue.
+    /// Returns the key of the group `workers` of the queue `name`.
     pub fn queue(name: impl Into<Arc<str>>) -> Self {
         static GROUP: LazyLock<Arc<str>> = LazyLock::new(|| QUEUE_GROUP.into());
         Self::group(name, GROUP.clone())
@@ -80,8 +80,8 @@ impl Key {
     }
 }
 
-/// Returns the name of a group's dead-letter topic: `dead.<topic>.<group>`. If the name is too long, a hash replaces
-/// the end of `<topic>`, and also of the long name of a NATS consumer.
+/// Returns the name of a group's dead-letter topic: `dead.<topic>.<group>`. If that name is too long, a hash replaces
+/// the end of `<topic>`. An overlong name of a NATS consumer is shortened in the same way.
 pub fn dead_letter_topic(topic: &str, group: &str) -> String {
     let name = format!("dead.{topic}.{group}");
     if name.len() <= MAX_TOPIC_BYTES {

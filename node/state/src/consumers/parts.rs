@@ -1,4 +1,4 @@
-//! The parts of a consumer. Each keeps its fields to itself, and none knows the consumer.
+//! The data structures that make up a consumer. Each part owns its fields, and no part depends on `Consumer`.
 
 pub(super) mod backlog;
 pub(super) mod holders;

@@ -7,26 +7,28 @@ use std::collections::BTreeMap;
 
 use crate::sorted::recount;
 
-/// While all consumers together have this many pending records, only those with fewer than [`ASSURED`] deliver new ones.
-/// From log format 4 on, the retrying jobs of groups do not count.
+/// The cluster's limit of pending records. At the limit, a consumer delivers new records only while it has fewer than
+/// [`ASSURED`] pending. From log format 4 on, the retrying jobs of groups do not count.
 const MAX_PENDING: u64 = 1_000_000;
 const ASSURED: u64 = 1_000;
 /// While this many jobs retry in the cluster, the groups with the most retrying jobs deliver no new jobs. At 1.5 times this
 /// number, every group with at least [`ASSURED`] retrying jobs stops, too.
 const MAX_RETRYING: u64 = 2_000_000;
-/// Groups are compared by their retrying jobs in steps of this size, and below it by powers of two.
+/// To compare groups, their counts of retrying jobs are rounded down to a multiple of this number. A smaller count is
+/// rounded down to a power of two.
 const STEP: u64 = 1_024;
 /// Limit for the total size of the errors of pending jobs. At the limit, a new error is kept only if a dead letter needs it,
 /// or if its consumer's errors are below `ASSURED_ERROR_BYTES`.
 const MAX_ERROR_BYTES: u64 = 16 << 20;
 const ASSURED_ERROR_BYTES: u64 = 4 << 10;
 
-/// What one consumer takes of the limits.
+/// One consumer's use of the shared limits.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Load {
     pub pending: u64,
     pub retrying: u64,
-    /// The jobs that sleep or have just woken. Their limit refuses a sleep, and holds back no delivery.
+    /// The number of jobs that sleep or have just woken. At their limit, further sleeps are refused, but deliveries
+    /// continue.
     pub sleeping: u64,
     pub error_bytes: u64,
 }
@@ -44,12 +46,12 @@ pub(crate) struct Room {
     pending: u64,
     /// A group with this many retrying jobs delivers no new ones.
     retrying: u64,
-    /// Whether a group at that limit may still deliver from its lanes with few retrying jobs.
+    /// Whether a group that has reached the limit `retrying` may still deliver from lanes that have few retrying jobs.
     spares_lanes: bool,
     has_error_bytes: bool,
 }
 
-/// What the limits leave to the lanes of one consumer.
+/// The effect of the shared limits on the lanes of one consumer.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct LaneRoom {
     /// Whether a job may have its first delivery.
@@ -96,7 +98,8 @@ impl Loads {
 }
 
 impl Room {
-    /// Returns how many more records may become pending in a consumer with this `load` and limit.
+    /// Returns how many more records may become pending in a consumer. `load` is its current use, and `max_pending` its
+    /// own limit.
     pub(crate) fn for_new(self, load: Load, max_pending: u64) -> u64 {
         if load.retrying >= self.retrying {
             return 0;

@@ -1,4 +1,5 @@
-//! Finds the consumers that wait for a record with a certain key, so that records with other keys cost them nothing.
+//! Finds the consumers whose filters match the key of a new record. Storing a record then costs no work for the
+//! consumers that wait for other keys.
 
 use std::{
     collections::{BTreeMap, BTreeSet},

@@ -1,8 +1,9 @@
 //! Removes the errors and keys of deleted records from the consumers, so that deleted data does not survive in the state.
 //! This applies from log format 4 on.
 //!
-//! Each cut of the log removes the errors that workers have reported. An erasure also removes keys: a job whose key has no
-//! stored record ends, unless a worker has it. So no stored record is delivered earlier than it would have been.
+//! Each cut of the log removes the errors that workers have reported for deleted records. An erasure also removes keys:
+//! a pending job ends if no record with its key is left, unless a worker has the job. No stored record waits for such a
+//! key, so unlocking the key does not change the order of deliveries.
 
 use std::{ops::Bound, sync::Arc};
 
@@ -20,11 +21,11 @@ use crate::{
 /// The errors and keys of deleted records that one step of the walk has found in a consumer.
 #[derive(Default)]
 struct Traces {
-    /// The offsets of the pending records with an error.
+    /// The offsets of the pending jobs that still store an error although their records are deleted.
     errors: Vec<u64>,
-    /// The offsets of the pending records that keep a key.
+    /// The offsets of the pending jobs that still store a key although all records of that key are deleted.
     jobs: Vec<u64>,
-    /// The free keys that have no stored record left.
+    /// The unlocked keys that the backlog still lists although all their records are deleted.
     keys: Vec<Arc<str>>,
     /// The offset at which the next step begins, or `None` if this consumer is finished.
     rest: Option<u64>,
@@ -94,7 +95,8 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// Searches up to `most` pending records for traces. After the last pending record, also searches the free keys.
+    /// Searches up to `most` pending jobs for the errors and keys of deleted records. After the last pending job, also
+    /// searches the backlog's unlocked keys.
     fn traces(&self, walk: &Erasing, most: usize, source: Source<'_>) -> Traces {
         let is_gone = |key: &str| {
             walk.with_keys
@@ -103,7 +105,8 @@ impl Consumer {
                     .table()
                     .is_none_or(|table| table.of_key(key).is_none())
         };
-        // Without a copy, a job ends or loses its error as soon as its record is deleted.
+        // The search for errors can usually stop at the topic's start. A job ends or loses its error as soon as its
+        // record is deleted, unless a dead letter holds a copy of the record.
         let end = if walk.with_keys || self.pending().has_copies() {
             u64::MAX
         } else {

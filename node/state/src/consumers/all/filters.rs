@@ -52,8 +52,8 @@ impl Filters {
         }
     }
 
-    /// Returns the consumers whose filters may match `subject`. For each prefix, the names start after `after` and wrap
-    /// around.
+    /// Returns the names of the consumers whose filters may match `subject`. The names under each prefix come in sorted
+    /// order, starting after the name `after` and wrapping around.
     pub(crate) fn covering<'a>(
         &'a self,
         stream: &str,

@@ -25,7 +25,7 @@ use crate::{
 };
 
 impl Consumers {
-    /// Returns why a group cannot be created or changed like this.
+    /// Returns the reason to refuse creating or changing the group `key` with `changes`, or `None` to allow it.
     pub(crate) fn declaration_refusal(&self, key: &Key, changes: &GroupChanges) -> Option<PublishOutcome> {
         let old = self.get(key).map(|group| &*group.definition);
         let new = changed(old, changes);
@@ -46,7 +46,7 @@ impl Consumers {
         }
     }
 
-    /// Like [`Self::define_group`], with the start and the defaults of a queue.
+    /// Creates or changes a queue's group. A new group starts at the topic's first record, with the defaults of queues.
     pub(crate) fn declare(
         &mut self,
         origin: Origin,
@@ -91,7 +91,7 @@ impl Consumers {
         })
     }
 
-    /// Moves the groups of a deleted topic to its start, because its offsets begin at 1 again.
+    /// Moves the groups of a deleted topic to offset 1, because the topic's offsets begin at 1 again.
     pub(crate) fn restart_groups(&mut self, topic: &Arc<str>, env: Env<'_>) {
         let groups = self.of_topic(Key::group(topic.clone(), ""));
         for key in groups.map(|(key, _)| key.clone()).collect::<Vec<_>>() {
@@ -102,7 +102,7 @@ impl Consumers {
         }
     }
 
-    /// Applies a change in the form of the older log formats, which the released verbs still use.
+    /// Applies a `GroupOp`. This type comes from the older log formats, and the older verbs still use it.
     pub(crate) fn change_group(
         &mut self,
         origin: Origin,
@@ -132,7 +132,7 @@ impl Consumers {
                 self.touch(topic);
                 true
             }),
-            // The member began to join just before the switch to log format 3.
+            // This request comes from a member that began to join just before the switch to log format 3.
             GroupAction::Create {
                 next_offset,
                 settings,
@@ -152,7 +152,7 @@ impl Consumers {
         }
     }
 
-    /// Takes over the groups of log format 1 or 2. Call it before [`Self::enter_era`].
+    /// Converts the groups of log format 1 or 2 into consumers. Call it before [`Self::enter_era`].
     pub(crate) fn convert(&mut self, groups: &Groups, env: Env<'_>) {
         let origin = Origin {
             log_index: env.now.log_index,

@@ -18,7 +18,8 @@ impl Consumers {
     /// Creates a consumer at the position `at`. Replaces any consumer with the same name.
     pub(crate) fn import(&mut self, key: &Key, definition: &ConsumerDefinition, at: &Position, env: Env<'_>) {
         self.remove(key);
-        // Order and lanes are turned on afterwards, as for any consumer that has pending messages.
+        // Create the consumer without order and lanes. `configure` turns them on below, and applies them to the
+        // imported pending messages.
         let mut plain = definition.clone();
         plain.settings = GroupPolicy::DEFAULT;
         plain.settings.ack_timeout_ms = definition.settings.ack_timeout_ms;
@@ -38,7 +39,8 @@ impl Consumers {
                 && topic.is_some_and(|topic| topic.size_of(offset).is_some())
                 && !mutant::is_broken(Mutant::ImportDropsPending)
         };
-        // The answer to a running attempt goes to the source server. So leave each message at least one attempt here.
+        // Leave each message at least one attempt. A worker that is running the message now will answer to the source
+        // server, so this cluster never sees that answer.
         let most_attempts = definition.max_deliveries().map_or(u64::MAX, |max| max - 1);
         let unacknowledged = at.unacknowledged.iter().take(MAX_UNACKNOWLEDGED);
         for message in unacknowledged.filter(|message| is_open(message.offset)) {

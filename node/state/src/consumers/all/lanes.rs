@@ -15,7 +15,7 @@ use crate::{
     now::Now,
 };
 
-/// The consumers of one entry share the steps of this many plans.
+/// The budget of one entry for sorting, as a multiple of `plan_steps()`. All consumers share this budget.
 const PLANS_PER_ENTRY: usize = 2;
 
 impl Consumers {
@@ -29,7 +29,7 @@ impl Consumers {
         keys.filter_map(|key| Some((key, self.get(key)?)))
     }
 
-    /// Prepares a queue for its first priority. Call it before `record` is stored.
+    /// Turns priorities on in a queue if `record` is its first job with a priority. Call it before `record` is stored.
     pub(crate) fn expect_priority(&mut self, record: &Record, env: Env<'_>) {
         if DeliveryTerms::of(record).priority == 0 {
             return;
@@ -52,7 +52,8 @@ impl Consumers {
         }
     }
 
-    /// Sorts the new records of the `changed` topics, and goes on with the consumers that are due.
+    /// Sorts the new records of the `changed` topics into lanes. Also continues any sorting or recounting that is due
+    /// in other consumers.
     pub(crate) fn sort_into_lanes<'a>(
         &mut self,
         changed: impl Iterator<Item = &'a Arc<str>>,

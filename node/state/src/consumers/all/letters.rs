@@ -1,4 +1,6 @@
-//! Applies the records about dead letters, and keeps retention away from the letters that jobs still need.
+//! Tells consumers when their dead letters are stored, and protects the dead letters that pending jobs still need. The
+//! cluster's retention skips topics with settings, so such a dead-letter topic is *pinned*: it gets placeholder
+//! settings.
 
 use wiber_protocol::{rpc::PublishOutcome, settings::TopicPolicy};
 
@@ -12,7 +14,7 @@ use crate::{
     },
 };
 
-/// The description of a dead-letter topic that has settings only to be spared by the cluster's retention.
+/// The description that marks a dead-letter topic's settings as the placeholder of a pinned topic.
 const PINNED: &str = "kept while redriven or parked records need these dead letters";
 
 fn pinned() -> TopicPolicy {
@@ -27,7 +29,7 @@ pub(crate) fn is_pinned(settings: &TopicPolicy) -> bool {
 }
 
 impl Consumers {
-    /// Like [`Self::edit_and_dispatch`], for a change that concerns the dead-letter topic.
+    /// Like [`Self::edit_and_dispatch`], but also passes the consumer's dead-letter topic to `change`.
     pub(super) fn with_dead_topic<T>(
         &mut self,
         key: &Key,
@@ -36,7 +38,7 @@ impl Consumers {
     ) -> Option<T> {
         let name = key.dead_topic();
         let dead = env.topics.get(&name);
-        // The topic may have been deleted with its settings.
+        // Check the pin again at the end of the entry. The topic may have been deleted, which removes its settings.
         self.summary.changed_pins.insert(name.into());
         self.edit_and_dispatch(key, env, |consumer, context| change(consumer, dead, context))
     }

@@ -1,4 +1,5 @@
-//! Makes the consumers of a topic follow the deletion of its records: NATS consumers, and from log format 4 on groups.
+//! Updates the consumers of a topic after records were deleted. This applies to NATS consumers, and from log format 4
+//! on also to groups.
 //!
 //! A deleted message must not keep its key locked or count as pending. So at the end of each entry, the consumers with
 //! pending messages check the deleted offsets. If that is too much work for one entry, a sweep does it shortly afterwards.
@@ -23,14 +24,15 @@ use crate::{
     topic::{Purge, Work},
 };
 
-/// Bounds for the work of [`Consumers::settle`]: the consumers of a topic, and the waiting keys and cancelled jobs of a
-/// consumer. A topic or consumer above its bound is skipped.
+/// [`Consumers::settle`] skips a topic that has more consumers than this. It also skips a consumer that has more than
+/// `SETTLED_ITEMS` waiting keys, lanes and cancelled jobs. Both limits bound the work of an entry.
 const SETTLED_CONSUMERS: usize = 16;
 const SETTLED_ITEMS: usize = 1_024;
 
 impl Consumers {
-    /// Makes the consumers stop waiting for `offsets` and those below the stream's start, and returns their last
-    /// deliveries. Does nothing and returns `None` if `work` is not enough.
+    /// Tells a topic's consumers that the records at `offsets` and below the topic's start are deleted. Returns the
+    /// last delivery of each message that a NATS consumer stops waiting for. If the budget `work` is too small, changes
+    /// no consumer and returns `None`.
     pub(crate) fn forget_lost(
         &mut self,
         name: &Arc<str>,
@@ -243,13 +245,13 @@ impl Consumers {
 }
 
 impl Consumers {
-    /// Adds the deleted jobs of a topic's consumers to their counters, if that is cheap. Call it before and after records are
-    /// cancelled, so that these records are not counted as lost.
+    /// Updates the counts of lost and cancelled jobs in a topic's consumers, unless that is too much work. Call it
+    /// before and after a request deletes records, so that these records count as cancelled and not as lost.
     pub(crate) fn settle(&mut self, name: &Arc<str>, topics: &Topics) {
         self.settle_if(name, topics, |seen, sums| seen != sums);
     }
 
-    /// Like [`Self::settle`], for the consumers that have not seen all of the topic's losses.
+    /// Like [`Self::settle`], but skips the consumers that have already counted all records that the topic has lost.
     pub(crate) fn settle_losses(&mut self, name: &Arc<str>, topics: &Topics) {
         self.settle_if(name, topics, |seen, sums| seen.0 != sums.0);
     }
@@ -285,7 +287,8 @@ impl Consumers {
     }
 }
 
-/// Returns lower bounds for the offsets of a stream's first message, and of its first message that matches `subjects`.
+/// Returns two lower bounds: for the offset of the stream's first message, and for the offset of the first message that
+/// matches `subjects`.
 fn first_offsets(topics: &Topics, stream: &str, subjects: &Pattern) -> Option<[u64; 2]> {
     const MOST_VISITS: usize = 1_024;
     let topic = topics.get(stream)?;

@@ -1,4 +1,5 @@
-//! Whether consumers still need a stored record. `retention: done`, NATS's retention by interest and schedules ask this.
+//! Decides whether any consumer still needs a stored record. `retention: done` and NATS's retention by interest ask
+//! before they delete the record. A schedule asks to find out whether its last job is still open.
 
 use std::{
     ops::Bound,
@@ -97,7 +98,8 @@ impl Consumers {
         })
     }
 
-    /// Returns whether a consumer has ended a stored record since it was created or moved.
+    /// Returns whether any consumer has ended the stored record at `offset`. Records before the offset at which a
+    /// consumer was created, or to which it was moved, do not count.
     pub(crate) fn any_has_ended(
         &self,
         topics: &Topics,
@@ -117,9 +119,9 @@ impl Consumers {
         })
     }
 
-    /// The rule of NATS's retention by interest: returns whether a NATS consumer still has to deliver the message at `offset`,
-    /// or waits for its acknowledgement. The search begins behind the consumer `after`. Without `after`, the message is new,
-    /// and a matching filter is enough.
+    /// Returns whether a NATS consumer still has to deliver the message at `offset`, or waits for its acknowledgement.
+    /// NATS's retention by interest uses this. The search starts after the consumer named `after`. Pass `None` for a
+    /// new message: then every consumer with a matching filter needs it.
     pub(crate) fn need(
         &self,
         topics: &Topics,

@@ -19,7 +19,7 @@ use crate::{
     overlaps::PatternSet,
 };
 
-/// The offsets that answers have finished, and the advisories for them.
+/// The result of applying acknowledgements: `(offsets of the finished messages, advisories to publish)`.
 type Answered = (Vec<u64>, Vec<(AdvisoryKind, Grant)>);
 
 impl Consumers {
@@ -57,7 +57,8 @@ impl Consumers {
         }
     }
 
-    /// `is_kept` says whether the stream deletes a message when no consumer needs it.
+    /// Applies a node's request for messages. `is_kept` is true if the stream keeps a message only while a consumer
+    /// needs it.
     pub(crate) fn deliver(
         &mut self,
         key: &Key,
@@ -85,7 +86,7 @@ impl Consumers {
         })
     }
 
-    /// Applies answers by offset. `reason` is that of a termination.
+    /// Applies `acks`, a list of `(offset, answer)`. `reason` is the client's text for `Ack::Terminate`, or empty.
     pub(crate) fn acknowledge(
         &mut self,
         key: &Key,
@@ -129,7 +130,8 @@ impl Consumers {
         self.edit(key, env, |consumer, context| consumer.restart(offset, context));
     }
 
-    /// Returns the NATS consumers that were unused for too long, as many as one entry may delete.
+    /// Returns the NATS consumers that were unused for too long. The list stops at the number that one entry may
+    /// delete.
     pub(crate) fn expired(&self, now: Now) -> Vec<Key> {
         let most = if Era::of(now.format).has_receipts() {
             now.format.expiries_per_entry()

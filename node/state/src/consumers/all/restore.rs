@@ -1,6 +1,7 @@
-//! Takes a group out of the state of a backup, and puts it into another state.
+//! Copies a group from a backup into a running cluster.
 //!
-//! A restored topic keeps its offsets. So the group travels whole, with its locks, lanes and counts, and only its times change.
+//! A restored topic keeps its offsets. So the group is copied whole, with its locks, lanes and counts. Only its times
+//! must be converted to the new cluster's clock.
 
 use bytes::Bytes;
 use wiber_protocol::{
@@ -23,14 +24,14 @@ use crate::{
 };
 
 impl Consumers {
-    /// Moves the backoffs, deferrals and sleeps of all consumers.
+    /// Applies `shift` to the end times of all backoffs, deferrals and sleeps, in every consumer.
     pub(crate) fn shift_delays(&mut self, shift: Shift, env: Env<'_>) {
         for key in self.all.keys().cloned().collect::<Vec<_>>() {
             self.edit_and_dispatch(&key, env, |consumer, _| consumer.shift_delays(shift));
         }
     }
 
-    /// Pauses a group and removes its workers. The running jobs get their attempts back.
+    /// Pauses a group and removes its workers. The interrupted attempts do not count against their jobs.
     pub(crate) fn bring_to_rest(&mut self, key: &Key, env: Env<'_>) {
         let mut changes = GroupChanges::default();
         changes.paused = Some(true);
@@ -69,12 +70,14 @@ impl Consumers {
 }
 
 impl Consumer {
-    /// See [`Topics::index_lanes`].
+    /// Returns the arguments for [`Topics::index_lanes`], or `None` without lanes: `(key parts per lane name, offset up
+    /// to which the topic is indexed)`.
     pub(crate) fn lane_index(&self) -> Option<(u64, u64)> {
         self.backlog.lane_index()
     }
 
-    /// Returns whether the group's offsets of dead letters belong to the present dead-letter topic.
+    /// Returns whether the group's dead-letter offsets refer to the current dead-letter topic, and not to a deleted
+    /// one.
     pub(crate) fn has_letters_in(&self, key: &Key, topics: &Topics) -> bool {
         topics
             .existing(&key.dead_topic())
@@ -99,7 +102,7 @@ impl Consumer {
         group.encode(RESTORE_FORMAT)
     }
 
-    /// The inverse of [`Self::pack`]. Returns `None` unless the group is consistent and at rest.
+    /// Decodes the output of [`Self::pack`]. Returns `None` unless the group is consistent, paused and without holders.
     pub(crate) fn unpack(bytes: Bytes) -> Option<Self> {
         let group = Self::read(Kind::Group, &mut Reader::new(bytes)).ok()?;
         let is_valid = group.era == Era::Format5 && group.is_at_rest() && group.check_parts(&[]).is_ok();

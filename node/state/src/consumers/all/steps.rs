@@ -1,4 +1,4 @@
-//! Carries out for a queue's group what the rules of steps and children (`apply/jobs/`) have decided.
+//! Updates a queue's group when a job stores a step, sleeps or wakes. `apply/jobs/` makes these decisions.
 
 use std::sync::Arc;
 
@@ -11,12 +11,13 @@ use super::Consumers;
 use crate::consumers::{context::Env, key::Key, transition::Transition};
 
 impl Consumers {
-    /// Returns how many jobs count for the limit of sleepers.
+    /// Returns the number of jobs that sleep or have just woken. The cluster limits this number.
     pub(crate) fn sleepers(&self) -> u64 {
         self.summary.loads.sleeping()
     }
 
-    /// Extends a current delivery after a request of its handler, or puts the job to sleep until `sleeps_until_ms`.
+    /// Updates a running job after a step request. Puts the job to sleep if `sleeps_until_ms` is set, and otherwise
+    /// extends its deadline. The caller has checked `receipt`.
     pub(crate) fn note_step(
         &mut self,
         key: &Key,
@@ -26,7 +27,8 @@ impl Consumers {
     ) {
         let (offset, consumers) = (receipt.offset, self.len());
         self.edit_and_dispatch(key, env, |group, context| {
-            // A member that joined before log format 5 could not say that it knows steps, and has shown it now.
+            // Storing a step proves that the worker supports steps. A member that joined before log format 5 could not
+            // declare that, so record it now.
             if let Some(holder) = group
                 .holder_of(offset)
                 .filter(|holder| has_steps && !holder.knows_steps())
@@ -70,8 +72,8 @@ impl Consumers {
         self.edit_and_dispatch(key, env, |group, context| group.wake(offset, context));
     }
 
-    /// Tells the group that a job has steps from before a redrive or a move. If the current entry has just given the job to a
-    /// worker that does not know steps, takes it back before any node can send it.
+    /// Tells the group that a job has stored steps, which the group forgets at a redrive or a seek. If the current
+    /// entry has just given the job to a worker without support for steps, withdraws that delivery.
     pub(crate) fn recall_steps(&mut self, key: &Key, offset: u64, env: Env<'_>) {
         if self.get(key).is_some_and(|group| !group.has_steps(offset)) {
             self.edit_and_dispatch(key, env, |group, context| {

@@ -1,4 +1,5 @@
-//! Indexes each consumer by what it waits for, so that an entry costs no work for the idle ones among 100,000.
+//! Indexes the consumers by the times and events that they wait for. A cluster can have 100,000 consumers, so an entry
+//! must not visit the idle ones.
 
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -33,7 +34,7 @@ pub(super) struct Facts {
     lane_wake_ms: Option<u64>,
 }
 
-/// The push consumers.
+/// The position in `Summary::sets` of the set of NATS push consumers. The next constants name the other sets.
 pub(super) const PUSHING: usize = 0;
 /// The groups that have members.
 pub(super) const WITH_MEMBERS: usize = 1;
@@ -56,16 +57,17 @@ pub(super) struct Summary {
     pub wakes: BTreeSet<(u64, Key)>,
     /// The time of each consumer's next dead letter.
     pub due_letters: BTreeSet<(u64, Key)>,
-    /// The time of each consumer's next redelivery, and of its last one. They are rounded up to seconds, so that they seldom change.
+    /// Two indexes of the consumers: by their earliest and by their latest scheduled redelivery. The times are rounded
+    /// up to seconds, so that the indexes seldom change.
     pub retries: [BTreeSet<(u64, Key)>; 2],
     pub sets: [BTreeSet<Key>; 6],
-    /// The number of consumers that need the records of each dead-letter topic.
+    /// Maps each dead-letter topic to the number of consumers whose pending jobs need its records.
     pub pins: BTreeMap<Arc<str>, usize>,
     /// The dead-letter topics whose count in `pins` has changed in the current entry.
     pub changed_pins: BTreeSet<Arc<str>>,
-    /// The time at which each consumer goes on sorting or reviewing its lanes.
+    /// The time at which each consumer must continue to sort jobs into its lanes, or to recount them.
     pub lane_wakes: BTreeSet<(u64, Key)>,
-    /// The topics of which a consumer has stopped using an index of lanes in the current entry.
+    /// The topics that may have an unused lane index, because a consumer stopped using it in the current entry.
     pub changed_parts: BTreeSet<Arc<str>>,
 }
 

@@ -32,7 +32,8 @@ const DISPATCH_WORK: u64 = 32_768;
 const GROUP_WORK: u64 = 8;
 
 impl Consumers {
-    /// Applies a change of a group. Also returns the offset of the record that it finishes.
+    /// Applies `action` to a group. Returns the outcome, and the job's offset if the action is an answer that ends a
+    /// job.
     pub(crate) fn change_work(
         &mut self,
         origin: Origin,
@@ -136,7 +137,8 @@ impl Consumers {
         )
     }
 
-    /// Fails unless the receipt is current.
+    /// Checks that `receipt` belongs to the latest delivery of an open job. Otherwise returns why the receipt has
+    /// expired.
     pub(crate) fn check_receipt(&self, key: &Key, receipt: Receipt) -> Result<(), Expiry> {
         let checked = self.get(key).ok_or(Expiry::Remade)?.check(receipt);
         checked.or_else(|expiry| {
@@ -148,7 +150,8 @@ impl Consumers {
         })
     }
 
-    /// Returns the earlier messages that an answer also ends, by the policy `all`.
+    /// Returns the offsets of the earlier messages that an answer also acknowledges. Empty unless the acknowledgement
+    /// policy is `all`.
     pub(crate) fn covered_by(&self, key: &Key, receipt: Receipt, verdict: &Verdict) -> Vec<u64> {
         let ends = matches!(verdict, Verdict::Ack | Verdict::Reject { .. });
         let consumer = self
@@ -186,7 +189,8 @@ impl Consumers {
         }
     }
 
-    /// A cancelled job gets no more time. But the jobs that wait behind it in its worker's buffer must not time out with it.
+    /// Handles a request to extend a cancelled job. That job keeps its deadline, but the worker's later jobs get more
+    /// time, because they may be waiting behind it in the worker's buffer.
     fn extend_later_jobs(&mut self, key: &Key, receipt: Receipt, env: Env<'_>) {
         let group = self.get(key).filter(|group| group.era.spares_neighbours());
         if let Some(number) = group.and_then(|group| Some(group.pending().get(&receipt.offset)?.holder)) {
@@ -245,7 +249,8 @@ impl Consumers {
         (WorkOutcome::Done(timeout_ms), is_done)
     }
 
-    /// Notes that the finish of the job at the offset `job` has published the record at `offset` of `topic`.
+    /// Records in the history of the job at offset `job` that it has published a record. `topic` and `offset` locate
+    /// that record.
     pub(crate) fn remember_result(
         &mut self,
         key: &Key,
@@ -261,7 +266,7 @@ impl Consumers {
         });
     }
 
-    /// Wakes the idle groups that want a record. Call it before the record is stored.
+    /// Wakes the idle groups whose filters match `record`. Call it before the record is stored.
     pub(crate) fn wake_idle_groups(&mut self, record: &Record, env: Env<'_>) {
         let key = record.extras().key.as_deref();
         if let Some(groups) = key
@@ -275,7 +280,8 @@ impl Consumers {
         self.end_quiet(record, env.topics);
     }
 
-    /// Stops the cursors of the quiet consumers that select a record. Call it before the record is stored.
+    /// Tells the ledgers that wait for a matching record that `record` matches their filter. Call it before the record
+    /// is stored.
     fn end_quiet(&mut self, record: &Record, topics: &Topics) {
         let key = record.extras().key.as_deref();
         let Some(matching) = self.quiet.matching(&record.topic, key.unwrap_or(&record.topic)) else {
@@ -291,8 +297,8 @@ impl Consumers {
         }
     }
 
-    /// Dispatches for the groups that are due, and for the groups with free capacity of the `changed` topics.
-    /// Returns the messages that NATS consumers have given up.
+    /// Delivers jobs and handles deadlines at the end of an entry. Visits the consumers whose wake time has come, and
+    /// the groups of `changed` topics whose members have room. Returns the messages that NATS consumers have given up.
     pub(crate) fn dispatch<'a>(
         &mut self,
         changed: impl Iterator<Item = &'a Arc<str>>,

@@ -1,5 +1,5 @@
-//! The encoding of consumers. In log format 2, a checkpoint has the `base` of each NATS consumer. From format 3 on, a delta has
-//! the consumers that changed. All numbers are varints.
+//! The encoding of consumers. In log format 2, a checkpoint stores the part `base` (see below) of every NATS consumer.
+//! From format 3 on, it stores `changes`: only the consumers that changed. All numbers are varints.
 //!
 //! ```text
 //! changes = count · { topic bytes · is_nats flag · name bytes · exists flag · [base · rest] }*
@@ -90,7 +90,7 @@ impl Consumer {
         Ok(consumer.into())
     }
 
-    /// Returns about the size of the encoding. Long keys make it larger.
+    /// Estimates the encoded size in bytes. The estimate is too low if keys are long.
     pub(crate) fn encoded_bytes(&self) -> u64 {
         (128 + self.definition.config.len()
             + 64 * (self.pending.len() + self.holders.iter().len() + self.observers.events.0.len())
@@ -124,7 +124,7 @@ impl Consumer {
     fn read_start(kind: Kind, era: Era, reader: &mut Reader) -> Result<Self, DecodeError> {
         let mut definition: ConsumerDefinition = reader.get("consumer definition")?;
         if let (Kind::Group, [keys]) = (kind, &*definition.filters) {
-            // Log format 3 stores the keys of a group only as its filter.
+            // Log format 3 stores a group's setting `keys` only as a filter, so rebuild the setting from that filter.
             definition.settings.keys = Some(keys.to_string());
         }
         let mut number = || reader.varint("consumer position");

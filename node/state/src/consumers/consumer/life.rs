@@ -40,17 +40,18 @@ pub struct Grant {
     pub sequence: u64,
 }
 
-/// Who gets a job.
+/// The receiver of a delivery.
 #[derive(Clone, Copy)]
 pub(crate) enum Receiver<'a> {
-    /// The member or pull of a group with this number.
+    /// A group's member or pull, identified by its holder number.
     Holder(u64),
-    /// A client of a NATS consumer at this node.
+    /// A client of a NATS consumer, identified by the name of its node.
     Node(&'a Arc<str>),
 }
 
 impl Consumer {
-    /// Carries out a transition of the job at `offset`, if that is pending. [`Self::deliver`] begins an attempt.
+    /// Applies `transition` to the job at `offset` and updates every part of the consumer. Does nothing unless the job
+    /// is pending. To begin an attempt, use [`Self::deliver`].
     pub(crate) fn pass(&mut self, offset: u64, transition: Transition<'_>, context: &Context<'_>) {
         let Some(job) = self.pending.get(&offset) else {
             return;
@@ -78,7 +79,7 @@ impl Consumer {
         }
     }
 
-    /// Begins an attempt of the job at `offset`. A job from the backlog becomes pending in this `lane`.
+    /// Begins an attempt of the job at `offset`. If this is its first delivery, the job becomes pending in `lane`.
     pub(crate) fn deliver(
         &mut self,
         offset: u64,
@@ -120,20 +121,21 @@ impl Consumer {
         grant
     }
 
-    /// Like [`Self::deliver`], for a consumer that lives outside the log. It has no locks and no history.
+    /// Like [`Self::deliver`], for a NATS consumer that is not replicated. Such a consumer has no locks and no history.
     pub fn grant(&mut self, offset: u64, now_ms: u64) -> Grant {
         let delivered = self.next_delivery(offset, 0, now_ms);
         self.begin_attempt(offset, (0, DeliveryTerms::NONE), delivered, (now_ms, 0))
     }
 
-    /// Makes a job pending from attempt 1, because it is redriven. Its dead letter `copy` stands in if its record is deleted.
+    /// Makes a redriven job pending again, and resets its attempts. `copy` is the offset of its dead letter, which is
+    /// delivered instead if the original record is deleted.
     pub(crate) fn requeue(&mut self, offset: u64, copy: Option<u64>, context: &Context<'_>) {
         let terms = context.source.terms_of(offset, copy);
         if terms.priority != 0 && !self.backlog.has_priorities() {
             self.begin_priorities(context.source);
         }
         self.tell_records(Report::Job(offset, JobEvent::Redriven), context);
-        // A parked job has kept its lock.
+        // A parked job still holds the lock of its key, so carry the key over to the new pending job.
         let key = self.take(offset).and_then(|parked| parked.rare?.key);
         let own = key.as_ref().or_else(|| context.source.key_of(offset, copy));
         let job = Pending {
@@ -154,17 +156,18 @@ impl Consumer {
         }
     }
 
-    /// Makes a job pending that has had its attempts elsewhere: in an older log format, or on another server. It replaces any
-    /// other job at this offset.
+    /// Inserts a pending job together with its earlier attempts, for example from an older log format or another
+    /// server. Replaces any other job at `offset`.
     pub(crate) fn adopt(&mut self, offset: u64, job: Pending) {
         self.take(offset);
         self.list(offset, job);
     }
 
-    /// Puts the pending jobs into order, because the consumer has got `order: key`.
+    /// Locks the keys of all pending jobs when `order: key` is turned on.
     ///
-    /// No job is taken from its worker. If a job runs that is not the first of its key, all running jobs of that key go on *out of
-    /// turn*, and the oldest pending one gets the lock when the last of these attempts has ended.
+    /// No job is taken from its worker. So a job may be running although an older job of its key is pending. All
+    /// running jobs of that key then continue *out of turn*. When the last of them stops, the key's oldest pending job
+    /// gets the lock.
     pub(crate) fn lock_all(&mut self, context: &Context<'_>) {
         let offsets: Vec<_> = self.pending.keys().copied().collect();
         let mut contested = BTreeSet::new();
@@ -206,7 +209,7 @@ impl Consumer {
         }
     }
 
-    /// Makes a job wait for its key after an attempt out of turn.
+    /// Queues a job for the lock of its key. The job's last attempt ran without that lock, see `lock_all`.
     fn fall_into_line(&mut self, offset: u64, mut job: Pending, context: &Context<'_>) {
         let key = job.key.clone();
         Transition::Queued.change(&mut job);
@@ -227,7 +230,7 @@ impl Consumer {
         }
     }
 
-    /// Counts the end of a job. For a pending one, [`Self::pass`] calls this.
+    /// Counts the end of a job in the meter and the ledger. [`Self::pass`] already does so for pending jobs.
     pub(crate) fn count_end(&mut self, offset: u64, state: JobState) {
         if state == JobState::Done {
             self.observers.meter.count_done();
@@ -237,7 +240,7 @@ impl Consumer {
         }
     }
 
-    /// Adds a step that is no transition to the history of the job at `offset`.
+    /// Adds an event to the history of the job at `offset`, without changing the job.
     pub(crate) fn remember(
         &mut self,
         kind: StepKind,
@@ -339,7 +342,8 @@ impl Consumer {
         self.progress.move_floor(offset, first, self.backlog.first_free());
     }
 
-    /// Like [`Self::unlist`], and also takes the job from its holder or from its lane's turn. Its key stays locked.
+    /// Like [`Self::unlist`], but also removes the job from its holder or from its lane's due jobs. Its key stays
+    /// locked.
     fn take(&mut self, offset: u64) -> Option<Pending> {
         let mut job = self.unlist(offset)?;
         if job.place == Place::Held {
@@ -351,7 +355,8 @@ impl Consumer {
         Some(job)
     }
 
-    /// Takes a job out of its schedule and out of the sums, including those by which `max_running` counts.
+    /// Removes and returns a pending job. Also updates the schedules and the counters, including those for
+    /// `max_running`.
     fn unlist(&mut self, offset: u64) -> Option<Pending> {
         let mut job = self.pending.remove(offset)?;
         self.backlog.count_pending(offset, &job, false);
@@ -361,7 +366,7 @@ impl Consumer {
         Some(job)
     }
 
-    /// Adds a job to the sums of the consumer and its lane, and to the schedule of what it waits for.
+    /// Inserts a pending job. Also adds it to the right schedule, and to the counters of the consumer and the lane.
     fn list(&mut self, offset: u64, mut job: Pending) {
         self.pending.tidy(&mut job);
         if job.place == Place::Waiting && job.is_at_worker() && self.needs_watching(offset, &job) {
@@ -377,20 +382,21 @@ impl Consumer {
         }
     }
 
-    /// Returns whether a running job without a holder needs its own timer, because it is isolated or runs out of turn. Other
-    /// jobs need no timer, because every choice of jobs checks their deadlines first.
+    /// Returns whether a running job without a holder needs its own timer. An isolated job does, and so does a job that
+    /// runs without its key's lock. The deadlines of all other jobs are checked whenever jobs are chosen for delivery.
     fn needs_watching(&self, offset: u64, job: &Pending) -> bool {
         let is_isolated = job.is_isolated() && !self.pending.is_exhausted(job) && self.era.watches_orphans();
         job.fate.is_none() && (is_isolated || self.backlog.is_out_of_turn(offset))
     }
 }
 
-/// Changes of many jobs at once. They tell no observer.
+/// Bulk changes of pending jobs. These changes do not appear in the history or the meter.
 impl Consumer {
     /// Replaces the definition.
     pub fn redefine(&mut self, revision: u64, definition: Arc<ConsumerDefinition>) {
         if !self.era.has_receipts() {
-            // The search visits the records again that the old filters have skipped since the last delivery.
+            // Move the search back to the last delivery, because the new filters may match records that the old ones
+            // skipped.
             self.backlog.move_to(self.progress.delivered.1 + 1);
         }
         let offsets: Vec<_> = self.pending.concerned_by(definition.max_deliveries()).collect();
@@ -403,7 +409,7 @@ impl Consumer {
         }
     }
 
-    /// Follows a switch of the log's format.
+    /// Switches the consumer to the rules of `era`, and converts its pending jobs.
     pub(crate) fn enter(&mut self, era: Era) {
         let gets_receipts = era.has_receipts() && !self.era.has_receipts();
         self.set_era(era);
@@ -417,26 +423,28 @@ impl Consumer {
             }
         }
         if gets_receipts {
-            // The number of a delivery is known only for a first attempt.
+            // Log format 2 stored only the number of a job's first delivery. So a job with several attempts gets 0, for
+            // unknown.
             self.relist_from(0, |job| {
                 job.delivery = if job.attempts == 1 { job.sequence } else { 0 }
             });
         }
     }
 
-    /// Forgets the pending jobs below `first` without ending them. None of them may have a holder or a lock that stays.
+    /// Removes the pending jobs below the offset `first`, without counting them as ended. The caller must release their
+    /// holders and locks.
     pub(crate) fn forget_below(&mut self, first: u64) {
         self.relist_from(first, |_| {});
     }
 
-    /// Forgets the offsets of dead letters, because their topic was made anew.
+    /// Clears the dead-letter offset of every pending job, because the dead-letter topic was deleted and created again.
     pub(crate) fn forget_copies(&mut self) {
         if self.pending.has_copies() {
             self.relist_from(0, |job| job.copy = None);
         }
     }
 
-    /// Moves the ends of backoffs, deferrals and sleeps. The deadlines of running jobs stay.
+    /// Applies `shift` to the end times of backoffs, deferrals and sleeps. The deadlines of running jobs do not change.
     pub(crate) fn shift_delays(&mut self, shift: Shift) {
         self.relist_from(0, |job| {
             if !job.is_at_worker() {
@@ -447,7 +455,7 @@ impl Consumer {
         self.backlog.shift_deferrals(shift);
     }
 
-    /// Makes the lanes follow the definition.
+    /// Creates or updates the lanes according to the consumer's settings.
     pub(crate) fn configure_lanes(&mut self, has_new_filter: bool, source: Source<'_>) {
         self.backlog
             .configure_lanes(has_new_filter, &self.pending, source);
@@ -457,14 +465,14 @@ impl Consumer {
         self.backlog.begin_priorities(&self.pending, source);
     }
 
-    /// After a change of the lanes, moves the pending jobs into the new ones, as far as `steps` allow.
+    /// Moves pending jobs into their new lanes after the lanes have changed. Stops when the budget `steps` runs out.
     pub(crate) fn sort_pending(&mut self, steps: &mut usize, context: &Context<'_>) {
         while let Some((offset, lane)) = self.backlog.sort_pending(&self.pending, steps, context.source) {
             self.pass(offset, Transition::Sorted(lane), context);
         }
     }
 
-    /// Removes a job's error in a change that has no context.
+    /// Removes a job's error text. Unlike `pass`, this needs no `Context`.
     pub(crate) fn erase_error(&mut self, offset: u64) {
         if let Some(mut job) = self.unlist(offset) {
             Transition::Reported(None).change(&mut job);
@@ -494,7 +502,8 @@ impl Consumer {
         self.backlog.set_rules(self.era, self.definition.clone());
     }
 
-    /// Lists the jobs from the offset `first` on again, changing each, and forgets the earlier ones.
+    /// Rebuilds the pending jobs and their indexes. Drops the jobs below the offset `first`, and applies `change` to
+    /// the rest.
     fn relist_from(&mut self, first: u64, change: impl Fn(&mut Pending)) {
         self.backlog.forget_pending();
         for (offset, job) in self.pending.clear().range(first..) {

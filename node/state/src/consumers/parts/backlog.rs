@@ -47,7 +47,7 @@ use crate::{
     table::rank_of,
 };
 
-/// One search visits at most this many records, so that it holds the lock of the state only briefly.
+/// Returns how many records one search may visit. The limit keeps a search from holding the state's lock for long.
 pub(crate) fn plan_steps() -> usize {
     if mutant::has_tiny_steps() { 8 } else { 16_384 }
 }
@@ -76,7 +76,7 @@ pub(crate) struct Backlog {
     /// The settings of individual lanes. They are kept even while the consumer has no lanes.
     special_lanes: Special,
     skips: Skips,
-    /// The number of jobs that the search has come to in the current change.
+    /// The number of jobs that the search has reached during the current change. The ledger adds them to its total.
     found: i64,
 }
 
@@ -97,7 +97,7 @@ impl Backlog {
         }
     }
 
-    /// Takes the consumer's new era or definition. [`Self::configure_lanes`] makes the lanes follow.
+    /// Stores the consumer's new era and definition. Call [`Self::configure_lanes`] to apply new settings to the lanes.
     pub(crate) fn set_rules(&mut self, era: Era, definition: Arc<ConsumerDefinition>) {
         let updates_lanes = era.updates_former_lanes() && !self.era.updates_former_lanes();
         (self.era, self.definition) = (era, definition);
@@ -129,7 +129,7 @@ impl Backlog {
         }
     }
 
-    /// Returns whether every record is a job.
+    /// Returns whether the consumer selects every record of its topic.
     pub(crate) fn selects_all(&self) -> bool {
         self.definition.filters.is_empty() && self.newest_below == 0
     }
@@ -142,7 +142,8 @@ impl Backlog {
                 .map_or_else(|| selector.matches_without_key(), |key| selector.matches(key))
     }
 
-    /// Returns where the search stood after the last change. See [`Self::position`].
+    /// Returns the search's stored offset. Unlike [`Self::position`], this offset does not advance while the group is
+    /// idle.
     pub(crate) fn next(&self) -> u64 {
         self.next
     }
@@ -156,22 +157,24 @@ impl Backlog {
         }
     }
 
-    /// Sets the search, which must not pass a job that this consumer has to deliver.
+    /// Moves the search to `offset`. The caller must not skip a job that this consumer still has to deliver.
     pub(crate) fn move_to(&mut self, offset: u64) {
         self.next = offset;
     }
 
-    /// Moves the search forward to `offset`, unless it is further.
+    /// Moves the search forward to `offset`. Never moves it back.
     pub(crate) fn advance_to(&mut self, offset: u64) {
         self.next = self.next.max(offset);
     }
 
-    /// Returns whether only the search itself may pass records, because it must note where a key or a lane goes on.
+    /// Returns whether the backlog uses key locks or lanes. If so, the search must not be moved forward from outside,
+    /// because it has to note where the records of each key or lane begin.
     pub(crate) fn has_order(&self) -> bool {
         self.definition.by_key() || !self.locks.is_empty() || self.lanes.is_some()
     }
 
-    /// Returns where the search stands after a node has found no new job below `offset`. It passes no cancelled job.
+    /// Returns the offset to which the search may jump, given that a node has found no new job below `offset`. The jump
+    /// stops at the first cancelled job.
     pub(crate) fn skipped_to(&self, offset: u64) -> u64 {
         if self.has_order() {
             return self.next;
@@ -196,7 +199,8 @@ impl Backlog {
         }
     }
 
-    /// Prepares the lanes for another clock: past deliveries no longer count, and a review is due.
+    /// Prepares the lanes for a restore into a cluster with a different clock. Clears the rate windows, and schedules a
+    /// recount.
     pub(crate) fn forget_rates(&mut self) {
         if let Some(lanes) = &mut self.lanes {
             lanes.edit_all(|lane| (lane.window, lane.opens_ms) = Default::default());
@@ -205,7 +209,7 @@ impl Backlog {
         }
     }
 
-    /// Returns how many jobs the search has come to since the last call.
+    /// Returns how many jobs the search has reached since the last call.
     pub(crate) fn take_found(&mut self) -> i64 {
         std::mem::take(&mut self.found)
     }
@@ -214,7 +218,8 @@ impl Backlog {
         self.is_idle
     }
 
-    /// Becomes idle if the consumer `has_nothing_to_do`, and only a record that matches its filter can change that.
+    /// Marks the backlog as idle if `has_nothing_to_do` is set and only a new record that matches the filter can create
+    /// work.
     pub(crate) fn idle_if(&mut self, has_nothing_to_do: bool, source: Source<'_>) {
         self.is_idle = has_nothing_to_do
             && !self.definition.filters.is_empty()
@@ -245,8 +250,8 @@ impl Backlog {
         self.is_ahead(offset, source) && !self.is_cancelled_ahead(offset) && self.selects(offset, source)
     }
 
-    /// Returns a lower bound for the offsets of the passed jobs that wait in a lane or have a free key, or `None` without
-    /// such jobs.
+    /// Returns a lower bound for the offsets of the passed jobs that wait in a lane or whose key is unlocked again.
+    /// Returns `None` if there are no such jobs.
     pub(crate) fn first_free(&self) -> Option<u64> {
         self.locks
             .first_ready()
@@ -255,7 +260,7 @@ impl Backlog {
             .min()
     }
 
-    /// Returns an offset below which no job waits.
+    /// Returns a lower bound for the offsets of all jobs in the backlog.
     pub(crate) fn first_waiting(&self, source: Source<'_>) -> u64 {
         let behind = self
             .locks
@@ -269,7 +274,7 @@ impl Backlog {
         self.lanes.as_ref()?.low()
     }
 
-    /// Returns how many keys, lanes and cancelled jobs a count of the waiting jobs must visit.
+    /// Returns the cost of counting the waiting jobs: the number of keys, lanes and cancelled jobs to visit.
     pub(crate) fn counting_work(&self) -> usize {
         self.cancelled.len() + self.locks.passed_count() + self.lane_count().unwrap_or(0)
     }
@@ -283,7 +288,8 @@ impl Backlog {
         self.skips.add(first, last);
     }
 
-    /// Tells the members if retention has deleted the records from `from` on, which had no delivery.
+    /// Reports the offsets between `from` and the topic's start to the members as deleted before their delivery, if
+    /// there are any.
     fn tell_skip(&mut self, from: u64, source: Source<'_>) {
         self.skips.add_unless_told(from, source.topic.log_start_offset);
     }
@@ -312,7 +318,7 @@ impl Backlog {
         all.filter(move |offset| self.is_stored_ahead(*offset, source))
     }
 
-    /// Forgets the cancelled jobs that are below `first`, already skipped or deleted.
+    /// Removes an offset from `cancelled` if it is below `first`, or if its record is already skipped or deleted.
     pub(crate) fn keep_cancelled_from(&mut self, first: u64, source: Source<'_>) {
         self.cancelled = self.cancelled(source).filter(|offset| *offset >= first).collect();
     }

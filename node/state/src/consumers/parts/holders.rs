@@ -1,4 +1,5 @@
-//! The holders of a group, and the deadlines of their records.
+//! The holders of a group, and the deadlines of their records. A holder is *silent* from a timeout until its next
+//! answer.
 //!
 //! A record must not time out only because it waits in a worker's buffer. So a record never times out before the records that
 //! its holder received earlier. An answer can then extend all later deadlines with one write, and a holder's oldest record is
@@ -31,13 +32,13 @@ pub const MAX_MEMBERS: usize = 1_024;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holder {
     pub token: u64,
-    /// The node that serves a member. `None` for a pull, which gets records once and ends with the last of them.
+    /// The node that serves a member. `None` for a pull, which gets records once and is removed when it holds none.
     pub node: Option<Arc<str>>,
     pub(crate) address: Option<Arc<str>>,
-    /// What the worker of a queue has said about itself, from log format 5 on.
+    /// The details that a queue's worker has reported, such as its name and version. Stored from log format 5 on.
     pub worker: Option<Arc<WorkerInfo>>,
     pub(crate) joined_ms: u64,
-    /// From log format 4 on, this is 0 for a member that drains.
+    /// The maximum number of records held at once. From log format 4 on, a drain sets this to 0.
     pub(crate) max_in_flight: u64,
     /// How many more records the holder may receive.
     pub(crate) remaining: u64,
@@ -46,11 +47,12 @@ pub struct Holder {
     pub extends: bool,
     /// Whether the holder has an isolated job, and so may take no other job.
     pub(crate) is_alone: bool,
-    /// When a record first timed out since the holder's last answer.
+    /// When the holder became silent: the time of the first timeout since its last answer.
     pub(crate) silent_since_ms: Option<u64>,
-    /// The number of its last delivery that has timed out.
+    /// The delivery number of the holder's most recent timeout.
     pub(crate) last_timed_out: u64,
-    /// The number of the group's last skip before the holder joined.
+    /// The value of `Skips::last_number` when the holder joined. The holder is told only of later ranges of deleted
+    /// records.
     pub skips_before: u64,
     /// The records, by the number of their delivery.
     pub(crate) held: BTreeMap<u64, Held>,
@@ -59,26 +61,27 @@ pub struct Holder {
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Held {
     pub offset: u64,
-    /// The record's own deadline.
+    /// The record's own deadline. It times out later if an earlier record of the same holder has a later deadline.
     pub due_ms: u64,
     /// The log entry that made the delivery.
     pub log_index: u64,
 }
 
-/// The holders by their numbers, which are never used again.
+/// All holders of a group. Each holder has a number, and numbers are never reused.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Holders {
     by_number: BTreeMap<u64, Holder>,
     numbers: BTreeMap<u64, u64>,
     members: BTreeSet<u64>,
-    /// The silent members. `ready` has the other members that have room, and `ready_room` is the sum of their room.
+    /// The silent members. `ready` lists the other members that can take records, and `ready_room` is their total free
+    /// capacity.
     silent: BTreeSet<u64>,
     ready: BTreeSet<u64>,
     ready_room: u64,
-    /// The next deadline and the number of each holder that has records.
+    /// `(next deadline, holder number)` for each holder that has records.
     deadlines: BTreeSet<(u64, u64)>,
     last_number: u64,
-    /// The member that received a record last. The one after it has the next turn.
+    /// The number of the holder that received the last record. The member with the next higher number is served next.
     last_served: u64,
 }
 
@@ -114,7 +117,7 @@ impl Holder {
         self.silent_since_ms.is_some()
     }
 
-    /// Returns the terms on which the member can join again, to get further jobs after a drain.
+    /// Returns a join request with the member's current limits. Sending that request after a drain resumes the member.
     pub fn joiner(&self) -> Joiner {
         Joiner {
             token: self.token,
@@ -125,7 +128,7 @@ impl Holder {
         }
     }
 
-    /// Returns how many of the holder's deliveries have ended in any way, and the number of the last one that has timed out.
+    /// Returns `(count of the holder's ended deliveries, delivery number of its most recent timeout)`.
     pub fn ends(&self) -> (u64, u64) {
         (self.received - self.held.len() as u64, self.last_timed_out)
     }
@@ -140,7 +143,7 @@ impl Holder {
         self.capacity(u64::MAX) > 0
     }
 
-    /// Returns how many more records the holder can take if it may hold `most`.
+    /// Returns how many more records the holder can take. `most` is an additional limit on the records held at once.
     pub(crate) fn capacity(&self, most: u64) -> u64 {
         let free = self
             .max_in_flight
@@ -203,12 +206,12 @@ impl Holders {
         self.in_turn(&self.members, self.last_served)
     }
 
-    /// Like [`Self::members`], for the silent ones.
+    /// Like [`Self::members`], but returns only the silent members.
     pub(crate) fn silent(&self) -> impl Iterator<Item = (u64, &Holder)> {
         self.in_turn(&self.silent, self.last_served)
     }
 
-    /// Returns the members that are not silent and have room, in turn from the one behind the number `after`.
+    /// Returns the members that are not silent and have room. Starts after the member number `after`, and wraps around.
     pub(crate) fn ready(&self, after: u64) -> impl Iterator<Item = (u64, &Holder)> {
         self.in_turn(&self.ready, after)
     }
@@ -227,7 +230,8 @@ impl Holders {
         numbers.map(|number| (*number, &self.by_number[number]))
     }
 
-    /// Moves a holder between the lists of members, from one [`Holder::standing`] to another.
+    /// Updates `silent`, `ready` and `ready_room` for a changed holder. The two pairs are its old and new
+    /// [`Holder::standing`].
     fn restand(&mut self, number: u64, (was_silent, had_room): (bool, u64), (is_silent, room): (bool, u64)) {
         for (list, was, is) in [
             (&mut self.silent, was_silent, is_silent),
@@ -294,7 +298,7 @@ impl Holders {
         }
     }
 
-    /// Returns the tokens of the holders that have a deadline up to this time.
+    /// Returns the tokens of the holders that have a deadline at or before `until_ms`.
     pub(crate) fn due_by(&self, until_ms: u64) -> impl Iterator<Item = u64> {
         let due = self.deadlines.range(..=(until_ms, u64::MAX));
         due.map(|(_, number)| self.by_number[number].token)
@@ -315,7 +319,8 @@ impl Holders {
         self.restand(number, before, after);
     }
 
-    /// Learns of a transition of `job`, before it is carried out. An answer moves the holder's deadlines to `renewed_ms`.
+    /// Updates the holder of `job` before `transition` is applied. A worker's answer extends the deadlines of this job
+    /// and the holder's later jobs to `renewed_ms`.
     pub(crate) fn note(&mut self, transition: Transition<'_>, job: &Pending, now_ms: u64, renewed_ms: u64) {
         match transition {
             _ if transition.is_answer() => self.note_answer(job.holder, job.delivery, renewed_ms),
@@ -323,7 +328,7 @@ impl Holders {
                 holder.silent_since_ms.get_or_insert(now_ms);
                 holder.last_timed_out = job.delivery;
             }),
-            // The delivery no longer counts against the holder's limit.
+            // The job never reached the worker, so the delivery does not count against the holder's limit.
             Transition::Unsent => self.edit(job.holder, |holder| {
                 holder.remaining = holder.remaining.saturating_add(holder.max_in_flight.min(1));
             }),
@@ -331,7 +336,7 @@ impl Holders {
         }
     }
 
-    /// Gives a job that was just delivered to its holder.
+    /// Adds a newly delivered job to the records of its holder.
     pub(crate) fn hold(&mut self, job: &Pending, held: Held) {
         self.edit(job.holder, |holder| {
             holder.held.insert(job.delivery, held);
@@ -387,7 +392,8 @@ impl Holders {
         due_ms
     }
 
-    /// Notes an answer to a delivery: its deadline and all later ones of the holder end at `due_ms` at the earliest.
+    /// Notes that a holder has answered `delivery`. Extends the deadlines of that delivery and all later ones to at
+    /// least `due_ms`.
     pub(crate) fn note_answer(&mut self, number: u64, delivery: u64, due_ms: u64) {
         self.edit(number, |holder| {
             holder.silent_since_ms = None;
@@ -418,7 +424,7 @@ impl Holders {
         Ok(holders)
     }
 
-    /// Writes what log format 5 adds to [`Self::encode`].
+    /// Encodes each holder's `worker`. [`Self::encode`] omits that field, because it exists only from log format 5 on.
     pub(crate) fn put_workers(&self, out: &mut BytesMut) {
         for holder in self.by_number.values() {
             put!(out, holder.worker);
@@ -441,7 +447,7 @@ impl Holders {
         }
     }
 
-    /// Returns whether the other lists agree with the holders, and no pull has outlived its records.
+    /// Returns whether the indexes match the holders, and every pull still holds a record.
     pub(crate) fn is_consistent(&self) -> bool {
         let mut rebuilt = Self {
             last_number: self.last_number,

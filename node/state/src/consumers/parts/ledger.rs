@@ -1,4 +1,6 @@
-//! Counts the jobs of a consumer by their states, so that no job leaves silently.
+//! Counts the jobs of a consumer by their states, so that no job disappears uncounted. The *search* is the position
+//! from which the consumer looks for new jobs. The ledger's own *cursor* is at the search, or ahead of it at the next
+//! record that matches the filter. A *gap* is a range of deleted offsets.
 //!
 //! Deleting records does not visit idle consumers. Instead, the ledger knows the total number of a consumer's jobs, and
 //! treats the jobs that are in no known state as *gone*. The topic's counters of deletions say how many gone jobs can have
@@ -24,7 +26,7 @@ use crate::{
     paged::Paged,
 };
 
-/// After each change, a consumer with a filter visits up to this many records to find its next one.
+/// After each change of a consumer with a filter, the cursor visits up to this many records to find the next match.
 const LOOKAHEAD: usize = 256;
 /// Maximum number of dead jobs that the ledger lists. It keeps the jobs with the highest offsets.
 const MAX_LETTERS: usize = 262_144;
@@ -32,48 +34,52 @@ const MISSED_RANGES: usize = 256;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Ledger {
-    /// The number of jobs below the cursor, minus the gaps that lay ahead of the cursor when counting began.
+    /// The number of jobs below the cursor. Offsets that were already deleted when counting began are subtracted in
+    /// advance, so that they never count as gone.
     jobs: i64,
-    /// No record from the search up to this offset is selected.
+    /// The cursor's offset. No record between the search and this offset matches the filter.
     cursor: u64,
-    /// Whether the cursor follows the end of the topic, until a record matches the filter.
+    /// Whether no record ahead matches the filter. The cursor then counts as being at the topic's end until a match
+    /// arrives.
     is_quiet: bool,
     done: u64,
     cancelled: u64,
     lost: u64,
-    /// The dead letters that are neither redriven nor dropped, even if they are deleted.
+    /// The number of dead letters that are neither redriven nor dropped, including deleted letters.
     dead: u64,
-    /// [`Topic::lost_and_cancelled`] when the gone jobs were last added to the counters.
+    /// The value of [`Topic::lost_and_cancelled`] when the gone jobs were last added to the counters.
     seen: (u64, u64),
     /// The offset at which the search began.
     first: u64,
 
     /// Maps the offset of each dead job to the offset of its open dead letter.
     letters: Paged<u64, u64>,
-    /// How many records the dead-letter topic had lost before the oldest open letter.
+    /// The dead-letter topic's count of lost records when `dead` last rose from 0. Only later losses can affect open
+    /// letters.
     letters_lost_before: u64,
-    /// The newest ranges of jobs that were deleted before the cursor came to them: the first and last offset of each, and whether
-    /// they were lost.
+    /// The newest ranges of jobs that were deleted before the cursor reached them: `((first offset, last offset), is
+    /// lost)`.
     missed: VecDeque<((u64, u64), bool)>,
-    /// From this offset on, each deleted record was a job, if there is no filter.
+    /// From this offset on, the topic had no gaps when counting began. So without a filter, any gap after it consists
+    /// of deleted jobs.
     whole_from: u64,
 
     /// The effects of the current change. Empty between two changes.
     news: News,
 }
 
-/// What a change of a consumer has done that the topics and the history must know.
+/// The effects of one change of a consumer, to be reported to the topics and to the jobs' history.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct News {
     /// The offset, the final state and the attempts of each job that has ended.
     pub ends: Vec<(u64, JobState, u64)>,
-    /// The dead letters that are settled and no longer needed.
+    /// The offsets of the dead letters that were redriven or dropped, and that no job needs any more.
     pub letters: Vec<u64>,
-    /// Whether the consumer was moved, or has another filter.
+    /// Whether the consumer may need different records now, because it was moved or its filter has changed.
     pub has_other_needs: bool,
 }
 
-/// The jobs of a consumer that the ledger's counters do not have.
+/// A consumer's jobs that have not ended. The ledger needs them to compute how many jobs are gone.
 #[derive(Clone, Copy)]
 pub(crate) struct Unended<'a> {
     pub backlog: &'a Backlog,
@@ -82,7 +88,7 @@ pub(crate) struct Unended<'a> {
     pub source: Source<'a>,
 }
 
-/// The numbers of the jobs that have ended.
+/// The counts of ended jobs, by their final states.
 #[derive(Clone, Copy)]
 pub(crate) struct Ends {
     pub done: u64,
@@ -91,7 +97,7 @@ pub(crate) struct Ends {
     pub dead: u64,
 }
 
-/// Counts the offsets from `first` to below `end` whose records are deleted.
+/// Counts the deleted offsets in `first..end`.
 fn gaps(topic: &Topic, first: u64, end: u64) -> i64 {
     let end = end.min(topic.high_watermark + 1);
     (end.saturating_sub(first) - topic.count(first..end)).cast_signed()
@@ -120,7 +126,7 @@ impl Ledger {
         ledger
     }
 
-    /// Begins the counters again, after the consumer was moved or has got another filter.
+    /// Resets the counters after the consumer was moved or its filter has changed.
     pub(crate) fn restart(&mut self, unended: Unended<'_>) {
         let Unended { backlog, source, .. } = unended;
         let (topic, position) = (source.topic, backlog.position(source));
@@ -146,7 +152,7 @@ impl Ledger {
         self.is_quiet
     }
 
-    /// Stops the cursor at the selected record that is about to be stored at `offset`.
+    /// Sets the cursor to `offset`, where a record that matches the filter is about to be stored.
     pub(crate) fn end_quiet(&mut self, offset: u64) {
         (self.cursor, self.is_quiet) = (offset, false);
     }
@@ -155,12 +161,12 @@ impl Ledger {
         self.seen
     }
 
-    /// Counts the jobs that the search has come to.
+    /// Adds the jobs that the search has newly reached to the total.
     pub(crate) fn count_found(&mut self, jobs: i64) {
         self.jobs += jobs;
     }
 
-    /// Counts the end of the job at `offset`, which may be pending as `job`.
+    /// Counts the end of the job at `offset`. `job` is `None` if the job is not pending.
     pub(crate) fn count_end(&mut self, offset: u64, state: JobState, job: Option<&Pending>) {
         let state = if job.is_some_and(Pending::is_cancelled) {
             JobState::Cancelled
@@ -186,7 +192,8 @@ impl Ledger {
         self.lost += 1;
     }
 
-    /// Takes back the end of a message that needs no acknowledgement.
+    /// Undoes counting a message as done. A message that needs no acknowledgement is counted as soon as it is
+    /// delivered.
     pub(crate) fn uncount_done(&mut self) {
         if self.done > 0 {
             self.done -= 1;
@@ -212,13 +219,14 @@ impl Ledger {
         }
     }
 
-    /// Forgets the offsets of an earlier dead-letter topic.
+    /// Clears the offsets of dead letters, because their topic was deleted and created again.
     pub(crate) fn forget_letters(&mut self) {
         self.letters = Paged::default();
     }
 
-    /// Notes that the job at `offset` is no longer dead. `copy` is its dead letter, unless that is deleted. The letters up to the
-    /// offset `inherited` were never counted.
+    /// Notes that the dead job at `offset` was redriven or dropped. `copy` is the offset of its dead letter, or `None`
+    /// if the letter is deleted. Letters up to the offset `inherited` predate the consumer, and were never counted as
+    /// dead.
     pub(crate) fn count_settled(&mut self, offset: u64, copy: Option<u64>, inherited: u64) {
         if copy.is_none_or(|copy| copy > inherited) && self.dead > 0 {
             self.dead -= 1;
@@ -230,8 +238,8 @@ impl Ledger {
         }
     }
 
-    /// Counts a settled job that does not become pending. A dropped job counts as cancelled. A redriven job is already
-    /// counted as waiting or pending, so its second count is removed.
+    /// Counts a dead job that is dropped or redriven without becoming pending. A dropped job counts as cancelled. A
+    /// redriven job is already waiting or pending in this case, so it was counted twice and the total is corrected.
     pub(crate) fn count_unqueued(&mut self, is_redriven: bool) {
         if is_redriven {
             self.jobs -= 1;
@@ -249,7 +257,7 @@ impl Ledger {
         std::mem::take(&mut self.news)
     }
 
-    /// Keeps a small list of ends for the next change, which spares most acknowledgements an allocation.
+    /// Keeps the buffer of `ends` for the next change if it is small. Most acknowledgements then need no allocation.
     pub(crate) fn reuse(&mut self, mut ends: Vec<(u64, JobState, u64)>) {
         if ends.capacity() <= 4 {
             ends.clear();
@@ -305,7 +313,7 @@ impl Ledger {
         self.dead > 0
     }
 
-    /// Counts the jobs that have ended. At most `open_letters` of the dead ones can still be settled.
+    /// Counts the ended jobs by state. `open_letters` is the number of dead jobs that can still be redriven or dropped.
     pub(crate) fn ends(&self, unended: Unended<'_>, dead: Option<&Topic>, open_letters: u64) -> Ends {
         let (lost, cancelled) = self.lost_and_cancelled(self.gone(unended), unended);
         // If an open dead letter is deleted, its job counts as lost or cancelled.
@@ -320,8 +328,8 @@ impl Ledger {
         }
     }
 
-    /// Advances the cursor to the search and, with a filter, on to the next selected record. A deleted record that the filter
-    /// would have skipped is then miscounted as gone only if it came after a waiting job.
+    /// Advances the cursor to the search and, with a filter, on to the next matching record. This keeps the counts
+    /// accurate: any record deleted beyond the cursor counts as gone, even if the filter would have skipped it.
     pub(crate) fn look_ahead(&mut self, backlog: &Backlog, source: Source<'_>) {
         if self.is_quiet {
             return;
@@ -341,7 +349,8 @@ impl Ledger {
         if cursor > old || is_quiet {
             let missed = gaps(topic, old, cursor);
             (self.jobs, self.cursor, self.is_quiet) = (self.jobs + missed, cursor, is_quiet);
-            // Watchers of a NATS key-value bucket pass replaced records all the time, which is not worth noting.
+            // Note the ranges for a NATS consumer only if the topic has lost records. Watchers of a key-value bucket
+            // skip replaced records all the time.
             let is_of_interest = || backlog.kind() == Kind::Group || topic.lost_and_cancelled().0 > 0;
             if missed > 0 && backlog.selects_all() && is_of_interest() {
                 self.note_missed(old..cursor, topic);
@@ -368,8 +377,9 @@ impl Ledger {
         }
     }
 
-    /// Visits the jobs from the offset `first` on that were deleted before their delivery, in ranges with the state of their jobs.
-    /// An empty range stands for the visit to a stored record. The consumer must have no filter.
+    /// Returns `(offsets, state)` for the jobs that were deleted before their delivery, from the offset `first` on.
+    /// Also yields an empty range for each stored record visited, so that the caller can bound its work. The consumer
+    /// must have no filter.
     pub(crate) fn missed<'a>(
         &'a self,
         first: u64,

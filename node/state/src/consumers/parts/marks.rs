@@ -1,4 +1,5 @@
-//! Which dead letters of a consumer are *settled*: redriven or dropped. Settling deletes nothing, so the letters get marks.
+//! Tracks which dead letters of a consumer are *settled*: redriven or dropped. Settling does not delete a letter, so
+//! its offset is stored as a *mark*. A letter is *inherited* if it is older than the consumer.
 
 use std::collections::BTreeMap;
 
@@ -17,9 +18,9 @@ const MAX_MARKED_RANGES: usize = 65_536;
 pub(crate) struct Marks {
     /// The [`Topic::created_index`] of the dead-letter topic to which the offsets belong.
     scope: u64,
-    /// The last offset of each range by its first.
+    /// The marked ranges, as a map from the first offset to the last offset.
     ranges: BTreeMap<u64, u64>,
-    /// The number of marks, including those of deleted dead letters, and without those of inherited ones.
+    /// The number of marked letters. Deleted letters still count, and inherited letters do not.
     count: u64,
     /// The dead letters up to this offset are older than the consumer. A deleted consumer of the same name may have settled
     /// them, so they are redriven or dropped only if a request names them. It is 0 before log format 4.
@@ -27,7 +28,7 @@ pub(crate) struct Marks {
 }
 
 impl Marks {
-    /// Returns the marks of a new consumer that finds this dead-letter topic.
+    /// Returns the marks of a new consumer. All letters that are already in the topic `dead` count as inherited.
     pub(crate) fn inheriting(dead: &Topic) -> Self {
         Self {
             scope: dead.created_index,
@@ -40,12 +41,13 @@ impl Marks {
         self.scope
     }
 
-    /// Returns whether the offsets here are those of `dead`, and not of an earlier topic of its name.
+    /// Returns whether the marks refer to the topic `dead`, and not to a deleted topic of the same name.
     pub(crate) fn belong_to(&self, dead: &Topic) -> bool {
         self.scope == dead.created_index
     }
 
-    /// Follows the dead letters into a restored topic, which has the same offsets.
+    /// Makes the marks refer to a restored dead-letter topic, which has the same offsets. `scope` is that topic's
+    /// `created_index`.
     pub(crate) fn move_to(&mut self, scope: u64) {
         self.scope = scope;
     }
@@ -98,7 +100,7 @@ impl Marks {
         own(0, dead.high_watermark) - marked.sum::<u64>()
     }
 
-    /// Returns the first offset of the topic `dead` from `offset` on that is not inherited, and was neither redriven nor dropped.
+    /// Returns the first offset at or after `offset` in the topic `dead` that is neither inherited nor marked.
     pub(crate) fn next_unsettled(&self, dead: &Topic, offset: u64) -> u64 {
         if self.scope != dead.created_index {
             return offset;
@@ -107,7 +109,7 @@ impl Marks {
         self.end_of_range(offset).map_or(offset, |last| last + 1)
     }
 
-    /// Returns whether `dead` has a letter from a deleted consumer of the same name that may still be open.
+    /// Returns whether the topic `dead` has an inherited letter that may not be settled yet.
     pub(crate) fn inherits_open_letter(&self, dead: &Topic) -> bool {
         const MOST_VISITS: usize = 256;
         let stored = std::iter::successors(dead.next_stored(0), |offset| dead.next_stored(offset + 1));
@@ -136,7 +138,7 @@ impl Marks {
         self.count += u64::from(offset > self.inherited);
     }
 
-    /// Takes [`Self::inherited`] from a checkpoint, which has it apart from the other fields.
+    /// Sets [`Self::inherited`] while decoding. A checkpoint stores that field separately from the others.
     pub(crate) fn restore(&mut self, inherited: u64) {
         self.inherited = inherited;
     }

@@ -1,4 +1,5 @@
-//! What only a NATS consumer has. In a group, all of it stays empty.
+//! The state that only NATS consumers use. It stays empty in a group. A *kept* message is no longer pending, but is not
+//! acknowledged either, so the consumer still needs its record.
 
 mod turns;
 
@@ -15,7 +16,7 @@ pub struct NatsState {
     pub resets: u64,
     /// The cluster time of the creation, in microseconds since the Unix epoch.
     pub created_us: i64,
-    /// The cluster times of the last delivery and of the last acknowledgement. They decide nothing.
+    /// The cluster times of the last delivery and of the last acknowledgement. They are only for display.
     pub delivered_us: Option<i64>,
     pub acknowledged_us: Option<i64>,
     pub turns: Turns,
@@ -35,7 +36,7 @@ impl NatsState {
         self.kept.len() > MAX_KEPT && self.kept.pop_first().is_some()
     }
 
-    /// Returns whether the message was kept.
+    /// Removes `offset` from the kept messages. Returns whether it was among them.
     pub(crate) fn release(&mut self, offset: u64) -> bool {
         self.kept.remove(&offset)
     }

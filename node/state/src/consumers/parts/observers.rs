@@ -1,4 +1,5 @@
-//! What a consumer remembers only in order to show it. No decision of `apply` depends on anything here.
+//! The history and statistics of a consumer, which are only for display. No decision of `apply` depends on them. Here,
+//! a *step* is one event in a job's history, such as a delivery or a timeout.
 
 pub(crate) mod answered;
 pub(crate) mod dismissal;
@@ -46,7 +47,7 @@ pub(crate) struct Seen<'a> {
 }
 
 impl Observers {
-    /// Learns of a transition, before it is carried out.
+    /// Records `transition` in the events, the history and the meter. Call it before the job is changed.
     pub(crate) fn note(&mut self, transition: Transition<'_>, seen: Seen<'_>, context: &Context<'_>) {
         let Seen { offset, job, .. } = seen;
         let (date_ms, holder) = (context.date_ms, job.holder);
@@ -103,7 +104,8 @@ impl Observers {
                 self.note_unseen_timeout(seen, context);
                 StepKind::DeadLettered
             }
-            // The history gets cancelled and lost jobs from the ledger, which also knows those that were never pending.
+            // Cancellations and losses are added to the history from the ledger, which also covers jobs that were never
+            // pending.
             _ => return,
         };
         self.add_step(step, seen, context);
@@ -116,7 +118,8 @@ impl Observers {
         self.history.add(kind, seen.offset, Some(seen.job), context)
     }
 
-    /// Nothing happens at the deadline of a NATS message, so its timeout is noted with its next step.
+    /// Records the timeout of a NATS message after the fact. No code runs at its deadline, so the timeout is noticed
+    /// only at the message's next transition.
     fn note_unseen_timeout(&mut self, seen: Seen<'_>, context: &Context<'_>) {
         let job = seen.job;
         if job.holder == 0 && job.delivery > 0 && job.failure.is_none() {

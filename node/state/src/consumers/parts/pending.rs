@@ -1,7 +1,8 @@
 //! The pending jobs of a consumer, and the schedules in which they wait.
 //!
-//! There can be millions, and a dispatch must find the due ones without a search. So each waiting job is in exactly one
-//! schedule, which its fields decide. A job is changed by removing it and inserting it again, so no list can miss a change.
+//! A *schedule* is a set of jobs sorted by due time, so a dispatch finds the due jobs among millions without a scan.
+//! Each waiting job is in exactly one schedule, which depends on the job's fields. A job is changed by removing it and
+//! inserting it again, so no index can miss a change.
 
 use std::{collections::BTreeSet, ops::Deref};
 
@@ -32,15 +33,15 @@ pub(crate) enum Wait {
     Retry,
     /// A delivery to a holder that has no other job.
     Alone,
-    /// Its dead letter, because it has had its last attempt.
+    /// The job has had its last attempt, and waits for its dead letter to be stored.
     Letter,
-    /// Its end, because it has a [`Pending::fate`].
+    /// The job is cancelled or its record is deleted ([`Pending::fate`]). It ends when it becomes due.
     End,
-    /// Its deadline, because it is [`Place::Watched`].
+    /// The job runs without a holder ([`Place::Watched`]). Its attempt ends when it becomes due.
     Deadline,
-    /// The end of its sleep.
+    /// The job sleeps, and is woken when it becomes due.
     Sleep,
-    /// A worker that knows steps.
+    /// The job has stored steps, and waits for a worker that supports steps.
     KnowingWorker,
 }
 
@@ -53,7 +54,8 @@ pub(crate) struct Tally {
     /// The jobs that a worker may be processing, including cancelled ones.
     pub at_workers: u64,
     pub error_bytes: u64,
-    /// The retrying jobs that sleep, and the waiting jobs that have slept.
+    /// The number of sleeping jobs, which also count as retrying. `woken` counts the jobs that have woken and await
+    /// delivery.
     pub sleeping: u64,
     pub woken: u64,
 }
@@ -93,7 +95,7 @@ pub(crate) struct PendingJobs {
     max_attempts: Option<u64>,
     all: Paged<u64, Pending>,
     tally: Tally,
-    /// By [`Wait`].
+    /// One schedule for each variant of [`Wait`].
     schedules: [Schedule; 7],
     parked: BTreeSet<u64>,
     /// The number of jobs with a [`Rare::copy`].
@@ -161,7 +163,7 @@ impl PendingJobs {
         self.copies > self.parked.len() as u64
     }
 
-    /// Returns the offset of the dead letter that stands for a job.
+    /// Returns the offset of the dead letter that holds a copy of the redriven or parked job at `offset`.
     pub(crate) fn copy_of(&self, offset: u64) -> Option<u64> {
         self.all.get(&offset)?.copy
     }
@@ -188,7 +190,8 @@ impl PendingJobs {
             .map(|(offset, _)| *offset)
     }
 
-    /// The caller must have removed the jobs whose schedules this changes.
+    /// Sets the era and the limit of attempts. The caller must first remove every job that would move to another
+    /// schedule.
     pub(crate) fn set_rules(&mut self, era: Era, max_attempts: Option<u64>) {
         (self.era, self.max_attempts) = (era, max_attempts);
     }
@@ -211,21 +214,21 @@ impl PendingJobs {
         }
     }
 
-    /// Brings a job into the form in which it is listed.
+    /// Normalizes the fields of a job before it is inserted.
     pub(crate) fn tidy(&self, job: &mut Pending) {
         self.era.reduce(job);
-        // A lane holds only jobs that can be delivered.
+        // Take the job out of its lane's due jobs if it can no longer be delivered.
         if job.place == Place::Due && (job.fate.is_some() || self.is_exhausted(job)) {
             job.place = Place::Waiting;
         }
-        // A job with a fate ends at once, unless a worker still has it.
+        // A cancelled or deleted job ends at once, unless a worker still has it.
         if job.fate.is_some() && !job.is_at_worker() && job.place == Place::Waiting {
             job.due_ms = 0;
         }
         job.drop_empty_fields();
     }
 
-    /// Adds a job that is not pending, after [`Self::tidy`].
+    /// Inserts a job. `offset` must not be pending yet, and [`Self::tidy`] must have normalized the job.
     pub(crate) fn insert(&mut self, offset: u64, job: Pending) {
         self.tally.count(&job, true);
         self.copies += u64::from(job.copy.is_some());
@@ -259,14 +262,15 @@ impl PendingJobs {
         std::mem::replace(self, Self::new(self.era, self.max_attempts)).all
     }
 
-    /// Changes those fields of a job on which no list of this part depends: its key and its lane.
+    /// Edits a job in place, without reindexing it. So `change` may set only the job's key and lane.
     pub(crate) fn label(&mut self, offset: u64, change: impl FnOnce(&mut Pending)) {
         if let Some(job) = self.all.get_mut(&offset) {
             change(job);
         }
     }
 
-    /// Returns whether the lists and sums agree with the jobs, and follow these rules.
+    /// Returns whether rebuilding the schedules and counters from the jobs, `era` and `max_attempts` gives the same
+    /// values.
     pub(crate) fn is_consistent(&self, era: Era, max_attempts: Option<u64>) -> bool {
         let mut rebuilt = Self::new(era, max_attempts);
         for (offset, job) in self.all.iter() {
@@ -298,13 +302,13 @@ const FAILURES: [Option<Failure>; 8] = [
     Some(Failure::Woken),
 ];
 const FATES: [Option<Fate>; 4] = [None, Some(Fate::Cancelled), Some(Fate::Purged), Some(Fate::Lost)];
-/// Added to the failure and the fate of a job whose terms follow.
+/// A flag in the byte that encodes a job's failure and fate. If it is set, the encoding also has the job's `terms`.
 const HAS_TERMS: u8 = 32;
-/// The same byte has the place of the job in `STEPS`, times this number.
+/// The top two bits of the failure byte encode the job's `steps`: the index into `STEPS`, multiplied by this number.
 const PER_STEPS: u8 = 64;
 const STEPS: [Steps; 3] = [Steps::None, Steps::Stored, Steps::SetAside];
 
-/// The encoding. Log format 2 has only the *base* of each job.
+/// The encoding. Log format 2 stores only the fields of `put_base`, and later formats add those of `put_rest`.
 impl PendingJobs {
     pub(crate) fn put_base(&self, out: &mut BytesMut) {
         put!(out, self.all.len() as u64);

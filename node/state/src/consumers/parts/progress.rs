@@ -1,4 +1,5 @@
-//! How far a consumer has come, in the terms that NATS clients see. The number of deliveries also numbers the receipts.
+//! The delivery counters and the acknowledgement floor of a consumer, as NATS clients see them. The count of deliveries
+//! also gives each receipt its number.
 
 use wiber_protocol::{codec::Compact, wire};
 
@@ -8,9 +9,9 @@ use crate::consumers::{job::Pending, transition::Transition};
 pub struct Progress {
     /// The number of deliveries, and the highest offset that was delivered.
     pub delivered: (u64, u64),
-    /// The number of a delivery and an offset, up to which no message is pending.
+    /// The acknowledgement floor: `(delivery number, offset)`. No message at or below the floor is pending.
     pub ack_floor: (u64, u64),
-    /// The number of deliveries after a message's first.
+    /// The number of deliveries that were not a message's first attempt.
     pub redeliveries: u64,
     /// The number of messages whose last attempt was not acknowledged.
     pub exhausted: u64,
@@ -19,7 +20,7 @@ pub struct Progress {
 wire! { Compact: struct Progress { delivered, ack_floor, redeliveries, exhausted } }
 
 impl Progress {
-    /// Numbers the deliveries from 1 again. The first new job has this offset.
+    /// Resets the progress, so that the next delivery has the number 1 and the consumer starts at `offset`.
     pub(crate) fn begin_at(&mut self, offset: u64) {
         (self.delivered, self.ack_floor) = ((0, offset - 1), (0, offset - 1));
     }
@@ -32,7 +33,7 @@ impl Progress {
     pub(crate) fn count_delivery(&mut self, offset: u64, job: &Pending) {
         self.delivered.0 += 1;
         self.redeliveries += u64::from(job.attempts > 1);
-        // A redriven job says nothing about the position.
+        // A redriven job is delivered out of order, so it does not advance the highest delivered offset.
         if job.copy.is_none() {
             self.reach(offset);
         }
@@ -43,11 +44,12 @@ impl Progress {
         self.delivered.1 = self.delivered.1.max(offset);
     }
 
-    /// Learns of a transition of `job`, before it is carried out.
+    /// Updates the counters for `transition`. Call it before `job` is changed.
     pub(crate) fn note(&mut self, transition: Transition<'_>, job: &Pending) {
         match transition {
             Transition::Dead { .. } | Transition::GivenUp => self.exhausted += 1,
-            // A NATS consumer has no holders, and counts like `nats-server`.
+            // A group does not count a redelivery that was never sent. A NATS consumer (holder 0) does, like
+            // `nats-server`.
             Transition::Unsent if job.holder > 0 && job.attempts > 1 => {
                 self.redeliveries = self.redeliveries.saturating_sub(1);
             }
@@ -55,8 +57,9 @@ impl Progress {
         }
     }
 
-    /// Moves the floor after the job at `offset` has ended. `first` is the oldest job that is still pending, and `passed` the
-    /// oldest that waits behind the search.
+    /// Advances the acknowledgement floor after the job at `offset` has ended. The floor stays below `first`, the
+    /// oldest pending job. It also stays below `passed`, the offset of the oldest undelivered job that waited for its
+    /// key or lane.
     pub(crate) fn move_floor(&mut self, offset: u64, first: Option<(u64, &Pending)>, passed: Option<u64>) {
         match first {
             Some((first, _)) if first < offset => {}

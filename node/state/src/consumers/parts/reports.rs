@@ -16,10 +16,10 @@ use crate::consumers::{
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum Report {
-    /// The group is new, or the log has got format 5.
+    /// The group was created, or the log has switched to format 5. From now on, the queue's jobs get cards.
     Opened,
     Closed,
-    /// The group was moved or has another filter, so any job may have another state.
+    /// The group was moved or its filter has changed, so the state of any job may have changed.
     Moved,
     /// Something has happened to the job at this offset.
     Job(u64, JobEvent),
@@ -27,7 +27,7 @@ pub(crate) enum Report {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum JobEvent {
-    /// `address` stands in for a worker without a name, and is `None` for a pull.
+    /// An attempt has begun. `address` identifies the worker if it has no name, and is `None` for a pull.
     Started {
         attempt: u64,
         worker: Option<Arc<WorkerInfo>>,
@@ -45,12 +45,12 @@ pub(crate) enum JobEvent {
     Ended(JobState),
     Redriven,
     Dropped,
-    /// The dead job is no longer pending, so it ends if its letter has gone.
+    /// A dead job has released its key. If its dead letter is deleted, the job now counts as lost or cancelled.
     Unparked,
 }
 
 impl JobEvent {
-    /// Returns what a transition of `job` means for its record. `job` is `None` before the first delivery.
+    /// Returns the event that `transition` causes on the job's card, if any. `job` is `None` before the first delivery.
     pub(crate) fn of(transition: Transition<'_>, job: Option<&Pending>, holders: &Holders) -> Option<Self> {
         Some(match transition {
             Transition::Delivered { holder, .. } => {
@@ -73,7 +73,7 @@ impl JobEvent {
             Transition::Doomed(Fate::Cancelled) => Self::Doomed,
             Transition::Dead { letter, .. } => Self::Dead { letter },
             Transition::Unparked => Self::Unparked,
-            // The other ends come from the ledger, which also knows the jobs that were never pending.
+            // The ledger reports done, cancelled and lost jobs, because it also covers jobs that were never pending.
             _ => return None,
         })
     }

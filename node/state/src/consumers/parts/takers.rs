@@ -6,11 +6,12 @@ use std::collections::VecDeque;
 
 use super::holders::{Holder, Holders};
 
-/// The order is `next`, then the unseen members, then `served`. Each holder is listed with its free capacity.
+/// A round-robin queue of `(holder number, free capacity)`. The holders in `next` come first, then the members that are
+/// not looked up yet, then those in `served`.
 #[derive(Default)]
 pub(crate) struct Takers {
     next: VecDeque<(u64, u64)>,
-    /// The number of ready members that are not listed yet. They follow the member `after`, and exclude the member
+    /// The number of ready members that are not looked up yet. The lookup continues after the member `after`, and skips
     /// `left_out`.
     unseen: usize,
     after: u64,
@@ -30,7 +31,8 @@ impl Takers {
         }
     }
 
-    /// Takes the members that are not silent.
+    /// Builds the queue from the members that have room, except `left_out` and those with no answer since their last
+    /// timeout.
     pub(crate) fn of_ready(holders: &Holders, left_out: Option<u64>) -> Self {
         let (count, room) = holders.ready_totals();
         let member = left_out
@@ -50,7 +52,8 @@ impl Takers {
         self.next.is_empty() && self.unseen == 0 && self.served.is_empty()
     }
 
-    /// Returns the holder of the next record. The holder `last` gets it again only if no other one can take it.
+    /// Chooses the holder for the next job, and returns its number. `last`, the job's previous holder, is chosen only
+    /// if no other holder can take the job.
     pub(crate) fn take(&mut self, holders: &Holders, last: Option<u64>, has_steps: bool) -> Option<u64> {
         let fits = |number| !has_steps || knows_steps(holders, number);
         let other = self.find(holders, |number| Some(number) != last && fits(number));
@@ -66,7 +69,7 @@ impl Takers {
             .is_some()
     }
 
-    /// Returns the place in `next` of the first holder that fits.
+    /// Returns the index in `next` of the first holder for which `fits` is true. Extends `next` as needed.
     fn find(&mut self, holders: &Holders, fits: impl Fn(u64) -> bool) -> Option<usize> {
         let mut found = self.next.iter().position(|(number, _)| fits(*number));
         while found.is_none() {

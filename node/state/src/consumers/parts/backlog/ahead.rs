@@ -9,9 +9,9 @@ use crate::Topic;
 /// A cache of a lane's next offsets. It affects no result, so it is not saved, and any two caches compare as equal.
 #[derive(Clone, Debug, Default)]
 pub(super) struct Ahead {
-    /// The lane has no other record between this offset and the last of `offsets`.
+    /// The start of the cached range. From here to its last element, `offsets` lists every record of the lane.
     from: u64,
-    /// The unused places have 0.
+    /// The cached offsets in rising order, padded with zeros.
     offsets: [u64; 7],
 }
 
@@ -24,7 +24,7 @@ impl PartialEq for Ahead {
 impl Eq for Ahead {}
 
 impl Ahead {
-    /// Like [`Topic::next_in_lane`]. The lane must be the same at each call.
+    /// A cached version of [`Topic::next_in_lane`]. Every call must pass the same `lane`.
     pub(super) fn next(
         &mut self,
         topic: &Topic,

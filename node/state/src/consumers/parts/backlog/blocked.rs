@@ -1,7 +1,8 @@
-//! Estimates how much of the backlog waits for certain keys. No decision of `apply` depends on it.
+//! Estimates how many jobs of the backlog are blocked by a given set of locked keys. No decision of `apply` depends on
+//! this.
 //!
-//! There can be millions of locks, so it looks only at the keys of the oldest, the next and the newest waiting records. That is
-//! exact for a short backlog, and for a long one with few keys.
+//! There can be millions of locks, so the estimate samples only the keys of the oldest, the next and the newest waiting
+//! records. It is exact if the backlog is short or has few keys.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,7 +13,8 @@ use crate::consumers::context::Source;
 const SAMPLED: usize = 256;
 
 impl Backlog {
-    /// Returns how many of the `waiting` records wait for the taken lock of a key that `blocks`, and the oldest other record.
+    /// Returns `(number of blocked records, offset of the oldest unblocked record)`. A record is blocked if its key is
+    /// locked and `blocks(key)` is true. `waiting` is the size of the backlog.
     pub(crate) fn blocked(
         &self,
         source: Source<'_>,
@@ -48,7 +50,8 @@ impl Backlog {
         }
         let (mut count, free) = (blocked.values().sum::<u64>(), others.len() as u64);
         if blocked.len() >= SAMPLED / 4 {
-            // The newest records are free more often than the rest, so their share alone would count too few.
+            // Extrapolating from the samples would give too few blocked records, because the newest records are blocked
+            // less often than the rest. So also count all records before the oldest unblocked record as blocked.
             let newer = others
                 .first()
                 .map_or(0, |oldest| source.topic.count(*oldest..end));

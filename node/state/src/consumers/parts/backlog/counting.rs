@@ -6,14 +6,16 @@ use crate::{
     table::Subset,
 };
 
-/// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until the next review.
+/// Maximum number of lanes for an exact count. With more lanes, a deleted job counts as waiting until `review_lanes`
+/// runs.
 const MOST_COUNTED_LANES: usize = 8_192;
 /// Maximum number of records that one count visits. Visits are needed with a filter, or after `lanes` was lowered, because
 /// not every record is a waiting job then. Above this limit, a deleted job may count as waiting until its lane reaches it.
 pub(super) const COUNTED_RECORDS: u64 = 2_048;
 
 impl Backlog {
-    /// Returns whether a stored record in the range of a backlog is a job that waits there. Also returns its key.
+    /// Returns `(is a waiting job, key)` for the stored record at `offset`. The offset must lie within its lane's
+    /// backlog.
     pub(super) fn is_in_backlog<'a>(&self, offset: u64, source: Source<'a>) -> (bool, Option<&'a str>) {
         let row = source.topic.table().and_then(|table| table.get(offset));
         let (key, size) = self.selector(source.name).visit(source.topic, offset, row);
@@ -24,7 +26,7 @@ impl Backlog {
         )
     }
 
-    /// Returns whether every record in the range of a backlog is a job.
+    /// Returns whether every record within a lane's backlog is a waiting job. If so, counting the jobs needs no visits.
     pub(super) fn has_plain_backlogs(&self) -> bool {
         let lanes = self.lanes();
         self.selects_all()
@@ -63,7 +65,7 @@ impl Backlog {
         stored.min(jobs)
     }
 
-    /// Takes the deleted records of one priority out of a lane's backlog, and tells the members.
+    /// Subtracts the deleted records from a lane's count of jobs with `priority`, and reports them to the members.
     pub(super) fn recount(&mut self, id: LaneId, priority: i8, visits: &mut u64, source: Source<'_>) {
         let lane = self.lanes().get(id);
         let Cursor { from, jobs } = lane.backlog.get(priority);
@@ -82,7 +84,7 @@ impl Backlog {
         })
     }
 
-    /// Counts the jobs behind the search that are in no lane yet.
+    /// Counts the jobs that must be sorted again because the lanes have changed. A large count is an estimate.
     pub(super) fn unsorted(&self, source: Source<'_>) -> u64 {
         self.count_unsorted(source)
             .unwrap_or(self.lanes().sorting.unsorted.max(0).cast_unsigned())
@@ -101,7 +103,7 @@ impl Backlog {
         (source.topic.count(from..self.next) <= COUNTED_RECORDS).then(|| jobs.count() as u64)
     }
 
-    /// Returns whether a deletion may not show in the count of the waiting jobs at once.
+    /// Returns whether deleted jobs may still count as waiting, because an exact count would visit too many records.
     pub(crate) fn counts_lanes_late(&self) -> bool {
         self.lanes.as_ref().is_some_and(|lanes| {
             let is_plain = lanes.sorting.again_from.is_none() && self.has_plain_backlogs();
@@ -112,7 +114,8 @@ impl Backlog {
         })
     }
 
-    /// Counts the jobs that wait behind the search, including cancelled ones. Also returns the lowest offset of one.
+    /// Returns `(count, lowest offset)` of the jobs that wait in lanes or must be sorted again. Cancelled jobs are
+    /// included.
     pub(super) fn waiting_in_lanes(&self, source: Source<'_>) -> (u64, Option<u64>) {
         let Some(lanes) = &self.lanes else {
             return (0, None);

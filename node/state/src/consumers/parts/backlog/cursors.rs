@@ -11,9 +11,9 @@ use crate::table::{PRIORITIES, rank_of};
 /// The backlog of one priority in one lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Cursor {
-    /// The jobs from this offset up to the search have had no delivery. It means nothing without jobs.
+    /// The offset at which the lane's undelivered jobs of this priority begin. Meaningless while `jobs` is 0.
     pub from: u64,
-    /// The number of these jobs. After a deletion it is too high for a while, but it is never too low.
+    /// The number of undelivered jobs. After a deletion this count is too high for a while, but it is never too low.
     pub jobs: u64,
 }
 

@@ -1,4 +1,5 @@
-//! The encoding of a backlog's fields, and their check. `consumer/form.rs` says where each piece stands. All numbers are varints.
+//! Encodes, decodes and checks the fields of a backlog. `consumer/form.rs` gives the position of each piece within a
+//! consumer's encoding. All numbers are varints.
 //!
 //! ```text
 //! locks  = count · { key bytes · from · is_taken flag · has_passed flag · count · { offset }* }*
@@ -38,7 +39,7 @@ use crate::{
 };
 
 impl Backlog {
-    /// Returns about the size of the encoding.
+    /// Estimates the encoded size in bytes.
     pub(crate) fn encoded_bytes(&self) -> usize {
         let lanes = self.lanes.as_ref().map_or(0, |lanes| {
             let earlier = lanes.sorting.earlier.iter().map(|split| split.from.len());
@@ -89,7 +90,7 @@ impl Backlog {
         }
     }
 
-    /// Call it when the locks and the lanes are read.
+    /// Decodes each lock's start offsets, one for each priority. Call it after `read_locks` and `read_lanes`.
     pub(crate) fn read_starts(&mut self, reader: &mut Reader) -> Result<(), DecodeError> {
         if self.has_priorities() {
             for _ in 0..reader.count("starts of locks")? {
@@ -193,7 +194,7 @@ impl Backlog {
         }
     }
 
-    /// Call it when the pending jobs and the settings of lanes are read.
+    /// Decodes the lanes. Call it after the pending jobs and the settings of lanes have been decoded.
     pub(crate) fn read_lanes(
         &mut self,
         jobs: &mut PendingJobs,
@@ -279,12 +280,13 @@ impl Backlog {
         lanes
     }
 
-    /// Returns whether the backlog follows these rules of its consumer.
+    /// Returns whether the backlog's copies of the era and the definition equal `era` and `definition`.
     pub(crate) fn follows(&self, era: Era, definition: &Arc<ConsumerDefinition>) -> bool {
         self.era == era && self.definition == *definition
     }
 
-    /// Returns whether the lists and sums of the lanes agree with what is saved of them.
+    /// Checks the lanes' indexes and counters: returns whether encoding and decoding the lanes rebuilds the same
+    /// values.
     pub(crate) fn lanes_agree(&self, jobs: &PendingJobs) -> bool {
         if self.lanes.is_none() {
             let is_in_lane = |job: &Pending| job.lane > 0 || job.place == Place::Due;

@@ -11,7 +11,7 @@ use wiber_protocol::settings::LanePolicy;
 use super::{ahead::Ahead, cursors::Cursors, window::Window};
 use crate::mutant::{self, Mutant};
 
-/// A round of the virtual clock. All weights up to 16 divide it.
+/// The length of one round on the virtual clock. This number is divisible by every weight from 1 to 16.
 pub(super) const ROUND: u64 = 720_720;
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -21,17 +21,18 @@ pub(super) struct Lane {
     /// Whether this is the overflow lane (`REST_LANE`), and the search has stopped at a job because the limit of lanes is
     /// reached.
     pub has_rest: bool,
-    /// The next offsets of the free keys that have passed records. Some may be outdated.
+    /// The offset of the next job of each key that was locked and is free again. Some offsets may be outdated.
     pub free_keys: BTreeSet<u64>,
     pub window: Window,
-    /// The times at which its deferral ends, and at which its rate allows the next job. Each stays until `Lanes::release`.
+    /// When the lane's deferral ends. `opens_ms` is when its rate allows the next job. `Lanes::release` resets each
+    /// field to 0 once its time has passed.
     pub deferred_until_ms: u64,
     pub opens_ms: u64,
-    /// See `rotation.rs`.
+    /// The lane's next turn: `(virtual time, tie-breaker)`. See `rotation.rs`.
     pub turn: (u64, u64),
     pub is_above_share: bool,
-    /// Three fields in units of `Turns::count`: since when the lane has run no job, its last turn, and up to `weight - 1`
-    /// earlier turns.
+    /// The value of `Turns::count` when the lane began to wait without a running job. `last_turn` is that counter at
+    /// the lane's last turn, and `earlier_turns` has it for up to `weight - 1` turns before.
     pub starves_since: u64,
     pub last_turn: u64,
     pub earlier_turns: VecDeque<u64>,
@@ -40,13 +41,15 @@ pub(super) struct Lane {
     pub settings: Arc<LanePolicy>,
     /// The priority and the offset of each pending record that is due, the highest priority first.
     pub due: BTreeSet<(Reverse<i8>, u64)>,
-    /// The numbers of all pending records, and of those that are waiting, at a worker, with a holder and retrying.
+    /// The number of the lane's pending jobs. The next fields count subsets: `running` jobs may be at a worker, and
+    /// `held` jobs also have a holder.
     pub pending: u32,
     pub waiting: u32,
     pub running: u32,
     pub held: u32,
     pub retrying: u32,
-    /// Sleepers do not count as retrying here, so that they never hold back their lane.
+    /// The number of sleeping jobs. They are not part of `retrying`, so they never stop the lane by the limit of
+    /// retries.
     pub sleeping: u32,
     pub spot: Spot,
     pub ahead: Ahead,
@@ -57,12 +60,12 @@ impl Lane {
         self.backlog.jobs() > 0 || self.has_rest || !self.free_keys.is_empty()
     }
 
-    /// Returns whether a job may start unless a limit forbids it. Only a search can tell for certain.
+    /// Returns whether the lane seems to have a job to start, ignoring its limits. A search may still find none.
     pub(super) fn has_job(&self) -> bool {
         self.has_new_job() || !self.due.is_empty()
     }
 
-    /// Returns the oldest due job with one of these priorities.
+    /// Returns the offset of the oldest due job whose priority is in `priorities`.
     pub(super) fn first_due(&self, priorities: &[i8]) -> Option<u64> {
         let first = |priority: &i8| {
             self.due
@@ -84,7 +87,7 @@ impl Lane {
         self.deferred_until_ms.max(self.opens_ms)
     }
 
-    /// Returns how many more jobs may run at once.
+    /// Returns how many more jobs the lane's `max_running` allows to start.
     pub(super) fn places(&self) -> u64 {
         let most = self
             .settings
@@ -111,10 +114,10 @@ impl Lane {
     }
 }
 
-/// What the index of turns knows about a lane.
+/// The values under which `Turns` currently indexes a lane.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct Spot {
-    /// The turn and the following five fields are set only if the lane may start a job.
+    /// The lane's next turn. This field and the next five are set only while the lane may start a job.
     pub turn: Option<(u64, u64)>,
     pub weight: u32,
     pub running: u32,

@@ -1,7 +1,8 @@
 //! The lanes of a consumer, and their settings. Lanes also implement `max_running`, rates and priorities: a consumer that
 //! uses these without the setting `lanes` has a single lane. A consumer that uses none of them has no lanes.
 //!
-//! A lane exists while it has jobs or remembers a delivery for its rate, so keys that come and go leave nothing behind.
+//! A lane is removed when it has no jobs and no delivery counts for its rate any more. So short-lived keys leak no
+//! memory.
 
 use std::{
     cmp::Reverse,
@@ -32,25 +33,25 @@ fn most_lanes() -> usize {
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lanes {
-    /// The number of a key's parts that name its lane.
+    /// How many leading parts of a key form the lane's name. With 1, the key `acme.order-7` is in the lane `acme`.
     pub parts: u64,
-    /// See `priorities.rs`.
+    /// Whether the queue has had a job with a priority. See `priorities.rs`.
     pub has_priorities: bool,
     pub all: Vec<Option<Lane>>,
     pub sorting: Sorting,
     pub turns: Turns,
-    /// The deliveries of the whole group.
+    /// The recent deliveries of all lanes together, for the group's `rate`.
     pub window: Window,
 
     // The fields from here on are not saved. They are derived from the fields above, the pending records and the settings.
     pub ids: HashMap<Arc<str>, LaneId>,
     pub free: BTreeSet<LaneId>,
-    /// The effective settings of ordinary lanes. `special` has those of the lanes with their own settings.
+    /// The effective settings of every lane that has no settings of its own. The other lanes are in `special`.
     pub usual: Arc<LanePolicy>,
     pub special: BTreeMap<Arc<str>, Arc<LanePolicy>>,
     /// The number of jobs in all backlogs.
     pub backlog: u64,
-    /// The lanes that the current change has touched. [`Self::flush`] moves them to their spots.
+    /// The lanes that the current change has edited. [`Self::flush`] reindexes them in `turns`.
     pub changed: Vec<LaneId>,
 }
 
@@ -81,7 +82,7 @@ impl Lanes {
             .expect("a lane exists while anything names it")
     }
 
-    /// Every change of a lane goes through this function.
+    /// Returns a lane for editing, and marks it for reindexing.
     pub(super) fn edit(&mut self, id: LaneId) -> &mut Lane {
         if self.changed.last() != Some(&id) {
             self.changed.push(id);
@@ -104,7 +105,7 @@ impl Lanes {
         self.ids.get(name).copied()
     }
 
-    /// Returns the lane of a key, and adds it if there is room.
+    /// Returns the lane of `key`, and creates the lane if needed. Returns `None` if the limit of lanes forbids that.
     pub(super) fn open(&mut self, key: Option<&str>) -> Option<LaneId> {
         let name = lane_of(key, self.parts);
         let has_room = || self.len() <= most_lanes() || self.special.contains_key(name);
@@ -118,7 +119,7 @@ impl Lanes {
         self.find(REST_LANE).unwrap_or_else(|| self.add(REST_LANE))
     }
 
-    /// Returns the lane in which a job with this key counts.
+    /// Returns the lane of `key`, or the shared overflow lane if the limit of lanes is reached.
     pub(super) fn place(&mut self, key: Option<&str>) -> LaneId {
         self.open(key).unwrap_or_else(|| self.open_rest())
     }
@@ -174,7 +175,7 @@ impl Lanes {
         self.changed.shrink_to(64);
     }
 
-    /// Counts a pending record in its lane, or takes it out.
+    /// Adds a pending job to its lane's counters, or subtracts the job if `adds` is false.
     pub(super) fn count(&mut self, offset: u64, pending: &Pending, adds: bool) {
         let (lane, state) = (self.edit(pending.lane), pending.state());
         for (sum, counts) in [
@@ -223,7 +224,7 @@ impl Lanes {
         });
     }
 
-    /// Finds the settings that are in effect for each lane.
+    /// Computes `usual` and `special` by combining the group's limits for lanes with each lane's own settings.
     pub(super) fn resolve(&mut self, group: &GroupPolicy, special: &Special) {
         let resolve = |own: &LanePolicy| {
             let mut settings = own.clone();
@@ -243,8 +244,8 @@ impl Lanes {
         }
     }
 
-    /// Returns the effective settings of a lane. A lane without its own settings inherits the limits and the pause, but not
-    /// the weight, from the longest prefix of its name that has settings.
+    /// Returns the effective settings of a lane. A lane without its own settings inherits from the longest prefix of
+    /// its name that has some. It inherits the limits and the pause, but not the weight.
     pub(super) fn settings_of(&self, name: &str) -> Arc<LanePolicy> {
         let mut starts = (1..=self.parts).rev().map(|parts| lane_of(Some(name), parts));
         match starts.find_map(|start| self.special.get_key_value(start)) {
@@ -278,7 +279,7 @@ impl Lanes {
         }
     }
 
-    /// Holds back a lane until this time.
+    /// Stops a lane from starting jobs until `until_ms`.
     pub(super) fn defer(&mut self, id: LaneId, until_ms: u64) {
         let lane = self.edit(id);
         lane.deferred_until_ms = lane.deferred_until_ms.max(until_ms);
@@ -291,7 +292,8 @@ impl Lanes {
         }
     }
 
-    /// Ends the waits of lanes that are over, and forgets their old deliveries. Returns false if `steps` are used up first.
+    /// Reopens the lanes whose deferral or rate wait has ended, and trims their rate windows. Returns false if the
+    /// budget `steps` runs out first.
     pub(super) fn release(&mut self, now_ms: u64, steps: &mut usize) -> bool {
         self.flush();
         while let Some(id) = self.turns.due_by(now_ms) {

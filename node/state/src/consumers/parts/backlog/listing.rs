@@ -14,7 +14,8 @@ use crate::consumers::{
     room::LaneRoom,
 };
 
-/// A list looks at this many keys with passed records, and at as many due retries.
+/// Bounds the work of a listing: it visits at most this many keys with waiting jobs, and this many due retries of each
+/// kind.
 const MOST_VISITED: usize = 65_536;
 
 /// The facts that all lanes of a consumer share at the time `now_ms`.
@@ -28,12 +29,12 @@ pub(crate) struct Standing<'a> {
 }
 
 impl Backlog {
-    /// Returns the settings that a lane has of its own.
+    /// Returns the settings that were set for `lane` itself, without inherited values.
     pub(crate) fn lane_settings(&self, lane: &str) -> LanePolicy {
         self.special_lanes.get(lane).cloned().unwrap_or_default()
     }
 
-    /// Lists up to `limit` lanes whose names sort after `after`. Their times are those of the replicated clock.
+    /// Lists up to `limit` lanes whose names sort after `after`. All times in the list are by the replicated clock.
     pub(crate) fn list_lanes(
         &self,
         source: Source<'_>,
@@ -59,7 +60,8 @@ impl Backlog {
         }
         names.sort_unstable();
         list.next_after = names.last().filter(|_| has_more).map(|name| (*name).to_owned());
-        // The jobs behind locked keys, less the cancelled ones.
+        // Correct each lane's count of waiting jobs: add the jobs that wait for a locked key, and subtract the
+        // cancelled jobs.
         let mut others: HashMap<_, _> = names.iter().map(|name| (*name, 0_i64)).collect();
         for (from, key) in self.locks.passed().take(MOST_VISITED) {
             if let Some(count) = others.get_mut(lane_of(Some(key), lanes.parts)) {
@@ -75,7 +77,7 @@ impl Backlog {
                 .entry(lane_of(key, lanes.parts))
                 .and_modify(|count| *count -= 1);
         }
-        // Without a free worker, nothing moves a due retry into its lane.
+        // Also look for due retries in the schedules. They move into their lanes only when a worker has room.
         let due = [Wait::Retry, Wait::Alone, Wait::KnowingWorker]
             .into_iter()
             .flat_map(|wait| standing.pending.due(wait, standing.now_ms).take(MOST_VISITED));

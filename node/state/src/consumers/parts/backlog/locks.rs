@@ -1,4 +1,6 @@
-//! The locks of keys, sorted so that the free key with the oldest record is found at once. `order.rs` has their rules.
+//! The key locks for `order: key`, sorted so that the free key with the oldest record is found at once. The *search* is
+//! the consumer's cursor in the topic. A record is *passed* if the search skipped it because its key was locked.
+//! `order.rs` has the rules.
 
 use std::{cmp::Ordering, collections::BTreeSet, ops::Range, sync::Arc};
 
@@ -13,9 +15,9 @@ pub(super) type Starts = [u64; PRIORITIES.len()];
 
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Lock {
-    /// The key's records from this offset on are not delivered.
+    /// The offset at which the key's undelivered records begin.
     pub from: u64,
-    /// Whether a pending record has the lock. Otherwise the key is *ready*, and `from` is its next record.
+    /// Whether a pending job holds the lock. Otherwise the key is *ready*, and `from` is the offset of its next record.
     pub is_taken: bool,
     /// Whether the search has passed a record of the key. If so, `from` is the first such record.
     pub has_passed: bool,
@@ -23,12 +25,14 @@ pub(super) struct Lock {
     pub passed_count: u32,
     /// The pending records that wait for the lock.
     pub queued: BTreeSet<u64>,
-    /// One start for each priority, because urgent records after `from` may already be delivered. See [`Self::starts`].
+    /// Like `from`, but for each priority, because urgent records after `from` may already be delivered. See
+    /// [`Self::starts`].
     pub starts: Option<Box<Starts>>,
 }
 
 impl Lock {
-    /// Returns where the undelivered records of each priority begin, if the search has passed any.
+    /// Returns the offset at which the key's undelivered records begin, for each priority. Valid only if `has_passed`
+    /// is set.
     pub(super) fn starts(&self) -> Starts {
         self.starts.as_deref().copied().unwrap_or([self.from; _])
     }
@@ -77,7 +81,7 @@ impl Locks {
         self.by_key.iter().map(|((_, key), lock)| (key, lock))
     }
 
-    /// Returns each key that has passed records, with the offset of its first such record.
+    /// Returns `(offset of the first passed record, key)` for each key that has passed records.
     pub(super) fn passed(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.passed.iter()
     }
@@ -104,7 +108,7 @@ impl Locks {
             .map(|lock| lock.from)
     }
 
-    /// Returns the ready keys, the one with the oldest record first.
+    /// Returns `(offset of the next record, key)` for each unlocked key with waiting records, lowest offset first.
     pub(super) fn ready(&self) -> impl Iterator<Item = &(u64, Arc<str>)> {
         self.ready.iter()
     }
@@ -165,8 +169,9 @@ pub(super) struct Passed<'a> {
 }
 
 impl<'a> Passed<'a> {
-    /// Notes a passed record of `key`, and after enough such records tries to skip ahead. Returns an offset in `later` up to
-    /// which all records have locked keys. `count` counts the records in a range. Adds the work done to `steps`.
+    /// Notes a passed record of `key`, and after enough such records tries to skip ahead within the range `later`.
+    /// Returns the offset at which the search may continue: all records before it have locked keys. `count` counts the
+    /// records in a range. Adds the work done to `steps`.
     pub(super) fn leap(
         &mut self,
         topic: &Topic,

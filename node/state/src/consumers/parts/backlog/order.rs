@@ -1,4 +1,5 @@
-//! Order by key: at most one record of a key is pending, and the search passes the others.
+//! Implements `order: key` with one lock for each key, so that only one job of a key runs at a time. The *search* is
+//! the consumer's cursor in the topic. It *passes* (skips) the records of locked keys, which are delivered later.
 //!
 //! A lock stores only the offset at which its key's undelivered records begin. When the key becomes free, the topic's table
 //! supplies the next record. So the state grows with the number of waiting keys, not with their backlog. Free keys are served
@@ -30,13 +31,15 @@ use crate::{
 const MOST_COUNTED_KEYS: usize = 8_192;
 
 impl Backlog {
-    /// Returns [`Lock::starts`] of a key whose lock has this `from`.
+    /// Returns [`Lock::starts`] for `key`. `from` is the lock's field of that name, which saves a lookup if there are
+    /// no priorities.
     fn starts_of(&self, key: &str, from: u64) -> Starts {
         let lock = self.has_priorities().then(|| self.locks.get(key)).flatten();
         lock.map_or([from; _], Lock::starts)
     }
 
-    /// Returns each priority with the offsets among which the search has passed the records of `key`.
+    /// Returns `(priority, offsets)` for each priority. The range `offsets` contains the passed records of `key` with
+    /// that priority.
     fn passed_ranges(
         &self,
         key: &str,
@@ -53,8 +56,8 @@ impl Backlog {
         ranges.filter(move |(_, offsets)| !offsets.is_empty() && self.selector(source.name).matches(key))
     }
 
-    /// Returns the first record of `key` that the search has passed, and that is not cancelled. Moves each of the `starts` to the
-    /// first such record of its priority.
+    /// Moves each offset in `starts` to the first passed record of `key` with that priority, ignoring cancelled
+    /// records. Returns the lowest offset found.
     fn advance_starts(&self, key: &str, starts: &mut Starts, source: Source<'_>) -> Option<u64> {
         let firsts = self
             .passed_ranges(key, *starts, source)
@@ -72,12 +75,14 @@ impl Backlog {
         firsts.min()
     }
 
-    /// Returns the first record of `key` that the search has passed, and that is not cancelled. The key's lock has this `from`.
+    /// Returns the offset of the first passed record of `key`, ignoring cancelled records. `from` is the key's
+    /// `Lock::from`.
     pub(super) fn first_passed(&self, key: &str, from: u64, source: Source<'_>) -> Option<u64> {
         self.advance_starts(key, &mut self.starts_of(key, from), source)
     }
 
-    /// Returns a lock that nobody has, for the passed records of `key` from the `starts` on. Returns `None` if there are none.
+    /// Builds a free lock that points to the next passed record of `key`, at or after `starts`. Returns `None` if there
+    /// is no such record.
     fn lock_of_passed(&self, key: &str, mut starts: Starts, source: Source<'_>) -> Option<Lock> {
         Some(Lock {
             from: self.advance_starts(key, &mut starts, source)?,
@@ -87,10 +92,11 @@ impl Backlog {
         })
     }
 
-    /// Notes that the search has passed the record of a locked key at `offset`. A key without a lock gets it from a delivery
-    /// of the same plan.
+    /// Notes that the search has passed the record of `key` at `offset`. If the key has no lock yet, creates a taken
+    /// lock, because the same plan is about to deliver an earlier record of the key.
     pub(super) fn note_passed(&mut self, key: &Arc<str>, priority: i8, offset: u64) {
-        // The cursor of another priority can have passed a later record first.
+        // Keep the lowest passed offset. Each priority has its own cursor, so a later record may have been passed
+        // first.
         if self
             .locks
             .passed_from(key)
@@ -161,7 +167,8 @@ impl Backlog {
         Some(key.clone())
     }
 
-    /// Gives the lock of `key` to a pending job that the search has not chosen. Returns false if the job must wait for it.
+    /// Gives the lock of `key` to a job that is already pending, such as a redriven job. If the lock is taken, queues
+    /// the job and returns false.
     pub(crate) fn lock_or_queue(&mut self, key: &Arc<str>, offset: u64) -> bool {
         let mut lock = self.locks.take(key).unwrap_or_else(|| Lock {
             from: self.reach(Some(key), 0),
@@ -173,7 +180,8 @@ impl Backlog {
         !was_taken
     }
 
-    /// Notes the end of the job at `offset`, which has the lock of `key` or waits for it. Returns the pending job that gets the lock.
+    /// Removes the ended job at `offset` from the lock of `key`, or from the lock's queue. Returns the offset of the
+    /// pending job that gets the lock next, if any.
     pub(crate) fn unlock(&mut self, key: &Arc<str>, offset: u64, source: Source<'_>) -> Option<u64> {
         if self.locks.queue_of(key)?.remove(&offset) || mutant::breaks(Invariant::Locks) {
             return self.end_run_out_of_turn(key, offset, source);
@@ -181,8 +189,8 @@ impl Backlog {
         self.pass_lock(key, source)
     }
 
-    /// Adds a job to the queue of its key's lock, even if the job holds that lock. If the job `is_running`, it continues out
-    /// of turn.
+    /// Adds a job to the queue of its key's lock, even if the job holds that lock. If `is_running` is set, the job
+    /// continues its attempt *out of turn*, that is, without the lock.
     pub(crate) fn queue_behind_running(&mut self, key: &str, offset: u64, is_running: bool) {
         if let Some(queued) = self.locks.queue_of(key) {
             queued.insert(offset);
@@ -194,7 +202,8 @@ impl Backlog {
         self.out_of_turn.contains(&offset)
     }
 
-    /// Notes that a job no longer runs. If it was the last of its key to run out of turn, returns the job that gets the lock.
+    /// Notes that a job has stopped running out of turn (without its key's lock). If no other job of the key runs that
+    /// way, hands the lock on and returns the offset of its new owner.
     pub(crate) fn end_run_out_of_turn(
         &mut self,
         key: &Arc<str>,
@@ -215,7 +224,8 @@ impl Backlog {
         next
     }
 
-    /// Makes a key without a pending record ready, or forgets it if none of its records was passed.
+    /// Unlocks a key that has no pending job, so that its next passed record can be delivered. Deletes the lock if
+    /// there is no such record.
     pub(crate) fn release_key(&mut self, key: &Arc<str>, source: Source<'_>) {
         if let Some(lock) = self
             .take_lock(key, source)
@@ -267,7 +277,7 @@ impl Backlog {
         }
     }
 
-    /// Counts the passed records of all keys, when the consumer begins to count its jobs.
+    /// Initializes `Lock::passed_count` for all keys. Called when the consumer gets its ledger.
     pub(crate) fn count_all_passed(&mut self, source: Source<'_>) {
         for (_, key) in self.locks.passed().cloned().collect::<Vec<_>>() {
             self.count_passed(&key, source);
@@ -294,7 +304,7 @@ impl Backlog {
         (count, lowest)
     }
 
-    /// Returns an offset below which no record of `key` waits for its first delivery.
+    /// Returns a lower bound for the offsets of the undelivered records of `key`.
     pub(crate) fn first_of_key(&self, key: &str, source: Source<'_>) -> u64 {
         let reached = self
             .priorities()
@@ -306,8 +316,7 @@ impl Backlog {
             .fold(self.position(source), u64::min)
     }
 
-    /// Returns each key that has passed records, with the offset of its first such record. Also returns the number of these
-    /// keys.
+    /// Returns the keys that have passed records, as `(first passed offset, key)`, and the number of such keys.
     pub(crate) fn passed_keys(&self) -> (impl Iterator<Item = &(u64, Arc<str>)>, usize) {
         (self.locks.passed(), self.locks.passed_count())
     }

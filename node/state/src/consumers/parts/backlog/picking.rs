@@ -1,4 +1,4 @@
-//! Picks the next job of a consumer with lanes, and keeps the limits of the lanes and of the whole group.
+//! Picks the next job of a consumer with lanes, and enforces the limits of each lane and of the whole group.
 //!
 //! All limits are decided before a job is taken, so a job that may not start costs nothing.
 
@@ -19,27 +19,27 @@ use crate::{
     table::Subset,
 };
 
-/// A lane that waits because of its many retries looks again after this time.
+/// If a lane has too many retrying jobs to start a new job, it is checked again after this time.
 const CROWDED_MS: u64 = 1_000;
-/// A plan looks at this many more records of a lane than it wants.
+/// A forecast visits this many extra records of a lane, because some records may be locked, cancelled or filtered out.
 const FORESEEN_RECORDS: usize = 16;
 
 /// The result of asking the next lane for a job.
 pub(crate) enum Pick {
     /// A job for its first delivery. It has left the backlog, so the caller must deliver it.
     New(u64, LaneId),
-    /// A pending job whose time has come.
+    /// A pending job that is due for redelivery.
     Due(u64, LaneId),
-    /// The lane had no job after all.
+    /// The chosen lane had no job to start. The caller should pick again.
     Again,
-    /// The steps are used up.
+    /// The work budget `steps` has run out.
     Unfinished,
     Nothing,
 }
 
-/// What the lanes must know of the pending jobs.
+/// Keeps the lanes' counts of pending jobs up to date.
 impl Backlog {
-    /// Counts a pending job in its lane, or takes it out.
+    /// Adds a pending job to its lane's counters, or subtracts the job if `adds` is false.
     pub(crate) fn count_pending(&mut self, offset: u64, job: &Pending, adds: bool) {
         if let Some(lanes) = &mut self.lanes {
             lanes.count(offset, job, adds);
@@ -52,7 +52,7 @@ impl Backlog {
         }
     }
 
-    /// Returns the lane in which a job with this key counts.
+    /// Returns the lane for a job with `key`, and creates the lane if needed. Returns 0 without lanes.
     pub(crate) fn lane_for(&mut self, key: Option<&str>) -> LaneId {
         self.lanes.as_mut().map_or(0, |lanes| lanes.place(key))
     }
@@ -63,9 +63,9 @@ impl Backlog {
     }
 }
 
-/// The limits.
+/// Enforces `max_running`, rates and deferrals.
 impl Backlog {
-    /// Returns how many jobs the limits of the whole group let start.
+    /// Returns how many more jobs may start now under the group's `max_running` and `rate`.
     pub(crate) fn allowance(&self, pending: &PendingJobs, now_ms: u64) -> u64 {
         let Some(lanes) = &self.lanes else { return u64::MAX };
         let settings = &self.definition.settings;
@@ -78,7 +78,7 @@ impl Backlog {
         places.min(lanes.window.left(now_ms, settings.rate))
     }
 
-    /// Returns the next time after `now_ms` at which a rate or a deferral of a lane may let a job start.
+    /// Returns the next time after `now_ms` at which a rate allows another job or a lane's deferral ends.
     pub(crate) fn lanes_open_ms(&self, now_ms: u64) -> Option<u64> {
         let lanes = self
             .lanes
@@ -91,7 +91,7 @@ impl Backlog {
         times.into_iter().flatten().filter(|ms| *ms > now_ms).min()
     }
 
-    /// Returns the last time for which a rate or a deferral of a lane waits.
+    /// Returns the time by which all current waits for rates and for deferred lanes have ended.
     pub(crate) fn lanes_end_ms(&self) -> Option<u64> {
         let lanes = self.lanes.as_ref()?;
         lanes.turns.held_ms()[1].max(lanes.window.end_ms(self.definition.settings.rate))
@@ -108,7 +108,7 @@ impl Backlog {
             .unwrap_or(0);
     }
 
-    /// Holds back a lane until this time. Returns false if the consumer has no lanes to tell apart.
+    /// Stops a lane from starting jobs until `until_ms`. Does nothing and returns false if the setting `lanes` is off.
     pub(crate) fn defer_lane(&mut self, id: LaneId, until_ms: u64) -> bool {
         let lanes = self.lanes.as_mut().filter(|lanes| lanes.parts > 0);
         lanes.map(|lanes| lanes.defer(id, until_ms)).is_some()
@@ -120,7 +120,7 @@ impl Backlog {
         }
     }
 
-    /// Ends the waits of lanes that are over. Returns false if `steps` are used up first.
+    /// Reopens the lanes whose deferral or rate wait has ended. Returns false if the budget `steps` runs out first.
     pub(crate) fn release_lanes(&mut self, now_ms: u64, steps: &mut usize) -> bool {
         self.lanes_mut().release(now_ms, steps)
     }
@@ -136,8 +136,8 @@ impl Backlog {
         self.lanes().get(id).is_open()
     }
 
-    /// Reserves a lane with limits for an isolated job, or ends the reservation. Without it, the lane's other jobs could use
-    /// up the limits whenever a member is about to become free for the isolated job.
+    /// Reserves a lane for an isolated job, or ends the reservation if `reserves` is false. The isolated job waits for
+    /// an idle member. Without the reservation, other jobs could keep using up the lane's limits meanwhile.
     pub(crate) fn reserve_lane(&mut self, id: LaneId, reserves: bool) {
         let Some(lane) = self.lanes.as_mut().map(|lanes| lanes.edit(id)) else {
             return;
@@ -155,7 +155,8 @@ impl Backlog {
 }
 
 impl Backlog {
-    /// Notes that a worker asks for a job. Returns whether the backlog is sorted far enough for that.
+    /// Notes that a worker asks for a job. Returns false if more records must be sorted into lanes before a job may
+    /// start.
     pub(crate) fn ask_for_job(&mut self) -> bool {
         let sorting = &mut self.lanes_mut().sorting;
         if std::mem::take(&mut sorting.awaits_worker) {
@@ -206,8 +207,8 @@ impl Backlog {
         self.lanes_mut().pass_turn(id);
     }
 
-    /// Returns the oldest job of a lane and a tier that can have its first delivery, if it is older than the job `before`. A job
-    /// that has waited for its key counts as one of the priority 0.
+    /// Returns the offset of the lane's oldest undelivered job that can start and has a priority in `tier`. Only
+    /// offsets below `before` count. A job that has waited for its key is treated as having priority 0.
     fn first_new(
         &mut self,
         id: LaneId,
@@ -226,7 +227,7 @@ impl Backlog {
             oldest = self.first_of_backlog(id, priority, end, steps, source).or(oldest);
         }
         if of_key.is_some() && self.has_priorities() {
-            // A cursor may just have passed an older record of a free key.
+            // Check the free keys again, because the loop above may just have found an older record for one of them.
             oldest = oldest.min(self.first_free_key(id, steps, source));
         }
         oldest.filter(|offset| before.is_none_or(|before| *offset < before))
@@ -267,7 +268,8 @@ impl Backlog {
         None
     }
 
-    /// Moves a lane's cursor of one priority to its first job below `end` that may start, and returns that.
+    /// Advances the lane's cursor for `priority` to the first job that may start. Returns that job's offset if it is
+    /// below `end`.
     fn first_of_backlog(
         &mut self,
         id: LaneId,
@@ -332,7 +334,7 @@ impl Backlog {
         found
     }
 
-    /// Takes the job that [`Self::first_new`] has returned out of its lane.
+    /// Removes a job from its lane's backlog. `offset` comes from [`Self::first_new`].
     fn take_new(&mut self, id: LaneId, priority: i8, offset: u64) {
         let lanes = self.lanes_mut();
         let lane = lanes.edit(id);
@@ -347,7 +349,8 @@ impl Backlog {
         }
     }
 
-    /// Resumes the sorting after a delivery, if the sorting is lazy or has stopped at the limit of lanes.
+    /// Sorts more records into lanes after a delivery. That is needed if a single lane is filled only on demand, or if
+    /// the sorting has stopped at the limit of lanes.
     pub(crate) fn sort_after_start(&mut self, id: LaneId, steps: &mut usize, source: Source<'_>) {
         if self.lanes().sorts_lazily() || self.lanes().get(id).has_rest {
             self.sort(steps, source);

@@ -1,4 +1,5 @@
-//! Finds the next jobs of a consumer without lanes: the oldest records of the keys that became free, and then new ones.
+//! Finds the next jobs of a consumer without lanes. The oldest records of newly unlocked keys go first. Further jobs
+//! come from the *search*, the consumer's cursor in the topic, which *passes* (skips) the records of locked keys.
 //!
 //! Planning changes nothing, so a node can also use it to see whether a request is worth a commit.
 
@@ -18,7 +19,8 @@ use crate::{
 pub struct Plan {
     /// The records to deliver.
     pub offsets: Vec<u64>,
-    /// The pending records that are deleted, or have had their last attempt and get no dead letter.
+    /// The offsets of the pending jobs to end: their records are deleted, or they have no attempt left and get no dead
+    /// letter.
     pub abandoned: Vec<u64>,
     /// The consumer has no new record below this offset.
     pub skip_to: u64,
@@ -31,10 +33,10 @@ pub struct Plan {
     pub(crate) must_apply: bool,
     /// The free keys whose passed records are deleted.
     emptied: Vec<Arc<str>>,
-    /// The locked keys of which the search has passed records, each with the first of them.
+    /// Maps each locked key that the search has passed to the offset of its first passed record.
     passed: BTreeMap<Arc<str>, u64>,
     pub(crate) bytes: u64,
-    /// The number of jobs that the search has come to.
+    /// The number of jobs that the search has reached, whether it delivers or passes them.
     selected: u64,
     /// Where the search stands after the plan.
     pub next: u64,
@@ -63,7 +65,7 @@ impl Backlog {
         }
     }
 
-    /// Adds up to `count` first deliveries to a plan, while it has less than `max_bytes`.
+    /// Adds up to `count` first deliveries to `plan`. Stops once the plan's records reach `max_bytes`.
     pub(crate) fn plan_new(
         &self,
         plan: &mut Plan,
@@ -93,7 +95,8 @@ impl Backlog {
         }
     }
 
-    /// Adds new records. Passes those of locked keys, and keeps no note of them.
+    /// Adds new records to `plan` until it is full. Passes the records of locked keys, and notes only the first offset
+    /// of each key.
     fn search(
         &self,
         source: Source<'_>,
@@ -139,7 +142,8 @@ impl Backlog {
         }
     }
 
-    /// Moves the search as a plan says, which was made for the current state.
+    /// Advances the search to `plan.next`, and notes the passed keys. The backlog must not have changed since `plan`
+    /// was made.
     pub(crate) fn follow_search(&mut self, plan: &Plan, source: Source<'_>) {
         self.next = plan.next;
         self.found += plan.selected.cast_signed();
@@ -149,7 +153,7 @@ impl Backlog {
         }
     }
 
-    /// Forgets the free keys of which a plan has found no record.
+    /// Removes the locks of the free keys for which `plan` has found no waiting record.
     pub(crate) fn release_emptied(&mut self, plan: &Plan, source: Source<'_>) {
         for key in &plan.emptied {
             self.release_key(key, source);

@@ -1,8 +1,8 @@
 //! Lets the urgent jobs of a queue go first, without storing anything per job in the backlog.
 //!
-//! Within a lane, the jobs of one priority are delivered in the order of their offsets. So one position per priority is
-//! enough, and lanes, earlier splits and locks each keep such positions. A queue gets a lane when its first job with a
-//! priority arrives, and keeps that lane. Until then, and in all other consumers, every record has the priority 0.
+//! Within a lane, the jobs of one priority are delivered in the order of their offsets. So each lane and each key lock
+//! needs only one offset per priority. A queue without lanes gets a single lane when its first job with a priority
+//! arrives, and keeps that lane. Until then, and in all other consumers, every record has the priority 0.
 
 use std::{iter::from_fn, ops::Range};
 
@@ -24,12 +24,13 @@ impl Backlog {
         self.lanes_mut().has_priorities = true;
     }
 
-    /// Returns the priorities that the consumer tells apart, the highest first.
+    /// Returns the priorities in use, highest first. That is only 0 until priorities are turned on.
     pub(super) fn priorities(&self) -> &'static [i8] {
         if self.has_priorities() { &PRIORITIES } else { &[0] }
     }
 
-    /// Returns the *tiers*: the sets of priorities within which the oldest job goes first. The highest tier is first.
+    /// Returns the priorities grouped into *tiers*, highest first. Within a tier, the oldest job goes first. Each
+    /// priority is its own tier, except that `order: key` puts all of them into one.
     pub(super) fn tiers(&self) -> impl Iterator<Item = &'static [i8]> + use<> {
         let are_ignored = self.definition.by_key() || mutant::is_broken(Mutant::PriorityIgnored);
         self.priorities()
@@ -44,7 +45,7 @@ impl Backlog {
         }
     }
 
-    /// Returns the first stored record of a subset and a priority among `offsets`.
+    /// Returns the first offset in `offsets` whose record has `priority` and belongs to `subset` (a lane or a key).
     pub(super) fn next_of(
         &self,
         subset: Subset<'_>,
@@ -80,7 +81,8 @@ impl Backlog {
         (source.topic).count_of(subset, self.has_priorities().then_some(priority), offsets)
     }
 
-    /// Sorts all new records into the sole lane of a queue without a filter. It counts them and visits none.
+    /// Adds all new records to the only lane of a queue without a filter. The topic's index supplies the counts, so no
+    /// record is visited.
     pub(super) fn sort_by_counting(&mut self, source: Source<'_>) {
         let (all, end) = (Subset::Lane(0, ""), source.topic.high_watermark + 1);
         for priority in PRIORITIES {

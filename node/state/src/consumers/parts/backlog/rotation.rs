@@ -6,8 +6,8 @@
 //! Fair deliveries alone would let a lane with slow jobs occupy most workers. So a lane is skipped while it has its share of
 //! the running jobs. It makes up for the missed rounds later, within that share.
 //!
-//! One rule overrides both. A lane *starves* if it could start a job and has none running. While a lane starves, no other
-//! lane gets more turns than its weight.
+//! A lane *starves* if it could start a job and has none running. While a lane starves, no other lane gets more turns
+//! than its weight. This rule overrides the turns and the shares.
 
 use super::{
     lane::{ROUND, stride},
@@ -19,11 +19,12 @@ use crate::{
 };
 
 const ROUNDS_TO_MAKE_UP: u64 = 1_024;
-/// Maximum number of lanes that are searched for a worker that may take only new jobs.
+/// If a worker may take only new jobs, `choose` looks for such a job in at most this many lanes.
 const MOST_VISITS: usize = 64;
 
 impl Lanes {
-    /// Returns the lane whose turn it is, among those that have a due retry or a new job, as wanted.
+    /// Returns the lane that delivers next. `takes_due` says whether the receiver accepts retries, and `takes_new`
+    /// whether it accepts new jobs.
     pub(super) fn choose(&mut self, takes_due: bool, takes_new: bool) -> Option<LaneId> {
         self.flush();
         match (takes_due, takes_new) {
@@ -71,7 +72,7 @@ impl Lanes {
     /// Notes that a lane has had its turn.
     pub(super) fn pass_turn(&mut self, id: LaneId) {
         let (time, weight) = (self.get(id).turn.0, self.get(id).settings.weight);
-        // A lane that goes ahead of its turn does not move the clock past others.
+        // Advance the virtual clock at most to the earliest waiting turn, because this lane may have been served early.
         let first = self
             .turns
             .next

@@ -4,10 +4,10 @@ use std::collections::VecDeque;
 
 use wiber_protocol::{codec::Compact, wire};
 
-/// Maximum number of skipped ranges that wait for the members. Older ones are joined.
+/// Maximum number of stored ranges. Above it, the two oldest ranges are merged.
 const MAX_SKIPS: usize = 16;
 
-/// A rising number, and the first and last offset, of each range.
+/// The deleted ranges, oldest first, each as `[sequence number, first offset, last offset]`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Skips(VecDeque<[u64; 3]>);
 
@@ -31,7 +31,7 @@ impl Skips {
         }
     }
 
-    /// Adds the offsets from `first` to below `end`, unless the newest range has them.
+    /// Adds the range `first..end`, unless it is empty or the newest range already covers it.
     pub(super) fn add_unless_told(&mut self, first: u64, end: u64) {
         let is_told = |[_, from, last]: &[u64; 3]| *from <= first && last + 1 >= end;
         if first < end && !self.0.back().is_some_and(is_told) {

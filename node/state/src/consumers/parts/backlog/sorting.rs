@@ -1,8 +1,10 @@
-//! Sorts the records of a topic into lanes: new ones at the end of their entry, and a backlog in steps.
+//! Sorts the records of a topic into lanes. New records are sorted at the end of their log entry, and a large backlog
+//! over several entries. A *review* recounts the lanes to find deleted jobs.
 //!
-//! With lanes, the search delivers nothing. It runs to the end of the topic, and only tells each lane where its jobs begin.
-//! The topic's index supplies the later jobs, so a lane's memory does not grow with its backlog. No job starts until a
-//! backlog is sorted, because the next record may belong to a new lane.
+//! The *search* is the consumer's cursor in the topic. With lanes, it delivers nothing: it runs to the end of the
+//! topic, and only tells each lane where its jobs begin. The topic's index supplies the later jobs, so a lane's memory
+//! does not grow with its backlog. No job starts until a backlog is sorted, because the next record may belong to a new
+//! lane.
 
 use std::sync::Arc;
 
@@ -29,7 +31,8 @@ use crate::{
 /// Minimum time between two *reviews*, which recount the backlogs. With many lanes, the time is one millisecond per ten
 /// lanes.
 const REVIEW_MS: u64 = 1_000;
-/// Up to this many lanes, [`Sorting::low`] of a NATS consumer is always exact, because its clients see the acknowledgement floor.
+/// A NATS consumer with at most this many lanes keeps [`Sorting::low`] exact. The acknowledgement floor that NATS
+/// clients see depends on that value.
 const FEW_LANES: usize = 64;
 
 impl Lanes {
@@ -57,7 +60,8 @@ impl Lanes {
         self.backlog += jobs;
     }
 
-    /// Takes jobs out of a lane's backlog of one priority, which then begins at `from`.
+    /// Subtracts `jobs` from the lane's backlog for `priority`, and moves the start of that backlog to the offset
+    /// `from`.
     pub(super) fn shorten(&mut self, id: LaneId, priority: i8, jobs: u64, from: u64) {
         let cursor = self.edit(id).backlog.edit(priority);
         let jobs = jobs.min(cursor.jobs);
@@ -79,7 +83,7 @@ impl Lanes {
         (self.backlog > 0 || self.sorting.again_from.is_some()).then_some(self.sorting.low)
     }
 
-    /// Notes that the key of the record at `offset` is free.
+    /// Tells the lane of `key` that the key is unlocked, and that its next record is at `offset`.
     pub(super) fn add_free_key(&mut self, key: &str, offset: u64) {
         let id = self.place(Some(key));
         self.edit(id).free_keys.insert(offset);
@@ -102,7 +106,8 @@ impl Lanes {
         };
     }
 
-    /// Begins to sort the `waiting` jobs behind the search again, into lanes of so many `parts`.
+    /// Empties the lanes and starts to sort their jobs again. The new lanes are named by the first `parts` parts of a
+    /// key. `next` is the offset of the search, and `waiting` the number of jobs to sort.
     fn split(&mut self, parts: u64, next: u64, waiting: u64) {
         let again_from = self.lowest();
         if again_from.is_some() {
@@ -140,7 +145,8 @@ impl Backlog {
         self.lanes.is_some()
     }
 
-    /// Returns how many parts of a key name its lane, and the offset below which the topic's index of these lanes has the records.
+    /// Returns `(key parts per lane name, offset up to which the topic has indexed these lanes)`, or `None` without
+    /// lanes.
     pub(crate) fn lane_index(&self) -> Option<(u64, u64)> {
         self.lanes
             .as_ref()
@@ -157,13 +163,15 @@ impl Backlog {
         }
     }
 
-    /// Returns whether a change of the topic, which ends before the offset `end`, gives the lanes something to do.
+    /// Returns whether the lanes need sorting or a review after the topic has changed. `end` is the topic's next
+    /// offset.
     pub(crate) fn lanes_have_news(&self, end: u64) -> bool {
         self.needs_review()
             || (self.next < end && (!self.lanes().sorts_lazily() || self.lanes().backlog == 0))
     }
 
-    /// Returns the offset from which no record of a key and a priority was delivered or passed.
+    /// Returns how far the consumer has come for `key` and `priority`. From the returned offset on, no such record was
+    /// delivered, or skipped because of a lock.
     pub(super) fn reach(&self, key: Option<&str>, priority: i8) -> u64 {
         let Some(lanes) = self.lanes.as_ref().filter(|lanes| lanes.low().is_some()) else {
             return self.next;
@@ -176,7 +184,7 @@ impl Backlog {
         own.max(lanes.sorting.reached_earlier(key, priority))
     }
 
-    /// Returns whether the search has passed a stored record, and its lane has yet to come to it.
+    /// Returns whether the stored record at `offset` lies between its lane's cursor and the search.
     pub(super) fn waits_in_lane(&self, offset: u64, source: Source<'_>) -> bool {
         let low = self.lanes.as_ref().and_then(|lanes| lanes.low());
         let key = || source.key_of(offset, None).map(AsRef::as_ref);
@@ -185,7 +193,7 @@ impl Backlog {
             && source.topic.size_of(offset).is_some()
     }
 
-    /// Makes the lanes follow the consumer's settings.
+    /// Creates or updates the lanes according to the consumer's settings.
     pub(crate) fn configure_lanes(
         &mut self,
         has_new_filter: bool,
@@ -197,7 +205,7 @@ impl Backlog {
         }
     }
 
-    /// Like [`Self::configure_lanes`], also if no setting needs lanes.
+    /// Like [`Self::configure_lanes`], but creates the lanes even if no setting needs them.
     pub(super) fn set_up_lanes(&mut self, has_new_filter: bool, pending: &PendingJobs, source: Source<'_>) {
         let waiting = self.waiting_in_lanes(source).0;
         let (settings, tally) = (&self.definition.settings, pending.tally());
@@ -269,7 +277,7 @@ impl Backlog {
         WorkOutcome::Done(0)
     }
 
-    /// Returns whether the consumer no longer has settings that need lanes, and their backlogs are worked off.
+    /// Returns whether the lanes can be removed: no setting needs them any more, and no job waits in them.
     pub(crate) fn can_drop_lanes(&self) -> bool {
         self.lanes.as_ref().is_some_and(|lanes| {
             !(Lanes::are_needed(&self.definition.settings) || lanes.has_priorities || lanes.sorting.is_behind)
@@ -278,7 +286,8 @@ impl Backlog {
         })
     }
 
-    /// Ends a change of the consumer.
+    /// Reindexes the changed lanes, or removes all lanes if they are no longer needed. Call it after each change of the
+    /// consumer.
     pub(crate) fn flush_lanes(&mut self) {
         if self.can_drop_lanes() {
             self.lanes = None;
@@ -298,12 +307,14 @@ impl Backlog {
         self.lanes.as_mut().expect("the caller has seen the lanes")
     }
 
-    /// Sorts as much as `steps` allow. The pending jobs come first: see [`Self::sort_pending`].
+    /// Sorts records into lanes until the budget `steps` runs out. Sorts nothing until [`Self::sort_pending`] has
+    /// finished.
     pub(super) fn sort(&mut self, steps: &mut usize, source: Source<'_>) {
         let is_done = self.lanes().sorting.pending_from.is_none()
             && self.sort_free_keys(steps)
             && self.sort_records(steps, source);
-        // With priorities, any record that is left may have to go first.
+        // With priorities, deliveries wait until everything is sorted, because any unsorted record may be the most
+        // urgent.
         let must_wait =
             self.has_priorities() || self.next + (plan_steps() as u64) < source.topic.high_watermark;
         let sorting = &mut self.lanes_mut().sorting;
@@ -348,7 +359,7 @@ impl Backlog {
         self.lanes().sorting.keys_from.is_none()
     }
 
-    /// Returns whether no further record must be sorted before a job starts.
+    /// Sorts records into lanes, within the budget `steps`. Returns true if enough is sorted for jobs to start.
     fn sort_records(&mut self, steps: &mut usize, source: Source<'_>) -> bool {
         if self.lanes().sorting.awaits_worker {
             return true;
@@ -360,7 +371,7 @@ impl Backlog {
         };
         let cost = plan_steps() / selector.visits(plan_steps());
         let lanes = self.lanes_mut();
-        // Lanes of which nothing is left make room for others.
+        // Remove the empty lanes first, so that they do not count against the limit of lanes.
         lanes.flush();
         if let Some(rest) = lanes.find(REST_LANE) {
             lanes.edit(rest).has_rest = false;
@@ -416,7 +427,8 @@ impl Backlog {
         }
     }
 
-    /// Adds a job to its lane. Returns false if no lane is free, so that the search must stay at the job.
+    /// Adds a job to its lane. Returns false if the limit of lanes prevents creating that lane. The search then stops
+    /// at the job.
     fn sort_job(&mut self, offset: u64, key: Option<&str>, priority: i8, source: Source<'_>) -> bool {
         let lanes = self.lanes_mut();
         if let Some(id) = lanes.open(key) {
@@ -436,7 +448,7 @@ impl Backlog {
         true
     }
 
-    /// Moves the sorting behind the record at `offset`.
+    /// Advances the sorting to `offset + 1`, and counts the record at `offset` if `is_job` is set.
     pub(super) fn pass_record(&mut self, offset: u64, is_job: bool) {
         let sorting = &mut self.lanes_mut().sorting;
         if let Some(from) = &mut sorting.again_from {
@@ -447,7 +459,8 @@ impl Backlog {
         }
     }
 
-    /// Takes the deleted records out of the backlogs, from the lane `first` on. Returns the lane at which `steps` are used up.
+    /// Subtracts deleted records from the lanes' backlogs, starting at the lane `first`. If the budget `steps` runs
+    /// out, returns the lane at which to continue.
     pub(crate) fn review_lanes(
         &mut self,
         first: LaneId,
@@ -479,15 +492,15 @@ impl Backlog {
         None
     }
 
-    /// Returns whether a deletion could leave something in the lanes, and no review is planned.
+    /// Returns whether a review must be scheduled: none is scheduled yet, and the lanes may refer to deleted records.
     fn needs_review(&self) -> bool {
         let lanes = self.lanes();
         lanes.sorting.review.is_none()
             && (lanes.backlog > 0 || self.locks.first_ready().is_some() || !lanes.sorting.earlier.is_empty())
     }
 
-    /// Does what the end of an entry requires. `has_changed` says whether the entry has concerned the topic. The
-    /// topic has indexed its lanes up to `indexed_to`.
+    /// Sorts new records at the end of an entry, and runs or schedules a review. `has_changed` says whether the entry
+    /// has changed the topic. The topic's lane index covers the offsets below `indexed_to`.
     pub(crate) fn advance_lanes(
         &mut self,
         indexed_to: u64,

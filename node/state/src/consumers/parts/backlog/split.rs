@@ -1,7 +1,8 @@
 //! Tracks how far the backlog is sorted into lanes, so that a change of the lanes neither repeats nor skips a job.
 //!
-//! Within a key, and so within a lane, the jobs of a priority are reached in their order. So one offset for each lane and priority
-//! says which ones wait. When the lanes change, these offsets stay as an [`Earlier`] split, and the backlog is sorted again.
+//! A lane reaches the jobs of one priority in the order of their offsets. So one offset per lane and priority says
+//! which jobs still wait. A *split* is the division into lanes for one value of the setting `lanes`. When the split
+//! changes, the old offsets are kept as an [`Earlier`], and the backlog is sorted again.
 
 use std::collections::BTreeMap;
 
@@ -19,28 +20,30 @@ pub(super) struct Sorting {
     pub is_behind: bool,
     /// Whether no job may start until the sorting has caught up.
     pub holds_jobs: bool,
-    /// Whether no worker has asked for a job since the filter was set. Until then nothing is skipped, so a typo can be corrected.
+    /// True from a change of the filter until a worker asks for a job. Meanwhile no record is skipped, so a user can
+    /// still correct a mistyped filter.
     pub awaits_worker: bool,
-    /// The topic's index of lanes has the records below this offset.
+    /// The offset below which the topic has indexed its records by lane.
     pub indexed_to: u64,
-    /// After a change, the offsets from which the pending records and the free keys are not in their new lanes.
+    /// After a change of the lanes, the offset of the next pending job to move to its new lane. `keys_from` is the same
+    /// for the next jobs of unlocked keys.
     pub pending_from: Option<u64>,
     pub keys_from: Option<u64>,
-    /// After a change, the offset from which the records behind the search are not in their new lanes, and about how many
-    /// jobs these are.
+    /// After a change of the lanes, the offset of the next backlog record to sort again. `unsorted` estimates how many
+    /// jobs are left to sort.
     pub again_from: Option<u64>,
     pub unsorted: i64,
     /// Whether `unsorted` was counted with an earlier filter.
     pub has_new_filter: bool,
-    /// The positions of earlier lanes: at most one split for each number of parts.
+    /// The lanes' offsets in earlier splits. There is at most one element for each value of the setting `lanes`.
     pub earlier: Vec<Earlier>,
-    /// No job in a backlog has a lower offset.
+    /// A lower bound for the offsets of all jobs in the lanes' backlogs.
     pub low: u64,
-    /// The time of the next review, and the lane at which it goes on.
+    /// The next recount of the lanes' backlogs: `(time in milliseconds, first lane to recount)`.
     pub review: Option<(u64, LaneId)>,
 }
 
-/// How far the lanes of an earlier setting had come.
+/// The offsets that the lanes had reached when the split changed.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Earlier {
     pub parts: u64,
@@ -66,7 +69,7 @@ impl Earlier {
 }
 
 impl Sorting {
-    /// Returns the offset below which earlier lanes have reached all records of a key and a priority.
+    /// Returns the highest offset that the lane of `key` has reached for `priority` in any earlier split, or 0.
     pub(super) fn reached_earlier(&self, key: Option<&str>, priority: i8) -> u64 {
         let splits = self
             .earlier

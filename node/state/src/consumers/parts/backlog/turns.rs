@@ -1,5 +1,5 @@
-//! Sorts the lanes by their turns and by the times for which they wait, so that a choice visits no other lane. `rotation.rs`
-//! explains the turns.
+//! Indexes the lanes, so that choosing the next lane needs no scan. A lane's *turn* is the virtual time of its next
+//! delivery. Its *share* is its part of the running jobs, in proportion to its weight. `rotation.rs` has the rules.
 
 use super::lane::{Lane, ROUND, Spot, stride};
 use crate::{
@@ -32,14 +32,15 @@ pub(super) struct Turns {
     pub starving: PagedSet<(u64, LaneId)>,
     /// The lanes whose jobs wait for a rate or a deferral, by the end of the wait.
     held: PagedSet<(u64, LaneId)>,
-    /// The lanes without a job that still have a deferral or a rate window, by the time at which it ends.
+    /// The lanes that have no job but still have a deferral or a rate window, sorted by when that deferral or window
+    /// ends.
     fading: PagedSet<(u64, LaneId)>,
     /// The number of lanes with retrying jobs.
     pub retrying: u64,
 }
 
 impl Turns {
-    /// Returns a turn at this virtual time, behind all others of that time.
+    /// Returns a new turn at the virtual time `time`. It sorts after all existing turns with the same time.
     pub(super) fn at(&mut self, time: u64) -> (u64, u64) {
         self.count += 1;
         (time, self.count)
@@ -91,7 +92,7 @@ impl Turns {
         lane.spot = new;
     }
 
-    /// Returns whether a lane runs less than its share, if one more job starts.
+    /// Returns whether a lane runs fewer jobs than its share. The share is computed as if one more job had started.
     pub(super) fn is_within_share(&self, spot: Spot) -> bool {
         u64::from(spot.running) * self.weights < u64::from(spot.weight) * (self.running + 1)
     }
@@ -107,17 +108,17 @@ impl Turns {
         first.iter().chain(others).map(|(_, id)| *id)
     }
 
-    /// Returns the lanes that wait or fade.
+    /// Returns the lanes that have a deferral or wait for a rate window, with or without jobs.
     pub(super) fn held(&self) -> impl Iterator<Item = LaneId> {
         self.held.iter().chain(self.fading.iter()).map(|(_, id)| *id)
     }
 
-    /// Returns the first and the last time for which the jobs of a lane wait.
+    /// Returns `[earliest, latest]` of the times at which the lanes in `held` may start jobs again.
     pub(super) fn held_ms(&self) -> [Option<u64>; 2] {
         [self.held.first(), self.held.last()].map(|held| Some(held?.0))
     }
 
-    /// Returns a lane whose time has come.
+    /// Returns a lane whose deferral or rate wait has ended by `now_ms`.
     pub(super) fn due_by(&self, now_ms: u64) -> Option<LaneId> {
         let mut firsts = self.held.first().into_iter().chain(self.fading.first());
         firsts.find(|(ms, _)| *ms <= now_ms).map(|(_, id)| *id)

@@ -16,7 +16,7 @@ const MAX_SLICES: usize = 64;
 /// The recent deliveries of a lane or a group. Empty if there is no rate.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(super) struct Window {
-    /// The time of the last delivery of each slice, and their number. The oldest is first.
+    /// The slices, oldest first, each as `(time of its last delivery in milliseconds, number of deliveries)`.
     slices: VecDeque<(u64, u64)>,
 }
 
@@ -54,7 +54,7 @@ impl Window {
         self.slices.push_back((now_ms, count + 1));
     }
 
-    /// Returns how many deliveries the rate allows at this time.
+    /// Returns how many more deliveries `rate` allows at `now_ms`.
     pub(super) fn left(&self, now_ms: u64, rate: Option<Rate>) -> u64 {
         rate.map_or(u64::MAX, |rate| {
             let recent = self

@@ -1,7 +1,7 @@
 //! The order in which nodes should get a consumer's next messages.
 //!
 //! The leader learns of a new message first, so its clients would get all messages of a quiet stream. To prevent this,
-//! a node waits a moment for each node that is ahead of it. The order decides only these waits.
+//! a node delays its request briefly for each node that is ahead of it in the order. The order has no other effect.
 
 use std::sync::Arc;
 

@@ -10,8 +10,8 @@ use wiber_protocol::{work::LastAnswer, work_op::Verdict};
 
 use crate::mutant::{self, Mutant};
 
-/// A group keeps its share of [`ALL_RANGES`], within these limits, and one more range for each pending record. Beyond that,
-/// it forgets its oldest deliveries.
+/// Each group may store an equal share of [`ALL_RANGES`], clamped to `FEWEST_RANGES..=MOST_RANGES`, plus one range for
+/// each pending record. Beyond that, the group forgets its oldest deliveries.
 const FEWEST_RANGES: usize = 4;
 const MOST_RANGES: usize = 4_096;
 const ALL_RANGES: usize = 131_072;
@@ -19,7 +19,8 @@ const ALL_RANGES: usize = 131_072;
 /// The answers to the deliveries of one group, by the numbers of the deliveries.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Answered {
-    /// The last number and the answer of each range, by its first number. A group without failures has few ranges.
+    /// Runs of deliveries with the same answer: maps the first delivery number to `(last delivery number, answer)`. A
+    /// group without failures has few runs.
     ranges: BTreeMap<u64, (u64, LastAnswer)>,
     /// Answers to the deliveries up to this number may be missing.
     incomplete_to: u64,
@@ -35,7 +36,8 @@ impl PartialEq for Answered {
 impl Eq for Answered {}
 
 impl Answered {
-    /// Returns the memory of a group that is loaded after this number of deliveries.
+    /// Returns an empty value for a group that was just loaded. The answers to its first `deliveries` deliveries are
+    /// unknown.
     pub(crate) fn after(deliveries: u64) -> Self {
         Self {
             ranges: BTreeMap::new(),
@@ -43,8 +45,8 @@ impl Answered {
         }
     }
 
-    /// Notes the verdict of a current receipt. The numbers of the group's `pending` jobs and of the cluster's `consumers`
-    /// determine how many ranges are kept.
+    /// Records the accepted answer to `delivery`. `pending` is the group's number of pending jobs, and `consumers` the
+    /// number of consumers in the cluster. These two counts decide how many ranges are kept.
     pub(crate) fn note_verdict(
         &mut self,
         delivery: u64,

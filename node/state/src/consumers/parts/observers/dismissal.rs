@@ -11,7 +11,8 @@ pub(crate) struct Dismissal {
     /// The cluster time at which the dismissal expires. Lost, dead and parked jobs instead stay dismissed until their number
     /// rises.
     until_ms: u64,
-    /// The consumer's numbers of lost jobs and of dead letters at the dismissal, or 0.
+    /// The number of lost jobs that were dismissed. `exhausted` is the number of dead letters at the time of the
+    /// dismissal.
     lost: u64,
     exhausted: u64,
 }

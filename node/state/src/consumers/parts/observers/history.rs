@@ -1,4 +1,5 @@
-//! The newest steps of a consumer's messages, from log format 3 on. They are only shown: no decision depends on them.
+//! The recent history of a consumer's messages, from log format 3 on. A *step* is one event, such as a delivery or a
+//! timeout. The history is only for display: no decision depends on it.
 //!
 //! The steps of messages that have failed are kept apart, so that healthy traffic does not push them out.
 
@@ -19,7 +20,8 @@ use crate::{
     consumers::{context::Context, job::Pending, key::Key},
 };
 
-/// A consumer keeps its share of [`ALL_STEPS`] of each sort, within these limits.
+/// Each consumer may store an equal share of [`ALL_STEPS`], clamped to `FEWEST_STEPS..=MOST_STEPS`. The limit applies
+/// separately to healthy and to failed messages.
 const FEWEST_STEPS: usize = 4;
 const MOST_STEPS: usize = 1_024;
 const ALL_STEPS: usize = 32_768;
@@ -79,12 +81,12 @@ impl History {
         self.plain.len() + self.failed.len()
     }
 
-    /// Returns about the size of the encoding.
+    /// Estimates the encoded size in bytes.
     pub(crate) fn encoded_bytes(&self) -> usize {
         48 * self.len() + self.error_bytes
     }
 
-    /// Forgets the oldest steps. The cluster has this number of `consumers`.
+    /// Drops the oldest steps beyond this consumer's share. `consumers` is the number of consumers in the cluster.
     pub(crate) fn trim(&mut self, consumers: usize) {
         let most = (ALL_STEPS / consumers.max(1)).clamp(FEWEST_STEPS, MOST_STEPS);
         for steps in [&mut self.plain, &mut self.failed] {
@@ -106,7 +108,8 @@ impl History {
         }
     }
 
-    /// Returns the final state and the attempts of the jobs whose last step, from the entry `first_index` on, has ended them.
+    /// Maps the offset of each ended job to `(final state, attempts)`. Uses only the steps from the log index
+    /// `first_index` on.
     pub(crate) fn ends(&self, first_index: u64) -> BTreeMap<u64, (JobState, u64)> {
         let mut steps: Vec<_> = self.since(first_index).collect();
         steps.sort_by_key(|step| (step.log_index, step.kind == Kind::Cancelled));
@@ -125,7 +128,7 @@ impl History {
         ends
     }
 
-    /// Returns whether it remembers two first attempts of one record.
+    /// Returns whether the history shows two first attempts of the same record.
     pub(crate) fn has_begun_twice(&self) -> bool {
         let mut begun = BTreeSet::new();
         self.since(0)
@@ -218,7 +221,8 @@ impl History {
         deleted
     }
 
-    /// Returns the offset of the job whose finish has published a record. Its topic exists since the entry `created_index`.
+    /// Returns the offset of the job that published the record at `offset` of `topic`. `created_index` is the log index
+    /// at which `topic` was created. Earlier steps are ignored.
     pub(crate) fn producer_of(&self, topic: &str, created_index: u64, offset: u64) -> Option<u64> {
         let mut results = self
             .since(created_index)
@@ -230,7 +234,8 @@ impl History {
         )
     }
 
-    /// Returns the steps of the job at `offset` from the entry `first_index` on, without the errors that are `outdated`.
+    /// Returns the steps of the job at `offset`, from the log index `first_index` on. Omits the error texts of the
+    /// steps in `outdated`.
     pub(crate) fn steps_of(
         &self,
         offset: u64,

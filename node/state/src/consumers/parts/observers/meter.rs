@@ -14,7 +14,8 @@ use crate::{
 /// Number of attempts that are timed at once. A free slot goes to the next attempt that starts, so long and short attempts
 /// are equally likely to be sampled.
 const TIMED: usize = 4;
-/// A consumer with lanes remembers its share of [`ALL_RUNS`], up to this many.
+/// Maximum number of recent attempts that a consumer with lanes remembers. It also gets at most an equal share of
+/// [`ALL_RUNS`].
 const MOST_RUNS: usize = 256;
 const ALL_RUNS: usize = 16_384;
 
@@ -23,13 +24,13 @@ const ALL_RUNS: usize = 16_384;
 pub struct Attempts {
     pub started: u64,
     pub done: u64,
-    /// The runs that have put their jobs to sleep.
+    /// The number of attempts that ended with the job going to sleep.
     pub slept: u64,
     pub failed: u64,
-    /// The failures of first attempts, and those by a timeout.
+    /// The number of failed first attempts. `timed_out` counts all attempts that failed by a timeout.
     pub first_failed: u64,
     pub timed_out: u64,
-    /// The number of timed attempts, and their time together.
+    /// The number of attempts whose duration was measured. `timed_ms` is their total duration.
     pub timed: u64,
     pub timed_ms: u64,
 }
@@ -47,9 +48,9 @@ struct Run {
 struct Readings {
     attempts: Attempts,
     newest_start: Option<(u64, u64)>,
-    /// The offset, the delivery and the start of each timed attempt.
+    /// The attempts being timed, each as `(offset, delivery number, start time in milliseconds)`.
     timed: [Option<(u64, u64, u64)>; TIMED],
-    /// Sorted by delivery.
+    /// The recent attempts in lanes, sorted by delivery number.
     runs: VecDeque<Run>,
 }
 
@@ -81,7 +82,8 @@ impl Meter {
         (sums.failed, sums.first_failed) = (sums.failed + 1, sums.first_failed + u64::from(attempt == 1));
     }
 
-    /// Notes a step of the job at `offset`, at a cluster time. `lane` names its lane, if the consumer has lanes.
+    /// Counts an event of the job at `offset` that happened at the cluster time `date_ms`. `lane` is `None` without
+    /// lanes.
     pub(crate) fn note(
         &mut self,
         step: Step,
@@ -135,9 +137,10 @@ impl Meter {
         }
     }
 
-    /// Forgets the oldest runs, and the timed attempts that have ended without a step. The cluster has this number of `consumers`.
+    /// Drops the oldest `runs` beyond this consumer's share, and stops timing jobs that are no longer pending.
+    /// `consumers` is the number of consumers in the cluster.
     pub(crate) fn trim(&mut self, pending: &Paged<u64, Pending>, consumers: usize) {
-        /// Looking for ended attempts costs a search, so it is done after this many starts.
+        /// Finding the ended attempts needs lookups, so it is done only once in this many deliveries.
         const CHECK_EVERY: u64 = 64;
         let Some(of) = &mut self.0 else { return };
         let surplus = of
@@ -155,12 +158,14 @@ impl Meter {
         }
     }
 
-    /// Returns the sums, and the offset and the cluster time of the newest first attempt. `None` before the first delivery.
+    /// Returns `(sums, newest start)`, or `None` before the first delivery. The newest start is `(offset, cluster
+    /// time)` of the job that most recently began its first attempt.
     pub(crate) fn read(&self) -> Option<(Attempts, Option<(u64, u64)>)> {
         self.0.as_deref().map(|of| (of.attempts, of.newest_start))
     }
 
-    /// Returns the newest attempts in lanes, oldest first: those with an answer, and those whose deliveries are running.
+    /// Returns the recent attempts in lanes, oldest first. An attempt without a recorded end is included only if
+    /// `is_running` is true for its delivery number.
     pub(crate) fn runs(&self, is_running: impl Fn(u64) -> bool) -> Vec<LaneRun> {
         let runs = self.0.iter().flat_map(|of| &of.runs);
         runs.filter(|run| run.end.is_some() || is_running(run.delivery))
